@@ -1,5 +1,8 @@
 //! An in-process cluster of masters and agents, for `mesos local`, `mesos pi` and `mesos particles`.
 
+mod task_ports;
+
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -93,6 +96,8 @@ impl Cluster {
                 (dir.path().to_owned(), Some(dir))
             }
         };
+        fs::create_dir_all(&work_dir)
+            .with_context(|| format!("--work_dir: cannot use `{}`", work_dir.display()))?;
         let mut agent_ips = agent_ips(plan.ip, plan.agents);
         let hosts: Vec<_> = agent_ips.iter().map(IpAddr::to_string).collect();
         let keys = match &plan.security {
@@ -127,12 +132,9 @@ impl Cluster {
                 0 => 0,
                 first => first.checked_add(n).context("--port is too high for this number of masters")?,
             };
-            nodes.push(listen(
-                SocketAddr::new(plan.ip, port),
-                mesos_master::PROCESS_ID,
-                tls.clone(),
-                &access,
-            )?);
+            let address = SocketAddr::new(plan.ip, port);
+            let port_file = work_dir.join(format!("master-{}.port", n + 1));
+            nodes.push(listen_as_before(address, &port_file, mesos_master::PROCESS_ID, &tls, &access)?);
         }
         let single = nodes.len() == 1;
         let all: Vec<HostPort> = nodes.iter().map(|node| node.address().into()).collect();
@@ -142,9 +144,10 @@ impl Cluster {
         let (fatal, mesos) = (Some(fatal), plan.mesos);
         let mut cluster = Cluster { masters, agents, failed, fatal, temp_dir, keys, mesos, services: None };
         for (n, node) in nodes.into_iter().enumerate() {
-            let dir = if single { "master".to_owned() } else { format!("master-{}", n + 1) };
+            let dir =
+                if single { work_dir.join("master") } else { master_dir(&work_dir, u16::try_from(n + 1)?) };
             let flags = mesos_master::Flags {
-                work_dir: Some(work_dir.join(dir)),
+                work_dir: Some(dir),
                 masters: if single { Vec::new() } else { all.clone() },
                 // A single master in a temporary directory never reads its registry back, unless it restarts.
                 registry: match single && cluster.temp_dir.is_some() && !plan.restarts {
@@ -168,21 +171,25 @@ impl Cluster {
         }
         let all = all.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",");
         let tls = cluster.keys.as_ref().map(Keys::of_agent).transpose()?;
-        let is_own = |ip: &IpAddr| agent_ips.iter().filter(|other| *other == ip).count() == 1;
+        let has_own_ips = !agent_ips.iter().skip(1).any(|ip| *ip == plan.ip);
         for (n, ip) in (1..).zip(&agent_ips) {
             let mut flags = mesos_agent::Flags::new(all.clone(), agent_dir(&work_dir, n));
-            flags.resources = plan.resources.clone();
+            flags.resources = task_ports::agent_resources(plan.resources.as_deref(), n - 1, plan.agents)?;
             flags.attributes = plan.attributes.clone();
             // Use a hostname that clients can resolve and that is unique per agent.
-            let has_name = plan.agents > 1 && is_own(ip);
-            flags.hostname = Some(if has_name { ip.to_string() } else { "localhost".to_owned() });
+            flags.hostname = Some(match plan.agents {
+                1 => "localhost".to_owned(),
+                _ if has_own_ips => ip.to_string(),
+                _ => Ipv4Addr::from(u32::from(Ipv4Addr::LOCALHOST) + u32::from(n - 1)).to_string(),
+            });
             flags.security.http.access = plan.access.clone();
             // A few agents need no registration backoff.
             flags.registration_backoff_factor = Duration::from_millis(10).into();
             if let Some(keys) = &cluster.keys {
                 keys.protect_agent(&mut flags);
             }
-            let node = listen(SocketAddr::new(*ip, 0), "slave(1)", tls.clone(), &flags.access_policy())?;
+            let (address, port_file) = (SocketAddr::new(*ip, 0), flags.work_dir.with_extension("port"));
+            let node = listen_as_before(address, &port_file, "slave(1)", &tls, &flags.access_policy())?;
             let agent = cluster.mesos.start_agent(&node, flags.clone())?;
             let address = node.address();
             cluster.agents.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, agent)) });
@@ -299,10 +306,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops the executors and agents, then the masters.
+    /// Stops the executors and agents, then the masters. The agents keep their IDs for the next start.
     fn stop(&mut self) {
         for (_, agent) in self.agents.iter().filter_map(|agent| agent.running.as_ref()) {
-            agent.shut_down("the cluster is shutting down");
+            agent.halt("the cluster is shutting down");
         }
         for (node, agent) in self.agents.drain(..).filter_map(|agent| agent.running) {
             let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
@@ -365,6 +372,29 @@ fn listen(
     start_node(Node::builder().listen(address.to_string()).delegate(delegate).tls(tls), &access)
 }
 
+/// Like `listen`, but port 0 prefers the port of the previous start, which is kept in `port_file`. The Raft
+/// group refers to masters by their ports, and executors that survived a crash refer to their agent's port.
+fn listen_as_before(
+    address: SocketAddr,
+    port_file: &Path,
+    delegate: &str,
+    tls: &Option<Tls>,
+    access: &AccessPolicy,
+) -> anyhow::Result<Node> {
+    let listen_on = |port| listen(SocketAddr::new(address.ip(), port), delegate, tls.clone(), access);
+    if address.port() != 0 {
+        return listen_on(address.port());
+    }
+    let previous = fs::read_to_string(port_file).ok().and_then(|text| text.trim().parse::<u16>().ok());
+    if let Some(Ok(node)) = previous.map(listen_on) {
+        return Ok(node);
+    }
+    let node = listen_on(0)?;
+    fs::write(port_file, node.address().port().to_string())
+        .with_context(|| format!("cannot write `{}`", port_file.display()))?;
+    Ok(node)
+}
+
 /// Like `listen`, but retries while the previous node's port is still in use.
 fn listen_with_retry(
     address: SocketAddr,
@@ -386,6 +416,17 @@ fn agent_ips(first: IpAddr, n: u16) -> Vec<IpAddr> {
         other => other,
     };
     (0..n).map(nth).collect()
+}
+
+/// Returns the numbers of masters and agents that have state in `work_dir`.
+pub(crate) fn stored_size(work_dir: &Path) -> (Option<u16>, Option<u16>) {
+    let count =
+        |dir: fn(&Path, u16) -> PathBuf| (1..u16::MAX).take_while(|n| dir(work_dir, *n).is_dir()).last();
+    (count(master_dir).or(work_dir.join("master").is_dir().then_some(1)), count(agent_dir))
+}
+
+fn master_dir(work_dir: &Path, n: u16) -> PathBuf {
+    work_dir.join(format!("master-{n}"))
 }
 
 fn agent_dir(work_dir: &Path, n: u16) -> PathBuf {

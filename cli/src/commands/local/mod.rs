@@ -16,7 +16,7 @@ use super::{first, interrupted, wait_for};
 use crate::client::Client;
 use crate::commands::status;
 use crate::http::scheme;
-use crate::local_cluster::{Cluster, ClusterOptions, Security};
+use crate::local_cluster::{Cluster, ClusterOptions, Security, stored_size};
 use crate::output::outln;
 use crate::{Mesos, flags, keys, logging};
 
@@ -36,12 +36,13 @@ const LIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 Without --secure or --trusted_networks, the cluster serves only you and root, on this machine.")]
 pub(crate) struct LocalFlags {
-    /// Number of agents.
-    #[arg(long = "agents", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1000))]
-    agents: u16,
-    /// Number of masters. Use an odd number, since a quorum must be running.
-    #[arg(long = "masters", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
-    masters: u16,
+    /// Number of agents. Defaults to the number in --work_dir, or 1.
+    #[arg(long = "agents", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    agents: Option<u16>,
+    /// Number of masters. Use an odd number, since a quorum must be running. Defaults to the number in
+    /// --work_dir, or 1.
+    #[arg(long = "masters", value_parser = clap::value_parser!(u16).range(1..=9))]
+    masters: Option<u16>,
     /// Port of the first master. Additional masters use consecutive ports. 0 picks ephemeral ports, as for
     /// agents.
     #[arg(long = "port", default_value_t = 5050)]
@@ -65,11 +66,12 @@ pub(crate) struct LocalFlags {
     /// masters use consecutive ports.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
-    /// Work directory. Defaults to a temporary directory that is deleted on exit, including all persistent
-    /// volumes.
+    /// Work directory, from which the cluster restarts with its agents, apps and data. Defaults to a temporary
+    /// directory that is deleted on exit, including all persistent volumes.
     #[arg(long = "work_dir", value_name = "DIR")]
     work_dir: Option<PathBuf>,
-    /// Resources of each agent, e.g. cpus:2;mem:1024. Defaults to this host's resources.
+    /// Resources of each agent, e.g. cpus:2;mem:1024. Defaults to this host's resources. Ports are divided
+    /// among the agents.
     #[arg(long = "resources", value_name = "RESOURCES")]
     resources: Option<String>,
     /// Attributes of each agent, e.g. rack:a1;os:linux.
@@ -111,11 +113,19 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
             "sandboxes and persistent volumes are deleted when this cluster stops; --work_dir keeps them"
         );
     }
+    let (stored_masters, stored_agents) = flags.work_dir.as_deref().map(stored_size).unwrap_or_default();
+    let masters = flags.masters.or(stored_masters).unwrap_or(1);
+    let agents = flags.agents.or(stored_agents).unwrap_or(1);
+    if let Some(stored) = stored_masters.filter(|stored| *stored != masters) {
+        anyhow::bail!(
+            "the cluster in --work_dir was created with --masters={stored}. Omit --masters, or choose another directory"
+        );
+    }
     let mut cluster = Cluster::start(ClusterOptions {
         ip: flags.ip,
         port: flags.port,
-        masters: flags.masters,
-        agents: flags.agents,
+        masters,
+        agents,
         work_dir: flags.work_dir,
         resources: flags.resources,
         attributes: flags.attributes,
@@ -133,7 +143,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     if let Some(made) = cluster.keys() {
         keys::install_credentials(Some(made.dir()), None)?;
     }
-    outln!("{}", describe(&cluster, flags.agents));
+    outln!("{}", describe(&cluster, agents));
     match cluster.services() {
         Some(Ok(url)) => outln!("services at {url}"),
         Some(Err(error)) => {
