@@ -3,6 +3,7 @@
 //! To add a flag, add a field to [`Flags`]. The command line, `--help`, the environment variables and
 //! `/flags` are derived from it.
 
+mod backup;
 mod security;
 mod store;
 #[cfg(test)]
@@ -14,6 +15,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use backup::BackupFlags;
 use clap::{ArgAction, Parser, ValueEnum};
 use libprocess::access::{AccessPolicy, Senders};
 use mesos_allocator::constraints::RegexLimits;
@@ -104,6 +106,10 @@ pub struct Flags {
     #[command(flatten)]
     #[serde(flatten)]
     pub store_limits: StoreLimits,
+    /// Scheduled backups.
+    #[command(flatten)]
+    #[serde(flatten)]
+    pub backups: BackupFlags,
     /// Display name of the cluster.
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
@@ -294,6 +300,10 @@ impl Flags {
                 String::new(),
                 "the registry needs a directory, or `--registry=in_memory`",
             );
+        }
+        if *self.backups.backup_interval < Duration::from_secs(1) {
+            let value = mesos_api::duration::format(*self.backups.backup_interval);
+            return invalid("backup_interval", value, "expected at least 1secs");
         }
         if let Some(quorum) = self.quorum.filter(|quorum| *quorum > self.masters.len().max(1)) {
             // Apache Mesos masters discover each other through ZooKeeper. Here, without `--masters`, each

@@ -15,11 +15,11 @@ mod start;
 pub use actor::{Master, PROCESS_ID};
 pub use admission::Bounds;
 pub use cluster::{InvariantViolation, OperatorError, OperatorRequest};
-pub use flags::{Flags, InvalidFlag, RegistryKind, SecurityFlags, StoreLimits};
+pub use flags::{BackupFlags, Flags, InvalidFlag, RegistryKind, SecurityFlags, StoreLimits};
 pub use http::{Reader, View};
 pub use leadership::Contender;
 pub use mesos_registry::{
-    ImportError, InitialGroup, MemoryDisk, Registrar, Registry, RegistryOperation, RestoreError, Storage,
-    import_answer, import_log, restore,
+    Backup, ImportError, InitialGroup, MemoryDisk, Registrar, Registry, RegistryOperation, RestoreError,
+    RestoreOptions, Storage, import_answer, import_log, restore,
 };
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

@@ -174,6 +174,7 @@ pub fn prepare_with(
             trusted_networks: flags.security.http.access.trusted_networks.as_slice().into(),
             max_subscribers: flags.max_operator_event_stream_subscribers,
             store_limits: flags.store_limits,
+            backups: flags.backups.clone(),
             places: files::one(LOG, flags.external_log_file.clone()),
         },
         hostname: flags.hostname.clone(),

@@ -55,6 +55,11 @@ impl Layout {
         self.work_dir.join("meta")
     }
 
+    /// The lineage of the masters, if their registry was restored from a backup.
+    pub fn lineage(&self) -> PathBuf {
+        self.meta().join("lineage")
+    }
+
     /// The kernel's boot id when the agent last started.
     pub fn boot_id(&self) -> PathBuf {
         self.meta().join("boot_id")

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use libprocess::{Context, Upid};
-use mesos_detector::{Leader, RetryAfter};
+use mesos_checkpoint::{Write, journal};
+use mesos_detector::{Leader, Lineage, RetryAfter};
 use rand::Rng as _;
 
 use super::registration::registration_backoff;
@@ -13,11 +14,21 @@ impl Agent {
     /// Starts the leader detector. No detector is needed if `--master` names the master's process.
     pub(super) fn detect(&mut self, ctx: &mut Context<Self>) {
         self.disconnect(ctx);
+        let on_lineage = ctx.defer(Agent::lineage_changed);
+        self.registration.follower.track_lineage(self.registration.lineage, on_lineage);
         match self.registration.follower.start(ctx, Agent::leader_changed) {
             Ok(Some(appointed)) => self.leader_changed(Some(appointed), Duration::MAX, ctx),
             Ok(None) => {}
             Err(error) => self.fail(format!("cannot start: {error}"), ctx),
         }
+    }
+
+    /// Checkpoints the lineage of restored masters, so that the agent refuses the old masters after a restart too.
+    fn lineage_changed(&mut self, lineage: Lineage, ctx: &mut Context<Self>) {
+        tracing::info!(%lineage, "the masters were restored from a backup");
+        self.registration.lineage = Some(lineage);
+        self.write(Write::text(self.workload.settings.layout.lineage(), lineage.to_string()).durable());
+        journal::run(self, ctx);
     }
 
     /// Handles a new leader, or the loss of one. The agent disconnects from the old master first, so it is

@@ -24,6 +24,7 @@ impl Agent {
     pub(super) fn recover(&mut self, ctx: &mut Context<Self>) {
         let mut recovered = std::mem::take(&mut self.recovered);
         self.state = AgentState::Recovering;
+        self.registration.lineage = recovered.lineage;
         for why in &recovered.unreadable {
             tracing::error!(why, "a checkpoint is damaged; continuing without it");
             self.count("recovery_errors", ctx);

@@ -12,7 +12,7 @@ use mesos_api::v1::{AgentId, Uuid};
 use mesos_auth::cram_md5::AuthenticationError;
 use mesos_auth::{Account, cram_md5};
 use mesos_checkpoint::journal;
-use mesos_detector::{Follower, Masters};
+use mesos_detector::{Follower, Lineage, Masters};
 
 use super::{Agent, AgentState};
 
@@ -43,6 +43,8 @@ const CAPABILITIES: [capability::Type; 8] = [
 pub(crate) struct Registration {
     /// Follows the leading master.
     pub(super) follower: Follower,
+    /// The newest restored lineage seen. Masters of an older lineage are refused.
+    pub(super) lineage: Option<Lineage>,
     /// The jitter window over which the leader wants registrations spread.
     pub(super) spread: Duration,
     /// The master that this agent is registered with, under the address that the master advertises.
@@ -64,6 +66,7 @@ impl Registration {
     pub(super) fn new(masters: Masters) -> Registration {
         Registration {
             follower: Follower::new(masters),
+            lineage: None,
             spread: Duration::MAX,
             registered_with: None,
             authenticated_with: None,
@@ -78,6 +81,12 @@ impl Registration {
 
     fn leader(&self) -> Option<&Upid> {
         self.follower.leader().map(|leader| &leader.pid)
+    }
+
+    /// Returns whether the leader may be superseded: it is only assumed to lead, and has not reported its lineage.
+    fn awaits_lineage(&self) -> bool {
+        let is_assumed = self.follower.leader().is_some_and(|leader| leader.id.is_empty());
+        is_assumed && self.lineage.is_some() && self.follower.detector().is_some()
     }
 
     /// Returns the leading master's hostname, for `/state`.
@@ -155,6 +164,9 @@ impl Agent {
 
     fn register(&mut self, mut backoff: Backoff, ctx: &mut Context<Self>) {
         let Some(master) = self.registration.leader().cloned() else { return };
+        if self.registration.awaits_lineage() {
+            return tracing::info!(%master, "the cluster was restored; waiting for the master to report its lineage");
+        }
         // The backoff has grown, so the last attempt was not answered.
         if backoff.attempts() > 0 {
             self.log_unresponsive(true, ctx);

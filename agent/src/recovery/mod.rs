@@ -12,6 +12,7 @@ use mesos_api::v1::{
     AgentInfo, ContainerId, ContainerInfo, DrainConfig, ExecutorInfo, FrameworkInfo, Operation, Resource,
     Task,
 };
+use mesos_detector::Lineage;
 
 pub(crate) use self::read::read;
 pub(crate) use self::reconfigured::reconfigured;
@@ -25,6 +26,8 @@ pub(crate) struct RecoveredState {
     pub(crate) last_registration: Option<LastRegistration>,
     /// Whether the machine has rebooted since, in which case no container is still running.
     pub(crate) rebooted: bool,
+    /// The newest restored lineage that the agent has seen.
+    pub(crate) lineage: Option<Lineage>,
     /// Set if the agent was being drained.
     pub(crate) drain: Option<DrainConfig>,
     /// When the drain started, if known.

@@ -14,6 +14,7 @@ use mesos_checkpoint::{
     intact_bytes, parse_records,
 };
 use mesos_containerizer::tracker::orphans::forked;
+use mesos_detector::Lineage;
 use prost::Message;
 
 use super::{RecoveredContainer, RecoveredExecutor, RecoveredFramework, RecoveredState, RecoveredTask};
@@ -69,6 +70,15 @@ impl Reader<'_> {
         self.recovered.rebooted = then.is_some_and(|then| then != boot_id);
         self.recovered.last_registration =
             self.message::<LastRegistration>(&self.layout.last_registration(), "LastRegistration")?;
+        if let Some(text) = self.text(&self.layout.lineage())? {
+            self.recovered.lineage = Lineage::parse(&text);
+            if self.recovered.lineage.is_none() {
+                // The next response of a restored master repairs the file.
+                self.recovered
+                    .unreadable
+                    .push(format!("`{}` has no lineage", self.layout.lineage().display()));
+            }
+        }
         self.read_standalone()?;
         let latest = self.disk.link_target(&self.layout.latest_agent())?;
         let latest =

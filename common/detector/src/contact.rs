@@ -7,7 +7,7 @@ use libprocess::{Backoff, Time, Upid};
 use rand::Rng;
 
 use crate::search::Step;
-use crate::{CONTENDER, HostPort, Leader};
+use crate::{CONTENDER, HostPort, Leader, Lineage};
 
 /// Initial reconnect backoff. Doubles with each failure.
 pub(crate) const RETRY_MIN: Duration = Duration::from_millis(100);
@@ -47,6 +47,7 @@ pub(crate) enum Phase {
 
 /// A master's last `LeaderIs` response.
 pub(crate) struct LeaderReport {
+    pub(crate) lineage: Option<Lineage>,
     pub(crate) term: u64,
     pub(crate) leader: Option<Leader>,
     pub(crate) spread: Duration,

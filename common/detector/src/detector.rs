@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use libprocess::{Context, Limiter, Process, Timer, Upid};
+use libprocess::{Context, Deferred, Limiter, Process, Timer, Upid};
 
 use crate::masters::FileError;
 use crate::search::{Search, Step};
 use crate::zookeeper::{self, Watch};
-use crate::{Leader, LeaderIs, Masters, WatchLeader};
+use crate::{Leader, LeaderIs, Lineage, LineageRefused, Masters, WatchLeader};
 
 /// Poll interval for a `file://` master list.
 const FILE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -26,6 +26,7 @@ const ELECTION_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// | event | effect |
 /// | --- | --- |
 /// | responses differ | the highest term wins; within a term, a response that names a leader wins |
+/// | a master reports a superseded [`Lineage`] | its response is ignored, and the master is told so |
 /// | the link to a master breaks | its response is discarded; its name is resolved again and retried with backoff |
 /// | a master is unresponsive for 4 s | as for a broken link, but a sole master remains the leader |
 /// | the leader becomes reachable again | the owner is notified again, since it may be waiting to register |
@@ -46,6 +47,9 @@ pub struct Detector {
     wake: Option<Timer>,
     /// Rate-limits the warning that no master responds.
     silences: Limiter,
+    /// Rate-limits the warning about a superseded master.
+    refusals: Limiter,
+    on_lineage: Option<Deferred<Lineage>>,
     on_change: Box<dyn Fn(Option<Leader>, Duration) + Send>,
 }
 
@@ -63,8 +67,19 @@ impl Detector {
             search: Search::default(),
             wake: None,
             silences: Limiter::new(1, SILENCE_INTERVAL),
+            refusals: Limiter::new(1, SILENCE_INTERVAL),
+            on_lineage: None,
             on_change: Box::new(on_change),
         }
+    }
+
+    /// See [`Follower::track_lineage`](crate::Follower::track_lineage).
+    pub(crate) fn with_lineage(
+        self,
+        known: Option<Lineage>,
+        on_lineage: Option<Deferred<Lineage>>,
+    ) -> Detector {
+        Detector { search: Search::with_lineage(known), on_lineage, ..self }
     }
 
     /// Returns the current leader, if known.
@@ -217,6 +232,19 @@ impl Detector {
                         None => tracing::info!("no leading master detected"),
                     }
                     (self.on_change)(leader, spread);
+                }
+                Step::NotifyLineage(lineage) => {
+                    if let Some(on_lineage) = &self.on_lineage {
+                        // The call fails only if the owner has exited.
+                        let _ = on_lineage.call(lineage);
+                    }
+                }
+                Step::Refuse(contender, newer) => {
+                    if self.refusals.reserve_within(ctx.now(), Duration::ZERO).is_some() {
+                        let master = contender.address();
+                        tracing::warn!(%master, %newer, "refusing a master whose lineage predates a restore");
+                    }
+                    ctx.send(&contender, LineageRefused { newer });
                 }
                 Step::NotifyReachable(leader, spread) => (self.on_change)(Some(leader), spread),
             }

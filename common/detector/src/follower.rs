@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use libprocess::{Context, Future, Id, Pid, Process, SpawnError, Time, Upid};
+use libprocess::{Context, Deferred, Future, Id, Pid, Process, SpawnError, Time, Upid};
 use rand::Rng;
 
 use crate::detector::{Detector, no_answer_from};
-use crate::{Leader, Masters, RetryAfter};
+use crate::{Leader, Lineage, Masters, RetryAfter};
 
 /// Minimum interval between registration attempts with the same leader, even if that leader flaps.
 const SAME_LEADER_INTERVAL: Duration = Duration::from_secs(1);
@@ -21,12 +21,27 @@ pub struct Follower {
     leader: Option<Leader>,
     /// The target and time of the last registration attempt.
     last_attempt: Option<(Leader, Time)>,
+    initial_lineage: Option<Lineage>,
+    on_lineage: Option<Deferred<Lineage>>,
 }
 
 impl Follower {
     /// Creates a follower for `masters`. Detection begins with [`start`](Self::start).
     pub fn new(masters: impl Into<Masters>) -> Follower {
-        Follower { masters: masters.into(), detector: None, leader: None, last_attempt: None }
+        Follower {
+            masters: masters.into(),
+            detector: None,
+            leader: None,
+            last_attempt: None,
+            initial_lineage: None,
+            on_lineage: None,
+        }
+    }
+
+    /// Refuses the masters that `known` supersedes, and calls `on_lineage` after each later restore, so that the
+    /// owner can persist the lineage. Call this before [`start`](Self::start).
+    pub fn track_lineage(&mut self, known: Option<Lineage>, on_lineage: Deferred<Lineage>) {
+        (self.initial_lineage, self.on_lineage) = (known, Some(on_lineage));
     }
 
     /// Spawns a [`Detector`] that calls `leader_is` on each change, and links the calling process to it. If
@@ -47,7 +62,9 @@ impl Follower {
             ctx.defer(move |process: &mut P, (leader, spread), ctx| leader_is(process, leader, spread, ctx));
         // The call fails only if the process has exited.
         let changed = move |leader, spread| _ = changed.call((leader, spread));
-        let detector = ctx.spawn(Id::prefix("detector"), Detector::new(self.masters.clone(), changed))?;
+        let detector = Detector::new(self.masters.clone(), changed)
+            .with_lineage(self.initial_lineage, self.on_lineage.take());
+        let detector = ctx.spawn(Id::prefix("detector"), detector)?;
         ctx.link(&detector);
         self.detector = Some(detector);
         Ok(None)

@@ -9,6 +9,7 @@ mod contact;
 mod detector;
 mod follower;
 mod host_port;
+mod lineage;
 mod masters;
 mod messages;
 mod search;
@@ -17,8 +18,9 @@ pub mod zookeeper;
 pub use detector::Detector;
 pub use follower::Follower;
 pub use host_port::{HostPort, InvalidHostPort};
+pub use lineage::Lineage;
 pub use masters::{FileError, InvalidMasters, MAX_MASTERS, Masters, UnresolvedMasters};
-pub use messages::{Leader, LeaderIs, RetryAfter, WatchLeader};
+pub use messages::{Leader, LeaderIs, LineageRefused, RetryAfter, WatchLeader};
 
 /// The ID of the process that responds to [`WatchLeader`] on each master's node.
 pub const CONTENDER: &str = "contender";

@@ -1,7 +1,9 @@
 //! The messages between masters and detectors.
 
 use libprocess::{Address, Message, Upid};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+
+use crate::Lineage;
 
 /// Subscribes to leader changes at a master's contender. The contender replies with [`LeaderIs`] immediately
 /// and after every change, until its link to the sender breaks.
@@ -23,6 +25,23 @@ pub struct LeaderIs {
     pub masters: Vec<String>,
     /// The window, in milliseconds, over which agents and drivers should spread their registrations.
     pub spread_ms: u64,
+    /// The lineage of `term`. `None` from a master that has no group yet, or that runs an older version.
+    #[serde(deserialize_with = "appended")]
+    pub lineage: Option<Lineage>,
+}
+
+/// Decodes a last field that older versions do not send. bincode reports the missing bytes as an error.
+fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Lineage>, D::Error> {
+    Ok(Option::deserialize(deserializer).unwrap_or(None))
+}
+
+/// A detector's reply to a [`LeaderIs`] of a superseded lineage. Anyone may watch a master, so the master only
+/// reports this to its operator.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Message)]
+#[message(name = "mesos.LineageRefused", codec = libprocess::codec::bincode)]
+pub struct LineageRefused {
+    /// The lineage that the detector follows.
+    pub newer: Lineage,
 }
 
 /// A leading master.
@@ -74,10 +93,17 @@ mod tests {
             leader: Some(leader),
             masters: vec!["h:5050".into()],
             spread_ms: 25,
+            lineage: None,
         };
         let written = "17636f6e74656e6465724031302e302e302e313a35303530fb2c0101146d61737465724031302e302e302e313a35303530016d0168\
                        0106683a3530353019";
-        check(&leader_is, written);
+        check(&leader_is, &format!("{written}00"));
+        let mut first_version = Vec::new();
+        leader_is.encode(&mut first_version).unwrap();
+        first_version.pop();
+        assert_eq!(LeaderIs::decode(&first_version).unwrap(), leader_is);
+        let lineage = Some(Lineage { cluster: 9, generation: 2 });
+        check(&LeaderIs { lineage, ..leader_is }, &format!("{written}010902"));
         check(&WatchLeader {}, "");
         check(&RetryAfter { after_ms: 300 }, "fb2c01");
     }

@@ -11,7 +11,7 @@ use libprocess::{Backoff, Time, Upid};
 use rand::Rng;
 
 use crate::contact::{Contact, FIRST_RESPONSE_TIMEOUT, LeaderReport, Phase};
-use crate::{CONTENDER, HostPort, Leader, LeaderIs, MAX_MASTERS};
+use crate::{CONTENDER, HostPort, Leader, LeaderIs, Lineage, MAX_MASTERS};
 
 /// Maximum backoff between queries to a master that does not respond.
 const UNANSWERED_MAX: Duration = Duration::from_secs(15);
@@ -37,6 +37,10 @@ pub(crate) enum Step {
     Notify(Option<Leader>, Duration),
     /// Notify the owner that the leader is reachable again.
     NotifyReachable(Leader, Duration),
+    /// Notify the owner that the cluster was restored. Precedes the notification of that lineage's leader.
+    NotifyLineage(Lineage),
+    /// Tell this contender that it is superseded by this lineage.
+    Refuse(Upid, Lineage),
 }
 
 /// The leader search. Each event may queue steps, which the caller drains with [`Search::take_steps`].
@@ -47,6 +51,8 @@ pub(crate) struct Search {
     listed: Vec<HostPort>,
     contacts: Vec<Contact>,
     n_answers: u64,
+    /// The newest restored lineage seen. Unlike `term`, it never expires.
+    lineage: Option<Lineage>,
     /// The highest term seen in any response.
     term: u64,
     /// When `term` expires, if no valid response carries it any more.
@@ -61,6 +67,11 @@ pub(crate) struct Search {
 }
 
 impl Search {
+    /// Creates a search that refuses the masters that `lineage` supersedes.
+    pub(crate) fn with_lineage(lineage: Option<Lineage>) -> Search {
+        Search { lineage, ..Search::default() }
+    }
+
     /// Drains the pending steps, in order.
     pub(crate) fn take_steps(&mut self) -> Vec<Step> {
         std::mem::take(&mut self.steps)
@@ -184,6 +195,7 @@ impl Search {
             let contact = &mut self.contacts[index];
             missed |= std::mem::take(&mut contact.missed);
             contact.answer = Some(LeaderReport {
+                lineage: message.lineage,
                 term: message.term,
                 leader: leader.clone(),
                 spread: Duration::from_millis(message.spread_ms),
@@ -205,10 +217,29 @@ impl Search {
                 contact.failures = 0;
             }
         }
+        if let Some(lineage) = message.lineage {
+            self.compare_lineage(from, lineage);
+        }
         if !self.update_leader(now) && missed {
             self.notify_if_leader_reachable(contender.address());
         }
         self.update_contacts(now, rng);
+    }
+
+    /// Adopts or refuses the lineage that `from` reported, and voids the responses of superseded masters.
+    fn compare_lineage(&mut self, from: &Upid, reported: Lineage) {
+        let newest = self.lineage.filter(|known| known.supersedes(reported)).unwrap_or(reported);
+        if newest != reported {
+            self.steps.push(Step::Refuse(from.clone(), newest));
+        } else if reported.generation > 0 && self.lineage != Some(reported) {
+            (self.lineage, self.term, self.term_until) = (Some(reported), 0, None);
+            self.steps.push(Step::NotifyLineage(reported));
+        }
+        for answer in self.contacts.iter_mut().filter_map(|contact| contact.answer.as_mut()) {
+            if answer.lineage.is_some_and(|lineage| newest.supersedes(lineage)) {
+                (answer.term, answer.leader, answer.masters) = (0, None, Vec::new());
+            }
+        }
     }
 
     /// Notifies the owner if `node` is the leader's, since the owner may be waiting to register.

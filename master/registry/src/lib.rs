@@ -15,14 +15,17 @@ mod registrar;
 mod simulated;
 mod state;
 
-pub use disk::{ImportError, LogError, MemoryDisk, RestoreError, import_answer, import_log, restore};
+pub use disk::{
+    Backup, BackupError, ImportError, LogError, MemoryDisk, RestoreError, RestoreOptions, import_answer,
+    import_log, restore, write_private,
+};
 pub use raft::Lease;
 pub use registrar::{
-    ChangeError, InitialGroup, Leadership, MemberStatus, Registrar, RegistrarError, RegistryFailure,
-    SharedError, Storage,
+    ChangeError, InitialGroup, Leadership, LineageConflict, MemberStatus, Registrar, RegistrarError,
+    RegistryFailure, SharedError, Storage,
 };
 pub use state::{
     AGENT_DRAINING, AgentAdminState, ByAge, Drain, Entries, FrameworkOwner, InvalidRegistry, MachineKey,
-    MachineRename, Machines, Marked, Operation, Prune, QUOTA_V2, QuotaError, Quotas, Refused, Registry,
-    RegistryOperation, STORE, StoreChange, WeightError, Weights,
+    MachineRename, Machines, Marked, Operation, PendingRestore, Prune, QUOTA_V2, QuotaError, Quotas, RESTORE,
+    Refused, Registry, RegistryOperation, STORE, StoreChange, WeightError, Weights,
 };

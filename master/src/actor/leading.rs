@@ -104,6 +104,7 @@ impl Master {
         });
         self.collect_garbage_later(ctx);
         self.watch_guarantees(ctx);
+        self.back_up(ctx);
     }
 
     /// With `--preemption`, polls the allocator once per allocation interval for unsatisfied quota

@@ -1,6 +1,7 @@
 //! The master actor: turns messages and requests into [`Cluster`] events and executes the resulting effects.
 
 mod authentication;
+mod backups;
 mod effects;
 mod leading;
 mod lease;
@@ -28,7 +29,7 @@ use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_auth::session::LOGIN;
 use mesos_http::files::PathResolver;
-use mesos_registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar, STORE};
+use mesos_registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, RESTORE, Registrar, STORE};
 use rate_limits::RateLimits;
 use streams::EventStreams;
 use uuid::Uuid;
@@ -37,7 +38,7 @@ use whitelist::Whitelist;
 use crate::admission::{Admission, Bounds};
 use crate::cluster::effect::{AllocatorCall, Effect, RequestId};
 use crate::cluster::{Cluster, OperatorError};
-use crate::flags::StoreLimits;
+use crate::flags::{BackupFlags, StoreLimits};
 use crate::health::Observer;
 use crate::http::Reads;
 use crate::http::lists::Viewer;
@@ -48,7 +49,7 @@ use crate::metrics::{Gauges, PerFramework, counters};
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The capabilities that a registry may require of this master.
-const CAPABILITIES: [&str; 3] = [AGENT_DRAINING, QUOTA_V2, STORE];
+const CAPABILITIES: [&str; 4] = [AGENT_DRAINING, QUOTA_V2, RESTORE, STORE];
 
 /// The process ID of the master. Make it the node's delegate.
 pub const PROCESS_ID: &str = "master";
@@ -93,6 +94,7 @@ pub(crate) struct MasterConfig {
     /// Maximum number of concurrent operator event subscribers.
     pub(crate) max_subscribers: usize,
     pub(crate) store_limits: StoreLimits,
+    pub(crate) backups: BackupFlags,
 }
 
 /// The master actor. It is a standby until the contender makes it leader, and it leads at most once: on
@@ -110,6 +112,8 @@ pub struct Master {
     pub(crate) leads: bool,
     /// The current leader, as last reported by the contender.
     pub(crate) leadership: Option<Leadership>,
+    /// Why the latest scheduled backup failed, for display.
+    pub(crate) backup_failure: Option<String>,
     pub(crate) gate: LeaseGate,
     pub(crate) setup: MasterConfig,
     pub(crate) gauges: RefCell<Gauges>,
@@ -245,6 +249,10 @@ impl Process for Master {
         ctx.route_with("/masters/remove", remove, Self::remove_master);
         let transfer = changed("Transfers leadership: ?master=HOST:PORT.");
         ctx.route_with("/masters/transfer", transfer, Self::transfer_lead);
+        let backup = both("A backup of the registry.").only(Method::GET);
+        ctx.route_with("/masters/backup", backup, Self::download_backup);
+        let accept = changed("Accepts a restore. Use `mesos masters accept`.");
+        ctx.route_with("/masters/accept", accept, Self::accept_restore);
         ctx.route_shared("/health", help("Health check."), crate::http::health);
         ctx.route_shared("/version", help("Version information."), crate::http::version);
         crate::http::page::install(self.setup.webui_dir.clone(), ctx);
@@ -345,6 +353,7 @@ impl Master {
             elected: None,
             leads: false,
             leadership: None,
+            backup_failure: None,
             gate: LeaseGate::new(lease),
             gauges: RefCell::default(),
             ended,
@@ -393,6 +402,7 @@ impl Master {
         // After a failover, the web UI of one master connects to the others.
         ctx.set_group_origins(leadership.masters.clone());
         self.leadership = Some(leadership);
+        self.version += 1;
     }
 
     /// Returns a counter's value, or 0 if it does not exist.

@@ -136,6 +136,7 @@ impl Cluster {
         let may = |action| permissions.allow(action, None);
         let of = |action, role: &str| permissions.allow(action, Some(role));
         match request {
+            OperatorRequest::AcceptRestore => permissions.is_administrator(),
             OperatorRequest::MarkGone(_) => may(Action::MarkGone),
             OperatorRequest::Drain(_, config) => {
                 may(Action::Drain) && (!config.mark_gone() || may(Action::MarkGone))

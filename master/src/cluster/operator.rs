@@ -54,6 +54,8 @@ pub enum OperatorRequest {
     StartMaintenance(Vec<MachineId>),
     /// Bring machines up again, and remove them from the schedule.
     StopMaintenance(Vec<MachineId>),
+    /// Let the schedulers and the master act on a restored registry.
+    AcceptRestore,
 }
 
 /// Why an operator request failed.
@@ -125,6 +127,11 @@ pub enum OperatorError {
     /// The operation was sent, but the agent did not confirm it in time. It may still be applied.
     #[error("agent {0} has not confirmed it yet")]
     Unconfirmed(String),
+    /// The request would kill tasks that nothing replaces until a restore is accepted.
+    #[error(
+        "a restore is pending; review it with `mesos masters diff`, and run `mesos masters accept` first"
+    )]
+    RestorePending,
     /// Validation or the registry rejected the request, for this reason.
     #[error("{0}")]
     Refused(String),
@@ -136,6 +143,12 @@ impl Cluster {
     pub(crate) fn operate(&mut self, request_id: RequestId, request: OperatorRequest) {
         self.current_request = Some(request_id);
         let begun = match request {
+            OperatorRequest::Drain(..) | OperatorRequest::StartMaintenance(_)
+                if self.is_restore_pending() =>
+            {
+                Err(OperatorError::RestorePending)
+            }
+            OperatorRequest::AcceptRestore => self.change_policy(RegistryOperation::AcceptRestore(())),
             OperatorRequest::MarkGone(id) => self.mark_gone(&id),
             OperatorRequest::Drain(id, config) => self.drain_agent(&id, config),
             OperatorRequest::Deactivate(id) => self.deactivate_agent(&id),

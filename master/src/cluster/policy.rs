@@ -7,6 +7,12 @@ use crate::cluster::effect::{AllocatorCall, Continuation};
 use crate::cluster::{Cluster, OperatorError, validation};
 
 impl Cluster {
+    /// Returns whether the registry was restored and the operator has not accepted that yet. Quotas and maintenance
+    /// state may then be outdated, so the master kills no task because of them.
+    pub(crate) fn is_restore_pending(&self) -> bool {
+        self.policy.pending_restore().is_some()
+    }
+
     /// Writes a change of quotas, weights, the maintenance schedule or machines to the registry. The registry
     /// validates everything except `--roles`.
     pub(crate) fn change_policy(&mut self, kind: RegistryOperation) -> Result<(), OperatorError> {
@@ -70,7 +76,7 @@ impl Cluster {
                     self.rescind_offer(&offer);
                 }
             }
-            RegistryOperation::StartMaintenance(_) => {
+            RegistryOperation::StartMaintenance(_) | RegistryOperation::AcceptRestore(()) => {
                 for id in self.agents.registered.keys().cloned().collect::<Vec<_>>() {
                     self.shut_down_if_machine_is_down(&id);
                 }

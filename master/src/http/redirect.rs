@@ -77,6 +77,9 @@ impl Master {
             object.serialize("term", &leadership.term);
             object.serialize("masters", &leadership.masters);
         }
+        if self.cluster.is_restore_pending() {
+            object.serialize("restore_pending", &true);
+        }
         object.end();
         request.json(out)
     }

@@ -95,6 +95,8 @@ impl Master {
         if !self.catch_up(ctx) {
             return promise.set(unavailable(NOT_LEADING));
         }
+        // Read before the entries, so that a list without the flag has the writes that accepted the restore.
+        let restore_pending = self.cluster.is_restore_pending();
         let of = owner.clone();
         let entries = ctx.dispatch(&self.registrar, move |registrar, _| registrar.entries_of(&of));
         ctx.then(entries, move |master, entries, ctx| {
@@ -106,8 +108,9 @@ impl Master {
                 let room = Some(
                     entries.room(Size { entries: limits.max_store_entries, bytes: *limits.max_store_size }),
                 );
-                return promise
-                    .follow(ctx.blocking(move || Ok(List { room, ..entries.list(&query.prefix) })));
+                return promise.follow(
+                    ctx.blocking(move || Ok(List { room, restore_pending, ..entries.list(&query.prefix) })),
+                );
             }
             let (of, at_most) = (owner.clone(), until - ctx.now());
             let changed = ctx.dispatch(&master.registrar, move |registrar, ctx| {
@@ -119,7 +122,7 @@ impl Master {
         });
     }
 
-    fn change_entries(
+    pub(super) fn change_entries(
         &mut self,
         owner: String,
         change: Transaction,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use libprocess::{Context, Future, Id, Pid, Process, Promise, Upid, quoted};
 use mesos_api::v1::MasterInfo;
-use mesos_detector::{Leader, LeaderIs, WatchLeader};
+use mesos_detector::{Leader, LeaderIs, LineageRefused, WatchLeader};
 use mesos_registry::{Leadership, Lease, Registrar, RegistryFailure};
 use uuid::Uuid;
 
@@ -82,7 +82,7 @@ impl Contender {
             announcer: None,
             master: None,
             state: State::Standby,
-            leadership: Leadership { term: 0, leads: false, leader: None, masters: Vec::new() },
+            leadership: Leadership::default(),
             watchers: BTreeSet::new(),
             has_refused: false,
             n_agents: 0,
@@ -267,6 +267,7 @@ impl Contender {
             leader,
             masters: masters.clone(),
             spread_ms: spread(self.n_agents),
+            lineage: self.leadership.lineage,
         }
     }
 
@@ -302,6 +303,12 @@ impl Contender {
             self.watchers.insert(from.clone());
         }
         self.answer(from.clone(), ctx);
+    }
+
+    fn lineage_refused(&mut self, from: &Upid, message: LineageRefused, _: &mut Context<Self>) {
+        if let Some(registrar) = self.registrar.as_ref().filter(|_| self.watchers.contains(from)) {
+            registrar.call(move |registrar, ctx| registrar.record_refusal(message.newer, ctx));
+        }
     }
 
     /// Replies to a watcher. A leader without a valid lease defers the reply, because another master may have
@@ -347,6 +354,7 @@ impl Process for Contender {
     /// Installs all of this actor's handlers and gauges.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::watch_leader);
+        ctx.install(Self::lineage_refused);
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));
         self.start(ctx);

@@ -113,7 +113,7 @@ impl KnownIds {
             "mesos.LeaderIs" => {
                 let contender = Upid::new(mesos_detector::CONTENDER, self.master.address());
                 let (term, masters) = (1 << 40, vec!["127.0.0.1:1".to_owned()]);
-                LeaderIs { contender, term, leader: Some(attacker), masters, spread_ms: 0 }
+                LeaderIs { contender, term, leader: Some(attacker), masters, spread_ms: 0, lineage: None }
                     .encode(&mut out)
                     .expect("encoded");
             }
@@ -137,6 +137,12 @@ impl KnownIds {
                 }
                 encode(&(self.group, heartbeat), &mut out);
             }
+            // A newer lineage of this cluster, with a guessed secret.
+            "mesos.raft.Fence" => {
+                encode(&(1u64, self.group, u64::MAX, vec![0, self.group, self.member]), &mut out)
+            }
+            "mesos.raft.Superseded" => encode(&(0u64, false), &mut out),
+            "mesos.LineageRefused" => encode(&(self.group, u64::MAX), &mut out),
             "mesos.raft.Hello" => self.hello(&mut out),
             "mesos.raft.Introduction" => {
                 let members = vec![(7u64, "127.0.0.1:1")];

@@ -29,7 +29,7 @@ fn leader(n: u8) -> Leader {
 /// Builds a response that names master `led_by`, or no leader, in `term`.
 fn leader_is(term: u64, led_by: Option<u8>) -> LeaderIs {
     let leader = led_by.map(leader);
-    LeaderIs { contender: Upid::anonymous(), term, leader, masters: vec![], spread_ms: 7 }
+    LeaderIs { contender: Upid::anonymous(), term, leader, masters: vec![], spread_ms: 7, lineage: None }
 }
 
 impl Harness {
@@ -401,4 +401,24 @@ fn a_lone_master_that_can_be_reached_is_not_silent() {
     assert!(!harness.search.is_silent());
     harness.loses(1);
     assert!(harness.search.is_silent());
+}
+
+#[test]
+fn a_restored_lineage_wins_over_any_term_and_never_expires() {
+    let [old, new] = [0, 5].map(|generation| Lineage { cluster: 9, generation });
+    let mut harness = Harness::new(2);
+    harness.receive(1, LeaderIs { lineage: Some(old), ..leader_is(40, Some(1)) });
+    harness.receive(2, LeaderIs { lineage: Some(new), ..leader_is(3, Some(2)) });
+    assert!(harness.steps.contains(&Step::NotifyLineage(new)));
+    assert_eq!(harness.notifications(), [Some(leader(1)), Some(leader(2))]);
+
+    harness.loses(2);
+    harness.advance(3600 * SECOND);
+    harness.receive(1, LeaderIs { lineage: Some(old), ..leader_is(41, Some(1)) });
+    assert!(harness.steps.contains(&Step::Refuse(contender(1), new)));
+    assert_eq!(harness.notifications(), [None]);
+
+    // Masters that start over with empty disks are another cluster.
+    harness.receive(1, LeaderIs { lineage: Some(Lineage { cluster: 8, ..old }), ..leader_is(1, Some(1)) });
+    assert_eq!(harness.notifications(), [Some(leader(1))]);
 }

@@ -30,6 +30,7 @@ impl FakeContender {
 
     fn answer(&self, ctx: &Context<Self>) -> LeaderIs {
         LeaderIs {
+            lineage: None,
             contender: ctx.upid().clone(),
             term: self.term,
             leader: self.leader.clone(),

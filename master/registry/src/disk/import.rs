@@ -11,7 +11,7 @@ use prost::Message;
 use rusty_leveldb::{DB, LdbIterator, Options};
 
 use super::restore::{RestoreError, bootstrap_from};
-use crate::raft::Stored;
+use crate::raft::StateMachine;
 use crate::state::{AGENT_DRAINING, QUOTA_V2, Registry};
 
 /// Why the LevelDB files of Apache's replicated log cannot be read.
@@ -186,15 +186,9 @@ fn import(mut proto: RegistryProto, registry: &Path, own: &str) -> Result<Regist
     }
     let new: Vec<_> = proto.quota_configs.iter().map(|config| config.role.clone()).collect();
     proto.quotas.retain(|quota| !new.iter().any(|role| role == quota.info.role()));
-    let mut stored = Stored::default();
-    stored.snapshot.image.registry = proto.encode_to_vec().into();
-    Ok(bootstrap_from(
-        &stored,
-        "the imported registry".as_ref(),
-        registry,
-        own,
-        uuid::Uuid::new_v4().as_u64_pair(),
-    )?)
+    let imported = Registry::from_proto(proto).map_err(|error| ImportError::Invalid(error.to_string()))?;
+    let state = StateMachine { registry: imported, ..StateMachine::default() };
+    Ok(bootstrap_from(state, 0, registry, own, uuid::Uuid::new_v4().as_u64_pair())?)
 }
 
 fn copy_files(from: &Path, to: &Path) -> io::Result<()> {

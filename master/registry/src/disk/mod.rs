@@ -7,12 +7,16 @@
 //! | `guard` | a file system wrapper with a read-only mode, which latches the first I/O error |
 //! | `system` | the real file system |
 //! | `memory` | an in-memory disk for simulations |
+//! | `backup` | the format of a backup file |
+//! | `files` | atomic writes of backups and lineage markers |
 //! | `restore` | bootstraps a new group from a backup of a registry |
 //! | `import` | bootstraps a new group from the registry of Apache Mesos |
 
 mod acknowledged;
+mod backup;
 #[cfg(test)]
 mod faults;
+mod files;
 mod guard;
 mod import;
 mod log;
@@ -22,12 +26,15 @@ mod restarts;
 mod restore;
 mod system;
 
+pub use backup::{Backup, BackupError};
+pub use files::write_private;
+pub(super) use files::{FENCED, read_lineage, write_lineage};
 use guard::GuardedFileSystem;
 pub use import::{ImportError, import_answer, import_log};
 pub(super) use log::Log;
 pub use log::LogError;
 pub use memory::MemoryDisk;
-pub use restore::{RestoreError, restore};
+pub use restore::{RestoreError, RestoreOptions, restore};
 use system::System;
 
 use crate::raft::{Members, Stored, Write};

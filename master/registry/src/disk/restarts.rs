@@ -57,7 +57,7 @@ impl Replica {
     }
 
     fn commit(&mut self, operations: Vec<Operation>) -> Result<Outcomes, Failure> {
-        self.member.propose(&Batch { operations }).ok_or("not the leader")?;
+        self.member.propose(&Batch { operations, secret: None }).ok_or("not the leader")?;
         Ok(self.drive()?.pop().ok_or("not committed")?)
     }
 
@@ -305,8 +305,8 @@ fn a_copy_becomes_the_registry_of_a_new_group_of_one() {
         drop(replica);
         // An earlier attempt was interrupted.
         drop(Log::open(&dir.path().join(format!("new-{name}.restoring")), 9).unwrap());
-        let restored = restore_as(&old, &new, "m1:5050", (77, 7)).unwrap();
-        assert_eq!(restored, registry);
+        let restored = restore_as(&old, &new, "m1:5050", Default::default(), (77, 7)).unwrap();
+        assert!(restored.admitted().eq(registry.admitted()) && restored.pending_restore().is_some());
         for life in 0..2 {
             let mut replica = Replica::open(&new).unwrap();
             assert_eq!(names(&replica).len(), 20 + life);
@@ -315,11 +315,11 @@ fn a_copy_becomes_the_registry_of_a_new_group_of_one() {
             replica.commit(vec![admit(20 + life)]).unwrap();
         }
         assert_eq!(names(&Replica::open(&old).unwrap()).len(), 20, "the copy has not changed");
-        let again = restore_as(&old, &new, "m1:5050", (78, 8));
+        let again = restore_as(&old, &new, "m1:5050", Default::default(), (78, 8));
         assert!(matches!(again, Err(RestoreError::Occupied(_))), "{again:?}");
     }
     let (nothing, target) = (dir.path().join("nothing"), dir.path().join("target"));
-    let empty = restore_as(&nothing, &target, "m1:5050", (1, 2));
+    let empty = restore_as(&nothing, &target, "m1:5050", Default::default(), (1, 2));
     assert!(matches!(empty, Err(RestoreError::Empty(_))), "{empty:?}");
     assert!(!nothing.exists() && !target.exists());
 }
@@ -336,7 +336,7 @@ fn a_restored_group_does_not_take_over_an_impossible_term() {
     let hard_state = Some(HardState { term: 1 << 62, ..stored.hard_state });
     log.submit(Write { hard_state, ..Write::default() })().unwrap();
     drop(log);
-    super::restore::restore_as(&old, &new, "m1:5050", (77, 7)).unwrap();
+    super::restore::restore_as(&old, &new, "m1:5050", Default::default(), (77, 7)).unwrap();
     let replica = Replica::open(&new).unwrap();
     assert_eq!(names(&replica).len(), 1);
     assert!(replica.member.term() < 10, "{}", replica.member.term());

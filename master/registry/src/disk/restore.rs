@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use super::Disk as _;
+use super::files::{FENCED, disk_error, read_lineage, write_lineage};
 use super::log::{Log, LogError, sync_directory};
-use crate::raft::{Members, Stored};
+use super::{Backup, Disk as _};
+use crate::raft::{Ancestry, Members, StateMachine, first_write};
 use crate::state::Registry;
 
 /// An error restoring a registry.
@@ -16,7 +17,9 @@ pub enum RestoreError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The copy contains no registry.
-    #[error("there is no registry in `{0}`; it should be a copy of a master's `<work_dir>/registry`")]
+    #[error(
+        "there is no registry in `{0}`; it should be a backup file, or a copy of a master's `<work_dir>/registry`"
+    )]
     Empty(PathBuf),
     /// The registry in the copy cannot be used.
     #[error("the registry in `{path}` cannot be used: {what}")]
@@ -31,14 +34,30 @@ pub enum RestoreError {
     Occupied(PathBuf),
 }
 
-/// Restores the registry in `copy` into the new directory `registry`, for a new Raft group whose only member
-/// is the master at `own`. Does not modify the copy. Blocks.
+/// How [`restore`] chooses the new lineage.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RestoreOptions {
+    /// The new generation exceeds this number. Pass at least the Unix time in milliseconds: nothing else orders two
+    /// restores of one backup on different machines.
+    pub newer_than: u64,
+    /// Starts a separate cluster, which does not fence the masters in the backup.
+    pub is_rehearsal: bool,
+}
+
+/// Restores `copy`, a backup file or a registry's directory, into the new directory `registry`, for a new Raft group
+/// whose only member is the master at `own`. The restore is then [pending](Registry::pending_restore). Does not
+/// modify the copy. Blocks.
 ///
 /// # Errors
 ///
 /// Fails if the copy is missing, corrupt or unusable, or if `registry` exists or cannot be written.
-pub fn restore(copy: &Path, registry: &Path, own: &str) -> Result<Registry, RestoreError> {
-    restore_as(copy, registry, own, uuid::Uuid::new_v4().as_u64_pair())
+pub fn restore(
+    copy: &Path,
+    registry: &Path,
+    own: &str,
+    options: RestoreOptions,
+) -> Result<Registry, RestoreError> {
+    restore_as(copy, registry, own, options, uuid::Uuid::new_v4().as_u64_pair())
 }
 
 /// Like `restore`, with explicit group and member IDs, which must be globally unique.
@@ -46,23 +65,44 @@ pub(super) fn restore_as(
     copy: &Path,
     registry: &Path,
     own: &str,
+    options: RestoreOptions,
     (group, id): (u64, u64),
 ) -> Result<Registry, RestoreError> {
-    let stored = Log::read(copy)?.ok_or_else(|| RestoreError::Empty(copy.into()))?;
-    bootstrap_from(&stored, copy, registry, own, (group, id))
+    let ((mut state, term), taken_at_ms, fenced_by) = if copy.is_file() {
+        let bytes = fs::read(copy).map_err(|source| disk_error("read", copy, source))?;
+        let backup = Backup::decode(&bytes).map_err(|what| unusable(copy, what))?;
+        ((Arc::unwrap_or_clone(backup.state), backup.term), Some(backup.taken_at_ms), None)
+    } else {
+        let stored = Log::read(copy)?.filter(|stored| !stored.is_unused());
+        let stored = stored.ok_or_else(|| RestoreError::Empty(copy.into()))?;
+        (stored.replay().map_err(|what| unusable(copy, what))?, None, read_lineage(&copy.join(FENCED))?)
+    };
+    state.registry.begin_restore(taken_at_ms, group.max(1)).map_err(|what| unusable(copy, what))?;
+    if options.is_rehearsal {
+        state.ancestry = Ancestry::default();
+    } else {
+        // This file outlives the registry, so restores into one work directory are ordered whatever the clock says.
+        let last_restore = registry.with_extension("lineage");
+        let known = [Some(state.lineage()), fenced_by, read_lineage(&last_restore)?];
+        let newest = known.into_iter().flatten().map(|it| it.generation).fold(options.newer_than, u64::max);
+        state.ancestry = state.descendant(newest.saturating_add(1));
+        write_lineage(&last_restore, state.lineage())?;
+    }
+    bootstrap_from(state, term, registry, own, (group, id))
 }
 
-/// Bootstraps a single-member group in the new directory `registry` from `stored`. `source` is used only in
-/// errors.
+fn unusable(path: &Path, what: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
+    RestoreError::Unusable { path: path.into(), what: what.into() }
+}
+
+/// Bootstraps a single-member group in the new directory `registry`. Its terms continue after `last_term`.
 pub(super) fn bootstrap_from(
-    stored: &Stored,
-    source: &Path,
+    mut state_machine: StateMachine,
+    last_term: u64,
     registry: &Path,
     own: &str,
     (group, id): (u64, u64),
 ) -> Result<Registry, RestoreError> {
-    let disk_error =
-        |doing, path: &Path, source| LogError::Disk { file: path.into(), doing, source: Arc::new(source) };
     match fs::exists(registry) {
         Ok(false) => {}
         Ok(true) => return Err(RestoreError::Occupied(registry.into())),
@@ -70,10 +110,8 @@ pub(super) fn bootstrap_from(
     }
     // ID 0 is reserved for "no group" and "no member".
     let (group, id) = (group.max(1), id.max(1));
-    let members = Members { group, by_id: [(id, own.to_owned())].into() };
-    let (write, state_machine) = stored
-        .first_write_of(members, id)
-        .map_err(|what| RestoreError::Unusable { path: source.into(), what: what.into() })?;
+    state_machine.members = Members { group, by_id: [(id, own.to_owned())].into() };
+    let write = first_write(&state_machine, last_term.saturating_add(1), id);
     // A master would mistake a half-written directory for an empty one and bootstrap a new group, so write to
     // a temporary directory and rename it.
     let mut name = registry.as_os_str().to_owned();
@@ -91,4 +129,30 @@ pub(super) fn bootstrap_from(
     fs::rename(&unfinished, registry).map_err(|source| disk_error("rename", &unfinished, source))?;
     sync_directory(registry.parent().unwrap_or(Path::new(".")))?;
     Ok(state_machine.registry)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_second_restore_of_one_backup_supersedes_the_first_whatever_the_clock_says() {
+        let dir = tempfile::tempdir().unwrap();
+        let (file, registry) = (dir.path().join("backup"), dir.path().join("registry"));
+        let members = Members { group: 9, by_id: [(1, "old:5050".to_owned())].into() };
+        let state = Arc::new(StateMachine { members, ..StateMachine::default() });
+        let backup = Backup { taken_at_ms: 1, index: 1, term: 1, state };
+        fs::write(&file, backup.encode()).unwrap();
+        let restored = |newer_than, is_rehearsal| {
+            restore(&file, &registry, "new:5050", RestoreOptions { newer_than, is_rehearsal }).unwrap();
+            let (state, _) = Log::read(&registry).unwrap().unwrap().replay().unwrap();
+            fs::remove_dir_all(&registry).unwrap();
+            state
+        };
+        let (first, second, rehearsal) = (restored(5000, false), restored(0, false), restored(9000, true));
+        assert!(first.lineage().supersedes(backup.lineage()));
+        assert!(second.lineage().supersedes(first.lineage()));
+        assert_eq!(second.ancestry.former_masters, ["old:5050"]);
+        assert!(!rehearsal.lineage().supersedes(backup.lineage()));
+    }
 }

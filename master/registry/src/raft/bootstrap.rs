@@ -3,6 +3,7 @@
 use prost::Message as _;
 use raft::eraftpb::{EntryType, HardState};
 
+use super::decode;
 use super::state_machine::{Members, ReplayError, StateMachine};
 use super::stored::{Stored, StoredSnapshot, Write};
 use super::validate::MAX_TERMS_AHEAD;
@@ -17,19 +18,14 @@ impl Members {
 }
 
 impl Stored {
-    /// The write that bootstraps the group `members` on member `id` with this disk's registry, and the
-    /// resulting state machine.
+    /// Returns this disk's state machine and its highest term.
     ///
     /// Applies all entries. Some may never have been committed, but no committed entry may be lost.
     ///
     /// # Errors
     ///
     /// Fails if the snapshot or an entry cannot be decoded.
-    pub(crate) fn first_write_of(
-        &self,
-        members: Members,
-        id: u64,
-    ) -> Result<(Write, StateMachine), ReplayError> {
+    pub(crate) fn replay(&self) -> Result<(StateMachine, u64), ReplayError> {
         let mut state_machine = StateMachine::from_image(&self.snapshot.image)?;
         for entry in &self.entries {
             // Empty entries start a term or update a member's address.
@@ -38,20 +34,26 @@ impl Stored {
                     .map_err(|error| ReplayError::Batch { index: entry.index, error })?;
                 state_machine.apply(&batch, entry.term);
             }
+            // Removed members are kept: the addresses are only used to fence old masters.
+            let added = match entry.get_entry_type() {
+                EntryType::EntryConfChangeV2 => {
+                    decode::conf_change(&entry.data).ok().and_then(|it| Members::decode(&it.context[..]).ok())
+                }
+                _ => Members::decode(&entry.context[..]).ok(),
+            };
+            state_machine.change_members(added.unwrap_or_default(), |_| true);
         }
-        state_machine.members = members;
-        // Agents and drivers follow the highest term that they have seen, so the new group continues from the
-        // old terms. A term above the limit cannot come from an election, only from a bogus message.
+        // A term above the limit cannot come from an election, only from a bogus message.
         let terms =
             self.entries.iter().map(|entry| entry.term).chain([self.snapshot.term, self.hard_state.term]);
-        let term = terms.filter(|term| *term <= MAX_TERMS_AHEAD).max().unwrap_or(0) + 1;
-        Ok((first_write(&state_machine, term, id), state_machine))
+        let term = terms.filter(|term| *term <= MAX_TERMS_AHEAD).max().unwrap_or(0);
+        Ok((state_machine, term))
     }
 }
 
 /// Starts the log with a snapshot at index 1. A member that joins later lacks that index, so the leader sends
 /// it a snapshot, which includes the membership.
-fn first_write(state_machine: &StateMachine, term: u64, member_id: u64) -> Write {
+pub(crate) fn first_write(state_machine: &StateMachine, term: u64, member_id: u64) -> Write {
     let snapshot = StoredSnapshot {
         index: 1,
         term,

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `member` | the protocol: log replication, elections and membership changes |
 //! | `bootstrap` | the first write of a new group |
+//! | `ancestry` | the lineage, and the groups that this group was restored from |
 //! | `heartbeats` | derives the leader lease from acknowledged heartbeats |
 //! | `lease` | the lease, readable from any thread |
 //! | `validate` | rejects messages that no correct member would send |
@@ -14,6 +15,7 @@
 //! | `state_machine` | the replicated state: the registry and the membership |
 //! | `snapshot_pieces` | chunked snapshot transfer |
 
+mod ancestry;
 mod bootstrap;
 pub(super) mod decode;
 mod heartbeats;
@@ -27,15 +29,17 @@ mod validate;
 
 use std::time::Duration;
 
+pub(super) use ancestry::{Ancestry, FORMER_MAX};
+pub(super) use bootstrap::first_write;
 pub use lease::Lease;
 pub(super) use lease::LeaseWriter;
 pub(super) use member::{AppliedBatch, ConfigChange, Member, Output, Role, SnapshotJob};
 pub(super) use snapshot_pieces::{
     IncomingSnapshot, OutgoingSnapshot, SnapshotPiece, SnapshotPieceReceived, TransferProgress,
 };
-pub(super) use state_machine::Members;
 #[cfg(test)]
-pub(super) use state_machine::{Image, Outcomes, StateMachine};
+pub(super) use state_machine::Outcomes;
+pub(super) use state_machine::{Image, Members, StateMachine};
 pub(super) use stored::{Stored, StoredSnapshot, Write};
 
 /// The length of one Raft tick.

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use mesos_api::internal::Registry as RegistryProto;
 use prost::Message as _;
 
-use crate::state::{Batch, FrameworkOwner, Refused, Registry, RegistryOperation};
+use super::Ancestry;
+use crate::state::{Batch, FrameworkOwner, PendingRestore, Refused, Registry, RegistryOperation};
 
 /// Why a snapshot or a log entry cannot be applied to the state machine.
 #[derive(Debug, thiserror::Error)]
@@ -82,6 +83,10 @@ pub(crate) struct Image {
     pub(crate) store: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) owners: Vec<FrameworkOwner>,
+    #[prost(message, required, tag = "6")]
+    pub(crate) ancestry: Ancestry,
+    #[prost(message, optional, tag = "7")]
+    pub(crate) pending_restore: Option<PendingRestore>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -90,11 +95,13 @@ pub(crate) struct StateMachine {
     /// The term of the leader recorded in [`Registry::master`], or 0 if there has been none.
     pub(crate) master_term: u64,
     pub(crate) members: Members,
+    pub(crate) ancestry: Ancestry,
 }
 
 impl StateMachine {
     /// Applies the batch of a log entry from `term`. Deterministic.
     pub(super) fn apply(&mut self, batch: &Batch, term: u64) -> Outcomes {
+        self.ancestry.secret = batch.secret.or(self.ancestry.secret);
         let apply = |operation| {
             self.registry.apply(operation)?;
             if matches!(operation.kind, Some(RegistryOperation::Recover(_))) {
@@ -111,27 +118,35 @@ impl StateMachine {
         self.members.by_id.retain(|id, _| stays(*id));
     }
 
-    pub(super) fn to_image(&self) -> Image {
+    pub(crate) fn to_image(&self) -> Image {
         Image {
             registry: self.registry.to_proto().encode_to_vec().into(),
             master_term: self.master_term,
             members: self.members.clone(),
             store: self.registry.encoded_store().into(),
             owners: self.registry.owners().cloned().collect(),
+            ancestry: self.ancestry.clone(),
+            pending_restore: self.registry.pending_restore().cloned(),
         }
     }
 
     /// Deserializes a state machine. The error describes what is wrong with the image.
-    pub(super) fn from_image(image: &Image) -> Result<StateMachine, ReplayError> {
+    pub(crate) fn from_image(image: &Image) -> Result<StateMachine, ReplayError> {
         let registry = RegistryProto::decode(&*image.registry)
             .map_err(|error| ReplayError::UndecodableRegistry { error })?;
         let registry =
             Registry::from_proto(registry).map_err(|error| ReplayError::InvalidRegistry { error })?;
-        let registry = registry
+        let mut registry = registry
             .with_owners(&image.owners)
             .with_store(&image.store)
             .map_err(|error| ReplayError::UndecodableStore { error })?;
-        Ok(StateMachine { registry, master_term: image.master_term, members: image.members.clone() })
+        registry.set_pending_restore(image.pending_restore.clone());
+        Ok(StateMachine {
+            registry,
+            master_term: image.master_term,
+            members: image.members.clone(),
+            ancestry: image.ancestry.clone(),
+        })
     }
 }
 

@@ -185,8 +185,9 @@ impl Registrar {
             self.discovery.group_exists |= hello.purpose == Purpose::Add;
         }
         let masters = self.listed_masters();
-        let State::Open(open) = &self.state else { return };
-        let members = open.member.members();
+        let (State::Open(open) | State::Fenced(open, _)) = &self.state else { return };
+        // A fenced master belongs to no group.
+        let members = self.member().map(|member| member.members().clone()).unwrap_or_default();
         let introduction = Introduction {
             nonce: hello.nonce,
             id: open.member.id(),
@@ -199,6 +200,7 @@ impl Registrar {
             members: members.by_id.iter().map(|(id, at)| (*id, at.clone())).collect(),
         };
         ctx.send(from, introduction);
+        self.send_lineage(from, ctx);
     }
 
     /// Whether this master promises to join the group of the sender.
@@ -341,7 +343,7 @@ impl Registrar {
         let id = member.id();
         let founded = ctx.blocking(move || {
             let stored = bootstrap_group(&members, id, &mut *disk);
-            stored.map(|stored| (disk, stored))
+            stored.map(|stored| (disk, stored, None))
         });
         self.start_member(founded, ctx);
     }

@@ -97,6 +97,7 @@ impl Registrar {
         let ids = open.member.ids();
         self.outgoing.retain(|id, _| ids.contains(id));
         self.update_known_masters(ctx);
+        self.start_probes(ctx);
         self.check_peers(ctx);
     }
 
@@ -131,7 +132,8 @@ impl Registrar {
                 operations.push(operation);
                 callers.push(caller);
             }
-            match member.propose(&Batch { operations }) {
+            let secret = member.state_machine().ancestry.secret.is_none().then_some(self.fencing.new_secret);
+            match member.propose(&Batch { operations, secret }) {
                 Some((index, term)) => {
                     self.proposed.insert(index, (term, callers));
                 }

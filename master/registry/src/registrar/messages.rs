@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use mesos_detector::Lineage;
 use serde::{Deserialize, Serialize};
 
 /// A message between two Raft members.
@@ -61,6 +62,25 @@ pub(crate) struct Introduction {
     pub(crate) applied: u64,
     /// The members of that group, as ID and `host:port`.
     pub(crate) members: Vec<(u64, String)>,
+}
+
+/// Announces a restored lineage. A master that it supersedes leaves its group.
+#[derive(Debug, Clone, Serialize, Deserialize, libprocess::Message)]
+#[message(name = "mesos.raft.Fence", codec = libprocess::codec::bincode)]
+pub(crate) struct Fence {
+    /// Echoed in the reply.
+    pub(crate) nonce: u64,
+    pub(crate) lineage: Lineage,
+    /// The secrets of the groups that the sender was restored from. They authenticate an unknown sender.
+    pub(crate) secrets: Vec<u64>,
+}
+
+/// The reply to [`Fence`], only from a master of an older lineage.
+#[derive(Debug, Clone, Serialize, Deserialize, libprocess::Message)]
+#[message(name = "mesos.raft.Superseded", codec = libprocess::codec::bincode)]
+pub(crate) struct Superseded {
+    pub(crate) nonce: u64,
+    pub(crate) is_fenced: bool,
 }
 
 /// Maximum number of masters in a valid message.

@@ -10,6 +10,7 @@
 //! | `known_masters` | the masters whose messages are accepted |
 //! | `bootstrap` | bootstraps a new group |
 //! | `change` | adds and removes masters, and transfers leadership |
+//! | `fencing` | fences the masters that a restore has superseded |
 //! | `watchers` | long polls on the frameworks' key-value store |
 //! | `status` | status reports about the group and the registry |
 
@@ -17,6 +18,7 @@ mod bootstrap;
 mod change;
 mod drive;
 mod failure;
+mod fencing;
 mod known_masters;
 pub(super) mod messages;
 mod opening;
@@ -35,16 +37,19 @@ pub use bootstrap::InitialGroup;
 pub use change::ChangeError;
 use change::PendingChange;
 pub use failure::{RegistryFailure, SharedError};
+use fencing::Fencing;
+pub use fencing::LineageConflict;
 use known_masters::KnownMasters;
 use libprocess::http::{Realm, Response, RouteOptions};
 use libprocess::{Context, Future, Process, Promise, Time, Upid};
 use mesos_api::v1::MasterInfo;
+use mesos_detector::Lineage;
 use peers::Peers;
 pub use status::{Leadership, MemberStatus};
 pub use storage::Storage;
 use watchers::Watchers;
 
-use super::disk::Disk;
+use super::disk::{Backup, Disk};
 use super::raft::{IncomingSnapshot, Lease, LeaseWriter, Member, OutgoingSnapshot};
 use super::state::{Operation, Refused, Registry, RegistryOperation};
 
@@ -76,6 +81,8 @@ enum State {
     Closed,
     Opening,
     Open(Box<Open>),
+    /// Superseded by this lineage. The member is never driven again.
+    Fenced(Box<Open>, Lineage),
     Failed(RegistryFailure),
 }
 
@@ -139,6 +146,7 @@ pub struct Registrar {
     /// The snapshot that is being received, and its sender.
     incoming: Option<(u64, IncomingSnapshot)>,
     discovery: Discovery,
+    fencing: Fencing,
     change: Option<PendingChange>,
     watchers: Watchers,
     /// The cached registry size in bytes, with the applied index at which it was computed.
@@ -178,6 +186,7 @@ impl Registrar {
             outgoing: BTreeMap::new(),
             incoming: None,
             discovery: Discovery::default(),
+            fencing: Fencing::default(),
             change: None,
             watchers: Watchers::default(),
             size: Cell::new(None),
@@ -265,6 +274,7 @@ impl Registrar {
         match &self.state {
             State::Closed => reply.set(Err(RegistrarError::NotRecovered)),
             State::Failed(why) => reply.set(Err(RegistrarError::Failed(why.clone()))),
+            State::Fenced(..) => reply.set(Err(RegistrarError::NotLeading { leader: None })),
             State::Opening | State::Open(_) => {
                 self.queue.push((operation, Some(reply)));
                 self.drive(ctx);
@@ -276,6 +286,18 @@ impl Registrar {
     /// This master's replica of the registry, or `None` while it is not open. A follower's replica may be stale.
     pub fn replica(&self) -> Option<&Registry> {
         self.member().map(Member::registry)
+    }
+
+    /// Takes a backup in constant time. Returns `None` unless this master holds the lease, so the backup has every
+    /// write that was acknowledged before the call.
+    pub fn backup(&self, ctx: &Context<Self>) -> Option<Backup> {
+        let member = self.member().filter(|member| member.leads() && self.lease().holds(ctx.now()))?;
+        Some(Backup {
+            taken_at_ms: ctx.wall_time().as_nanos() / 1_000_000,
+            index: member.applied(),
+            term: member.term(),
+            state: member.state_machine().clone(),
+        })
     }
 
     /// The Raft member, while the registry is open.
@@ -325,6 +347,8 @@ impl Process for Registrar {
         ctx.install(Self::piece_received);
         ctx.install(Self::hello);
         ctx.install(Self::introduction);
+        ctx.install(Self::fence);
+        ctx.install(Self::superseded);
         let registry = RouteOptions::help("The registry, as JSON.").realm(Realm::ReadOnly);
         ctx.route_with("/registry", registry, Self::registry);
         ctx.pull_gauge("registrar/queued_operations", |this| this.queue.len() as f64);

@@ -1,19 +1,22 @@
 //! Opens the disk and starts the Raft member.
 
 use libprocess::{Context, Future};
+use mesos_detector::Lineage;
 
 use super::{Open, Registrar, RegistryFailure, SharedError, State};
 use crate::disk::{Disk, LogError, bootstrap_group};
 use crate::raft::{Member, Members, Stored};
 
-/// An open disk with its contents, or an error message.
-pub(super) type Opened = Result<(Box<dyn Disk>, Stored), LogError>;
+/// An open disk with its contents, and the lineage that fenced it.
+pub(super) type Opened = Result<(Box<dyn Disk>, Stored, Option<Lineage>), LogError>;
 
 impl Registrar {
     pub(super) fn open_disk(&mut self, ctx: &mut Context<Self>) {
         self.state = State::Opening;
+        let (id, secret) = ctx.uuid().as_u64_pair();
+        self.fencing.new_secret = secret;
         // ID 0 is reserved for "no member" and "no group".
-        let id = ctx.uuid().as_u64_pair().0.max(1);
+        let id = id.max(1);
         let group = ctx.uuid().as_u64_pair().1.max(1);
         self.discovery.new_group = group;
         let (storage, own) = (self.storage.clone(), self.own_address(ctx));
@@ -25,7 +28,7 @@ impl Registrar {
                 let members = Members { group, by_id: [(id, own)].into() };
                 stored = bootstrap_group(&members, id, &mut *disk)?;
             }
-            Ok((disk, stored))
+            Ok((disk, stored, storage.fenced_by()?))
         });
         self.start_member(opened, ctx);
     }
@@ -45,7 +48,7 @@ impl Registrar {
             if !matches!(this.state, State::Opening) {
                 return;
             }
-            let (disk, stored) = match result {
+            let (disk, stored, fenced_by) = match result {
                 Ok(Ok(opened)) => opened,
                 Ok(Err(error)) => return this.fail(RegistryFailure::Log(SharedError::new(error))),
                 Err(_) => return this.fail(RegistryFailure::OpenPanicked),
@@ -64,6 +67,9 @@ impl Registrar {
             match member {
                 Ok(member) => {
                     this.state = State::Open(Box::new(Open { member, disk }));
+                    if let Some(lineage) = fenced_by {
+                        return this.become_fenced(lineage, ctx);
+                    }
                     (this.members_key, this.leadership_key) = (None, None);
                     this.update_known_masters(ctx);
                     this.discover(ctx);

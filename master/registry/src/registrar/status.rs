@@ -5,13 +5,13 @@ use std::sync::Arc;
 use libprocess::http::{Answer, Request, Response};
 use libprocess::{Context, Promise, Upid};
 use mesos_api::v1::MasterInfo;
-use mesos_detector::HostPort;
+use mesos_detector::{HostPort, Lineage};
 
-use super::{InitialGroup, Registrar, State};
+use super::{InitialGroup, LineageConflict, Registrar, State};
 use crate::raft::{Member, Role};
 
 /// This master's view of the current leadership.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub struct Leadership {
     /// The current Raft term. Each term has at most one leader.
     pub term: u64,
@@ -22,6 +22,10 @@ pub struct Leadership {
     pub leader: Option<MasterInfo>,
     /// The masters of the group as `host:port`, sorted.
     pub masters: Vec<String>,
+    /// The lineage of the group, or the lineage that fenced this master. `None` before it has joined a group.
+    pub lineage: Option<Lineage>,
+    /// The other lineages that this master has recently heard of.
+    pub conflicts: Vec<LineageConflict>,
 }
 
 /// One member of the group, as seen by the reporting master.
@@ -118,6 +122,8 @@ impl Registrar {
             leads: member.is_some_and(Member::leads),
             leader: leader.and_then(|it| it.registry().master().cloned()),
             masters,
+            lineage: self.newest_lineage(),
+            conflicts: self.fencing.conflicts(),
         }
     }
 
@@ -159,7 +165,7 @@ impl Registrar {
 
     /// `GET /registry`.
     pub(super) fn registry(&mut self, _: Request, ctx: &mut Context<Self>) -> Answer {
-        if matches!(self.state, State::Closed | State::Failed(_)) {
+        if matches!(self.state, State::Closed | State::Fenced(..) | State::Failed(_)) {
             let status = libprocess::http::StatusCode::SERVICE_UNAVAILABLE;
             return Response::text(status, "The registry is not available").into();
         }

@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::disk::{Disk, Log, LogError, MemoryDisk};
+use mesos_detector::Lineage;
+
+use crate::disk::{Disk, FENCED, Log, LogError, MemoryDisk, read_lineage, write_lineage};
 use crate::raft::{Stored, StoredSnapshot, Write};
 
 /// Where the registry is stored.
@@ -17,6 +19,16 @@ pub enum Storage {
 }
 
 impl Storage {
+    /// The lineage passed to `record_fence`. Blocks.
+    pub(super) fn fenced_by(&self) -> Result<Option<Lineage>, LogError> {
+        if let Storage::Directory(path) = self { read_lineage(&path.join(FENCED)) } else { Ok(None) }
+    }
+
+    /// Durably marks a directory as superseded. Blocks.
+    pub(super) fn record_fence(&self, by: Lineage) -> Result<(), LogError> {
+        if let Storage::Directory(path) = self { write_lineage(&path.join(FENCED), by) } else { Ok(()) }
+    }
+
     /// Opens the storage. Unused storage is initialized for member `id`.
     pub(super) fn open(&self, id: u64) -> Result<(Box<dyn Disk>, Stored), LogError> {
         let mut disk = match self {

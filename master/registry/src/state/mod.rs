@@ -10,6 +10,7 @@ mod maintenance;
 mod operation;
 mod owners;
 mod quotas;
+mod restore;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ pub use operation::{
 pub use owners::FrameworkOwner;
 use prost::Message as _;
 pub use quotas::{InvalidRegistry, QuotaError, WeightError};
+pub use restore::PendingRestore;
 pub use store::{Entries, StoreChange};
 
 /// The master capability required while any agent is draining or deactivated.
@@ -43,6 +45,9 @@ pub const QUOTA_V2: &str = "QUOTA_V2";
 
 /// The master capability required by the frameworks' key-value store.
 pub const STORE: &str = "STORE";
+
+/// The master capability required while a restore is pending.
+pub const RESTORE: &str = "RESTORE";
 
 /// Why the registry rejected an operation. The registry is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -144,6 +149,7 @@ pub struct Registry {
     pub(super) machines: OrdMap<MachineKey, Arc<Machine>>,
     pub(super) store: store::Store,
     pub(super) owners: OrdMap<FrameworkId, FrameworkOwner>,
+    pending_restore: Option<Arc<PendingRestore>>,
     /// Everything else: master, quotas, weights, maintenance schedule, and fields that this master does not
     /// use.
     pub(super) rest: Arc<RegistryProto>,
@@ -177,7 +183,12 @@ impl Registry {
 
     /// A copy with the quotas, weights and maintenance state, but no agents.
     pub fn without_agents(&self) -> Registry {
-        Registry { machines: self.machines.clone(), rest: self.rest.clone(), ..Registry::default() }
+        Registry {
+            machines: self.machines.clone(),
+            pending_restore: self.pending_restore.clone(),
+            rest: self.rest.clone(),
+            ..Registry::default()
+        }
     }
 
     /// Applies one operation. Deterministic: the same sequence of operations produces the same registry.
@@ -259,6 +270,10 @@ impl Registry {
             RegistryOperation::StopMaintenance(machines) => self.stop_maintenance(machines),
             RegistryOperation::RenameMachine(rename) => self.rename_machine(rename),
             RegistryOperation::ChangeStore(change) => self.change_store(change),
+            RegistryOperation::AcceptRestore(()) => {
+                self.set_pending_restore(None);
+                Ok(())
+            }
             RegistryOperation::AddOwner(owner) => self.add_owner(owner),
             RegistryOperation::RemoveOwner(id) => {
                 self.owners.remove(id);
@@ -355,6 +370,7 @@ impl Registry {
             n_ordered,
             store: OrdMap::new(),
             owners: OrdMap::new(),
+            pending_restore: None,
             machines: machines.into_iter().map(|it| (MachineKey::of(&it.info.id), Arc::new(it))).collect(),
             rest: Arc::new(proto),
         })

@@ -14,6 +14,9 @@ use super::store::StoreChange;
 pub(crate) struct Batch {
     #[prost(message, repeated, tag = "1")]
     pub(crate) operations: Vec<Operation>,
+    /// Sets the group's fencing secret. It is not an operation, so that older masters ignore it.
+    #[prost(fixed64, optional, tag = "2")]
+    pub(crate) secret: Option<u64>,
 }
 
 /// One change to the registry. Timestamps are part of the operation, so that every replica and every replay
@@ -23,7 +26,7 @@ pub struct Operation {
     /// `None` only if a newer master wrote an operation that this version does not know.
     #[prost(
         oneof = "RegistryOperation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
     )]
     pub kind: Option<RegistryOperation>,
 }
@@ -92,6 +95,9 @@ pub enum RegistryOperation {
     /// Deletes the owner record of a removed framework.
     #[prost(message, tag = "20")]
     RemoveOwner(FrameworkId),
+    /// Records that the operator has accepted the pending restore. Idempotent.
+    #[prost(message, tag = "22")]
+    AcceptRestore(()),
     /// Transfers a machine's maintenance window and mode to its new hostname and IP address. Does nothing if
     /// the machine is not scheduled.
     #[prost(message, tag = "21")]

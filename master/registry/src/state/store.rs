@@ -122,6 +122,22 @@ impl Registry {
         self.store.get(owner).cloned().unwrap_or_default()
     }
 
+    /// The principals that have entries, with their entries.
+    pub fn stores(&self) -> impl Iterator<Item = (&String, &Entries)> {
+        self.store.iter()
+    }
+
+    /// Gives every entry a new version. A scheduler that outlives a restore then fails its next compare-and-set,
+    /// instead of writing changes on top of older state.
+    pub(super) fn replace_versions(&mut self, version: u64) {
+        for (owner, old) in std::mem::take(&mut self.store) {
+            let new = self.store.entry(owner).or_default();
+            for (name, entry) in old.by_name {
+                new.set(name, Entry { version: Version(version), value: entry.value.clone() });
+            }
+        }
+    }
+
     pub(super) fn change_store(&mut self, change: &StoreChange) -> Result<(), Refused> {
         let before = self.entries_of(&change.owner);
         for (name, expected) in &change.expected {

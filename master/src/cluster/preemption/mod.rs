@@ -23,6 +23,9 @@ impl Cluster {
     /// Takes the roles whose guarantees the allocator cannot satisfy, and preempts tasks for the ones starved
     /// for at least `grace`.
     pub(crate) fn preempt_for(&mut self, starved: Vec<String>, grace: Duration) {
+        if self.is_restore_pending() {
+            return;
+        }
         self.starved_since.retain(|role, _| starved.contains(role));
         let mut due = Vec::new();
         for role in starved {

@@ -149,7 +149,8 @@ impl Cluster {
 
     /// Returns true if the agent's machine is down for maintenance.
     pub(crate) fn is_down(&self, info: &AgentInfo, pid: &Upid) -> bool {
-        self.machine_of_agent(info, pid).is_some_and(|machine| machine.mode() == Mode::Down)
+        !self.is_restore_pending()
+            && self.machine_of_agent(info, pid).is_some_and(|machine| machine.mode() == Mode::Down)
     }
 
     /// Shuts down an agent whose machine is down. The agent may have registered while that state was being

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::v1::{FrameworkId, TaskState};
 use mesos_api::views;
+use mesos_registry::LineageConflict;
 
 use super::ViewSnapshot;
 use super::rows::{agents, frameworks, machines, masters};
@@ -106,6 +107,7 @@ pub(super) fn problems(seen: &ViewSnapshot) -> Vec<Problem> {
 
 fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut all = Vec::new();
+    all.extend(backups_and_restores(seen));
     all.extend(lost_agents(seen));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
@@ -336,6 +338,45 @@ fn drains(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         command: format!("mesos tasks agent:{}", agent.host()),
         ..Problem::default()
     })
+}
+
+fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    let problem = |what: &str, detail: &str, command: &str| Problem {
+        key: what.to_owned(),
+        what: what.to_owned(),
+        detail: detail.to_owned(),
+        link: "#/masters".to_owned(),
+        see: "Masters",
+        command: command.to_owned(),
+        ..Problem::default()
+    };
+    let snapshot = &seen.snapshot;
+    let pending = snapshot.policy.pending_restore().map(|_| {
+        let detail = "no app or job is started or stopped until you accept it";
+        problem("A restore awaits your review", detail, "mesos masters diff")
+    });
+    let failure = snapshot
+        .backup_failure
+        .as_ref()
+        .map(|why| problem("Scheduled backups are failing", why, "mesos masters backup --help"));
+    let conflicts = snapshot.lineage_conflicts.iter().map(move |conflict| match conflict {
+        LineageConflict::OldMaster { master, is_fenced } => {
+            let detail = match is_fenced {
+                true => "it predates a restore, and is fenced",
+                false => "it predates a restore, and could not be fenced: stop it",
+            };
+            problem(
+                &format!("Master {master} has an older lineage"),
+                detail,
+                &format!("mesos masters --master={master}"),
+            )
+        }
+        LineageConflict::Refused(newer) => {
+            let detail = format!("they follow a restored cluster of generation {}", newer.generation);
+            problem("Agents refuse these masters", &detail, "mesos masters restore --help")
+        }
+    });
+    conflicts.chain(pending).chain(failure)
 }
 
 /// Reports machines in DOWN mode. Their agents appear in no list, and cannot reregister until an operator

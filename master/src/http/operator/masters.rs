@@ -67,10 +67,8 @@ impl Master {
         ctx: &mut Context<Self>,
         change: fn(&mut Registrar, HostPort, &mut Context<Registrar>) -> Changed,
     ) -> Answer {
-        let media = request.header("Content-Type").unwrap_or_default();
-        if !media.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json")) {
-            let why = "Expecting 'Content-Type' of application/json";
-            return Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why).into();
+        if let Some(refused) = require_json(&request) {
+            return refused.into();
         }
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
@@ -96,6 +94,15 @@ impl Master {
         });
         answered.into()
     }
+}
+
+/// Refuses other content types, which browsers may send cross-origin without a preflight.
+pub(super) fn require_json(request: &Request) -> Option<Response> {
+    let media = request.header("Content-Type").unwrap_or_default();
+    let is_json =
+        media.split(';').next().is_some_and(|it| it.trim().eq_ignore_ascii_case("application/json"));
+    let why = "Expecting 'Content-Type' of application/json";
+    (!is_json).then(|| Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why))
 }
 
 fn answer(request: &Request, changed: Result<(), ChangeError>) -> Response {

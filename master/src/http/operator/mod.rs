@@ -2,6 +2,7 @@
 
 mod admin_address;
 mod api;
+mod backup;
 mod changes;
 mod classic;
 mod masters;

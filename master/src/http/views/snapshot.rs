@@ -9,7 +9,7 @@ use libprocess::access::Network;
 use libprocess::{Time, Upid};
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
 use mesos_auth::Permissions;
-use mesos_registry::{AgentAdminState, ByAge, Registry};
+use mesos_registry::{AgentAdminState, ByAge, LineageConflict, Registry};
 
 use crate::actor::Master;
 use crate::cluster::agents::{Agent, AgentTotals, Duplicate, LostAgent};
@@ -46,6 +46,8 @@ pub(crate) struct Snapshot {
     pub(crate) lost: OrdMap<AgentId, LostAgent>,
     pub(crate) duplicates: OrdMap<Upid, Duplicate>,
     pub(crate) policy: Registry,
+    pub(crate) backup_failure: Option<String>,
+    pub(crate) lineage_conflicts: Vec<LineageConflict>,
     /// Task counts by state, excluding completed and unreachable tasks.
     pub(crate) tasks: BTreeMap<TaskState, usize>,
     /// How many tasks have failed since this master started.
@@ -78,6 +80,8 @@ impl Snapshot {
             lost: cluster.agents.lost.clone(),
             duplicates: cluster.agents.duplicates.clone(),
             policy: cluster.policy.clone(),
+            backup_failure: master.backup_failure.clone(),
+            lineage_conflicts: master.leadership.iter().flat_map(|it| it.conflicts.clone()).collect(),
             tasks: cluster.tasks_by_state().clone(),
             n_failed: master.counted("master/tasks_failed"),
         }

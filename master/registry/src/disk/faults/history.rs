@@ -51,7 +51,7 @@ fn writes_of_leader() -> Vec<Write> {
                 member.snapshot_made(job.make());
             }
         }
-        member.propose(&Batch { operations }).unwrap();
+        member.propose(&Batch { operations, secret: None }).unwrap();
     }
     writes
 }

@@ -86,6 +86,8 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         unreachable: Default::default(),
         duplicates: OrdMap::new(),
         lost: OrdMap::new(),
+        backup_failure: None,
+        lineage_conflicts: Vec::new(),
         policy: Default::default(),
         tasks: Default::default(),
         n_failed: 0,
