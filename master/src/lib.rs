@@ -19,7 +19,7 @@ pub use flags::{BackupFlags, Flags, InvalidFlag, RegistryKind, SecurityFlags, St
 pub use http::{Reader, View};
 pub use leadership::Contender;
 pub use mesos_registry::{
-    Backup, ImportError, InitialGroup, MemoryDisk, Registrar, Registry, RegistryOperation, RestoreError,
-    RestoreOptions, Storage, import_answer, import_log, restore,
+    Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
+    RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, restore,
 };
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::core::{Effect, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
-use crate::host::{DeferredEffect, Hosted, LoadError, PendingWrites};
+use crate::host::{DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites};
 
 /// The interval for time-driven work, such as backoff expiry and unreachable timeouts.
 const TICK: Duration = Duration::from_secs(1);
@@ -100,6 +100,14 @@ impl Hosted for Marathon {
         })
     }
 
+    fn compare(
+        entries: BTreeMap<String, String>,
+        inventory: &Inventory<'_>,
+    ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError> {
+        let mut services = Services::load(entries)?;
+        Ok((services.compare(inventory), services.take_dirty()))
+    }
+
     fn set_role(&mut self, role: &str) {
         role.clone_into(&mut self.services.settings.role);
     }
@@ -134,7 +142,7 @@ impl Hosted for Marathon {
         if self.directory.mark_changed(self.services.take_changed()) {
             calls.after(PUBLISH_AFTER, |marathon, _| marathon.directory.publish(&marathon.services));
         }
-        if self.leader.is_none() && !self.services.all.is_empty() {
+        if self.leader.is_none() && !self.services.all.is_empty() && !self.pending_writes.is_held() {
             calls.register();
         }
         self.update_offer_demand(calls);

@@ -130,7 +130,11 @@ impl DeploymentFlags {
     }
 
     pub(crate) fn wait(&self, services: &Services, all: Vec<StartedChange>) -> anyhow::Result<ExitCode> {
-        if self.wait {
+        // A standalone scheduler can be used without access to the masters.
+        let client = services.client.clone().without_leader_wait();
+        if super::masters::is_restore_pending(&client).unwrap_or(false) {
+            eprintln!("stored, but not deployed until the restore is accepted; see `mesos masters diff`");
+        } else if self.wait {
             follow::follow(services, &all, self.timeout)?;
         }
         Ok(ExitCode::SUCCESS)

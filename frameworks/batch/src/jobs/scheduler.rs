@@ -12,7 +12,7 @@ use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{DurationInfo, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus};
 use mesos_auth::Permissions;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
-use mesos_services::host::{DeferredEffect, Hosted, LoadError, PendingWrites};
+use mesos_services::host::{DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites};
 
 use super::core::{Jobs, Kill};
 
@@ -47,6 +47,13 @@ impl Hosted for JobScheduler {
         Ok(JobScheduler { jobs: Jobs::load(entries)?, pending_writes })
     }
 
+    fn compare(
+        entries: BTreeMap<String, String>,
+        inventory: &Inventory<'_>,
+    ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError> {
+        Ok((Jobs::load(entries)?.compare(inventory), Vec::new()))
+    }
+
     fn roles(&self) -> Vec<String> {
         vec!["*".to_owned()]
     }
@@ -64,7 +71,7 @@ impl Hosted for JobScheduler {
         for kill in self.jobs.take_kills() {
             self.pending_writes.defer(DeferredEffect::Custom(kill));
         }
-        if !calls.is_connected() && self.jobs.iter().next().is_some() {
+        if !calls.is_connected() && self.jobs.iter().next().is_some() && !self.pending_writes.is_held() {
             calls.register();
         }
         calls.set_wants_offers(self.jobs.wants_offers(Timestamp::of(calls.now())));

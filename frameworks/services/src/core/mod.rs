@@ -11,6 +11,7 @@
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `once` | one-off tasks for jobs |
+//! | `restore` | comparing restored state with what runs |
 //! | `stored` | persistence |
 
 mod change;
@@ -28,6 +29,7 @@ mod pool;
 mod ports;
 mod replace;
 mod residency;
+mod restore;
 mod stored;
 mod tasks;
 #[cfg(test)]

@@ -13,7 +13,7 @@ use mesos_api::store::{List, Query, StoreError, Transaction, Version};
 use super::{HaMode, Host, Hosted, LeadershipEvent};
 
 /// The names of the lease entries. Services and jobs have separate leases.
-fn holder<S: Hosted>() -> String {
+pub(super) fn holder<S: Hosted>() -> String {
     format!("{}.holder", S::ID)
 }
 fn alive<S: Hosted>() -> String {

@@ -8,6 +8,7 @@
 //! | `deferred` | effects that wait for pending writes |
 //! | `body`, `query` | request size limits and query parameters |
 //! | `requests`, `proxy`, `responses` | routes requests to the active scheduler, on this node or another |
+//! | `restore` | holds a scheduler after a restore, and plans what it will do when it resumes |
 //! | `usage` | store usage, to reject changes before the store is full |
 
 mod body;
@@ -21,6 +22,7 @@ mod proxy;
 mod query;
 mod requests;
 mod responses;
+mod restore;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -48,6 +50,7 @@ pub use self::query::{Parameter, check_query, has_flag};
 pub use self::requests::Port;
 use self::requests::add_routes;
 pub use self::responses::response;
+pub use self::restore::{Consequence, Difference, Inventory, RestorePlan};
 
 /// How long tasks keep running without their scheduler: one week.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -96,6 +99,17 @@ pub trait Hosted: Scheduler {
         entries: BTreeMap<String, String>,
         pending_writes: PendingWrites<Self>,
     ) -> Result<Self, LoadError>;
+
+    /// Compares restored entries with what runs. Returns what the scheduler will do once it resumes, and the entries
+    /// to write before that.
+    ///
+    /// # Errors
+    ///
+    /// The errors of [`load`](Self::load).
+    fn compare(
+        entries: BTreeMap<String, String>,
+        inventory: &Inventory<'_>,
+    ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError>;
 
     /// Sets the default role for workloads that specify none. Only services support this.
     fn set_role(&mut self, _role: &str) {}
@@ -261,7 +275,7 @@ impl<S: Hosted> Host<S> {
     fn load(&mut self, mut list: List, kept: FencedStore, ctx: &mut Context<Self>) {
         let loaded = ctx.blocking(move || {
             let pending_writes = PendingWrites::new(kept.clone(), &mut list);
-            let (id, entries) = kept.read(list)?;
+            let (id, entries) = persistence::read(S::ID, list)?;
             Ok((id, S::load(entries, pending_writes)?))
         });
         let n = self.n_starts;
@@ -303,13 +317,18 @@ impl<S: Hosted> Host<S> {
         } else {
             account.as_ref().map(|it| it.principal.clone())
         };
+        let is_held = hosted.pending_writes().is_held();
+        if is_held {
+            tracing::warn!("the {} scheduler is paused after a restore; see `mesos masters diff`", S::ID);
+            self.restart_when_accepted(ctx);
+        }
         let framework = self.framework(id, hosted.roles(), principal);
         hosted.begin(&framework, &self.listener);
         let options = SchedulerOptions {
             implicit_acknowledgements: false,
             account,
             // Register lazily, so that a cluster without services shows no unsolicited framework.
-            manual_registration: is_embedded,
+            manual_registration: is_held || (is_embedded && framework.id.is_none()),
             ..SchedulerOptions::default()
         };
         let (process, ended) = SchedulerProcess::new(hosted, framework, masters, options);

@@ -17,7 +17,7 @@ use super::{DeferredEffect, Entry, Hosted, LoadError, parts};
 /// The delay before retrying a write while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(500);
 /// The key of the framework ID.
-const FRAMEWORK: &str = "framework";
+pub(super) const FRAMEWORK: &str = "framework";
 
 /// A store, together with the fencing token that makes this scheduler its only writer.
 #[derive(Clone)]
@@ -34,6 +34,7 @@ pub struct PendingWrites<S: Hosted> {
     fenced: FencedStore,
     usage: Usage,
     is_writing: bool,
+    is_held: bool,
     commits: Commits,
     waiting: Vec<DeferredEffect<S::Effect>>,
 }
@@ -44,7 +45,20 @@ impl<S: Hosted> PendingWrites<S> {
     pub(super) fn new(fenced: FencedStore, list: &mut List) -> PendingWrites<S> {
         let mut usage = Usage::of(list);
         let commits = Commits::recover(fenced.of, list, &mut usage);
-        PendingWrites { fenced, usage, is_writing: false, commits, waiting: Vec::new() }
+        PendingWrites {
+            fenced,
+            usage,
+            is_writing: false,
+            is_held: list.restore_pending,
+            commits,
+            waiting: Vec::new(),
+        }
+    }
+
+    /// Returns whether the state comes from a restore that the operator has not accepted. The scheduler must then not
+    /// register. It may still change definitions.
+    pub fn is_held(&self) -> bool {
+        self.is_held
     }
 
     /// Queues `entries` as one atomic change.
@@ -129,24 +143,22 @@ impl FencedStore {
     pub(super) fn list(&self) -> Future<Result<List, StoreError>> {
         self.store.list(Query { prefix: format!("{}:", self.of), changed: None })
     }
+}
 
-    /// Returns the framework ID and all other values by key.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the framework ID entry is corrupt.
-    pub(super) fn read(
-        &self,
-        list: List,
-    ) -> Result<(Option<FrameworkId>, BTreeMap<String, String>), LoadError> {
-        let prefix = format!("{}:", self.of);
-        let key = |name: String| name.strip_prefix(&prefix).unwrap_or(&name).to_owned();
-        let mut entries =
-            parts::join(list.entries.into_iter().map(|(name, it)| (key(name), it.value)).collect());
-        let framework = entries.remove(FRAMEWORK).map(|id| serde_json::from_str::<String>(&id)).transpose();
-        let framework = framework
-            .map_err(|source| LoadError::Corrupt { key: FRAMEWORK.to_owned(), source })?
-            .map(Into::into);
-        Ok((framework, entries))
-    }
+/// Returns the framework ID and all other values by key.
+///
+/// # Errors
+///
+/// Fails if the framework ID entry is corrupt.
+pub(super) fn read(
+    of: &str,
+    list: List,
+) -> Result<(Option<FrameworkId>, BTreeMap<String, String>), LoadError> {
+    let prefix = format!("{of}:");
+    let key = |name: String| name.strip_prefix(&prefix).unwrap_or(&name).to_owned();
+    let mut entries = parts::join(list.entries.into_iter().map(|(name, it)| (key(name), it.value)).collect());
+    let framework = entries.remove(FRAMEWORK).map(|id| serde_json::from_str::<String>(&id)).transpose();
+    let framework =
+        framework.map_err(|source| LoadError::Corrupt { key: FRAMEWORK.to_owned(), source })?.map(Into::into);
+    Ok((framework, entries))
 }

@@ -12,7 +12,7 @@ pub struct PendingRestore {
     /// When the backup was taken, in milliseconds since the Unix epoch. `None` for a copy of a directory.
     #[prost(uint64, optional, tag = "1")]
     pub taken_at_ms: Option<u64>,
-    /// The agents that were admitted or unreachable in the backup.
+    /// The agents that were admitted in the backup.
     #[prost(message, repeated, tag = "2")]
     pub agents: Vec<AgentId>,
     /// The agents that were draining in the backup. They are now only deactivated.
@@ -46,7 +46,7 @@ impl Registry {
             self.order(id, &RegistryOperation::DeactivateAgent(id.clone()))?;
         }
         self.replace_versions(version);
-        let agents = self.admitted.keys().chain(self.unreachable().map(|(id, _)| id)).cloned().collect();
+        let agents = self.admitted.keys().cloned().collect();
         self.set_pending_restore(Some(PendingRestore { taken_at_ms, agents, cancelled_drains }));
         Ok(())
     }

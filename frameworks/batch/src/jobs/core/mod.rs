@@ -8,10 +8,12 @@
 //! | `change` | updating definitions, starting and stopping runs |
 //! | `tasks` | status updates and timeouts |
 //! | `offers` | launching runs on offers |
+//! | `restore` | comparing restored state with what runs |
 
 mod change;
 mod job;
 mod offers;
+mod restore;
 mod run;
 mod tasks;
 #[cfg(test)]

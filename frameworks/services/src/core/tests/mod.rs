@@ -3,6 +3,7 @@
 mod histories;
 mod lifecycle;
 mod pods;
+mod restore;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};

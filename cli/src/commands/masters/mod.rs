@@ -1,17 +1,22 @@
-//! `mesos masters`: lists the masters and changes the membership of their Raft group.
+//! `mesos masters`: lists the masters, changes the membership of their Raft group, and backs up their registry.
+
+mod backup;
+mod review;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 use mesos_api::error::with_causes;
 use mesos_client::Error;
 use mesos_detector::HostPort;
+use mesos_master::RestoreOptions;
 use serde::Deserialize;
 
-use crate::client::{ClusterFlags, classify, known};
+use crate::change::ChangeFlags;
+use crate::client::{Client, ClusterFlags, classify, known};
 use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::ListFlags;
@@ -27,8 +32,11 @@ use crate::{flags, keys, lists};
   mesos masters add m4:5050                   add a master that runs with m4:5050 in its --masters
   mesos masters remove m1:5050                remove a master, running or not
   mesos masters add m3:5050                   add m3 again after its disk was replaced
-  mesos masters restore m1:5050 --from=/backup/registry --work_dir=/var/lib/mesos
+  mesos masters backup cluster.backup         save the registry, with all apps and jobs
+  mesos masters restore m1:5050 --from=cluster.backup --work_dir=/var/lib/mesos
                                               start a new group from a backup, after most disks were lost
+  mesos masters diff                          show what the restored cluster would kill, replace and delete
+  mesos masters accept                        agree to that, and resume apps and jobs
   mesos masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos
                                               take over the agents and quotas of an Apache Mesos cluster
 
@@ -69,12 +77,45 @@ enum MastersCommand {
     Remove(MemberArgs),
     /// Transfer leadership to another master. Faster than a failover.
     Transfer(MemberArgs),
+    /// Save a backup of the running cluster's registry, with all apps and jobs.
+    #[command(
+        after_help = "The file contains the secrets of apps and jobs, and gets mode 0600. It has no data of volumes.
+For scheduled backups, start the masters with --backup_dir, which they must be able to write."
+    )]
+    Backup {
+        /// The file to create or replace.
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+    /// Show what accepting a restore would kill, replace, delete and start. Exits with 8 if a restore is pending.
+    Diff {
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+    /// Accept a restore, so that the schedulers of apps and jobs resume.
+    Accept {
+        /// Accept although agents of the backup are missing, whose tasks and volumes cannot be compared.
+        #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
+        force: bool,
+        #[command(flatten)]
+        change: ChangeFlags,
+    },
     /// Restore the registry from a backup after losing a quorum of disks. Run this on the first master of the
     /// new group.
     Restore {
-        /// Backup of a master's `<work_dir>/registry` directory. It is not modified.
-        #[arg(long = "from", value_name = "DIR")]
+        /// A backup file, or a stopped master's `<work_dir>/registry` directory. It is not modified.
+        #[arg(long = "from", value_name = "FILE|DIR")]
         from: PathBuf,
+        /// Supersede the earlier restore with this generation. Needed only if a clock was wrong, and agents
+        /// refuse the restored master; `mesos status` then shows the number.
+        #[arg(long = "newer_than", value_name = "GENERATION")]
+        newer_than: Option<u64>,
+        /// Start a separate cluster to test the backup. Without this, the restored master fences the masters in
+        /// the backup, even if they are healthy.
+        #[arg(long = "rehearsal", default_value_t = false, action = ArgAction::Set, conflicts_with = "newer_than")]
+        rehearsal: bool,
         /// The first master's --work_dir. Must not contain a registry.
         #[arg(long = "work_dir", value_name = "DIR")]
         work_dir: PathBuf,
@@ -140,7 +181,13 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
         None if flags.list.is_plain() => return list(flags.list.cluster.client()?.masters()),
         None => return lists::run(&lists::MASTERS, flags.list),
         Some(MastersCommand::List { cluster }) => return list(cluster.client()?.masters()),
-        Some(MastersCommand::Restore { from, work_dir, own }) => return restore(&from, &work_dir, &own),
+        Some(MastersCommand::Backup { file, cluster }) => return backup::save(&cluster.client()?, &file),
+        Some(MastersCommand::Diff { cluster }) => return review::diff(&cluster.client()?),
+        Some(MastersCommand::Accept { force, change }) => return review::accept(&change, force),
+        Some(MastersCommand::Restore { from, newer_than, rehearsal, work_dir, own }) => {
+            let newer_than = newer_than.unwrap_or(0).max(review::now().0);
+            return restore(&from, &work_dir, &own, RestoreOptions { newer_than, is_rehearsal: rehearsal });
+        }
         Some(MastersCommand::Import { from, work_dir, credential, own }) => {
             return import(&from, &work_dir, credential.as_deref(), &own);
         }
@@ -164,9 +211,29 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     list(masters)
 }
 
-fn restore(from: &Path, work_dir: &Path, own: &HostPort) -> anyhow::Result<ExitCode> {
+fn restore(
+    from: &Path,
+    work_dir: &Path,
+    own: &HostPort,
+    options: RestoreOptions,
+) -> anyhow::Result<ExitCode> {
     create(work_dir)?;
-    print_next_steps(own, &mesos_master::restore(from, &work_dir.join("registry"), &own.to_string())?)
+    print_next_steps(
+        own,
+        &mesos_master::restore(from, &work_dir.join("registry"), &own.to_string(), options)?,
+    )
+}
+
+/// Returns whether the leader reports a restore that the operator has not accepted.
+pub(crate) fn is_restore_pending(client: &Client) -> anyhow::Result<bool> {
+    #[derive(Deserialize)]
+    struct Leader {
+        #[serde(default)]
+        restore_pending: bool,
+    }
+    // A standby answers `/leader` itself.
+    let response = known(http::send(&client.leader()?, "GET", "/master/leader", "")?)?;
+    Ok(client.parse::<Leader>(&response.body)?.restore_pending)
 }
 
 fn import(
@@ -211,6 +278,12 @@ fn print_next_steps(own: &HostPort, registry: &mesos_master::Registry) -> anyhow
         registry.unreachable().count(),
         registry.gone().count()
     );
+    if registry.pending_restore().is_some() {
+        outln!(
+            "Tasks keep running, but no app or job is started or stopped until you have reviewed `mesos masters diff` \
+             and run `mesos masters accept`"
+        );
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,0 +1,193 @@
+//! `mesos masters diff` and `mesos masters accept`: the operator's review of a restore.
+//!
+//! The comparison runs here, on a fresh backup and the leader's state. It therefore covers a `mesos service` that is
+//! down or unreachable.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use libprocess::Upid;
+use mesos_api::Timestamp;
+use mesos_api::store::{List, Transaction};
+use mesos_api::v1::machine_info::Mode;
+use mesos_api::v1::master::call;
+use mesos_api::v1::master::response::GetState;
+use mesos_api::v1::{AgentId, MachineId};
+use mesos_master::{MachineKey, PendingRestore, Registry};
+use mesos_services::host::{Consequence, Difference};
+
+use super::backup::download;
+use crate::change::ChangeFlags;
+use crate::client::{Client, known};
+use crate::error::CommandError;
+use crate::http;
+use crate::output::{counted, outln};
+
+/// How long `accept` waits for the agents of the backup to reregister.
+const AGENTS_TIMEOUT: Duration = Duration::from_secs(15);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const NOT_PENDING: &str = "no restore is pending";
+
+/// The consequences of accepting the pending restore now.
+struct Review {
+    taken_at: Option<Timestamp>,
+    differences: Vec<Difference>,
+    /// The schedulers' writes, each with the owner of its entries.
+    writes: Vec<(String, Transaction)>,
+}
+
+pub(super) fn now() -> Timestamp {
+    Timestamp((crate::output::now() * 1000.0) as u64)
+}
+
+pub(super) fn diff(client: &Client) -> anyhow::Result<ExitCode> {
+    let Some(review) = Review::fetch(client)? else {
+        outln!("{NOT_PENDING}");
+        return Ok(ExitCode::SUCCESS);
+    };
+    review.print();
+    outln!(
+        "To keep a change, make it again now, for example with `mesos deploy`. Then run `mesos masters accept`."
+    );
+    Ok(ExitCode::from(CommandError::DryRun.exit_code()))
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for agents")]
+pub(super) fn accept(flags: &ChangeFlags, force: bool) -> anyhow::Result<ExitCode> {
+    let (client, deadline) = (flags.client()?, Instant::now() + AGENTS_TIMEOUT);
+    let is_blocked = |review: &Review| {
+        !force && !flags.dry_run && review.differences.iter().any(|it| it.consequence == Consequence::Unknown)
+    };
+    let shown = loop {
+        match Review::fetch(&client)? {
+            Some(review) if is_blocked(&review) && Instant::now() < deadline => {
+                std::thread::sleep(POLL_INTERVAL)
+            }
+            Some(review) => break review,
+            None => {
+                outln!("{NOT_PENDING}");
+                return Ok(ExitCode::SUCCESS);
+            }
+        }
+    };
+    shown.print();
+    if is_blocked(&shown) {
+        let why =
+            "agents are missing, so the list is incomplete; start them, mark them gone, or pass --force";
+        return Err(CommandError::Conflict(why.to_owned()).into());
+    }
+    flags.confirm(
+        &format!("Accepts the restore, with {}", counted(shown.differences.len() as f64, "difference")),
+        true,
+    )?;
+    // The prompt may have been open for long.
+    if let Some(current) = Review::fetch(&client)? {
+        let mut harmful = current.differences.iter().filter(|it| it.consequence <= Consequence::Replace);
+        if let Some(new) = harmful.find(|it| shown.differences.binary_search(it).is_err()) {
+            let why =
+                format!("nothing was accepted, because {} has changed meanwhile; run this again", new.object);
+            return Err(CommandError::Conflict(why).into());
+        }
+        let body = serde_json::to_string(&current.writes)?;
+        let response = known(http::send(&client.leader()?, "POST", "/master/masters/accept", &body)?)?;
+        if response.status != 200 {
+            bail!("the leader did not confirm; run this again: {}", response.body.trim());
+        }
+    }
+    outln!("accepted the restore; apps and jobs resume");
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Review {
+    /// Returns `None` if no restore is pending.
+    fn fetch(client: &Client) -> anyhow::Result<Option<Review>> {
+        let (backup, _) = download(client)?;
+        let registry = backup.registry();
+        let Some(pending) = registry.pending_restore() else { return Ok(None) };
+        let state = client.ask(call::Type::GetState)?.get_state.ok_or_else(|| client.not_a_master())?;
+        let mut differences = compare_agents(registry, pending, &state);
+        let (mut writes, mut planned) = (Vec::new(), BTreeSet::new());
+        // The masters' own schedulers may have started their first task after the backup.
+        let mut stores: BTreeMap<_, _> =
+            [mesos_services::ID, mesos_batch::jobs::ID].map(|id| (id.to_owned(), List::default())).into();
+        stores.extend(registry.stores().map(|(owner, entries)| (owner.clone(), entries.list(""))));
+        for (owner, list) in &stores {
+            for plan in [mesos_services::Host::plan_restore, mesos_batch::jobs::Host::plan_restore] {
+                let plan = plan(owner, list.clone(), &state, now())
+                    .with_context(|| format!("cannot read the stored state of `{owner}`"))?;
+                differences.extend(plan.differences);
+                planned.extend(plan.framework_id);
+                if plan.writes != Transaction::default() {
+                    writes.push((owner.clone(), plan.writes));
+                }
+            }
+        }
+        for info in state.get_frameworks.iter().flat_map(|it| &it.frameworks).map(|it| &it.framework_info) {
+            if let Some(id) = info.id.as_ref().filter(|id| !planned.contains(*id)) {
+                let detail = "the masters have no apps or jobs for it; its tasks are left running";
+                differences.push(Consequence::Keep.of(format!("framework {} ({id})", info.name), detail));
+            }
+        }
+        differences.sort();
+        Ok(Some(Review { taken_at: pending.taken_at_ms.map(Timestamp), differences, writes }))
+    }
+
+    fn print(&self) {
+        let source =
+            self.taken_at.map_or("a copy of a registry".to_owned(), |at| format!("the backup of {at}"));
+        outln!(
+            "Restored from {source}. Later changes to definitions, quotas, weights and maintenance are lost."
+        );
+        if self.differences.is_empty() {
+            outln!("The tasks and volumes match the restored state.");
+        }
+        for Difference { consequence, object, detail } in &self.differences {
+            let verb = match consequence {
+                Consequence::Delete => "delete",
+                Consequence::Kill => "kill",
+                Consequence::Replace => "replace",
+                Consequence::Start => "start",
+                Consequence::Adopt => "adopt",
+                Consequence::Keep => "keep",
+                Consequence::Unknown => "unknown",
+            };
+            // Frameworks and agents choose their names.
+            outln!("  {verb:8} {}: {detail}", object.escape_debug());
+        }
+    }
+}
+
+fn compare_agents(registry: &Registry, pending: &PendingRestore, state: &GetState) -> Vec<Difference> {
+    let mut differences = Vec::new();
+    let mut missing: BTreeSet<&AgentId> = pending.agents.iter().collect();
+    for agent in state.get_agents.iter().flat_map(|it| &it.agents) {
+        let Some(id) = &agent.agent_info.id else { continue };
+        let hostname = &agent.agent_info.hostname;
+        let mut add = |consequence: Consequence, detail: &str| {
+            differences.push(consequence.of(format!("agent {hostname} ({id})"), detail))
+        };
+        if !missing.remove(id) {
+            add(Consequence::Keep, "it joined or returned after the backup");
+        }
+        if pending.cancelled_drains.contains(id) && agent.deactivated() {
+            add(
+                Consequence::Keep,
+                "its drain was cancelled, and it is deactivated; reactivate it or drain it again",
+            );
+        }
+        let ip = Upid::parse_ip(agent.pid()).map(|pid| pid.address().ip().to_string());
+        let machine = registry.machine(&MachineKey::of(&MachineId { hostname: Some(hostname.clone()), ip }));
+        if machine.is_some_and(|machine| machine.mode() == Mode::Down) {
+            add(
+                Consequence::Kill,
+                "it is shut down with all its tasks, because its machine is down; see `mesos maintenance stop`",
+            );
+        }
+    }
+    registry.gone().for_each(|(id, _)| _ = missing.remove(id));
+    let detail = "it has not reregistered; when it does, its tasks that are newer than the backup are killed";
+    differences.extend(missing.into_iter().map(|id| Consequence::Unknown.of(format!("agent {id}"), detail)));
+    differences
+}

@@ -1,0 +1,267 @@
+//! Compares restored services with the tasks and volumes that the agents report.
+//!
+//! A task does not reveal its definition, so a task that is newer than the backup is replaced. Its volumes are
+//! adopted: their reservation names the instance, and the instance ID names the service.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesos_api::v1::master::response::get_agents::Agent;
+use mesos_api::v1::{self, Offer, Resource, TaskState};
+
+use super::deployment::ActionKind;
+use super::instance::{LocalVolume, instance_of};
+use super::pool::owner_of;
+use super::{Instance, ManagedService, Phase, Services, Task, Timestamp, constraints};
+use crate::definition::PathId;
+use crate::host::{Consequence, Difference, Inventory};
+
+/// The running tasks, by instance ID.
+type RunningTasks<'a> = BTreeMap<&'a str, Vec<&'a v1::Task>>;
+
+/// The resources that are reserved for one instance.
+struct Reservation<'a> {
+    agent: &'a Agent,
+    role: &'a str,
+    volumes: Vec<LocalVolume>,
+}
+
+impl Services {
+    /// Returns what the scheduler will do when it resumes. Updates the instances so that it loses no volume.
+    pub(crate) fn compare(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
+        let mut running = RunningTasks::new();
+        for (id, task) in &inventory.tasks {
+            running.entry(instance_of(id)).or_default().push(task);
+        }
+        let reservations = reservations(inventory);
+        let defined = self.defined();
+        let mut differences = Vec::new();
+        for (instance, reservation) in &reservations {
+            let Some((consequence, detail)) = self.compare_reservation(instance, reservation, &defined)
+            else {
+                continue;
+            };
+            let host = &reservation.agent.agent_info.hostname;
+            let volumes = reservation.volumes.iter().map(|it| format!("volume {}", it.persistence_id));
+            let objects = volumes.chain([format!("reservation of {instance}")]);
+            differences.extend(objects.map(|object| consequence.of(format!("{object} on {host}"), &detail)));
+        }
+        self.update_instances(&running, &reservations, inventory);
+
+        let mut by_service: BTreeMap<Option<PathId>, RunningTasks<'_>> = BTreeMap::new();
+        for (instance, tasks) in running {
+            let service = service_of(instance).filter(|id| defined.contains(id));
+            by_service.entry(service).or_default().insert(instance, tasks);
+        }
+        for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
+            let running = by_service.remove(&Some(id.clone())).unwrap_or_default();
+            differences.extend(compare_tasks(id, managed, &running, inventory));
+        }
+        for (instance, tasks) in by_service.into_values().flatten() {
+            let detail = format!("{} is not defined; deploy it to keep it", name_of(instance));
+            differences
+                .extend(tasks.iter().map(|task| Consequence::Kill.of(inventory.describe(task), &detail)));
+        }
+        differences
+    }
+
+    /// Returns the services that remain when all deployments have finished.
+    fn defined(&self) -> BTreeSet<PathId> {
+        let steps = self.deployments.iter().flat_map(|it| it.steps.iter().skip(it.current));
+        let stops = steps.flat_map(|step| &step.actions).filter(|it| it.kind == ActionKind::Stop);
+        let stopped: BTreeSet<_> = stops.map(|it| &it.id).collect();
+        let remaining = self.all.iter().filter(|(id, it)| !it.is_being_deleted && !stopped.contains(id));
+        remaining.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Adopts a reservation if necessary. Returns `None` if its instance is known and keeps it.
+    fn compare_reservation(
+        &mut self,
+        instance: &str,
+        reservation: &Reservation<'_>,
+        defined: &BTreeSet<PathId>,
+    ) -> Option<(Consequence, String)> {
+        let name = name_of(instance);
+        let known = self.instance(instance);
+        if self.unneeded.contains_key(instance)
+            || known.is_some_and(|(id, it)| it.is_wiped || !defined.contains(id))
+        {
+            return Some((Consequence::Delete, format!("{name} or this instance was deleted")));
+        }
+        if known.is_some() {
+            return None;
+        }
+        let service = service_of(instance).filter(|id| defined.contains(id));
+        Some(match service.and_then(|id| self.adopt(id, instance, reservation)) {
+            Some(()) => (Consequence::Adopt, format!("{name} keeps its data")),
+            None => (
+                Consequence::Keep,
+                format!("unused; to use it, deploy {name} with the same role and volumes before you accept"),
+            ),
+        })
+    }
+
+    /// Adds a stopped instance on existing volumes. Returns `None` if they do not match the definition.
+    fn adopt(&mut self, id: PathId, instance_id: &str, reservation: &Reservation<'_>) -> Option<()> {
+        let managed = self.all.get_mut(&id)?;
+        let service = managed.service().clone();
+        let find = |path: &str| reservation.volumes.iter().find(|it| it.container_path == path).cloned();
+        let volumes: Vec<_> =
+            service.persistent_volumes().into_iter().map(|(path, _)| find(path)).collect::<Option<_>>()?;
+        if volumes.is_empty() || service.role() != Some(reservation.role) {
+            return None;
+        }
+        let info = reservation.agent.agent_info.clone();
+        let domain = info.domain.clone().and_then(|it| it.fault_domain);
+        let offer = Offer {
+            hostname: info.hostname,
+            attributes: info.attributes,
+            domain: info.domain,
+            ..Offer::default()
+        };
+        let instance = Instance {
+            id: instance_id.to_owned(),
+            launches: 1,
+            agent_id: info.id?.to_string(),
+            host: offer.hostname.clone(),
+            agent_address: libprocess::Upid::parse_ip(reservation.agent.pid()).map(|pid| pid.address().ip()),
+            region: domain.as_ref().map(|it| it.region.name.clone()),
+            zone: domain.map(|it| it.zone.name),
+            role: reservation.role.to_owned(),
+            version: managed.latest(),
+            config: managed.latest_config(),
+            staged_at: managed.latest(),
+            fields: constraints::fields(&service, &offer),
+            tasks: service
+                .tasks()
+                .iter()
+                .map(|it| Task::new(it.name, Vec::new(), false, Timestamp(0)))
+                .collect(),
+            volumes,
+            phase: Phase::Waiting,
+            is_wiped: false,
+            spare_since: None,
+            has_been_healthy: false,
+            awaits_check: false,
+            is_ready: false,
+            readiness: None,
+        };
+        managed.instances.insert(instance.id.clone(), instance);
+        self.owners.insert(instance_id.to_owned(), id);
+        Some(())
+    }
+
+    /// Applies what has happened to the stored instances since the backup.
+    fn update_instances(
+        &mut self,
+        running: &RunningTasks<'_>,
+        reservations: &BTreeMap<&str, Reservation<'_>>,
+        inventory: &Inventory<'_>,
+    ) {
+        for managed in self.all.values_mut() {
+            managed.instances.retain(|id, instance| {
+                if is_current(instance, inventory) {
+                    return true;
+                }
+                self.dirty.instances.insert(id.clone());
+                // `retire` destroys the volumes of an instance that never ran, but it may have run since the backup.
+                instance.tasks.iter_mut().for_each(|task| _ = task.started_at.get_or_insert(inventory.now));
+                if !inventory.agents.contains_key(instance.agent_id.as_str()) {
+                    return true;
+                }
+                if !reservations.contains_key(id.as_str()) {
+                    self.owners.remove(id);
+                    return false;
+                }
+                if !instance.is_wiped {
+                    await_relaunch(
+                        instance,
+                        running.get(id.as_str()).and_then(|it| it.first().copied()),
+                        inventory.now,
+                    );
+                }
+                true
+            });
+        }
+    }
+}
+
+/// Marks an instance as stopped. `newer` is a task of a later launch, which will be killed as an orphan.
+fn await_relaunch(instance: &mut Instance, newer: Option<&v1::Task>, now: Timestamp) {
+    instance.phase = Phase::Waiting;
+    instance.tasks.iter_mut().for_each(|task| task.state = Some(TaskState::TaskKilled));
+    if let Some(launch) = newer.and_then(|it| it.task_id.as_str().rsplit('.').next()?.parse().ok()) {
+        // The next task gets an unused ID, and `mark_spares` prefers the volumes that were in use.
+        (instance.launches, instance.spare_since) = (launch, None);
+        instance.tasks.iter_mut().for_each(|task| task.since = now);
+    }
+}
+
+/// Returns whether the instance's stored launch is still running.
+fn is_current(instance: &Instance, inventory: &Inventory<'_>) -> bool {
+    !instance.is_waiting()
+        && instance.tasks.iter().any(|it| inventory.tasks.contains_key(instance.task_id(it).as_str()))
+}
+
+fn compare_tasks(
+    id: &PathId,
+    managed: &ManagedService,
+    running: &RunningTasks<'_>,
+    inventory: &Inventory<'_>,
+) -> Vec<Difference> {
+    let stays = |it: &Instance| {
+        is_current(it, inventory) && !it.is_being_killed() && it.config == managed.latest_config()
+    };
+    let (kept, others): (Vec<_>, Vec<_>) =
+        running.iter().partition(|(instance, _)| managed.instances.get(**instance).is_some_and(stays));
+    let (wanted, version) = (managed.service().instances(), managed.latest());
+    let mut differences = Vec::new();
+    for (n, (_, tasks)) in others.into_iter().enumerate() {
+        let (consequence, detail) = match kept.len() + n < wanted {
+            true => (
+                Consequence::Replace,
+                format!("restarts with, or rolls back to, {id} as defined at {version}"),
+            ),
+            false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
+        };
+        differences.extend(tasks.iter().map(|task| consequence.of(inventory.describe(task), &detail)));
+    }
+    let object = format!("{} {id}", if managed.service().is_pod() { "pod" } else { "app" });
+    if kept.len() > wanted {
+        differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
+    } else if running.len() < wanted {
+        let detail = format!("scales from {} to {wanted}, as defined at {version}", running.len());
+        differences.push(Consequence::Start.of(object, detail));
+    }
+    differences
+}
+
+/// Returns the scheduler's reservations, by instance ID.
+fn reservations<'a>(inventory: &Inventory<'a>) -> BTreeMap<&'a str, Reservation<'a>> {
+    let mut all = BTreeMap::new();
+    for &agent in inventory.agents.values() {
+        for resource in &agent.total_resources {
+            let own = resource.reservations.last().filter(|it| it.principal() == inventory.principal);
+            if let (Some(own), Some(instance)) = (own, owner_of(&resource.reservations)) {
+                let empty = Reservation { agent, role: own.role(), volumes: Vec::new() };
+                all.entry(instance).or_insert(empty).volumes.extend(local_volume(resource));
+            }
+        }
+    }
+    all
+}
+
+fn local_volume(resource: &Resource) -> Option<LocalVolume> {
+    let disk = resource.disk.as_ref()?;
+    let persistence_id = disk.persistence.as_ref()?.id.clone();
+    let uuid = persistence_id.rsplit('#').next()?.to_owned();
+    Some(LocalVolume { container_path: disk.volume.as_ref()?.container_path.clone(), uuid, persistence_id })
+}
+
+/// Returns `/shop/web` for `shop_web.instance-<uuid>`.
+fn name_of(instance: &str) -> String {
+    format!("/{}", instance.rsplit_once(".instance-").map_or(instance, |(name, _)| name).replace('_', "/"))
+}
+
+fn service_of(instance: &str) -> Option<PathId> {
+    PathId::resolve(&name_of(instance), &PathId::root()).ok()
+}

@@ -1,0 +1,83 @@
+//! Schedulers whose entries are older than their tasks.
+
+use mesos_api::v1::master::response::get_agents::Agent;
+use mesos_api::v1::{self, AgentInfo};
+
+use super::*;
+use crate::host::Consequence::{self, *};
+use crate::host::Inventory;
+
+/// Compares the stored entries with agent `a`, and commits the writes. Returns the sorted consequences.
+fn compare(world: &mut ServicesFixture) -> Vec<Consequence> {
+    let agent_info = AgentInfo { id: Some("a".into()), ..AgentInfo::default() };
+    let agent = Agent { agent_info, total_resources: world.agents["a"].clone(), ..Agent::default() };
+    let task = |id: &String| v1::Task { task_id: id.as_str().into(), ..v1::Task::default() };
+    let tasks: Vec<_> = world.tasks.keys().map(task).collect();
+    let tasks = tasks.iter().map(|it| (it.task_id.as_str(), it)).collect();
+    let inventory = Inventory { tasks, agents: [("a", &agent)].into(), principal: "", now: world.now };
+    world.services = Services::load(world.stored.clone()).unwrap();
+    let mut consequences: Vec<_> =
+        world.services.compare(&inventory).iter().map(|it| it.consequence).collect();
+    world.act();
+    consequences.sort();
+    consequences
+}
+
+fn deploy(world: &mut ServicesFixture, definitions: Value) {
+    world.update(definitions, false).unwrap();
+    world.settle();
+}
+
+#[test]
+fn the_differences_predict_what_the_scheduler_does() {
+    let app = |id: &str, cmd: &str| json!({"id": id, "cmd": cmd});
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([app("/same", "same"), app("/web", "v1"), app("/deleted", "deleted")]));
+    assert_eq!(compare(&mut world), []);
+    let backup = world.stored.clone();
+    world.remove("/deleted");
+    deploy(&mut world, json!([app("/web", "v2"), app("/new", "new")]));
+    world.stored = backup;
+    assert_eq!(compare(&mut world), [Kill, Replace, Start]);
+    world.restart();
+    world.settle();
+    assert_eq!(world.commands(), ["deleted", "same", "v1"]);
+    assert_eq!(compare(&mut world), []);
+}
+
+#[test]
+fn a_redeployed_app_adopts_the_volume_that_is_newer_than_the_backup() {
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([database("a", 1)]));
+    let resources = world.agents.clone();
+    world.stored.clear();
+    assert_eq!(compare(&mut world), [Kill, Keep, Keep]);
+    world.update(json!([database("b", 1)]), false).unwrap();
+    assert_eq!(compare(&mut world), [Replace, Adopt, Adopt]);
+    world.restart();
+    world.settle();
+    assert_eq!((world.commands(), &world.agents), (vec!["b"], &resources));
+}
+
+#[test]
+fn an_instance_that_first_ran_after_the_backup_keeps_its_volume() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([database("a", 1)]), false).unwrap();
+    let task = world.offer().remove(0);
+    let (backup, resources) = (world.stored.clone(), world.agents.clone());
+    world.send_status(&task, TaskState::TaskRunning);
+    deploy(&mut world, json!([database("b", 1)]));
+    world.stored = backup;
+    assert_eq!(compare(&mut world), [Replace]);
+    world.restart();
+    world.settle();
+    assert_eq!((world.commands(), &world.agents), (vec!["a"], &resources));
+}
+
+#[test]
+fn a_pending_deletion_lists_the_volume_and_the_reservation() {
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([database("a", 1)]));
+    world.remove("/db");
+    assert_eq!(compare(&mut world), [Delete, Delete, Kill]);
+}
