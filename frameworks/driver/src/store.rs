@@ -82,6 +82,8 @@ fn read<T: DeserializeOwned>(answer: Response) -> Result<T, StoreError> {
         StatusCode::NOT_FOUND => {
             StoreError::Refused("these masters have no framework state store".to_owned())
         }
+        // This process stalled in the middle of the request.
+        StatusCode::REQUEST_TIMEOUT => StoreError::Unavailable(why),
         // Leadership has changed or is about to.
         status if status.is_server_error() || status.is_redirection() => StoreError::Unavailable(why),
         _ => StoreError::Refused(why),

@@ -36,6 +36,7 @@ pub(crate) struct ParticlesScheduler {
 }
 
 impl Scheduler for ParticlesScheduler {
+    const LAUNCH_BACKOFF: bool = true;
     const RECONCILIATION: Option<ReconciliationSchedule> =
         Some(ReconciliationSchedule::every(Duration::from_secs(15)));
 

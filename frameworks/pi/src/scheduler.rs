@@ -28,6 +28,7 @@ pub(crate) struct PiScheduler {
 }
 
 impl Scheduler for PiScheduler {
+    const LAUNCH_BACKOFF: bool = true;
     const RECONCILIATION: Option<ReconciliationSchedule> =
         Some(ReconciliationSchedule::every(Duration::from_secs(15)));
 

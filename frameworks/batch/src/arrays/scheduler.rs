@@ -58,6 +58,7 @@ pub(super) struct ArrayScheduler {
 type Calls<'a> = SchedulerCalls<'a, ArrayScheduler>;
 
 impl Scheduler for ArrayScheduler {
+    const LAUNCH_BACKOFF: bool = true;
     const RECONCILIATION: Option<ReconciliationSchedule> =
         Some(ReconciliationSchedule::every(RECONCILIATION_INTERVAL));
 

@@ -7,8 +7,8 @@ use libprocess::Promise;
 use mesos_api::resources::Resources;
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{
-    ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskGroupInfo, TaskId, TaskInfo, TaskState, TaskStatus,
-    executor_info, task_status,
+    AgentId, ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskGroupInfo, TaskId, TaskInfo, TaskState,
+    TaskStatus, executor_info, task_status,
 };
 use mesos_driver::run::NoMaster;
 use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
@@ -21,6 +21,8 @@ const OFFER_FILTER: Duration = Duration::from_secs(5);
 const RECONCILIATION_INTERVAL: Duration = Duration::from_secs(15);
 /// How long to wait for an agent to resend a terminal update. Its first retry is after 10 s.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(15);
+/// Interval between kills of a task that has exceeded `kill_after`.
+const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Resources for a task group's executor.
 const EXECUTOR_RESOURCES: &str = "cpus:0.1;mem:32;disk:10";
 
@@ -31,6 +33,8 @@ pub(super) struct ExecuteScheduler {
     /// Tasks that have not been launched, with their resource requirements.
     waiting: Vec<(TaskInfo, Resources)>,
     follow: Box<dyn FnMut(&Event) + Send>,
+    /// The agent of each launched task. Without it, a new leader answers no reconciliation while any agent is missing.
+    launched: BTreeMap<TaskId, AgentId>,
     /// Tasks whose `kill_after` timer has been started.
     timed: BTreeSet<TaskId>,
     /// The terminal status of each terminated task.
@@ -65,10 +69,8 @@ impl Scheduler for ExecuteScheduler {
 
     /// Reconciles the launched tasks that have not terminated.
     fn reconcile(&mut self, calls: &mut Calls<'_>) {
-        let waits = |id: &TaskId| self.waiting.iter().any(|(task, _)| task.task_id == *id);
-        let launched = self.options.tasks.iter().map(|task| &task.task_id);
-        let launched = launched.filter(|id| !self.ended.contains_key(*id) && !waits(id));
-        calls.reconcile_tasks(launched.map(|id| (id.clone(), None)).collect());
+        let active = self.launched.iter().filter(|(id, _)| !self.ended.contains_key(*id));
+        calls.reconcile_tasks(active.map(|(id, agent)| (id.clone(), Some(agent.clone()))).collect());
     }
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
@@ -111,7 +113,15 @@ impl ExecuteScheduler {
         };
         let waiting = options.tasks.iter().map(needed).collect::<Result<_, _>>()?;
         let (timed, ended) = (BTreeSet::new(), BTreeMap::new());
-        Ok(ExecuteScheduler { options, waiting, follow, timed, ended, done: Some(done) })
+        Ok(ExecuteScheduler {
+            options,
+            waiting,
+            follow,
+            launched: BTreeMap::new(),
+            timed,
+            ended,
+            done: Some(done),
+        })
     }
 
     /// Reports an update, unless its task has already terminated.
@@ -132,7 +142,15 @@ impl ExecuteScheduler {
             && status.state() == TaskState::TaskRunning
             && self.timed.insert(status.task_id.clone())
         {
-            calls.after(time, move |_, calls| calls.kill(status.task_id, status.agent_id, None));
+            calls.after(time, move |scheduler, calls| scheduler.kill(calls, status.task_id));
+        }
+    }
+
+    /// Kills a task repeatedly until it has terminated, because a kill is lost in a master failover.
+    fn kill(&self, calls: &mut Calls<'_>, id: TaskId) {
+        if !self.ended.contains_key(&id) {
+            calls.kill(id.clone(), self.launched.get(&id).cloned(), None);
+            calls.after(KILL_RETRY_INTERVAL, move |scheduler, calls| scheduler.kill(calls, id));
         }
     }
 
@@ -192,6 +210,7 @@ impl ExecuteScheduler {
     }
 
     fn report_launch(&mut self, task: &TaskInfo, offer: &Offer, executor: &str) {
+        self.launched.insert(task.task_id.clone(), offer.agent_id.clone());
         (self.follow)(&Event::Launched {
             task: task.task_id.clone(),
             agent: offer.agent_id.clone(),

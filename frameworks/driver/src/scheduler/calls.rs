@@ -63,6 +63,12 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
             self.report_lost(operations);
             return;
         }
+        for operation in &operations {
+            let group = operation.launch_group.iter().flat_map(|it| &it.task_group.tasks);
+            for task in operation.launch.iter().flat_map(|it| &it.task_infos).chain(group) {
+                self.expect_update(&task.task_id, Some(&task.agent_id));
+            }
+        }
         let accept = v1_call::Accept { offer_ids: offers, operations, filters };
         self.call(call::Type::Accept, |call| call.accept = Some(accept));
     }
@@ -76,6 +82,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
 
     /// Kills a task. `kill_policy` optionally overrides its grace period.
     pub fn kill(&mut self, task_id: TaskId, agent_id: Option<AgentId>, kill_policy: Option<KillPolicy>) {
+        self.expect_update(&task_id, agent_id.as_ref());
         let kill = v1_call::Kill { task_id, agent_id, kill_policy };
         self.call(call::Type::Kill, |call| call.kill = Some(kill));
     }
@@ -172,6 +179,7 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
     /// Requests reconciliation of `tasks`, or of all tasks if it is empty. The results arrive as status
     /// updates.
     pub fn reconcile(&mut self, tasks: Vec<(TaskId, Option<AgentId>)>) {
+        tasks.iter().for_each(|(task, agent)| self.expect_update(task, agent.as_ref()));
         let tasks = tasks
             .into_iter()
             .map(|(task_id, agent_id)| v1_call::reconcile::Task { task_id, agent_id })
@@ -291,6 +299,13 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
     /// Whether the framework is registered with a master now.
     pub fn is_connected(&self) -> bool {
         self.session.is_connected()
+    }
+
+    /// Has the driver reconcile a task unless a status update arrives soon.
+    fn expect_update(&mut self, task: &TaskId, agent: Option<&AgentId>) {
+        if S::RECONCILIATION.is_some() {
+            self.session.unconfirmed.insert(task.clone(), agent.cloned());
+        }
     }
 
     fn call(&mut self, kind: call::Type, complete: impl FnOnce(&mut mesos_api::v0::scheduler::Call)) {

@@ -2,6 +2,7 @@
 
 mod calls;
 mod handle;
+mod launch_backoff;
 mod process;
 mod reconciliation;
 mod session;
@@ -55,6 +56,11 @@ pub use reconciliation::ReconciliationSchedule;
 pub trait Scheduler: Sized + Send + 'static {
     /// When the driver calls [`reconcile`](Self::reconcile). By default it never does.
     const RECONCILIATION: Option<ReconciliationSchedule> = None;
+
+    /// Whether the driver declines an agent's offers for a while after a task has failed or was dropped there: for
+    /// 100 ms, doubling up to 2 s, until a task finishes on that agent. For schedulers that retry tasks and have no
+    /// backoff of their own.
+    const LAUNCH_BACKOFF: bool = false;
 
     /// Called when the master has registered the framework under `id`.
     fn registered(&mut self, calls: &mut SchedulerCalls<'_, Self>, id: &FrameworkId, master: &MasterInfo) {

@@ -14,8 +14,10 @@ use mesos_auth::cram_md5::AuthenticationError;
 use mesos_auth::{Account, cram_md5};
 use mesos_detector::{Follower, Leader, Masters, RetryAfter};
 
+use super::launch_backoff::LaunchBackoff;
+use super::reconciliation::UnconfirmedTasks;
 use super::session::{Registration, Session};
-use super::{Scheduler, SchedulerCalls, SchedulerOptions};
+use super::{Scheduler, SchedulerCalls, SchedulerOptions, refuse_for};
 use crate::Outcome;
 use crate::backoff::{REGISTRATION_BACKOFF_MAX, spread_over};
 
@@ -23,6 +25,8 @@ use crate::backoff::{REGISTRATION_BACKOFF_MAX, spread_over};
 const FIRST_CHECK: Duration = Duration::from_millis(800);
 /// The time between later checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Agents that are lost within this time share one reconciliation.
+const AGENT_LOSS_WINDOW: Duration = Duration::from_millis(50);
 
 /// The error that a master sends to a driver whose connection it has lost.
 const FRAMEWORK_DISCONNECTED: &str = "Framework disconnected";
@@ -41,6 +45,9 @@ pub struct SchedulerProcess<S: Scheduler> {
     has_begun: bool,
     /// Identifies the current registration, so that reconciliation timers of earlier registrations are ignored.
     n_registrations: u64,
+    /// Whether a reconciliation is scheduled because an agent was lost.
+    is_agent_loss_pending: bool,
+    launch_backoff: LaunchBackoff,
     ended: Option<Promise<Outcome>>,
 }
 
@@ -99,6 +106,8 @@ impl<S: Scheduler> SchedulerProcess<S> {
             authenticated_with: None,
             has_begun: false,
             n_registrations: 0,
+            is_agent_loss_pending: false,
+            launch_backoff: LaunchBackoff::default(),
             ended: Some(promise),
         };
         (process, future)
@@ -125,6 +134,9 @@ impl<S: Scheduler> SchedulerProcess<S> {
             return;
         }
         self.follow(ctx);
+        if S::RECONCILIATION.is_some() {
+            self.reconcile_overdue(ctx);
+        }
         ctx.delay(FIRST_CHECK, |process, ctx| process.check_for_master(FIRST_CHECK, ctx));
     }
 
@@ -332,11 +344,42 @@ impl<S: Scheduler> SchedulerProcess<S> {
         });
     }
 
+    /// Periodically reconciles the tasks whose status update is overdue.
+    fn reconcile_overdue(&mut self, ctx: &mut Context<Self>) {
+        if self.session.is_connected() {
+            let tasks = self.session.unconfirmed.take_overdue();
+            self.with(ctx, |_, calls| calls.reconcile_tasks(tasks));
+        }
+        ctx.delay(UnconfirmedTasks::CHECK_INTERVAL, Self::reconcile_overdue);
+    }
+
+    /// A new leader sends no updates for the tasks of an agent that never reregistered, because it does not know them.
+    fn reconcile_after_agent_loss(&mut self, ctx: &mut Context<Self>) {
+        if std::mem::replace(&mut self.is_agent_loss_pending, true) {
+            return;
+        }
+        ctx.delay(AGENT_LOSS_WINDOW, |process, ctx| {
+            process.is_agent_loss_pending = false;
+            let tasks = process.session.unconfirmed.take_all();
+            process.with(ctx, |_, calls| calls.reconcile_tasks(tasks));
+        });
+    }
+
     fn resource_offers(&mut self, from: &Upid, message: ResourceOffersMessage, ctx: &mut Context<Self>) {
         if self.session.is_registered_with(from) {
             tracing::debug!(offers = message.offers.len(), "offers received");
             self.session.offered(&message.offers, message.pids);
-            self.with(ctx, |scheduler, calls| scheduler.resource_offers(calls, message.offers));
+            let mut offers = message.offers;
+            offers.retain(|offer| {
+                let Some(wait) = self.launch_backoff.remaining(&offer.agent_id, ctx.now()) else {
+                    return true;
+                };
+                self.with(ctx, |_, calls| calls.decline(vec![offer.id.clone()], Some(refuse_for(wait))));
+                false
+            });
+            if !offers.is_empty() {
+                self.with(ctx, |scheduler, calls| scheduler.resource_offers(calls, offers));
+            }
         }
     }
 
@@ -360,6 +403,12 @@ impl<S: Scheduler> SchedulerProcess<S> {
         status.timestamp = status.timestamp.or(Some(update.timestamp));
         status.agent_id = status.agent_id.or(update.slave_id);
         status.executor_id = status.executor_id.or(update.executor_id);
+        self.session.unconfirmed.confirm(&status.task_id);
+        if S::LAUNCH_BACKOFF
+            && let Some(agent) = &status.agent_id
+        {
+            self.launch_backoff.record(agent, status.state(), ctx.now());
+        }
         let acknowledgement =
             super::calls::acknowledgement(&status).filter(|_| self.options.implicit_acknowledgements);
         self.with(ctx, |scheduler, calls| scheduler.status_update(calls, status));
@@ -371,6 +420,8 @@ impl<S: Scheduler> SchedulerProcess<S> {
     fn lost_agent(&mut self, from: &Upid, message: LostSlaveMessage, ctx: &mut Context<Self>) {
         if self.session.is_registered_with(from) {
             self.session.agent_lost(&message.slave_id);
+            self.launch_backoff.reset(&message.slave_id);
+            self.reconcile_after_agent_loss(ctx);
             self.with(ctx, |scheduler, calls| scheduler.agent_lost(calls, &message.slave_id));
         }
     }

@@ -1,5 +1,6 @@
 //! Periodic task reconciliation. See "Task Reconciliation" in Apache Mesos's `docs/reconciliation.md`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesos_api::v1::{AgentId, TaskId};
@@ -14,7 +15,10 @@ const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// When the driver calls [`Scheduler::reconcile`].
 ///
 /// The first round runs right after each registration or reregistration. Later rounds follow with exponential backoff.
-/// One round is not enough: a new leader does not answer for a task until the task's agent has reregistered.
+///
+/// A new leader does not answer for a task until the task's agent has reregistered or is marked unreachable. Between
+/// rounds, the driver therefore reconciles every task whose launch, kill or reconciliation has not been followed by a
+/// status update: within 4 s, and immediately when an agent is lost.
 ///
 /// # Examples
 ///
@@ -60,6 +64,39 @@ impl ReconciliationSchedule {
     /// The interval that follows round number `round`, counted from 0.
     pub(super) fn interval_after(self, round: u32) -> Duration {
         self.first_interval.saturating_mul(2u32.saturating_pow(round)).min(self.max_interval)
+    }
+}
+
+/// The tasks that have had no status update since they were last launched, killed or reconciled.
+#[derive(Default)]
+pub(super) struct UnconfirmedTasks {
+    recent: BTreeMap<TaskId, Option<AgentId>>,
+    /// Added before the last call of `take_overdue`.
+    older: BTreeMap<TaskId, Option<AgentId>>,
+}
+
+impl UnconfirmedTasks {
+    /// The interval between calls of `take_overdue`.
+    pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+    pub(super) fn insert(&mut self, task: TaskId, agent: Option<AgentId>) {
+        self.older.remove(&task);
+        self.recent.insert(task, agent);
+    }
+
+    pub(super) fn confirm(&mut self, task: &TaskId) {
+        self.recent.remove(task);
+        self.older.remove(task);
+    }
+
+    /// Removes the tasks that were already unconfirmed at the previous call.
+    pub(super) fn take_overdue(&mut self) -> Vec<(TaskId, Option<AgentId>)> {
+        std::mem::replace(&mut self.older, std::mem::take(&mut self.recent)).into_iter().collect()
+    }
+
+    pub(super) fn take_all(&mut self) -> Vec<(TaskId, Option<AgentId>)> {
+        let UnconfirmedTasks { recent, older } = std::mem::take(self);
+        older.into_iter().chain(recent).collect()
     }
 }
 

@@ -7,6 +7,8 @@ use mesos_api::v0::scheduler::{Call, call};
 use mesos_api::v1::scheduler::{OfferConstraints, call as v1_call};
 use mesos_api::v1::{AgentId, FrameworkId, FrameworkInfo, Offer, framework_info};
 
+use super::reconciliation::UnconfirmedTasks;
+
 /// The connection and the identity of one framework.
 pub(super) struct Session {
     /// The leader.
@@ -27,6 +29,7 @@ pub(super) struct Session {
     /// Agent addresses, for sending framework messages directly. Every offer and update carries one and few
     /// are used, so they are parsed lazily.
     agents: HashMap<AgentId, String>,
+    pub(super) unconfirmed: UnconfirmedTasks,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,6 +69,7 @@ impl Session {
             constraints: None,
             has_changed: false,
             agents: HashMap::new(),
+            unconfirmed: UnconfirmedTasks::default(),
         }
     }
 

@@ -13,4 +13,5 @@ mod failover;
 mod failover_simulated;
 mod hello_example;
 mod panics;
+mod reconciliation;
 mod scheduler_driver;
