@@ -91,7 +91,6 @@ fn launch(
         started_at: None,
         completed_at: None,
         killed_at: None,
-        unreachable_since: None,
     });
     Some(task)
 }

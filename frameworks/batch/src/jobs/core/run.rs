@@ -13,6 +13,8 @@ use super::Overrides;
 const TASKS: usize = 10;
 /// The delay before a failed task is retried.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+/// The delay before a dropped task is launched again.
+const RELAUNCH_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 
 /// An unfinished run. It is persisted before its tasks are launched.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -29,6 +31,10 @@ pub(crate) struct Run {
     pub(crate) n_failed: u32,
     /// When the run started waiting for an offer. In the future during backoff.
     pub(crate) waits_since: Timestamp,
+    /// The backoff after a dropped task: how many milliseconds after `waits_since` the next launch may happen. Unlike
+    /// the backoff after a failure, it counts toward the job's launch timeout.
+    #[serde(default)]
+    relaunch_after_ms: u64,
     /// Set once the run has been stopped.
     pub(crate) is_stopped: bool,
 }
@@ -47,8 +53,6 @@ pub(crate) struct Task {
     pub(crate) completed_at: Option<Timestamp>,
     #[serde(skip)]
     pub(crate) killed_at: Option<Timestamp>,
-    #[serde(skip)]
-    pub(crate) unreachable_since: Option<Timestamp>,
 }
 
 /// The status of a run, in Metronome's terms.
@@ -73,6 +77,7 @@ impl Run {
             n_launched: 0,
             n_failed: 0,
             waits_since: now,
+            relaunch_after_ms: 0,
             is_stopped: false,
         }
     }
@@ -96,15 +101,23 @@ impl Run {
 
     /// Returns whether the run needs an offer now.
     pub(crate) fn wants_offer(&self, now: Timestamp) -> bool {
-        self.task().is_none() && self.waits_since <= now
+        self.task().is_none() && self.waits_since.0.saturating_add(self.relaunch_after_ms) <= now.0
     }
 
     pub(crate) fn launched(&mut self, task: Task) {
         self.n_launched += 1;
+        self.relaunch_after_ms = 0;
         self.tasks.push(task);
         if self.tasks.len() > TASKS {
             self.tasks.remove(0);
         }
+    }
+
+    /// Schedules another launch after a task was dropped, with exponential backoff.
+    pub(crate) fn delay_relaunch(&mut self, now: Timestamp) {
+        let n_dropped = self.n_launched.saturating_sub(self.n_failed);
+        let secs = RELAUNCH_BACKOFF.after(n_dropped.saturating_sub(1)).delay().as_secs();
+        self.relaunch_after_ms = now.after_secs(secs).0.saturating_sub(self.waits_since.0);
     }
 
     /// Schedules a retry with exponential backoff, starting at one second.

@@ -7,16 +7,15 @@ use super::{Jobs, Kill, Stage};
 
 /// The kill retry interval, in seconds.
 const KILL_RETRY_SECS: u64 = 30;
-/// A task that is unreachable for this many seconds counts as failed.
-const UNREACHABLE_MAX: u64 = 10 * 60;
 
 impl Jobs {
     /// Handles a status update.
     pub(in crate::jobs) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
         let (task_id, state) = (status.task_id.to_string(), status.state());
         let Some(id) = self.owners.get(&task_id).cloned() else {
-            // Kill the orphan: its job was deleted, or its agent was unreachable for too long.
-            if !state.is_terminal()
+            // Kill the orphan: its job was deleted, or its agent was unreachable. The master would answer the
+            // kill of an inactive task with the same update, in an endless loop.
+            if is_active(state)
                 && let Some(agent) = &status.agent_id
             {
                 self.kills.push(Kill { task_id, agent_id: agent.to_string(), grace_secs: None });
@@ -28,20 +27,17 @@ impl Jobs {
             task.state = state.as_str_name().to_owned();
             self.dirty_runs.insert(id.clone());
         }
-        match state {
-            TaskState::TaskRunning => {
-                task.started_at.get_or_insert(now);
-                task.unreachable_since = None;
-                // Resend the kill, which is lost if it was sent while disconnected from the master.
-                if task.killed_at.is_some() && status.reason() == task_status::Reason::Reconciliation {
-                    self.kill(&id, now);
-                }
-            }
-            TaskState::TaskUnreachable => _ = task.unreachable_since.get_or_insert(now),
-            state if state.is_terminal() || matches!(state, TaskState::TaskLost | TaskState::TaskUnknown) => {
-                self.task_terminated(&id, state, status.message(), now);
-            }
-            _ => {}
+        if state == TaskState::TaskRunning {
+            task.started_at.get_or_insert(now);
+        }
+        if state == TaskState::TaskUnreachable {
+            let message = format!("its agent {} is unreachable", task.host);
+            self.task_terminated(&id, state, &message, now);
+        } else if !is_active(state) {
+            self.task_terminated(&id, state, status.message(), now);
+        } else if task.killed_at.is_some() && status.reason() == task_status::Reason::Reconciliation {
+            // Resend the kill, which is lost if it was sent while disconnected from the master.
+            self.kill(&id, now);
         }
     }
 
@@ -60,8 +56,10 @@ impl Jobs {
         if run.is_stopped {
             return self.finish(id, false, "stopped", now);
         }
-        if is_lost_launch(state, has_run) {
-            return;
+        // Only TASK_DROPPED guarantees that the command never started. After TASK_LOST, TASK_GONE or TASK_UNKNOWN,
+        // the TASK_RUNNING update may be what was lost, so another launch must count as a retry.
+        if state == TaskState::TaskDropped && !has_run {
+            return run.delay_relaunch(now);
         }
         run.n_failed += 1;
         let Some(record) = self.jobs.get(&run.job) else { return };
@@ -78,18 +76,11 @@ impl Jobs {
     /// Starts due runs and enforces timeouts. Call this about once per second.
     pub(in crate::jobs) fn tick(&mut self, now: Timestamp) {
         self.start_scheduled(now);
-        let (mut kill, mut expired, mut lost) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut kill, mut expired) = (Vec::new(), Vec::new());
         for run in self.runs.values() {
             let delay = self.jobs.get(&run.job).map_or(0, |record| record.job.max_launch_delay);
             let is_late = run.stage() != Stage::Active && now.secs_since(run.waits_since) >= delay;
             match run.task() {
-                Some(task)
-                    if task
-                        .unreachable_since
-                        .is_some_and(|since| now.secs_since(since) >= UNREACHABLE_MAX) =>
-                {
-                    lost.push(run.id.clone());
-                }
                 Some(task) if task.killed_at.is_some_and(|at| now.secs_since(at) >= KILL_RETRY_SECS) => {
                     kill.push(run.id.clone())
                 }
@@ -106,14 +97,6 @@ impl Jobs {
                 Some(_) => self.stop(&id, now),
                 None => self.finish(&id, false, "timed out waiting for a matching offer", now),
             }
-        }
-        for id in lost {
-            self.task_terminated(
-                &id,
-                TaskState::TaskUnreachable,
-                "its agent was unreachable for too long",
-                now,
-            );
         }
     }
 
@@ -137,7 +120,7 @@ impl Jobs {
     }
 }
 
-/// Returns whether a task was lost before it started, which does not count as a failure.
-fn is_lost_launch(state: TaskState, has_run: bool) -> bool {
-    !has_run && matches!(state, TaskState::TaskDropped | TaskState::TaskLost | TaskState::TaskUnknown)
+/// Returns whether a task in this state exists on a reachable agent.
+fn is_active(state: TaskState) -> bool {
+    !state.is_terminal() && !matches!(state, TaskState::TaskUnreachable | TaskState::TaskUnknown)
 }

@@ -156,6 +156,7 @@ fn a_failed_run_is_retried_with_backoff_up_to_the_limit() {
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
     world.send_status(&task[0], TaskState::TaskDropped);
+    world.wait(1);
     assert_eq!(world.run_all(TaskState::TaskFinished), ["a"]);
     assert_eq!(world.jobs.get("a").unwrap().history.failures.count, 1);
 }
@@ -243,6 +244,45 @@ fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
 
 fn start(world: &mut JobsFixture, job: &str) -> Result<String, JobError> {
     world.jobs.start(job, Overrides::default(), world.now)
+}
+
+#[test]
+fn a_dropped_task_is_relaunched_with_backoff_until_the_launch_timeout() {
+    let mut world = JobsFixture::new([job("a", &[])]);
+    let run = start(&mut world, "a").unwrap();
+    let (mut launches, mut stored) = (Vec::new(), BTreeMap::new());
+    for second in 0..60 {
+        if let Some(task) = world.launch().pop() {
+            launches.push(second);
+            world.send_status(&task, TaskState::TaskDropped);
+        }
+        assert!(!world.jobs.wants_offers(world.now));
+        world.restart(&mut stored);
+        world.wait(1);
+    }
+    assert_eq!(launches, [0, 1, 3, 7, 15, 30, 45]);
+    assert!(world.jobs.run(&run).is_none());
+}
+
+#[test]
+fn a_task_that_may_have_started_runs_again_only_as_a_retry() {
+    use TaskState::{TaskGone, TaskLost, TaskUnknown, TaskUnreachable};
+    for state in [TaskLost, TaskGone, TaskUnknown, TaskUnreachable] {
+        for times in [0, 1] {
+            let retry = Retry { times: Some(times), within_secs: None };
+            let mut world = JobsFixture::new([Job { retry, ..job("a", &[]) }]);
+            let run = start(&mut world, "a").unwrap();
+            let task = world.launch().remove(0);
+            world.send_status(&task, state);
+            assert_eq!(world.jobs.run(&run).is_some(), times == 1, "{state:?}");
+            world.wait(1);
+            assert_eq!(world.launch().len(), times as usize, "{state:?}");
+            world.send_status(&task, state);
+            assert!(world.jobs.take_kills().is_empty(), "{state:?}");
+            world.send_status(&task, TaskState::TaskRunning);
+            assert_eq!(world.jobs.take_kills().len(), 1, "a task that returns is killed");
+        }
+    }
 }
 
 #[test]
