@@ -28,6 +28,10 @@ const TICK: Duration = Duration::from_secs(1);
 const IDLE_FILTER: Duration = Duration::from_secs(120);
 /// The offer filter duration for an offer that fits no waiting instance.
 const SHORT_FILTER: Duration = Duration::from_secs(5);
+/// The interval between reconciliations of unreachable tasks.
+const UNREACHABLE_INTERVAL: Duration = Duration::from_secs(5);
+/// How long after the loss of an agent its instances are expected in the launch queue.
+const REVIVE_AFTER: Duration = Duration::from_millis(500);
 /// The delay that batches endpoint changes into one publication.
 const PUBLISH_AFTER: Duration = Duration::from_millis(100);
 /// The heartbeat interval of the endpoints stream.
@@ -189,6 +193,7 @@ impl Scheduler for Marathon {
         self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);
+        calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_>, master: &MasterInfo) {
@@ -254,6 +259,13 @@ impl Scheduler for Marathon {
     }
 
     fn agent_lost(&mut self, calls: &mut Calls<'_>, agent: &AgentId) {
+        // The replacements must not wait for offers that were declined for another service.
+        calls.after(REVIVE_AFTER, |_, calls| {
+            let roles = calls.offered_roles();
+            if !roles.is_empty() {
+                calls.revive(roles);
+            }
+        });
         let resident = self.services.resident_tasks(|instance| instance.agent_id == agent.as_str());
         calls.reconcile_tasks(resident.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
     }
@@ -342,6 +354,13 @@ impl Marathon {
         let _ = writer.write(format!("event: event_stream_attached\r\ndata: {first}\r\n\r\n"));
         self.publish_event(&first);
         self.listeners.push(Listener { kinds, writer, address });
+    }
+
+    /// The master sends no update if an unreachable agent returns without a task, as after a lost launch.
+    fn reconcile_unreachable(&mut self, calls: &mut Calls<'_>) {
+        let tasks = self.services.unreachable_tasks();
+        calls.reconcile_tasks(tasks.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
+        calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
     }
 
     fn tick(&mut self, calls: &mut Calls<'_>) {

@@ -113,7 +113,7 @@ impl Services {
                 self.kill(instance_id, now);
             }
         } else if instance.is_being_killed()
-            && state == TaskState::TaskRunning
+            && state != TaskState::TaskKilling
             && status.reason() == task_status::Reason::Reconciliation
         {
             // Resend the kill, which is lost if it was sent while disconnected from the master.
@@ -166,6 +166,15 @@ impl Services {
             });
             self.event("instance_health_changed_event", now, fields);
         }
+    }
+
+    /// Returns the task ID and agent ID of every unreachable task.
+    pub(crate) fn unreachable_tasks(&self) -> impl Iterator<Item = (String, &str)> {
+        let instances = self.all.values().flat_map(|managed| managed.instances.values());
+        instances.filter(|it| !it.is_waiting()).flat_map(|instance| {
+            let tasks = instance.tasks.iter().filter(|task| task.state == Some(TaskState::TaskUnreachable));
+            tasks.map(|task| (instance.task_id(task), &*instance.agent_id))
+        })
     }
 
     fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {

@@ -25,7 +25,15 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(3);
 /// A standby takes over after this long without a renewal.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before retrying while the store is unavailable.
-const RETRY: Duration = Duration::from_millis(500);
+pub(super) const RETRY: Duration = Duration::from_millis(500);
+
+/// The result of a renewal.
+pub(super) enum LeaseStatus {
+    Held,
+    Lost,
+    /// The store is unavailable.
+    Unknown,
+}
 
 /// This scheduler's view of the lease.
 #[derive(Default)]
@@ -48,6 +56,10 @@ fn entry(name: String, version: Version) -> std::collections::BTreeMap<String, V
 }
 
 impl<S: Hosted> Host<S> {
+    pub(super) fn is_leased(&self) -> bool {
+        matches!(self.options.ha_mode, HaMode::Leased(..))
+    }
+
     /// Waits until the lease is free or has expired, then acquires it. `seen` is the version of the lease
     /// entries that were just read.
     pub(super) fn campaign(&mut self, seen: Option<Version>, ctx: &mut Context<Self>) {
@@ -106,11 +118,10 @@ impl<S: Hosted> Host<S> {
         });
     }
 
-    /// Renews the lease. Resolves to false if another scheduler has taken over, in which case this one
-    /// becomes a standby.
-    pub(super) fn check_lease(&mut self, ctx: &mut Context<Self>) -> Future<bool> {
+    /// Renews the lease. If another scheduler has taken over, this scheduler becomes a standby.
+    pub(super) fn check_lease(&mut self, ctx: &mut Context<Self>) -> Future<LeaseStatus> {
         let Some(held) = self.lease.held else {
-            return Future::ready(!matches!(self.options.ha_mode, HaMode::Leased(..)));
+            return Future::ready(if self.is_leased() { LeaseStatus::Lost } else { LeaseStatus::Held });
         };
         let set = [(alive::<S>(), String::new())].into();
         let written = self.options.store.change(Transaction {
@@ -120,13 +131,17 @@ impl<S: Hosted> Host<S> {
         });
         let (promise, checked) = Promise::new();
         ctx.then(written, move |host, written, ctx| {
-            let is_lost = matches!(written, Ok(Err(StoreError::Conflict(_))));
-            if is_lost && host.lease.held == Some(held) {
+            let status = match written {
+                Ok(Err(StoreError::Conflict(_))) => LeaseStatus::Lost,
+                Ok(Err(StoreError::Unavailable(_))) => LeaseStatus::Unknown,
+                _ => LeaseStatus::Held,
+            };
+            if matches!(status, LeaseStatus::Lost) && host.lease.held == Some(held) {
                 host.lease.held = None;
                 host.stop_scheduler(ctx);
                 host.campaign(None, ctx);
             }
-            promise.set(!is_lost);
+            promise.set(status);
         });
         checked
     }

@@ -43,6 +43,7 @@ pub use self::body::{BodyError, parse_body};
 pub use self::commits::Entry;
 pub use self::deferred::DeferredEffect;
 pub use self::journal::{Journal, JournalError};
+use self::lease::LeaseStatus;
 use self::persistence::FencedStore;
 pub use self::persistence::PendingWrites;
 use self::proxy::LeaderAddress;
@@ -341,7 +342,15 @@ impl<S: Hosted> Host<S> {
         self.scheduler = Some(scheduler);
         let n = self.n_starts;
         ctx.then(ended, move |host, ended, ctx| {
-            if host.n_starts == n {
+            if host.n_starts != n {
+                return;
+            }
+            if host.is_leased() && ended.as_ref().is_ok_and(Outcome::is_failed_over) {
+                // Not a failure: the lease decides which scheduler continues. Even the holder gets this error if a
+                // stalled predecessor subscribes once more.
+                host.stop_scheduler(ctx);
+                host.if_lease_is_held(ctx, |host, ctx| host.restart_after(lease::RETRY, ctx));
+            } else {
                 host.failed(exit_reason(ended), ctx);
             }
         });
@@ -380,16 +389,36 @@ impl<S: Hosted> Host<S> {
 
     fn failed(&mut self, why: String, ctx: &mut Context<Self>) {
         self.stop_scheduler(ctx);
-        let n = self.n_starts;
         // The failure is expected if another scheduler has taken over the lease.
-        let checked = self.check_lease(ctx);
-        ctx.then(checked, move |host, holds, ctx| {
-            if host.n_starts != n || !holds.unwrap_or(true) {
-                return;
-            }
+        self.if_lease_is_held(ctx, move |host, ctx| {
             tracing::error!(why, "the {} scheduler has stopped", S::ID);
             (host.options.on_event)(LeadershipEvent::Failed(why));
-            ctx.delay(RESTART, move |host, ctx| host.retry_begin(n, ctx));
+            host.restart_after(RESTART, ctx);
+        });
+    }
+
+    fn restart_after(&self, delay: Duration, ctx: &mut Context<Self>) {
+        let n = self.n_starts;
+        ctx.delay(delay, move |host, ctx| host.retry_begin(n, ctx));
+    }
+
+    /// Calls `then` once the store has confirmed the lease, unless the scheduler is started or stopped first.
+    fn if_lease_is_held(
+        &mut self,
+        ctx: &mut Context<Self>,
+        then: impl FnOnce(&mut Self, &mut Context<Self>) + Send + 'static,
+    ) {
+        let (n, checked) = (self.n_starts, self.check_lease(ctx));
+        ctx.then(checked, move |host, status, ctx| match status {
+            Ok(LeaseStatus::Held) if host.n_starts == n => then(host, ctx),
+            Ok(LeaseStatus::Unknown) => {
+                ctx.delay(lease::RETRY, move |host, ctx| {
+                    if host.n_starts == n {
+                        host.if_lease_is_held(ctx, then);
+                    }
+                });
+            }
+            _ => {}
         });
     }
 }

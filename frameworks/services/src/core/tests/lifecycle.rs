@@ -183,6 +183,18 @@ fn a_restart_does_not_forget_that_an_instance_was_replaced() {
 }
 
 #[test]
+fn an_unreachable_task_is_reconciled_until_its_fate_is_known() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([{"id": "web", "cmd": "a", "unreachableStrategy": "disabled"}]), false).unwrap();
+    world.settle();
+    let task = world.tasks.keys().next().unwrap().clone();
+    world.send_status(&task, TaskState::TaskUnreachable);
+    assert_eq!(Vec::from_iter(world.services.unreachable_tasks()), [(task.clone(), "a")]);
+    world.send_status(&task, TaskState::TaskGone);
+    assert_eq!(world.services.unreachable_tasks().count(), 0);
+}
+
+#[test]
 fn a_group_rollback_restores_deleted_apps() {
     let mut world = ServicesFixture::new(&["a"]);
     world.update(json!([{"id": "/shop/web", "cmd": "a"}, {"id": "/shop/db", "cmd": "b"}]), false).unwrap();
