@@ -29,6 +29,11 @@ pub(crate) use security::may_read;
 use serde::{Serialize, Serializer};
 pub use store::StoreLimits;
 
+/// A healthy agent can take this long to find a restarted master: its detector retries every 5 s.
+const MIN_RECOVERY_TIMEOUT: Duration = Duration::from_secs(6);
+/// A restarted agent answers pings while it recovers its containers. Shorter ping timeouts do not speed that up.
+const MIN_RESTART_TIMEOUT: Duration = Duration::from_secs(75);
+
 /// Why the value of `--weights` is invalid.
 #[derive(Debug, thiserror::Error)]
 enum WeightsError {
@@ -132,8 +137,9 @@ pub struct Flags {
     #[arg(long, value_name = "SORTER", default_value = "drf")]
     pub framework_sorter: String,
     /// Maximum time to pause offers after a failover while agents reregister. Applies only if quota is set.
-    #[arg(long, value_name = "DURATION", default_value = "10mins")]
-    pub allocator_recovery_timeout: flag::Duration,
+    /// Defaults to --agent_reregister_timeout.
+    #[arg(long, value_name = "DURATION")]
+    pub allocator_recovery_timeout: Option<flag::Duration>,
     /// Fraction of agents (0 to 1) that must reregister after a failover before offers resume. Applies only
     /// if quota is set.
     #[arg(long, default_value_t = 0.8)]
@@ -198,10 +204,12 @@ pub struct Flags {
     /// oldest.
     #[arg(long, value_name = "N", default_value_t = 1000)]
     pub max_operator_event_stream_subscribers: usize,
-    /// Timeout for a disconnected or recovered agent to reregister, at least 10mins.
-    #[arg(long, alias = "slave_reregister_timeout", value_name = "DURATION", default_value = "10mins")]
-    pub agent_reregister_timeout: flag::Duration,
-    /// Exit if more than this percentage of agents fails to reregister after a failover.
+    /// Timeout for an agent to reregister after a failover or a disconnection, at least 6secs. Defaults to
+    /// --agent_ping_timeout times --max_agent_ping_timeouts.
+    #[arg(long, alias = "slave_reregister_timeout", value_name = "DURATION")]
+    pub agent_reregister_timeout: Option<flag::Duration>,
+    /// While more than this percentage of agents is missing after a failover, mark none unreachable, and exit
+    /// after 10mins.
     #[arg(long, alias = "recovery_slave_removal_limit", value_name = "PERCENT%", default_value = "100%")]
     pub recovery_agent_removal_limit: String,
     /// Maximum rate at which agents are marked unreachable, such as `10/1mins`. Unlimited by default.
@@ -290,6 +298,12 @@ impl Flags {
         security.http.access.policy(if authenticates { Senders::Anyone } else { Senders::Trusted }, names)
     }
 
+    /// Returns `--agent_reregister_timeout`. The default is the total ping timeout, and at least `min`.
+    fn reregister_timeout(&self, min: Duration) -> Duration {
+        let total_ping_timeout = self.agent_ping_timeout.saturating_mul(self.max_agent_ping_timeouts);
+        self.agent_reregister_timeout.map_or(total_ping_timeout.max(min), |it| *it)
+    }
+
     /// Validates the flags and converts them to the state machine's configuration.
     pub(crate) fn cluster_config(&self) -> Result<crate::cluster::ClusterConfig, InvalidFlag> {
         let invalid =
@@ -318,12 +332,8 @@ impl Flags {
         if self.max_agent_ping_timeouts == 0 {
             return invalid("max_agent_ping_timeouts", "0".into(), "it is at least 1");
         }
-        if *self.agent_reregister_timeout < Duration::from_secs(600) {
-            return invalid(
-                "agent_reregister_timeout",
-                self.agent_reregister_timeout.to_string(),
-                "it is at least 10mins",
-            );
+        if let Some(timeout) = self.agent_reregister_timeout.filter(|it| **it < MIN_RECOVERY_TIMEOUT) {
+            return invalid("agent_reregister_timeout", timeout.to_string(), "it is at least 6secs");
         }
         if self.offer_timeout.is_some_and(|it| it.is_zero()) {
             return invalid("offer_timeout", "0ns".into(), "it must be greater than zero");
@@ -375,7 +385,8 @@ impl Flags {
             roles: (!self.roles.is_empty()).then(|| self.roles.clone()),
             root_submissions: self.root_submissions,
             offer_timeout: self.offer_timeout.map(|it| *it),
-            agent_reregister_timeout: *self.agent_reregister_timeout,
+            agent_reregister_timeout: self.reregister_timeout(MIN_RESTART_TIMEOUT),
+            recovery_timeout: self.reregister_timeout(MIN_RECOVERY_TIMEOUT),
             total_ping_timeout: *ping * self.max_agent_ping_timeouts,
             max_completed_frameworks: self.max_completed_frameworks,
             max_completed_tasks: self.max_completed_tasks_per_framework,
@@ -434,7 +445,9 @@ impl Flags {
             sorter: roles,
             measure: self.measure.clone(),
             region: fault_domain.map(|domain| domain.region.name.clone()),
-            recovery_timeout: *self.allocator_recovery_timeout,
+            recovery_timeout: self
+                .allocator_recovery_timeout
+                .map_or(self.reregister_timeout(MIN_RECOVERY_TIMEOUT), |it| *it),
             agent_recovery_factor: factor,
         })
     }

@@ -42,7 +42,7 @@ fn run_cluster(seed: u64) -> Summary {
         world.heal();
         world.run_for(Duration::from_secs(5));
         world.crash_leader_and_an_agent();
-        world.run_for(Duration::from_secs(640));
+        world.run_for(Duration::from_secs(20));
     }
     world.heal();
     let healed = world.sim.now();
@@ -79,6 +79,11 @@ fn acknowledged_operator_calls_survive_failover() {
 #[test]
 fn services_are_started_once_while_leaders_die() {
     seeds(20).for_each(services::run);
+}
+
+#[test]
+fn services_are_replaced_when_their_agent_dies_with_the_leader() {
+    seeds(10).for_each(services::lose_leader_and_agent);
 }
 
 #[test]

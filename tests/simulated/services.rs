@@ -5,7 +5,7 @@ use std::time::Duration;
 use libprocess::http::Method;
 use serde_json::{Value, json};
 
-use crate::world::SimulatedCluster;
+use crate::world::{AGENT_TIMEOUT, N_AGENTS, SimulatedCluster};
 
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 const INSTANCES: usize = 9;
@@ -67,4 +67,24 @@ pub fn run(seed: u64) {
     assert_eq!(world.tasks().1, 2 * INSTANCES, "seed {seed}: some were started twice");
     change(&mut world, &Method::PUT, "/services/v2/apps/web", &json!({ "instances": 2 }));
     complete(&mut world, 1, 2);
+}
+
+pub fn lose_leader_and_agent(seed: u64) {
+    let mut world = cluster(seed);
+    // Two instances do not fit on one agent, so every agent gets one.
+    let app = json!({ "id": "web", "cmd": "sleep", "cpus": 3, "mem": 64, "instances": N_AGENTS });
+    change(&mut world, &Method::POST, "/services/v2/apps", &app);
+    complete(&mut world, 0, N_AGENTS);
+    // These fill the agents. Stopping the first app then makes room for a replacement.
+    let app = json!({ "id": "api", "cmd": "sleep", "cpus": 1, "mem": 64, "instances": N_AGENTS });
+    change(&mut world, &Method::POST, "/services/v2/apps", &app);
+    complete(&mut world, 0, 2 * N_AGENTS);
+    change(&mut world, &Method::PUT, "/services/v2/apps/web", &json!({ "instances": 0 }));
+    complete(&mut world, 0, N_AGENTS);
+
+    world.crash_leader_and_an_agent();
+    world.run_for(AGENT_TIMEOUT);
+    assert_eq!(world.tasks().1, 2 * N_AGENTS, "seed {seed}: replaced too early");
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(world.tasks().1, 2 * N_AGENTS + 1, "seed {seed}: not replaced");
 }

@@ -33,6 +33,7 @@ pub const N_AGENTS: usize = 4;
 /// A master marks an agent unreachable after `MAX_PINGS` unanswered pings.
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_PINGS: u32 = 5;
+pub const AGENT_TIMEOUT: Duration = PING_TIMEOUT.saturating_mul(MAX_PINGS);
 
 /// The results of a run.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -90,7 +91,6 @@ fn flags() -> Flags {
         masters: (1..=N_MASTERS).map(|n| Address::from(([10, 0, 0, n as u8], 5050)).into()).collect(),
         agent_ping_timeout: PING_TIMEOUT.into(),
         max_agent_ping_timeouts: MAX_PINGS,
-        agent_reregister_timeout: Duration::from_secs(600).into(),
         registry: mesos_master::RegistryKind::InMemory,
         // The simulated network can lose an offer without closing the connection.
         offer_timeout: Some(Duration::from_secs(10).into()),

@@ -28,6 +28,9 @@ use crate::actor::Master;
 use crate::cluster::Cluster;
 use crate::cluster::effect::Timeout;
 
+/// How long a reregistration timeout is extended at a time while agents wait for admission.
+const BACKLOG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// How often a master with deferred events rechecks the lease.
 const RETRY: Duration = Duration::from_millis(20);
 
@@ -254,6 +257,11 @@ impl Master {
             let lost = master.gate.lost - before;
             if lost > Duration::ZERO {
                 return master.start_timer(lost, timeout, ctx);
+            }
+            // An agent that waits for admission is not missing.
+            let awaits_agents = matches!(timeout, Timeout::Recovery | Timeout::AgentReregistration { .. });
+            if awaits_agents && master.admission.has_backlog(ctx.now()) {
+                return master.start_timer(BACKLOG_CHECK_INTERVAL, timeout, ctx);
             }
             master.act_when_allowed(ctx, move |cluster| timed_out(cluster, timeout));
         });

@@ -38,6 +38,11 @@ impl Admission {
     pub(crate) fn new(bounds: Bounds) -> Self {
         Admission { queue: Queue::new(bounds), decoding: Load::default(), n_batches: 0 }
     }
+
+    /// Returns whether agents are waiting for this master: queued, being decoded, or told to retry later.
+    pub(crate) fn has_backlog(&self, now: Time) -> bool {
+        self.n_batches > 0 || self.queue.has_backlog(now)
+    }
 }
 
 impl Master {

@@ -44,6 +44,8 @@ pub(crate) struct Queue {
     last_taken: Option<(Time, u32)>,
     /// The latest retry time assigned to an agent.
     last_retry_at: Time,
+    /// When all rejected agents will have retried.
+    retries_expected_until: Time,
 }
 
 impl Queue {
@@ -56,6 +58,7 @@ impl Queue {
             time_per_agent: INITIAL_TIME_PER_AGENT,
             last_taken: None,
             last_retry_at: Time::EPOCH,
+            retries_expected_until: Time::EPOCH,
         }
     }
 
@@ -94,7 +97,15 @@ impl Queue {
     fn assign_retry_delay(&mut self, n_before: usize, now: Time) -> Duration {
         let half = self.time_per_agent * u32::try_from(n_before / 2).unwrap_or(u32::MAX);
         self.last_retry_at = self.last_retry_at.max(now + half) + self.time_per_agent;
-        (self.last_retry_at - now).clamp(*RETRY_DELAY.start(), *RETRY_DELAY.end())
+        let delay = (self.last_retry_at - now).clamp(*RETRY_DELAY.start(), *RETRY_DELAY.end());
+        // Doubled, because agents add jitter.
+        self.retries_expected_until = self.retries_expected_until.max(now + delay * 2);
+        delay
+    }
+
+    /// Returns whether an agent is queued, or was rejected and may not have retried yet.
+    pub(crate) fn has_backlog(&self, now: Time) -> bool {
+        !self.order.is_empty() || now < self.retries_expected_until
     }
 
     /// Dequeues up to `at_most` agents.
@@ -168,6 +179,21 @@ mod tests {
 
     fn take(queue: &mut Queue, at_most: usize, now: Time) -> Vec<(Upid, Bytes)> {
         queue.take(at_most, now).into_iter().map(|(agent, sent)| (agent, sent.body)).collect()
+    }
+
+    #[test]
+    fn the_backlog_lasts_until_rejected_agents_have_had_time_to_retry() {
+        let mut queue = Queue::new(Bounds { reregistering_agents: 1, ..Bounds::default() });
+        let now = Time::EPOCH;
+        assert!(!queue.has_backlog(now));
+        for port in [1, 2] {
+            let agent = Upid::new("agent", ([127, 0, 0, 1], port).into());
+            queue.push(&agent, Bytes::new(), Load::default(), now);
+            assert!(queue.has_backlog(now));
+        }
+        assert_eq!(queue.take(2, now).len(), 1);
+        assert!(queue.has_backlog(now + *RETRY_DELAY.start()));
+        assert!(!queue.has_backlog(now + *RETRY_DELAY.end()));
     }
 
     #[test]

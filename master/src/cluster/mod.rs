@@ -70,6 +70,8 @@ pub(crate) struct ClusterConfig {
     pub offer_timeout: Option<Duration>,
     /// How long a disconnected agent has to reregister.
     pub agent_reregister_timeout: Duration,
+    /// How long the agents in the registry have to reregister after a failover.
+    pub recovery_timeout: Duration,
     /// How long an agent may miss pings: the ping interval times the allowed number of misses. Sent to agents
     /// at registration.
     pub total_ping_timeout: Duration,
@@ -120,6 +122,8 @@ pub(crate) struct Cluster {
     pub(crate) policy: Registry,
     /// How many agents the registry held when this master took over.
     pub(crate) admitted_at_recovery: usize,
+    /// How long this master has waited beyond `recovery_timeout` because too many agents were missing.
+    recovery_extension: Duration,
     /// The authenticated principals of agents and drivers.
     authenticated: AuthenticatedPeers,
     /// The operator request being handled.

@@ -26,7 +26,7 @@ impl Cluster {
             "recovered the registry"
         );
         if self.admitted_at_recovery > 0 {
-            self.push(Effect::Delay { after: self.config.agent_reregister_timeout, then: Timeout::Recovery });
+            self.push(Effect::Delay { after: self.config.recovery_timeout, then: Timeout::Recovery });
         }
         let n_agents = self.admitted_at_recovery;
         self.allocator(AllocatorCall::RecoverQuotas { n_agents, quotas });

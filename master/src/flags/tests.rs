@@ -18,7 +18,7 @@ fn flags_map_to_allocator_options() {
         flags.role_sorter = "random".into();
         flags.framework_sorter = "random".into();
         flags.domain = Some(domain.clone());
-        flags.allocator_recovery_timeout = Duration::from_secs(7).into();
+        flags.allocator_recovery_timeout = Some(Duration::from_secs(7).into());
         flags.allocator_agent_recovery_factor = 0.5;
         flags.headroom_scraps = true;
     })
@@ -96,4 +96,16 @@ fn rates_and_weights_are_read() {
         let seen = config("1/1secs", weights, roles).unwrap_err();
         assert_eq!(seen, format!("`--weights` is `{weights}`; {expected}"));
     }
+}
+
+#[test]
+fn the_waits_after_a_failover_default_to_the_agent_timeout() {
+    let waits = |flags: Flags| {
+        [flags.cluster_config().unwrap().recovery_timeout, flags.allocator().unwrap().recovery_timeout]
+            .map(|it| it.as_secs())
+    };
+    assert_eq!(waits(Flags::default()), [75, 75]);
+    assert_eq!(waits(Flags { max_agent_ping_timeouts: 2, ..Flags::default() }), [30, 30]);
+    let agent_reregister_timeout = Some(Duration::from_secs(600).into());
+    assert_eq!(waits(Flags { agent_reregister_timeout, ..Flags::default() }), [600, 600]);
 }

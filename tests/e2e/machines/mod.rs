@@ -1,1 +1,2 @@
 //! Machines that reboot, change, fill up or have a wrong clock, and what `mesos status` reports about them.
+mod waits;

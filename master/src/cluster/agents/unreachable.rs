@@ -12,6 +12,11 @@ use mesos_registry::ByAge;
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
 
+/// How long after a failover `--recovery_agent_removal_limit` may be exceeded before the master exits. After a
+/// power failure, agents can boot minutes later than the masters.
+const REMOVAL_LIMIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+const REMOVAL_LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Why an agent is marked unreachable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cause {
@@ -67,7 +72,7 @@ impl Cluster {
     }
 
     /// Handles the reregistration timeout after a failover by marking missing agents unreachable. If too many
-    /// are missing, the fault more likely lies with this master, so it exits instead.
+    /// are missing, the fault more likely lies with this master, so it keeps waiting, and finally exits.
     pub(crate) fn recovery_timed_out(&mut self) {
         let missing: Vec<AgentId> = self.agents.recovered.keys().cloned().collect();
         if missing.is_empty() {
@@ -76,6 +81,11 @@ impl Cluster {
         let share = missing.len() as f64 / self.admitted_at_recovery.max(1) as f64;
         let limit = self.config.recovery_agent_removal_limit;
         if share > limit {
+            if self.config.recovery_timeout + self.recovery_extension < REMOVAL_LIMIT_TIMEOUT {
+                self.recovery_extension += REMOVAL_LIMIT_CHECK_INTERVAL;
+                return self
+                    .push(Effect::Delay { after: REMOVAL_LIMIT_CHECK_INTERVAL, then: Timeout::Recovery });
+            }
             self.fatal = Some(format!(
                 "{} of the {} agents in the registry did not reregister; --recovery_agent_removal_limit allows {:.0}%",
                 missing.len(),

@@ -72,6 +72,7 @@ impl Cluster {
             reconciling: BTreeMap::new(),
             last_resources: Arc::default(),
             admitted_at_recovery: 0,
+            recovery_extension: std::time::Duration::ZERO,
             authenticated: AuthenticatedPeers::default(),
             current_request: None,
             confirming: BTreeMap::new(),

@@ -64,6 +64,7 @@ pub(super) fn cluster_config() -> ClusterConfig {
         root_submissions: true,
         offer_timeout: None,
         agent_reregister_timeout: Duration::from_secs(600),
+        recovery_timeout: Duration::from_secs(75),
         total_ping_timeout: Duration::from_secs(75),
         max_completed_frameworks: 2,
         max_completed_tasks: 3,

@@ -80,12 +80,17 @@ fn reconciliation_waits_for_agents_that_may_reregister() {
 }
 
 #[test]
-fn too_many_missing_agents_are_fatal() {
+fn too_many_missing_agents_are_awaited_for_ten_minutes_and_then_fatal() {
     let mut old = ClusterFixture::running(framework());
     let mut world =
         ClusterFixture::with(ClusterConfig { recovery_agent_removal_limit: 0.5, ..cluster_config() });
     world.registry = std::mem::take(&mut old.registry);
     world.cluster.recover(&world.registry.clone()).unwrap();
+    for _ in (75..600).step_by(5) {
+        world.cluster.recovery_timed_out();
+        world.settle();
+    }
+    assert_eq!((&world.cluster.fatal, world.cluster.agents.recovered.len()), (&None, 1));
     world.cluster.recovery_timed_out();
     assert!(world.cluster.fatal.as_deref().is_some_and(|it| it.contains("1 of the 1 agents")));
 }

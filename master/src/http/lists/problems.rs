@@ -19,6 +19,8 @@ const FAILED_TASK_WINDOW_SECS: f64 = 3600.0;
 const NO_OFFERS_SECS: f64 = 60.0;
 /// Seconds without a task terminating after which a drain counts as stalled.
 const DRAIN_STALL_SECS: f64 = 300.0;
+/// Seconds after an election from which agents that have not reregistered are reported.
+const MISSING_AGENT_SECS: f64 = 5.0;
 /// Log entries by which a master may lag before it is reported.
 const ENTRIES_BEHIND: u64 = 1000;
 /// Milliseconds of silence after which a master counts as unresponsive.
@@ -109,6 +111,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     all.extend(backups_and_restores(seen));
     all.extend(lost_agents(seen));
+    all.extend(missing_agents(seen));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
     all.extend(roles_without_their_guarantee(seen).take(PER_KIND_MAX));
@@ -130,7 +133,8 @@ fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
     // This runs every few seconds, so scan the agents only if there will be a match.
     let kinds = [
         ("unreachable", !snapshot.unreachable.is_empty()),
-        ("disconnected", snapshot.sums.n_disconnected > 0),
+        // An unresponsive agent still has its connection, but is inactive.
+        ("disconnected", snapshot.sums.n_inactive > 0),
     ];
     for (state, _) in kinds.into_iter().filter(|(_, occurs)| *occurs) {
         let lost: Vec<_> = agents(snapshot)
@@ -147,7 +151,7 @@ fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
         let since = lost.iter().filter_map(|agent| agent.unreachable()).min().map(|at| at.as_secs_f64());
         let (what, hosts) = match lost.len() {
             1 if !first.host().is_empty() => (format!("Agent {} is {state}", first.host()), String::new()),
-            1 => (format!("1 agent is {state}"), String::new()),
+            1 => (format!("1 agent is {state}"), first.id().to_owned()),
             n => (format!("{n} agents are {state}"), named(&hosts)),
         };
         let with_tasks = (n_tasks > 0).then(|| format!("with {}", counted(n_tasks, "task")));
@@ -255,6 +259,28 @@ fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             command: format!("mesos why {}", in_quotes(name)),
             ..problem
         })
+    })
+}
+
+/// Reports the agents in the registry that have not reregistered with this leader.
+fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
+    let hosts: Vec<_> = seen.snapshot.recovered.values().map(|info| info.hostname.as_str()).collect();
+    let (what, detail) = match hosts[..] {
+        [] => return None,
+        [host] => (format!("Agent {host} is missing since the master failover"), String::new()),
+        _ => (format!("{} agents are missing since the master failover", hosts.len()), named(&hosts)),
+    };
+    Some(Problem {
+        key: "agents recovering".to_owned(),
+        state: "unreachable",
+        what,
+        detail,
+        since: seen.snapshot.elected.map(|at| at.as_secs_f64()),
+        min_age_secs: MISSING_AGENT_SECS,
+        link: "#/agents?filter=state:recovering".to_owned(),
+        see: "Agents",
+        command: "mesos agents state:recovering".to_owned(),
+        ..Problem::default()
     })
 }
 
