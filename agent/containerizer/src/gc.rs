@@ -18,6 +18,14 @@ fn max_age(delay: Duration, headroom: f64, usage: f64) -> Duration {
     delay.mul_f64((1.0 - headroom - usage).clamp(0.0, 1.0))
 }
 
+/// Returns the age of a directory by its `mtime`, or zero if that is in the future or its removal is overdue by months.
+/// Both suggest a wrong date, now or then, which must not delete all sandboxes at once.
+fn plausible_age(mtime: Time, wall_time: Time, delay: Duration) -> Duration {
+    const OVERDUE_MAX: Duration = Duration::from_secs(90 * 24 * 60 * 60);
+    let age = wall_time - mtime;
+    if age.saturating_sub(delay) > OVERDUE_MAX { Duration::ZERO } else { age }
+}
+
 /// The scheduled removals with their deadlines, and the removals in progress.
 #[derive(Debug, Default)]
 struct Schedule {
@@ -125,11 +133,12 @@ impl GarbageCollector {
         self.schedule_since(paths.into_iter().map(|path| (path, None)).collect(), ctx);
     }
 
-    /// Schedules removals with the delay counted from the given time, or from now for `None`.
+    /// Schedules removals with the delay counted from the given wall-clock time, or from now for `None`.
     pub fn schedule_since(&mut self, paths: Vec<(PathBuf, Option<Time>)>, ctx: &mut Context<Self>) {
-        let now = ctx.now();
+        let (now, wall_time) = (ctx.now(), ctx.wall_time());
         for (path, since) in paths {
-            self.schedule.add(path, since.unwrap_or(now).min(now) + self.delay);
+            let age = since.map_or(Duration::ZERO, |since| plausible_age(since, wall_time, self.delay));
+            self.schedule.add(path, now + self.delay - age);
         }
         self.remove_due(ctx);
     }
@@ -245,6 +254,14 @@ mod tests {
     const DAY: Duration = Duration::from_secs(24 * 3600);
 
     #[test]
+    fn an_mtime_from_a_wrong_date_restarts_the_delay() {
+        let now = Time::EPOCH + DAY * 1000;
+        let ages =
+            [now - DAY * 8, now - DAY * 365, now + DAY * 365].map(|at| plausible_age(at, now, DAY * 7));
+        assert_eq!(ages, [DAY * 8, Duration::ZERO, Duration::ZERO]);
+    }
+
+    #[test]
     fn directories_are_removed_earlier_on_a_fuller_disk() {
         assert_eq!(max_age(7 * DAY, 0.1, 0.5).as_secs(), (7 * DAY).mul_f64(0.4).as_secs());
         assert_eq!(max_age(7 * DAY, 0.1, 0.95), Duration::ZERO);
@@ -312,7 +329,7 @@ mod tests {
         let disk = Arc::new(FileSystem { directory: directory.path().into() });
         let collector = GarbageCollector::new(disk, DAY, 0.0, 7 * DAY, removed);
         let collector = node.spawn("gc", collector).unwrap();
-        let begun = Some(node.clock().now());
+        let begun = Some(node.clock().wall_time());
         node.clock().advance(DAY / 2);
         let paths = vec![(kept.clone(), None), (gone.clone(), begun)];
         collector.dispatch(move |collector, ctx| collector.schedule_since(paths, ctx)).wait(DAY).unwrap();

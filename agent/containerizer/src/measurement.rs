@@ -49,7 +49,7 @@ pub(super) fn take_all<P: Process>(
     tracker: &Arc<dyn Tracker>,
     ctx: &mut Context<P>,
 ) -> Future<Vec<Option<Usage>>> {
-    let (now, size) = (ctx.now().as_secs_f64(), all.len().div_ceil(THREADS));
+    let (now, size) = (ctx.wall_time().as_secs_f64(), all.len().div_ceil(THREADS));
     let (mut left, mut parts) = (all.into_iter().peekable(), Vec::new());
     while left.peek().is_some() {
         let part: Vec<_> = left.by_ref().take(size).collect();

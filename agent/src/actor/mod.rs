@@ -150,6 +150,8 @@ pub struct Agent {
     drivers: DriverConnections,
     install_api: InstallApi,
     pub(crate) started: Time,
+    /// `started` by the wall clock.
+    pub(crate) start_time: Time,
     /// Rate-limits statistics requests to two per second.
     pub(crate) statistics: Limiter,
     journal: Journal<Agent>,
@@ -201,7 +203,8 @@ impl Agent {
             streams: EventStreams::default(),
             drivers: DriverConnections::default(),
             install_api: setup.install_api,
-            started: Time::from_secs_f64(0.0),
+            started: Time::EPOCH,
+            start_time: Time::EPOCH,
             statistics: Limiter::new(2, Duration::from_secs(1)),
             journal: Journal::new(setup.host.disk),
             checkpoints: Checkpoints::default(),
@@ -263,7 +266,7 @@ impl Agent {
 
     /// Applies an event to the workload and executes the resulting effects.
     pub(crate) fn act<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Workload) -> R) -> R {
-        self.workload.now = ctx.now().as_secs_f64();
+        self.workload.now = ctx.wall_time().as_secs_f64();
         let answer = event(&mut self.workload);
         let effects = self.workload.take_effects();
         self.perform(effects, ctx);
@@ -341,7 +344,7 @@ impl Agent {
 impl Process for Agent {
     /// Installs all message handlers and HTTP endpoints, then starts recovery.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        self.started = ctx.now();
+        (self.started, self.start_time) = (ctx.now(), ctx.wall_time());
         let settings = &mut self.workload.settings;
         settings.upid = ctx.upid().to_string();
         settings.endpoint = ctx.address().to_string();
@@ -364,6 +367,7 @@ impl Process for Agent {
         ctx.install(Self::registered);
         ctx.install(Self::reregistered);
         ctx.install(Self::ping);
+        ctx.install(Self::read_clock);
         ctx.install(Self::come_back);
         ctx.install(Self::run_task);
         ctx.install(Self::run_task_group);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use libprocess::{Backoff, Context, Limiter, Timer, Upid};
 use mesos_api::internal::{
-    PingSlaveMessage, PongSlaveMessage, RegisterSlaveMessage, SlaveRegisteredMessage,
-    SlaveReregisteredMessage, UpdateSlaveMessage, update_slave_message,
+    ClockReadingMessage, PingSlaveMessage, PongSlaveMessage, ReadClockMessage, RegisterSlaveMessage,
+    SlaveRegisteredMessage, SlaveReregisteredMessage, UpdateSlaveMessage, update_slave_message,
 };
 use mesos_api::v1::agent_info::{Capability, capability};
 use mesos_api::v1::{AgentId, Uuid};
@@ -368,6 +368,13 @@ impl Agent {
         if !message.connected {
             tracing::info!("the master considers this agent disconnected; registering again");
             self.disconnect(ctx);
+        }
+    }
+
+    pub(super) fn read_clock(&mut self, from: &Upid, message: ReadClockMessage, ctx: &mut Context<Self>) {
+        if self.registration.may_ping(from) {
+            let time = ctx.wall_time().as_secs_f64();
+            ctx.send(from, ClockReadingMessage { nonce: message.nonce, time });
         }
     }
 

@@ -169,7 +169,7 @@ fn answer(
             let executor = caller(agent.workload.subscribed_caller(&call.framework_id, &call.executor_id))?;
             let address = ExecutorAddress::Stream { container_id: executor.container_id.clone() };
             if let Some(call::Update { status }) = call.update.clone() {
-                let update = update_of(&call, status, ctx.now().as_secs_f64());
+                let update = update_of(&call, status, ctx.wall_time().as_secs_f64());
                 agent.handle_status_update(update, address, ctx);
             }
         }
@@ -292,7 +292,7 @@ fn update_of(call: &Call, status: TaskStatus, now: f64) -> StatusUpdate {
 }
 
 fn subscribe(agent: &mut Agent, call: Call, media: Media, ctx: &mut Context<Agent>) -> Response {
-    let now = ctx.now().as_secs_f64();
+    let now = ctx.wall_time().as_secs_f64();
     let (response, events) = EventStream::open(media);
     let subscribe = call.subscribe.clone().unwrap_or_default();
     let updates = subscribe

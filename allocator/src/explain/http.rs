@@ -46,7 +46,7 @@ impl AllocatorProcess {
         let role = query.get("role").map(String::as_str);
         let question = ExplainQuery { agent: agent.as_ref(), role, page };
         match self.state().explain(ctx.now(), &framework_id, &question) {
-            Ok(explanation) => json(&request, &explanation),
+            Ok(explanation) => json(&request, &explanation.dated(ctx.wall_time())),
             Err(error) => Response::text(StatusCode::NOT_FOUND, not_found(&error)),
         }
     }

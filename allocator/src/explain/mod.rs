@@ -93,6 +93,20 @@ pub struct Explanation {
     pub roles: Vec<RoleExplanation>,
 }
 
+impl Explanation {
+    /// Converts the times from the allocator's monotonic clock to the wall clock.
+    fn dated(mut self, wall_time: Time) -> Explanation {
+        self.time = wall_time.as_secs_f64();
+        let groups = self.roles.iter_mut().flat_map(|role| role.agents.iter_mut().flatten());
+        for agent in groups.flat_map(|group| &mut group.agents) {
+            if let Reason::Refused { until, seconds_left, .. } = &mut agent.reason {
+                *until = self.time + *seconds_left;
+            }
+        }
+        self
+    }
+}
+
 /// Whether allocation cycles are running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case", tag = "state")]

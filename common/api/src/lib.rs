@@ -20,6 +20,7 @@
 
 pub mod attributes;
 pub mod byte_size;
+pub mod clock;
 pub mod duration;
 pub mod error;
 pub mod flag;

@@ -86,7 +86,8 @@ fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
                 marathon.checks.pending.remove(&key);
                 // A probe that timed out while this process was stalled says nothing about the task.
                 if answer.is_ok() || calls.stalls() == stalls {
-                    marathon.record_result(&key.0, key.1, answer, purpose, Timestamp::of(calls.now()));
+                    let now = marathon.now(calls);
+                    marathon.record_result(&key.0, key.1, answer, purpose, now);
                 }
                 marathon.after_change(calls);
                 start_queued(marathon, calls);

@@ -9,6 +9,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use libprocess::http::{BodyWriter, Request, Response};
+use mesos_api::clock::StepDetector;
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
@@ -49,6 +50,7 @@ pub struct Marathon {
     pub(super) framework: FrameworkInfo,
     pub(super) leader: Option<MasterInfo>,
     listeners: Vec<Listener>,
+    clock: StepDetector,
     pub(super) directory: EndpointDirectory,
     pub(super) checks: health::Checks,
 }
@@ -100,6 +102,7 @@ impl Hosted for Marathon {
             framework: FrameworkInfo::default(),
             leader: None,
             listeners: Vec::new(),
+            clock: StepDetector::default(),
             checks: health::Checks::default(),
         })
     }
@@ -189,7 +192,7 @@ impl Scheduler for Marathon {
         self.pending_writes.set_framework_id(Some(id));
         self.framework.id = Some(id.clone());
         self.follow(master);
-        let now = Timestamp::of(calls.now());
+        let now = self.now(calls);
         self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);
@@ -220,7 +223,7 @@ impl Scheduler for Marathon {
     }
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
-        let now = Timestamp::of(calls.now());
+        let now = self.now(calls);
         let mut unused = Vec::new();
         for offer in offers {
             if !self.pending_writes.has_room_to_launch() {
@@ -251,7 +254,8 @@ impl Scheduler for Marathon {
     }
 
     fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
-        self.services.status(&status, Timestamp::of(calls.now()));
+        let now = self.now(calls);
+        self.services.status(&status, now);
         // Acknowledge only after persisting, so that the agent resends the update if the scheduler crashes
         // first.
         self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
@@ -279,7 +283,7 @@ impl Scheduler for Marathon {
     ) {
         self.publish_event(&json!({
             "eventType": "framework_message_event", "slaveId": agent.to_string(), "executorId": executor.to_string(),
-            "message": STANDARD.encode(data), "timestamp": Timestamp::of(calls.now()),
+            "message": STANDARD.encode(data), "timestamp": Timestamp::of(calls.wall_time()),
         }));
     }
 
@@ -294,6 +298,20 @@ impl Scheduler for Marathon {
 }
 
 impl Marathon {
+    /// Reads the wall clock. First adjusts the state if it was just loaded, or if the clock was set.
+    pub(super) fn now(&mut self, calls: &Calls<'_>) -> Timestamp {
+        let (monotonic, wall_time) = (calls.now(), calls.wall_time());
+        let now = Timestamp::of(wall_time);
+        if self.clock.is_new() {
+            self.services.adopt_stored_times(now);
+        }
+        if let Some(step) = self.clock.observe(monotonic, wall_time) {
+            tracing::info!(step_ms = step.0, "the system clock was set");
+            self.services.clock_stepped(step);
+        }
+        now
+    }
+
     /// Publishes an event to the event stream once all pending writes are stored.
     pub(super) fn publish_when_stored(&mut self, event: Value) {
         self.pending_writes.defer(DeferredEffect::Custom(Effect::Event(event)));
@@ -308,7 +326,8 @@ impl Marathon {
     /// Updates the framework's roles to match the services, and revives or suppresses offers per role
     /// according to demand.
     fn update_offer_demand(&mut self, calls: &mut Calls<'_>) {
-        let wanted = self.services.wanted_roles(Timestamp::of(calls.now()));
+        let now = self.now(calls);
+        let wanted = self.services.wanted_roles(now);
         let roles = self.services.roles();
         if !roles.iter().eq(self.framework.roles.iter()) && calls.framework_id().is_some() {
             self.framework.roles = roles.into_iter().map(str::to_owned).collect();
@@ -364,7 +383,7 @@ impl Marathon {
     }
 
     fn tick(&mut self, calls: &mut Calls<'_>) {
-        let now = Timestamp::of(calls.now());
+        let now = self.now(calls);
         self.services.tick(now);
         if (now.0 / 1000).is_multiple_of(HEARTBEAT_SECS) {
             self.directory.heartbeat();

@@ -95,7 +95,7 @@ impl Master {
             let unknown = unknown.join(", ");
             return self.fail(format!("the registry needs a master with the capabilities {unknown}"), ctx);
         }
-        self.elected = Some(ctx.now());
+        self.elected = Some(ctx.wall_time());
         let pid = ctx.upid().clone();
         // Recovery must precede all other events, even if the lease has just expired.
         self.act_before_others(ctx, move |cluster| match cluster.recover(&registry) {

@@ -204,7 +204,7 @@ impl Master {
         let is_watched = self.events_until.is_some_and(|until| ctx.now() < until);
         self.cluster.has_subscribers =
             is_watched || self.subscribed.n > 0 || tracing::enabled!(tracing::Level::DEBUG);
-        let result = event(self.cluster.at(ctx.now()));
+        let result = event(self.cluster.set_clocks(ctx.now(), ctx.wall_time()));
         let mut effects = std::mem::take(&mut self.effects);
         loop {
             self.cluster.swap_effects(&mut effects);

@@ -106,6 +106,8 @@ pub struct Master {
     /// Incremented on every event. A cached response with the same version is up to date.
     pub(crate) version: u64,
     pub(crate) started: Time,
+    /// `started` by the wall clock.
+    pub(crate) start_time: Time,
     /// When this master started serving.
     pub(crate) elected: Option<Time>,
     /// Whether this master is the leader. The registry may not be recovered yet.
@@ -263,7 +265,7 @@ impl Process for Master {
         };
         self.counters = counters::all().map(counter).collect();
 
-        self.started = ctx.now();
+        (self.started, self.start_time) = (ctx.now(), ctx.wall_time());
         self.watch_time(ctx);
     }
 
@@ -350,6 +352,7 @@ impl Master {
             reads: Reads::default(),
             version: 0,
             started: Time::EPOCH,
+            start_time: Time::EPOCH,
             elected: None,
             leads: false,
             leadership: None,

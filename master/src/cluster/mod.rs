@@ -138,7 +138,14 @@ pub(crate) struct Cluster {
     pub(crate) has_subscribers: bool,
     /// A fatal error found by an event. The master must exit.
     pub(crate) fatal: Option<String>,
+    /// The monotonic clock, for timeouts.
     pub(crate) now: Time,
+    /// The wall clock, for times that are shown, sent or stored.
+    pub(crate) wall_time: Time,
+    /// When the registry was recovered, by the monotonic clock.
+    recovered_at: Time,
+    /// When this master marked each agent unreachable or gone, by the monotonic clock.
+    lost_at: BTreeMap<AgentId, Time>,
     /// The tasks in the tables, counted by state.
     n_tasks: Table<BTreeMap<TaskState, usize>>,
     effects: Vec<Effect>,
@@ -146,9 +153,15 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Sets the current time for subsequent events.
-    pub(crate) fn at(&mut self, now: Time) -> &mut Self {
-        self.now = now;
+    pub(crate) fn set_clocks(&mut self, now: Time, wall_time: Time) -> &mut Self {
+        (self.now, self.wall_time) = (now, wall_time);
         self
+    }
+
+    /// Sets both clocks to `now`.
+    #[cfg(test)]
+    pub(crate) fn at(&mut self, now: Time) -> &mut Self {
+        self.set_clocks(now, now)
     }
 
     /// Takes the recorded effects, in order.

@@ -16,6 +16,7 @@ impl Cluster {
     pub(crate) fn recover(&mut self, registry: &mesos_registry::Registry) -> Result<(), InvalidRegistry> {
         let (quotas, weights) = (registry.quotas()?, registry.weights()?);
         self.load_agents(registry);
+        self.recovered_at = self.now;
         self.owners = Owners::recover(registry);
         self.policy = registry.without_agents();
         self.admitted_at_recovery = self.agents.recovered.len();
@@ -41,14 +42,27 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns whether an agent that was `marked` unreachable or gone, by the wall clock, is old enough to be pruned.
+    fn exceeds_max_age(&self, id: &AgentId, marked: libprocess::Time) -> bool {
+        /// How long a new leader ignores the dates in the registry, since its own or its predecessor's may be wrong.
+        const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(24 * 60 * 60);
+        let age = match (self.lost_at.get(id), self.now - self.recovered_at) {
+            (Some(at), _) => self.now - *at,
+            (None, leading) if leading < GRACE_PERIOD => leading,
+            (None, leading) => leading.max(self.wall_time - marked),
+        };
+        age > self.config.registry_max_agent_age
+    }
+
     /// Prunes unreachable and gone agents that exceed the maximum age or count, oldest first.
     pub(crate) fn collect_registry_garbage(&mut self) {
+        let agents = &self.agents;
+        self.lost_at.retain(|id, _| agents.unreachable.contains_key(id) || agents.gone.contains_key(id));
         let expired = |lost: &ByAge<libprocess::Time>| -> Vec<AgentId> {
             let excess = lost.len().saturating_sub(self.config.registry_max_agent_count);
-            let old = |at: &libprocess::Time| self.now - *at > self.config.registry_max_agent_age;
             lost.iter()
                 .enumerate()
-                .filter(|(nth, (_, at))| *nth < excess || old(at))
+                .filter(|(nth, (id, at))| *nth < excess || self.exceeds_max_age(id, **at))
                 .map(|(_, (id, _))| id.clone())
                 .collect()
         };

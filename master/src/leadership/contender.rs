@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use libprocess::{Context, Future, Id, Pid, Process, Promise, Upid, quoted};
+use mesos_api::internal::{ClockReadingMessage, ReadClockMessage};
 use mesos_api::v1::MasterInfo;
 use mesos_detector::{Leader, LeaderIs, LineageRefused, WatchLeader};
 use mesos_registry::{Leadership, Lease, Registrar, RegistryFailure};
@@ -354,6 +355,10 @@ impl Process for Contender {
     /// Installs all of this actor's handlers and gauges.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::watch_leader);
+        ctx.install(|_: &mut Self, message: ReadClockMessage, ctx: &mut Context<Self>| {
+            let time = ctx.wall_time().as_secs_f64();
+            ctx.reply(ClockReadingMessage { nonce: message.nonce, time });
+        });
         ctx.install(Self::lineage_refused);
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));

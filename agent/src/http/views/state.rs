@@ -45,7 +45,7 @@ fn write(agent: &Agent, permissions: &Permissions, pid: &str, mut state: Object<
     let used = workload.executors().flat_map(|(_, executor)| executor.resources());
     let used = seen(Resources::from_checked(used).unallocated());
     write_version(&mut state);
-    state.serialize("start_time", &agent.started.as_secs_f64());
+    state.serialize("start_time", &agent.start_time.as_secs_f64());
     state.field("id", &workload.agent_id().value);
     state.field("pid", pid);
     state.field("hostname", &workload.info.hostname);

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use libprocess::http::{Request, Response};
 use mesos_api::Timestamp;
+use mesos_api::clock::StepDetector;
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{DurationInfo, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus};
 use mesos_auth::Permissions;
@@ -28,6 +29,7 @@ pub(super) type Calls<'a> = SchedulerCalls<'a, JobScheduler>;
 /// The scheduler's state.
 pub struct JobScheduler {
     pub(super) jobs: Jobs,
+    clock: StepDetector,
     pending_writes: PendingWrites<JobScheduler>,
 }
 
@@ -44,7 +46,7 @@ impl Hosted for JobScheduler {
         entries: BTreeMap<String, String>,
         pending_writes: PendingWrites<JobScheduler>,
     ) -> Result<JobScheduler, LoadError> {
-        Ok(JobScheduler { jobs: Jobs::load(entries)?, pending_writes })
+        Ok(JobScheduler { jobs: Jobs::load(entries)?, clock: StepDetector::default(), pending_writes })
     }
 
     fn compare(
@@ -74,7 +76,8 @@ impl Hosted for JobScheduler {
         if !calls.is_connected() && self.jobs.iter().next().is_some() && !self.pending_writes.is_held() {
             calls.register();
         }
-        calls.set_wants_offers(self.jobs.wants_offers(Timestamp::of(calls.now())));
+        let now = self.now(calls);
+        calls.set_wants_offers(self.jobs.wants_offers(now));
         PendingWrites::write(self, calls);
     }
 
@@ -116,7 +119,7 @@ impl Scheduler for JobScheduler {
     }
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
-        let now = Timestamp::of(calls.now());
+        let now = self.now(calls);
         let mut unused = Vec::new();
         for offer in offers {
             let tasks = self.jobs.offer(&offer, now);
@@ -134,7 +137,8 @@ impl Scheduler for JobScheduler {
     }
 
     fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
-        self.jobs.status(&status, Timestamp::of(calls.now()));
+        let now = self.now(calls);
+        self.jobs.status(&status, now);
         // Acknowledge only after persisting, so that the agent resends the update if the scheduler crashes
         // first.
         self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
@@ -152,8 +156,22 @@ impl Scheduler for JobScheduler {
 }
 
 impl JobScheduler {
+    /// Reads the wall clock. First adjusts the state if it was just loaded, or if the clock was set.
+    pub(super) fn now(&mut self, calls: &Calls<'_>) -> Timestamp {
+        let (monotonic, wall_time) = (calls.now(), calls.wall_time());
+        let now = Timestamp::of(wall_time);
+        if self.clock.is_new() {
+            self.jobs.adopt_stored_times(now);
+        }
+        if let Some(step) = self.clock.observe(monotonic, wall_time) {
+            tracing::info!(step_ms = step.0, "the system clock was set");
+            self.jobs.clock_stepped(step, now);
+        }
+        now
+    }
+
     fn tick(&mut self, calls: &mut Calls<'_>) {
-        let now = Timestamp::of(calls.now());
+        let now = self.now(calls);
         self.jobs.tick(now);
         self.after_change(calls);
         calls.after(Duration::from_millis(TICK_MS - now.0 % TICK_MS), Self::tick);

@@ -141,7 +141,7 @@ pub(super) fn answer(
     request: Request,
     permissions: Permissions,
 ) -> Response {
-    let now = Timestamp::of(calls.now());
+    let now = marathon.now(calls);
     Call { marathon, calls, request, permissions, now }.route(route).unwrap_or_else(|failure| {
         let response =
             response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body);

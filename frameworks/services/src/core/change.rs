@@ -114,11 +114,11 @@ impl Services {
                 shown_plan: Default::default(),
                 before,
             });
-            self.begin_step(self.deployments.len() - 1, version);
+            self.begin_step(self.deployments.len() - 1, now);
             for service in plan.changes.keys() {
-                self.settle(service, version);
+                self.settle(service, now);
             }
-            self.advance_deployments(version);
+            self.advance_deployments(now);
         }
         Ok(StartedDeployment { id, version })
     }

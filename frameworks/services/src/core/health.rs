@@ -51,7 +51,7 @@ impl Services {
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
         let Some(task) = instance.task_mut(task_id) else { return };
         let Some(policy) = policy(&service, &task.name, n) else { return };
-        let started = task.started_at.unwrap_or(now);
+        let started = task.grace_since.or(task.started_at).unwrap_or(now);
         let health = task.health.entry(n).or_default();
         let in_grace_period = health.first_success.is_none() && now.secs_since(started) < policy.grace_secs;
         if failure.is_some() && in_grace_period {

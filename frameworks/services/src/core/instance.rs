@@ -106,6 +106,9 @@ pub(crate) struct Task {
     pub(crate) since: Timestamp,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) started_at: Option<Timestamp>,
+    /// Replaces `started_at` as the start of the health checks' grace period, after a change of clocks.
+    #[serde(skip)]
+    pub(crate) grace_since: Option<Timestamp>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) addresses: Vec<Address>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -176,6 +179,7 @@ impl Task {
             is_checked,
             state: None,
             since: now,
+            grace_since: None,
             started_at: None,
             addresses: Vec::new(),
             message: String::new(),

@@ -12,9 +12,11 @@
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `once` | one-off tasks for jobs |
 //! | `restore` | comparing restored state with what runs |
+//! | `clock` | steps of the wall clock |
 //! | `stored` | persistence |
 
 mod change;
+mod clock;
 mod constraints;
 mod dependencies;
 mod deployment;
@@ -167,7 +169,8 @@ impl Services {
         self.effects.push(Effect::Event(event(kind, now, fields)));
     }
 
-    /// Returns a new version: a strictly increasing timestamp.
+    /// Returns a new version: a strictly increasing timestamp. Rollbacks rely on the order, so a version is ahead
+    /// of `now` if an earlier version was. Never count a timeout from a version.
     fn next_version(&mut self, now: Timestamp) -> Timestamp {
         self.last_version = Timestamp(now.0.max(self.last_version.0 + 1));
         self.dirty.deployments = true;

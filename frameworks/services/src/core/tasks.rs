@@ -11,7 +11,7 @@ use super::{Effect, Instance, Phase, Services, Timestamp};
 use crate::definition::{PathId, Unreachable};
 
 /// An instance that is still staging after this many seconds is killed and relaunched.
-const LAUNCH_TIMEOUT: u64 = 5 * 60;
+pub(super) const LAUNCH_TIMEOUT: u64 = 5 * 60;
 /// The kill retry interval, in seconds.
 const KILL_RETRY_SECS: u64 = 30;
 

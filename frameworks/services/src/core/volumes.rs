@@ -18,16 +18,16 @@ use crate::definition::{PathId, Persistent};
 /// Volumes that are missing from their agent's offers for this many seconds are considered destroyed.
 const FREED_AFTER: u64 = 60;
 /// Stop waiting for an agent that has made no matching offer for this many seconds.
-const GIVEN_UP_AFTER: u64 = 7 * 24 * 60 * 60;
+pub(super) const GIVEN_UP_AFTER: u64 = 7 * 24 * 60 * 60;
 
 /// The volumes of a removed instance, which await destruction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct UnneededVolumes {
     agent_id: String,
     role: String,
-    since: Timestamp,
+    pub(super) since: Timestamp,
     /// Since when the agent's offers have not contained these resources.
-    missing_since: Option<Timestamp>,
+    pub(super) missing_since: Option<Timestamp>,
 }
 
 /// Takes the disk for a new volume.

@@ -43,6 +43,8 @@ pub struct MemberStatus {
     pub matched: Option<u64>,
     /// `None` for the reporting master, and for members that it has never heard from.
     pub heard_ms_ago: Option<u64>,
+    /// The address of the member's node, if known.
+    pub address: Option<libprocess::Address>,
 }
 
 impl Registrar {
@@ -90,6 +92,7 @@ impl Registrar {
             voter: member.role(id) == Role::Voter,
             leader: member.leader() == Some(id),
             matched: member.matched(id),
+            address: self.peers.upid(id).map(Upid::address),
             heard_ms_ago: last_contact(id).map(|at| (ctx.now() - at).as_millis() as u64),
         };
         member.ids().into_iter().map(status).collect()

@@ -29,10 +29,10 @@ impl Cluster {
         }
         tracing::info!(agent = %id, "marking agent gone");
         self.begin_transition(id, AgentTransition::MarkGone);
-        let marked = Marked { agent_id: id.clone(), time: time_info(self.now) };
+        let marked = Marked { agent_id: id.clone(), time: time_info(self.wall_time) };
         self.write_registry(
             RegistryOperation::MarkGone(marked),
-            Continuation::MarkedGone { id: id.clone(), at: self.now },
+            Continuation::MarkedGone { id: id.clone(), at: self.wall_time },
         );
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Cluster {
         let drain = self.agents.admin_state(id).drain.filter(|drain| drain.state() == DrainState::Draining);
         let Some(drain) = drain else { return };
         if let Some(agent) = self.agents.get(id).filter(|it| it.connected) {
-            let (pid, first_sent) = (agent.pid.clone(), agent.drain_sent.unwrap_or(self.now));
+            let (pid, first_sent) = (agent.pid.clone(), agent.drain_sent.unwrap_or(self.wall_time));
             self.set_drain_sent(id, Some(first_sent));
             self.send(&pid, AgentMessage::Drain(DrainSlaveMessage { config: drain.config }));
         }

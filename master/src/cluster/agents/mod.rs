@@ -59,6 +59,8 @@ pub(crate) struct Agent {
     pub registered: Time,
     /// When it last reregistered.
     pub reregistered: Option<Time>,
+    /// When it last registered or reregistered, by the monotonic clock.
+    pub connected_at: Time,
     pub total: Resources,
     /// Checkpointed reservations and volumes that exceed the agent's resources, and are not part of `total`.
     pub shortfall: Resources,

@@ -74,9 +74,12 @@ impl Cluster {
         }
         tracing::info!(agent = %id, cause, "marking agent unreachable");
         self.begin_transition(id, AgentTransition::MarkUnreachable);
-        let time = time_info(self.now);
+        let time = time_info(self.wall_time);
         let marked = RegistryOperation::MarkUnreachable(Marked { agent_id: id.clone(), time });
-        self.write_registry(marked, Continuation::MarkedUnreachable { id: id.clone(), at: self.now, cause });
+        self.write_registry(
+            marked,
+            Continuation::MarkedUnreachable { id: id.clone(), at: self.wall_time, cause },
+        );
         true
     }
 

@@ -60,7 +60,7 @@ impl Cluster {
         // While this message was queued, its sender exited and another agent registered at the same address.
         // If that agent is in fact the older one, a retry will succeed.
         let here = self.agents.at(from).filter(|it| **it != id).and_then(|it| self.agents.get(it));
-        if let Some(newer) = here.filter(|it| arrived < it.reregistered.unwrap_or(it.registered)) {
+        if let Some(newer) = here.filter(|it| arrived < it.connected_at) {
             let from = quoted(from);
             return tracing::warn!(%from, agent = %id, newer = %newer.id, "ignoring the reregistration of an agent: a newer one runs at its address");
         }
@@ -161,7 +161,8 @@ impl Cluster {
             total,
             message.resource_version_uuid,
         );
-        agent.reregistered = Some(self.now);
+        agent.reregistered = Some(self.wall_time);
+        agent.connected_at = self.now;
         (agent.tasks, agent.used) = (task_ids, used);
         let duplicates = self.add_agent(agent, executors, tasks);
         self.record_shortfall(&id, &message.checkpointed_resources);

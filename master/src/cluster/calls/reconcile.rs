@@ -89,7 +89,7 @@ impl Cluster {
             state,
             reason: Reason::Reconciliation,
             message: message.to_owned(),
-            at: self.now,
+            at: self.wall_time,
         }
         .into_update(framework_id);
         update.status.unreachable_time = unreachable_since

@@ -56,6 +56,8 @@ pub(crate) struct Framework {
     pub offers: OrdSet<OfferId>,
     /// When it was last sent an offer.
     pub offered: Option<Time>,
+    /// When it last subscribed or was sent an offer, by the monotonic clock.
+    pub waiting_since: Time,
     pub inverse_offers: OrdSet<OfferId>,
     /// Resources used by its tasks and executors on each agent.
     pub used: OrdMap<AgentId, Resources>,
@@ -119,7 +121,13 @@ impl BoundedTasks {
 
 impl Framework {
     /// Creates a disconnected framework.
-    pub(crate) fn new(id: FrameworkId, mut info: FrameworkInfo, options: OfferOptions, now: Time) -> Self {
+    pub(crate) fn new(
+        id: FrameworkId,
+        mut info: FrameworkInfo,
+        options: OfferOptions,
+        now: Time,
+        wall_time: Time,
+    ) -> Self {
         info.id = Some(id.clone());
         let capabilities = FrameworkCapabilities::of(&info.capabilities);
         Framework {
@@ -132,7 +140,8 @@ impl Framework {
             active: false,
             unresponsive_since: None,
             subscription: 0,
-            registered: now,
+            registered: wall_time,
+            waiting_since: now,
             reregistered: None,
             unregistered: None,
             tasks: OrdMap::new(),
@@ -301,6 +310,7 @@ mod tests {
             id.clone(),
             FrameworkInfo::default(),
             OfferOptions::default(),
+            Time::EPOCH,
             Time::EPOCH,
         ));
         let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));

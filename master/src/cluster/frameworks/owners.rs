@@ -98,7 +98,7 @@ impl Cluster {
             Ok(Some(evicted)) => self.remove_owner(&evicted),
             Err(full) => return self.refuse(subscription.connection, full.to_string()),
         }
-        let owner = FrameworkOwner { id: id.clone(), principal, since: self.now.as_nanos() };
+        let owner = FrameworkOwner { id: id.clone(), principal, since: self.wall_time.as_nanos() };
         let ticket = self.owners.next_ticket;
         self.owners.next_ticket += 1;
         self.owners.pending.insert(ticket, (id, subscription));

@@ -133,7 +133,13 @@ impl Cluster {
     fn subscribe_new(&mut self, id: FrameworkId, subscription: Subscription) {
         let Subscription { connection, info, options, .. } = subscription;
         tracing::info!(framework = %id, name = %quoted(&info.name), "framework subscribed");
-        self.insert_framework(Framework::new(id.clone(), info.clone(), options.clone(), self.now));
+        self.insert_framework(Framework::new(
+            id.clone(),
+            info.clone(),
+            options.clone(),
+            self.now,
+            self.wall_time,
+        ));
         self.connect_framework(&id, connection);
         self.set_framework_active(&id, true);
         self.framework_changed(&id, ClusterChange::FrameworkAdded);

@@ -82,7 +82,7 @@ impl Cluster {
         let status = InverseOfferStatus {
             status: status.into(),
             framework_id: framework_id.clone(),
-            timestamp: time_info(self.now),
+            timestamp: time_info(self.wall_time),
         };
         self.remove_inverse_offer(id, Some(status), Some(filters));
     }

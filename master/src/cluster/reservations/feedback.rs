@@ -130,7 +130,7 @@ impl Cluster {
         let is_new = operation.latest_status.state != status.state;
         let (framework_id, has_id) = (operation.framework_id.clone(), operation.info.id.is_some());
         let kind = operation.info.r#type();
-        let registered = agent.reregistered.unwrap_or(agent.registered);
+        let registered = agent.connected_at;
         let latest = message.latest_status.unwrap_or_else(|| status.clone());
         self.update_operation(&id, &uuid, latest, is_new.then(|| status.clone()));
         let is_acknowledged_by = |id: &FrameworkId| {

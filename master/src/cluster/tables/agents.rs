@@ -237,6 +237,7 @@ impl Cluster {
 
     /// Lists an agent as unreachable since `at`.
     pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent) {
+        self.lost_at.insert(id.clone(), self.now);
         let agents = &mut self.agents.inner;
         // `drop_agent` has already done this for an agent that was registered.
         if lost.last.is_none() {
@@ -248,6 +249,7 @@ impl Cluster {
 
     /// Lists an agent as gone since `at`, and no longer as recovered, unreachable, draining or deactivated.
     pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time) {
+        self.lost_at.insert(id.clone(), self.now);
         let agents = &mut self.agents.inner;
         agents.admin_states.remove(id);
         agents.recovered.remove(id);
@@ -329,14 +331,16 @@ impl Cluster {
         info: Arc<AgentInfo>,
         total: Resources,
     ) {
-        let (now, deactivated) = (self.now, self.agents.admin_state(id).deactivated);
+        let (now, wall_time, deactivated) =
+            (self.now, self.wall_time, self.agents.admin_state(id).deactivated);
         self.agents.inner.change(id, |agent| {
             if !agent.connected {
                 agent.connection += 1;
                 agent.active = !deactivated;
             }
             agent.connected = true;
-            agent.reregistered = Some(now);
+            agent.reregistered = Some(wall_time);
+            agent.connected_at = now;
             agent.version = message.version.clone().unwrap_or_default();
             agent.capabilities = AgentCapabilities::of(&message.agent_capabilities);
             agent.capability_list.clone_from(&message.agent_capabilities);

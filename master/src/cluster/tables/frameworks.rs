@@ -34,7 +34,8 @@ impl Cluster {
     /// Adds a framework that did not register with this master: an agent reported its tasks, or it subscribed
     /// with its own ID.
     pub(crate) fn recover_framework(&mut self, id: &FrameworkId, info: FrameworkInfo) {
-        let mut framework = Framework::new(id.clone(), info, OfferOptions::default(), self.now);
+        let mut framework =
+            Framework::new(id.clone(), info, OfferOptions::default(), self.now, self.wall_time);
         framework.recovered = true;
         let info = Box::new((*framework.info).clone());
         self.frameworks.inner.insert(framework);
@@ -141,7 +142,8 @@ impl Cluster {
         if let Some(framework) = self.frameworks.inner.get_mut(id) {
             framework.subscription += 1;
             if framework.subscription > 1 || framework.recovered {
-                framework.reregistered = Some(self.now);
+                framework.reregistered = Some(self.wall_time);
+                framework.waiting_since = self.now;
             }
             framework.recovered = false;
         }
@@ -150,7 +152,7 @@ impl Cluster {
     /// Records the current time as the framework's removal time.
     pub(crate) fn record_unregistration(&mut self, id: &FrameworkId) {
         if let Some(framework) = self.frameworks.inner.get_mut(id) {
-            framework.unregistered = Some(self.now);
+            framework.unregistered = Some(self.wall_time);
         }
     }
 

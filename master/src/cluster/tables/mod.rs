@@ -81,6 +81,9 @@ impl Cluster {
             has_subscribers: false,
             fatal: None,
             now: Time::EPOCH,
+            wall_time: Time::EPOCH,
+            recovered_at: Time::EPOCH,
+            lost_at: BTreeMap::new(),
             n_tasks: Table::empty(),
             effects: Vec::new(),
         }

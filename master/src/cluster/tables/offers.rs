@@ -115,6 +115,7 @@ impl Cluster {
         if let Some(framework) = self.frameworks.inner.get_mut(offer.framework_id()) {
             framework.offers.insert(offer.id().clone());
             framework.offered = Some(offer.made);
+            framework.waiting_since = self.now;
         }
         if let Some(agent) = self.agents.inner.get_mut(offer.agent_id()) {
             agent.offers.insert(offer.id().clone());

@@ -227,7 +227,7 @@ impl Cluster {
             state,
             reason,
             message: message.into(),
-            at: self.now,
+            at: self.wall_time,
         }
         .into_update(framework_id)
     }

@@ -126,7 +126,7 @@ impl Cluster {
             state,
             reason,
             message: message.into(),
-            at: self.now,
+            at: self.wall_time,
         }
         .into_update(framework_id);
         self.count_terminal_state(state);

@@ -400,6 +400,27 @@ fn old_unreachable_agents_are_forgotten_with_their_tasks() {
 }
 
 #[test]
+fn a_wrong_date_neither_hastens_nor_prevents_pruning() {
+    for is_inherited in [false, true] {
+        let mut world = ClusterFixture::running(framework());
+        world.cluster.mark_unreachable(&id("S0").into(), "test");
+        world.settle();
+        if is_inherited {
+            world.cluster.lost_at.clear();
+            world.cluster.recovered_at = world.cluster.now;
+        }
+        for (now, wall_time, n_left) in [(200.0, 1e9, 1), (1_101.0, 0.0, 0)] {
+            world
+                .cluster
+                .set_clocks(Time::from_secs_f64(now), Time::from_secs_f64(wall_time))
+                .collect_registry_garbage();
+            world.settle();
+            assert_eq!(world.registry.unreachable().count(), n_left);
+        }
+    }
+}
+
+#[test]
 fn the_oldest_of_too_many_lost_agents_are_forgotten() {
     let mut world = ClusterFixture::with(ClusterConfig { registry_max_agent_count: 1, ..cluster_config() });
     for n in 1..=4 {

@@ -4,7 +4,7 @@
 //! GET /views/tasks ─┐                                        ┌─ rows/, problems, summary
 //!                   ├─► Viewer ─► snapshot ─► another thread ┤
 //! /live (tabs) ─────┘     │           limited ┘              └─ filter, window
-//!                         └─ every 5 s: history, and the start times of problems
+//!                         └─ every 5 s: history, clock skew, and the start times of problems
 //! ```
 //!
 //! Response sizes do not grow with the cluster, and the master actor only hands out snapshots.
@@ -16,6 +16,7 @@ mod history;
 mod limited;
 mod problems;
 mod rows;
+mod skew;
 mod summary;
 mod tabs;
 mod value;
@@ -47,11 +48,23 @@ pub(super) struct ViewSnapshot {
     snapshot: Arc<Snapshot>,
     /// Unix time in seconds.
     now: f64,
+    /// The monotonic clock at `now`.
+    monotonic: libprocess::Time,
+    clocks: Arc<skew::ClockOffsets>,
     roles: Arc<RoleTree>,
     masters: Vec<MemberStatus>,
     history: Arc<History>,
     since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
+}
+
+impl ViewSnapshot {
+    /// Converts a past reading of the monotonic clock to Unix seconds.
+    fn unix_secs(&self, at: libprocess::Time) -> f64 {
+        // Rounded, or the jitter between reading the two clocks would make every row look changed.
+        let offset = ((self.now - self.monotonic.as_secs_f64()) * 10.0).round() / 10.0;
+        (at.as_secs_f64() + offset).min(self.now)
+    }
 }
 
 /// The view that a client requests.

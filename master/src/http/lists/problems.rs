@@ -10,6 +10,7 @@ use mesos_registry::LineageConflict;
 
 use super::ViewSnapshot;
 use super::rows::{agents, frameworks, machines, masters};
+use super::skew::{self, Daemon};
 use super::value::{Row, columns, non_empty, time};
 use crate::cluster::frameworks::Framework;
 
@@ -66,13 +67,13 @@ impl Default for Problem {
     }
 }
 
-/// When each problem was first observed, by key.
+/// When each problem was first observed, by key. The times are monotonic.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ProblemStartTimes(BTreeMap<String, f64>);
+pub(super) struct ProblemStartTimes(BTreeMap<String, libprocess::Time>);
 
 impl ProblemStartTimes {
     /// Records new problems and drops resolved ones.
-    pub(super) fn update(&mut self, keys: BTreeSet<String>, now: f64) {
+    pub(super) fn update(&mut self, keys: BTreeSet<String>, now: libprocess::Time) {
         self.0.retain(|key, _| keys.contains(key));
         for key in keys {
             self.0.entry(key).or_insert(now);
@@ -81,7 +82,7 @@ impl ProblemStartTimes {
 
     /// When the framework disconnected. `None` if it is connected, or if no sample has observed the
     /// disconnect yet.
-    pub(super) fn disconnected(&self, framework: &Framework) -> Option<f64> {
+    pub(super) fn disconnected(&self, framework: &Framework) -> Option<libprocess::Time> {
         if framework.is_connected() { None } else { self.0.get(&disconnected(&framework.id)).copied() }
     }
 }
@@ -100,9 +101,10 @@ pub(super) fn keys(seen: &ViewSnapshot) -> BTreeSet<String> {
 pub(super) fn problems(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut problems = all(seen);
     problems.retain_mut(|problem| {
-        let known = seen.since.0.get(&problem.key).copied();
+        let known = seen.since.0.get(&problem.key).map(|at| seen.unix_secs(*at));
         let since = *problem.since.get_or_insert(known.unwrap_or(seen.now));
-        seen.now - since >= problem.min_age_secs
+        // The start is in the future if a clock was ahead.
+        (seen.now - since).max(0.0) >= problem.min_age_secs
     });
     problems
 }
@@ -119,6 +121,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(reservation_shortfalls(seen).take(PER_KIND_MAX));
     all.extend(drains(seen).take(PER_KIND_MAX));
     all.extend(masters_behind(seen));
+    all.extend(clock_skew(seen).take(PER_KIND_MAX));
     all.extend(machines_down(seen));
     all
 }
@@ -187,7 +190,8 @@ fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
     });
     for (framework, task) in tasks.filter(|(_, task)| FAILED.contains(&task.state())) {
         let brief = task.brief();
-        let Some(since) = brief.since.filter(|since| *since > seen.now - FAILED_TASK_WINDOW_SECS) else {
+        let Some(since) = brief.since.filter(|since| (seen.now - since).abs() < FAILED_TASK_WINDOW_SECS)
+        else {
             continue;
         };
         let (n, last, id) = groups.entry((&framework.info.name, &brief.reason)).or_default();
@@ -245,8 +249,7 @@ fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
                 ..problem
             });
         }
-        let last = framework.offered.max(Some(framework.reregistered.unwrap_or(framework.registered)));
-        let since = last.map_or(seen.now, |at| at.as_secs_f64());
+        let since = seen.unix_secs(framework.waiting_since);
         let wants = framework.roles().iter().any(|role| !framework.options.suppressed_roles.contains(role));
         let waits = row.state() == "connected" && wants && framework.offers.is_empty();
         (waits && seen.now - since > NO_OFFERS_SECS).then(|| Problem {
@@ -422,6 +425,33 @@ fn machines_down(seen: &ViewSnapshot) -> Option<Problem> {
         see: "Maintenance",
         command: "mesos maintenance".to_owned(),
         ..Problem::default()
+    })
+}
+
+fn clock_skew(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    let leader = seen.masters.iter().find(|it| it.leader).map_or("", |it| it.host_port.as_str());
+    let outliers = seen.clocks.outliers();
+    let reference = match outliers.first() {
+        Some((Daemon::Leader, _)) => "most machines".to_owned(),
+        _ => format!("the leading master {leader}"),
+    };
+    outliers.into_iter().filter_map(move |(daemon, secs)| {
+        let (name, list, see) = match &daemon {
+            Daemon::Leader => (format!("the leading master {leader}"), "masters", "Masters"),
+            Daemon::Standby(host) => (format!("master {host}"), "masters", "Masters"),
+            Daemon::Agent(id) => {
+                (format!("agent {}", seen.snapshot.agents.get(id)?.info.hostname), "agents", "Agents")
+            }
+        };
+        Some(Problem {
+            key: format!("clock {daemon:?}"),
+            what: format!("The clock of {name} is {}", skew::describe(secs)),
+            detail: format!("clock skew against {reference}; check NTP"),
+            link: format!("#/{list}"),
+            see,
+            command: format!("mesos {list}"),
+            ..Problem::default()
+        })
     })
 }
 

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use libprocess::http::{Answer, Realm, Request, Response, StatusCode, WebSocket};
-use libprocess::{Context, Future, Id, Pid, Process, Promise};
+use libprocess::{Context, Future, Id, Pid, Process, Promise, Upid};
 use mesos_allocator::AllocatorProcess;
 use mesos_allocator::explain::Page;
+use mesos_api::internal::ClockReadingMessage;
 use mesos_auth::{Permissions, Scope};
 use mesos_registry::Registrar;
 use serde_json::json;
@@ -14,6 +15,7 @@ use super::events::{Event, Events, RECORDED_FOR};
 use super::history::{self, History, Point};
 use super::limited::FilteredSnapshots;
 use super::problems::{self, ProblemStartTimes};
+use super::skew::SkewMonitor;
 use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
 use super::{ViewQuery, ViewSnapshot, document};
@@ -29,12 +31,14 @@ pub(crate) struct Viewer {
     since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
     tabs: Tabs,
+    skew: SkewMonitor,
     /// Cached snapshots for clients with restricted permissions.
     pub(super) limited: FilteredSnapshots,
 }
 
 impl Process for Viewer {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(Self::clock_reading);
         self.sample(ctx);
     }
 }
@@ -50,6 +54,7 @@ impl Master {
             since: Arc::default(),
             events: Arc::default(),
             tabs: Tabs::default(),
+            skew: SkewMonitor::default(),
             limited: FilteredSnapshots::default(),
         };
         match ctx.spawn(Id::prefix("viewer"), viewer) {
@@ -127,7 +132,7 @@ impl Master {
         if self.events_until.is_some_and(|until| ctx.now() < until)
             && let Some(viewer) = &self.viewer
         {
-            let event = Event::of(change, &self.cluster, ctx.now());
+            let event = Event::of(change, &self.cluster, ctx.wall_time());
             viewer.call(move |viewer, _| Arc::make_mut(&mut viewer.events).push(event));
         }
     }
@@ -160,7 +165,8 @@ impl Viewer {
         let roles = ctx.dispatch(&self.allocator, move |allocator, _| allocator.state().describe_roles(page));
         let masters = ctx.dispatch(&self.registrar, |registrar, ctx| registrar.members(ctx));
         let (history, since, events) = (self.history.clone(), self.since.clone(), self.events.clone());
-        let (snapshot, now) = (Arc::new(snapshot), ctx.now().as_secs_f64());
+        let (snapshot, now) = (Arc::new(snapshot), ctx.wall_time().as_secs_f64());
+        let (monotonic, clocks) = (ctx.now(), self.skew.offsets.clone());
         let (promise, seen) = Promise::new();
         roles.settled(move |roles| {
             masters.settled(move |masters| {
@@ -168,7 +174,17 @@ impl Viewer {
                 // to exit.
                 if let (Ok(roles), Ok(masters)) = (roles, masters) {
                     let roles = Arc::new(roles);
-                    promise.set(ViewSnapshot { snapshot, now, roles, masters, history, since, events });
+                    promise.set(ViewSnapshot {
+                        snapshot,
+                        now,
+                        monotonic,
+                        clocks,
+                        roles,
+                        masters,
+                        history,
+                        since,
+                        events,
+                    });
                 }
             });
         });
@@ -234,9 +250,10 @@ impl Viewer {
         ctx.then(snapshot, |viewer, snapshot, ctx| {
             let Ok(snapshot) = snapshot else { return };
             let seen = viewer.unfiltered_view_snapshot(snapshot, ctx);
-            ctx.then(seen, |_, seen, ctx| {
+            ctx.then(seen, |viewer, seen, ctx| {
                 let Ok(seen) = seen else { return };
-                let now = seen.now;
+                viewer.skew.probe(&seen, ctx);
+                let now = seen.monotonic;
                 let sampled = ctx.blocking(move || (Point::of(&seen), problems::keys(&seen)));
                 ctx.then(sampled, move |viewer, sampled, _| {
                     let Ok((point, keys)) = sampled else { return };
@@ -245,6 +262,10 @@ impl Viewer {
                 });
             });
         });
+    }
+
+    fn clock_reading(&mut self, from: &Upid, reading: ClockReadingMessage, ctx: &mut Context<Self>) {
+        self.skew.record(from, reading, ctx.now(), ctx.wall_time());
     }
 
     /// `GET /views/…?follow`: a line of JSON now, and after each change.
@@ -315,7 +336,12 @@ impl Viewer {
                     let seen = viewer.limit(whole.clone(), &permissions, ctx);
                     ctx.then(seen, move |viewer, seen, ctx| {
                         let Ok(seen) = seen else { return };
-                        let work = which(&mut viewer.tabs, &scope, seen.snapshot.version, seen.now);
+                        let work = which(
+                            &mut viewer.tabs,
+                            &scope,
+                            seen.snapshot.version,
+                            seen.monotonic.as_secs_f64(),
+                        );
                         if work.is_empty() {
                             return;
                         }

@@ -62,7 +62,7 @@ impl Snapshot {
             whole: None,
             version: master.version,
             info: cluster.info.clone(),
-            started: master.started,
+            started: master.start_time,
             elected: master.elected,
             trusted_networks: master.setup.trusted_networks.clone(),
             cluster_name: master.setup.cluster_name.clone(),

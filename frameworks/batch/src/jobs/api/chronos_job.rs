@@ -201,6 +201,7 @@ fn schedule(fields: &mut Fields, may_overlap: bool, now: Timestamp) -> Result<Ve
         may_overlap,
         is_enabled: true,
         due: None,
+        past: Default::default(),
     }])
 }
 

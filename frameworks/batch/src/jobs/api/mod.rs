@@ -113,7 +113,7 @@ pub(super) fn answer(
     request: Request,
     permissions: Permissions,
 ) -> Response {
-    let now = Timestamp::of(calls.now());
+    let now = scheduler.now(calls);
     Call { scheduler, request, permissions, now }.route(path).unwrap_or_else(|failure| {
         response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body)
     })

@@ -79,6 +79,7 @@ impl ScheduleSpec {
             may_overlap,
             is_enabled: self.enabled,
             due: None,
+            past: Default::default(),
         })
     }
 

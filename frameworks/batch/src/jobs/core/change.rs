@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::Timestamp;
 use mesos_services::definition::length_of;
 
-use super::job::{FinishedRun, History, JobRecord};
+use super::job::{FinishedRun, JobRecord};
 use super::{Job, Jobs, Kill, Overrides, Run};
 
 /// The maximum number of queued and active runs across all jobs.
@@ -66,7 +66,7 @@ impl Jobs {
                 .flat_map(|old| &old.job.schedules)
                 .find(|it| it.id == schedule.id && it.when == schedule.when);
             match same {
-                Some(same) => schedule.due = same.due,
+                Some(same) => (schedule.due, schedule.past) = (same.due, same.past.clone()),
                 None => schedule.begin(now),
             }
         }
@@ -185,7 +185,7 @@ impl Jobs {
     /// Records a success without a run, and triggers the dependent jobs.
     pub(in crate::jobs) fn record_success(&mut self, id: &str, now: Timestamp) -> Result<(), JobError> {
         let record = self.jobs.get_mut(id).ok_or_else(|| JobError::NoJob(id.to_owned()))?;
-        record.history.successes.note(now);
+        record.history.for_outcome(true, now).note(now);
         self.dirty_jobs.insert(id.to_owned());
         self.succeeded(id, now);
         Ok(())
@@ -206,8 +206,7 @@ impl Jobs {
     pub(super) fn finish(&mut self, id: &str, has_succeeded: bool, message: &str, now: Timestamp) {
         let Some(run) = self.forget(id) else { return };
         let Some(record) = self.jobs.get_mut(&run.job) else { return };
-        let History { successes, failures } = &mut record.history;
-        let past = if has_succeeded { successes } else { failures };
+        let past = record.history.for_outcome(has_succeeded, now);
         past.add(FinishedRun {
             id: run.id,
             created_at: run.created_at,

@@ -12,6 +12,10 @@ use super::Recurrence;
 /// The number of successful runs, and of failed runs, kept per job.
 const HISTORY: usize = 20;
 
+/// The number of occurrences that a schedule remembers. This is also the most periods that it pauses for after the
+/// clock was set back.
+const FIRED_MAX: usize = 10;
+
 /// A job definition.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -82,6 +86,18 @@ pub(crate) struct Schedule {
     /// The time of the next run, or `None` if the schedule is exhausted.
     #[serde(default)]
     pub(crate) due: Option<Timestamp>,
+    #[serde(default)]
+    pub(crate) past: SchedulePast,
+}
+
+/// What a schedule remembers in case the clock is set back.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct SchedulePast {
+    /// When the schedule last fired, newest first. These occurrences are not repeated.
+    fired: VecDeque<Timestamp>,
+    /// Whether the start of a repeating interval came from the scheduler's clock instead of from the user.
+    has_implicit_start: bool,
 }
 
 impl Schedule {
@@ -93,6 +109,8 @@ impl Schedule {
             Recurrence::Repeat { .. } => self.earliest(now),
         };
         self.due = self.when.next_after(from);
+        let has_implicit_start = matches!(self.when, Recurrence::Repeat { start, .. } if start == now);
+        self.past = SchedulePast { fired: VecDeque::new(), has_implicit_start };
     }
 
     /// Returns whether a run is due, and advances the schedule. Missed runs are coalesced into one.
@@ -101,7 +119,35 @@ impl Schedule {
         let earliest = self.earliest(now);
         let is_in_time = due > earliest || self.when.next_after(earliest).is_some_and(|next| next <= now);
         self.due = self.when.next_after(now);
-        is_in_time
+        let fires = is_in_time && !self.has_fired(due, self.due);
+        if fires {
+            self.past.fired.push_front(now);
+            self.past.fired.truncate(FIRED_MAX);
+        }
+        fires
+    }
+
+    /// Returns whether the schedule has fired, at `from` or later, for the occurrence that precedes `next`.
+    fn has_fired(&self, from: Timestamp, next: Option<Timestamp>) -> bool {
+        self.past.fired.iter().any(|at| *at >= from && self.when.next_after(*at) == next)
+    }
+
+    /// Takes back a due time that was computed by a clock ahead of `now`. Returns whether the schedule has changed.
+    pub(crate) fn rewind(&mut self, now: Timestamp) -> bool {
+        if self.past.has_implicit_start
+            && let Some(due) = self.due
+            && let Some(when) = self.when.restarted(due, now)
+        {
+            self.when = when;
+            let has_fired = !std::mem::take(&mut self.past.fired).is_empty();
+            self.due = if has_fired { self.when.next_after(now) } else { Some(now) };
+            return true;
+        }
+        let next = std::iter::successors(self.when.next_after(now), |at| self.when.next_after(*at))
+            .take_while(|at| self.due.is_none_or(|due| *at < due))
+            .find(|at| !self.has_fired(*at, self.when.next_after(*at)));
+        self.due = next.or(self.due);
+        next.is_some()
     }
 
     /// Runs due after the returned time are still within the deadline.
@@ -153,6 +199,19 @@ pub(crate) struct FinishedRun {
     /// The reason for the outcome, usually from the terminal status update.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) message: String,
+}
+
+impl History {
+    /// Returns the history of the outcome that a run has at `now`. Clients find the latest outcome by comparing the two
+    /// `last_at`, so a time that a wrong clock left in the future is moved before `now`.
+    pub(crate) fn for_outcome(&mut self, has_succeeded: bool, now: Timestamp) -> &mut OutcomeHistory {
+        let History { successes, failures } = self;
+        let (own, other) = if has_succeeded { (successes, failures) } else { (failures, successes) };
+        if other.last_at > Some(now) {
+            other.last_at = Some(Timestamp(now.0.saturating_sub(1)));
+        }
+        own
+    }
 }
 
 impl OutcomeHistory {

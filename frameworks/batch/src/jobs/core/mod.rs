@@ -7,10 +7,12 @@
 //! | `run` | a run of a job, and its tasks |
 //! | `change` | updating definitions, starting and stopping runs |
 //! | `tasks` | status updates and timeouts |
+//! | `clock` | steps of the wall clock |
 //! | `offers` | launching runs on offers |
 //! | `restore` | comparing restored state with what runs |
 
 mod change;
+mod clock;
 mod job;
 mod offers;
 mod restore;

@@ -12,7 +12,7 @@ use super::Overrides;
 /// The number of tasks kept per run.
 const TASKS: usize = 10;
 /// The delay before a failed task is retried.
-const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
+pub(super) const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(300));
 /// The delay before a dropped task is launched again.
 const RELAUNCH_BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15));
 
@@ -23,6 +23,9 @@ pub(crate) struct Run {
     pub(crate) id: String,
     pub(crate) job: String,
     pub(crate) created_at: Timestamp,
+    /// Replaces `created_at` as the start of the retry deadline, after a change of clocks.
+    #[serde(skip)]
+    pub(crate) retries_since: Option<Timestamp>,
     #[serde(default)]
     pub(crate) overrides: Overrides,
     /// The last task is the current attempt, unless it is terminal.
@@ -34,7 +37,7 @@ pub(crate) struct Run {
     /// The backoff after a dropped task: how many milliseconds after `waits_since` the next launch may happen. Unlike
     /// the backoff after a failure, it counts toward the job's launch timeout.
     #[serde(default)]
-    relaunch_after_ms: u64,
+    pub(super) relaunch_after_ms: u64,
     /// Set once the run has been stopped.
     pub(crate) is_stopped: bool,
 }
@@ -72,6 +75,7 @@ impl Run {
             id,
             job,
             created_at: now,
+            retries_since: None,
             overrides,
             tasks: Vec::new(),
             n_launched: 0,

@@ -63,7 +63,7 @@ impl Jobs {
         }
         run.n_failed += 1;
         let Some(record) = self.jobs.get(&run.job) else { return };
-        let (retry, age) = (record.job.retry, now.secs_since(run.created_at));
+        let (retry, age) = (record.job.retry, now.secs_since(run.retries_since.unwrap_or(run.created_at)));
         let may = retry.times.is_none_or(|times| run.n_failed <= times)
             && retry.within_secs.is_none_or(|secs| age < secs);
         if may {

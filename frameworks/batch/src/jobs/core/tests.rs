@@ -1,5 +1,7 @@
 //! Job lifecycle tests, without a cluster.
 
+mod clock;
+
 use mesos_api::Timestamp;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{Offer, TaskState, TaskStatus};
@@ -42,8 +44,15 @@ fn job(id: &str, parents: &[&str]) -> Job {
 
 fn by_cron(id: &str, cron: &str, may_overlap: bool) -> Job {
     let when = Recurrence::cron(cron, "UTC").unwrap();
-    let schedule =
-        Schedule { id: "s".to_owned(), when, deadline_secs: 900, may_overlap, is_enabled: true, due: None };
+    let schedule = Schedule {
+        id: "s".to_owned(),
+        when,
+        deadline_secs: 900,
+        may_overlap,
+        is_enabled: true,
+        due: None,
+        past: Default::default(),
+    };
     Job { schedules: vec![schedule], ..job(id, &[]) }
 }
 

@@ -133,6 +133,17 @@ impl Recurrence {
         }
     }
 
+    /// Moves a repeating interval that starts after `now`, so that the occurrence before `due`, or else the first
+    /// occurrence, is at `now`. Returns `None` for any other schedule.
+    pub(crate) fn restarted(&self, due: Timestamp, now: Timestamp) -> Option<Recurrence> {
+        let Recurrence::Repeat { times, start, period, zone } = self else { return None };
+        (*start > now).then(|| {
+            let n_dropped = self.n_until(due).saturating_sub(2);
+            let times = times.map(|times| times.saturating_sub(n_dropped));
+            Recurrence::Repeat { times, start: now, period: period.clone(), zone: zone.clone() }
+        })
+    }
+
     /// Returns the `n`th occurrence of a repeating interval, counting from 0.
     fn nth(&self, n: u64) -> Option<Timestamp> {
         let Recurrence::Repeat { times, start, period, zone } = self else { return None };

@@ -24,7 +24,7 @@ pub(in crate::http::lists) fn frameworks(seen: &ViewSnapshot) -> impl Iterator<I
     all.map(move |framework| FrameworkRow {
         framework,
         totals,
-        disconnected_at: seen.since.disconnected(framework),
+        disconnected_at: seen.since.disconnected(framework).map(|at| seen.unix_secs(at)),
     })
 }
 

@@ -40,6 +40,7 @@ fn agent(n: usize) -> Arc<Agent> {
         killed: Default::default(),
         resource_version: None,
         drain_sent: None,
+        connected_at: Time::EPOCH,
     })
 }
 
@@ -60,7 +61,7 @@ fn task(n: usize, n_agents: usize) -> Arc<TaskRecord> {
 
 pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
     let info = FrameworkInfo { name: "f".into(), user: "u".into(), ..Default::default() };
-    let mut framework = Framework::new("f".into(), info, OfferOptions::default(), Time::EPOCH);
+    let mut framework = Framework::new("f".into(), info, OfferOptions::default(), Time::EPOCH, Time::EPOCH);
     framework.tasks = (0..n_tasks).map(|n| task(n, n_agents)).map(|it| (it.task_id.clone(), it)).collect();
     framework.completed_tasks = (n_tasks..2 * n_tasks).map(|n| task(n, n_agents)).collect();
     framework.used = (0..n_agents).map(agent).map(|it| (it.id.clone(), it.total_used())).collect();

@@ -1,0 +1,82 @@
+//! Keeps timeouts and backoff independent of the wall clock that they are stored in.
+//!
+//! Versions and the times of past events are left alone, because the new clock may be the wrong one.
+
+use mesos_api::clock::{ClockStep, resume_timeout};
+
+use super::tasks::LAUNCH_TIMEOUT;
+use super::volumes::GIVEN_UP_AFTER;
+use super::{Phase, Services, Timestamp};
+use crate::definition::Unreachable;
+
+/// An unreachable timeout that is overdue by fewer seconds than this has expired during the failover.
+const FAILOVER_SECS: u64 = 60;
+
+impl Services {
+    /// Moves every running timeout along with the clock.
+    pub(crate) fn clock_stepped(&mut self, step: ClockStep) {
+        for managed in self.all.values_mut() {
+            if managed.delay.length > 0 {
+                step.apply(&mut managed.delay.until);
+            } else {
+                managed.delay.until = Timestamp::default();
+            }
+            managed.queue.since.iter_mut().for_each(|since| step.apply(since));
+            for instance in managed.instances.values_mut() {
+                let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());
+                match &mut instance.phase {
+                    Phase::Killing(since) | Phase::Unreachable(since) | Phase::Inactive(since) => {
+                        step.apply(since)
+                    }
+                    Phase::Active if is_launching => step.apply(&mut instance.staged_at),
+                    Phase::Active | Phase::Waiting => {}
+                }
+                for task in &mut instance.tasks {
+                    task.grace_since = task.grace_since.or(task.started_at);
+                    task.grace_since.iter_mut().for_each(|since| step.apply(since));
+                }
+            }
+        }
+        for volumes in self.unneeded.values_mut() {
+            step.apply(&mut volumes.since);
+            volumes.missing_since = None;
+        }
+    }
+
+    /// Restarts the timeouts that an earlier scheduler stored, where they do not fit this scheduler's clock.
+    pub(crate) fn adopt_stored_times(&mut self, now: Timestamp) {
+        for managed in self.all.values_mut() {
+            let (inactive, expunge) = match *managed.enforced().unreachable_strategy() {
+                Unreachable::Replace { inactive_after_seconds, expunge_after_seconds } => {
+                    (inactive_after_seconds, expunge_after_seconds)
+                }
+                _ => (u64::MAX, u64::MAX),
+            };
+            for instance in managed.instances.values_mut() {
+                let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());
+                match &mut instance.phase {
+                    Phase::Killing(since) => *since = now.min(*since),
+                    Phase::Unreachable(since) => {
+                        resume_timeout(since, inactive.saturating_add(FAILOVER_SECS), now)
+                    }
+                    Phase::Inactive(since) => {
+                        resume_timeout(since, expunge.saturating_add(FAILOVER_SECS), now);
+                        // The instance has been replaced, so it stays inactive.
+                        since.0 = since.0.min(now.0.saturating_sub(inactive.saturating_mul(1000)));
+                    }
+                    Phase::Active if is_launching => {
+                        resume_timeout(&mut instance.staged_at, LAUNCH_TIMEOUT, now)
+                    }
+                    Phase::Active | Phase::Waiting => {}
+                }
+                for task in &mut instance.tasks {
+                    task.grace_since = task.started_at.map(|at| at.min(now));
+                }
+            }
+        }
+        for volumes in self.unneeded.values_mut() {
+            resume_timeout(&mut volumes.since, GIVEN_UP_AFTER, now);
+            volumes.missing_since = None;
+        }
+    }
+}
