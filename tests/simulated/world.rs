@@ -262,6 +262,15 @@ impl SimulatedCluster {
         it.computer.reboot(&mut self.sim, it.executors, &mut self.rng);
     }
 
+    pub fn leader_node(&mut self) -> Option<SimNode> {
+        self.acting().pop().map(|(leader, _)| self.masters[leader].node)
+    }
+
+    /// Returns the nodes of all masters and agents.
+    pub fn daemon_nodes(&self) -> Vec<SimNode> {
+        self.masters.iter().map(|it| it.node).chain(self.agents.iter().map(|it| it.node)).collect()
+    }
+
     /// Crashes the leader and restarts it.
     pub fn replace_leader(&mut self) {
         if let Some((leader, _)) = self.acting().pop() {

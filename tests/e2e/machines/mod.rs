@@ -1,2 +1,3 @@
 //! Machines that reboot, change, fill up or have a wrong clock, and what `mesos status` reports about them.
+mod clocks;
 mod waits;

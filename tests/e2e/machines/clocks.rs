@@ -1,0 +1,58 @@
+//! A master whose system clock is wrong at its start, and is then corrected.
+
+use std::process::Stdio;
+
+use mesos_testkit::{
+    Daemon, SOON, address_list, eventually, free_port, get, mesos, post, wait_for_no_problems,
+    wait_for_problem,
+};
+use serde_json::json;
+
+#[test]
+#[ignore = "needs libfaketime: cargo xtask privileged"]
+fn a_schedule_continues_after_the_date_is_corrected() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let set_clock = |offset: &str| {
+        std::fs::write(path("clock.new"), offset).expect("written");
+        std::fs::rename(path("clock.new"), path("clock")).expect("renamed");
+    };
+    let daemon = |name: &str, port: u16| {
+        let mut command = mesos();
+        command.args([
+            name,
+            "--ip=127.0.0.1",
+            &format!("--port={port}"),
+            &format!("--work_dir={}", path(name)),
+        ]);
+        command.stderr(Stdio::null());
+        command
+    };
+    let port = free_port();
+    let masters = address_list(&[port]);
+    set_clock("+365d");
+    let _master = Daemon::start(daemon("master", port).arg("--services").envs([
+        // The dynamic loader expands `$LIB`; see ld.so(8).
+        ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
+        ("FAKETIME_TIMESTAMP_FILE", path("clock").as_str()),
+        ("FAKETIME_NO_CACHE", "1"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+    ]));
+    let _agent = Daemon::start(daemon("agent", free_port()).arg(format!("--master={masters}")));
+    wait_for_problem(&masters, "is 365 days behind");
+
+    eventually(SOON, "jobs are served", || {
+        get(port, "/jobs/v1/jobs").is_some_and(|(status, _)| status == 200)
+    });
+    let job = json!({ "name": "tick", "command": format!("echo >> {}", path("runs")), "schedule": "R//PT2S", "disk": 0 });
+    let headers = [("Content-Type", "application/json")];
+    let response = post(port, "/jobs/v1/scheduler/iso8601", &headers, job.to_string().as_bytes());
+    assert_eq!(response, Some((204, String::new())));
+    let n_runs = || std::fs::read(path("runs")).map_or(0, |lines| lines.len());
+    eventually(SOON, "the job runs", || n_runs() > 0);
+
+    set_clock("+0");
+    let before = n_runs();
+    eventually(SOON, "the job keeps running", || n_runs() > before + 2);
+    wait_for_no_problems(&masters);
+}

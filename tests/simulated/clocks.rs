@@ -1,0 +1,41 @@
+//! A wrong wall clock is reported, and disturbs neither the leader nor its services.
+
+use std::time::Duration;
+
+use libprocess::http::Method;
+use serde_json::json;
+
+use crate::services::{TIMEOUT, change, cluster};
+use crate::world::SimulatedCluster;
+
+const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const REPORTED_WITHIN: Duration = Duration::from_secs(15);
+
+fn problems(world: &mut SimulatedCluster) -> String {
+    world.run_for(REPORTED_WITHIN);
+    let (status, problems) = world.ask(Method::GET, "/views/problems", "", TIMEOUT).unwrap();
+    assert!(status.is_success(), "{problems}");
+    problems
+}
+
+#[test]
+fn only_the_daemon_with_the_wrong_clock_is_reported() {
+    let mut world = cluster(1);
+    let app = json!({ "id": "web", "cmd": "sleep", "cpus": 1, "mem": 64, "instances": 2 });
+    change(&mut world, &Method::POST, "/services/v2/apps", &app);
+    let leader = world.leader_node();
+    for node in world.daemon_nodes() {
+        for direction in ["ahead", "behind"] {
+            let now = world.sim.now();
+            world.sim.clock(node).set_wall_time(if direction == "ahead" { now + YEAR } else { now - YEAR });
+            let found = problems(&mut world);
+            assert_eq!(found.matches("The clock of").count(), 1, "{found}");
+            assert!(found.contains(&format!("is 365 days {direction}")), "{found}");
+            assert_eq!(found.contains("The clock of the leading"), Some(node) == leader, "{found}");
+        }
+        let now = world.sim.now();
+        world.sim.clock(node).set_wall_time(now);
+        assert!(!problems(&mut world).contains("The clock of"));
+    }
+    assert_eq!((world.leader_node(), world.tasks()), (leader, (2, 2)));
+}
