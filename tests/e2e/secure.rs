@@ -91,6 +91,8 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     let (code, said) = cluster.run(&["pi", "--tasks=2", "--points=1000"]);
     assert_eq!(code, Some(0), "{said}");
     assert!(said.contains("pi = 3."), "{said}");
+    let (code, said) = cluster.run(&["masters", "backup", "/dev/null"]);
+    assert_eq!(code, Some(0), "{said}");
     let (_, said) = cluster.run(&["logs", "command"]);
     assert!(said.contains("hello"), "{said}");
     let flags = [format!("--master={}", cluster.masters), format!("--keys={}", cluster.keys)];

@@ -84,8 +84,9 @@ impl Permissions {
     /// gone. Backups and restores imply all of these. They have no ACL of their own, because a permissive ACL file
     /// that does not mention it would grant it to every tenant.
     pub fn is_administrator(&self) -> bool {
-        let implied = [Action::ViewTask, Action::DeployService, Action::DestroyVolume, Action::MarkGone];
+        let implied = [Action::ViewTask, Action::DestroyVolume, Action::MarkGone];
         implied.into_iter().all(|action| self.allow_all(action))
+            && self.allow(Action::DeployService, Some("/"))
     }
 
     /// Returns true if the client may perform `action` on every object.

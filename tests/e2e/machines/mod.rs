@@ -1,3 +1,4 @@
 //! Machines that reboot, change, fill up or have a wrong clock, and what `mesos status` reports about them.
 mod clocks;
+mod restore;
 mod waits;

@@ -1,0 +1,165 @@
+//! Backups, the review of a restore, and masters that return after a restore.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use mesos_testkit::{
+    Cluster, Daemon, SOON, address_list, agent, agent_command_at, capture, eventually, eventually_is,
+    free_port, get, get_json, group_master_command, mesos, request, sleepers, unique_sleep, wait_for_master,
+    wait_for_no_problems, wait_for_problem,
+};
+use serde_json::json;
+
+/// Starts a single master in `dir/master`.
+fn master(port: u16, dir: &Path, flags: &[&str]) -> Daemon {
+    let mut command = group_master_command(port, &address_list(&[port]), &dir.join("master"));
+    Daemon::start(command.arg("--logging_level=ERROR").args(flags))
+}
+
+fn crash(daemon: &mut Daemon) {
+    daemon.signal("-KILL");
+    daemon.wait(SOON);
+}
+
+/// Runs a command in `dir` against the master on `port`, asserts its exit code, and returns its output.
+#[track_caller]
+fn run(port: u16, dir: &Path, args: &[&str], expected: i32) -> String {
+    let (code, text) =
+        capture(mesos().args(args).current_dir(dir).env("MESOS_MASTER", address_list(&[port])))
+            .into_trimmed();
+    assert_eq!(code, expected, "{args:?}: {text}");
+    text
+}
+
+/// Restores `dir/backup` into `dir/new/master`.
+fn restore(port: u16, dir: &Path) {
+    run(
+        port,
+        dir,
+        &["masters", "restore", &address_list(&[port]), "--from=backup", "--work_dir=new/master"],
+        0,
+    );
+}
+
+#[test]
+fn a_restore_changes_nothing_until_it_is_accepted() {
+    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let dir = temporary.path().to_owned();
+    let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
+    let mut cluster = Cluster { port, master: start(&dir), agent: agent(port, &dir), dir: temporary };
+    cluster.wait_for_agents(1);
+    let deploy = |app: serde_json::Value| {
+        fs::write(dir.join("app.json"), app.to_string()).expect("written");
+        run(port, &dir, &["deploy", "app.json", "--yes"], 0)
+    };
+    let app = |id: &str, cmd: &str| json!({"id": id, "cmd": cmd, "cpus": 0.1, "mem": 32});
+    let [v1, v2, first_run, later_run, job] = [(); 5].map(|()| unique_sleep());
+    let mut db = app("/db", &format!("if mkdir data/used; then {first_run}; else {later_run}; fi"));
+    db["container"] = json!({"type": "MESOS", "volumes": [{"containerPath": "data", "mode": "RW", "persistent": {"size": 10}}]});
+    let running = || [&v1, &v2, &first_run, &later_run, &job].map(|command| sleepers(command).len());
+
+    deploy(app("/web", &v1));
+    run(port, &dir, &["masters", "backup", "backup"], 0);
+    assert_eq!(fs::metadata(dir.join("backup")).expect("a file").permissions().mode() & 0o777, 0o600);
+    deploy(app("/web", &v2));
+    deploy(db.clone());
+    run(port, &dir, &["jobs", "add", "report", &format!("--command={job}")], 0);
+    run(port, &dir, &["jobs", "run", "report", "--no-wait"], 0);
+    eventually_is(SOON, "the newer tasks run", [0, 1, 1, 0, 1], running);
+
+    restore(port, &dir);
+    // The second start is a failover, which must not end the hold.
+    for _ in 0..2 {
+        crash(&mut cluster.master);
+        cluster.master = start(&dir.join("new"));
+        cluster.wait_for_agents(1);
+        wait_for_problem(&cluster.address(), "A restore awaits your review");
+    }
+    let diff = run(port, &dir, &["masters", "diff"], 8);
+    for line in
+        ["kill     task db.", "kill     task report_", "replace  task web.", "keep     volume db#data"]
+    {
+        assert!(diff.contains(line), "{line}: {diff}");
+    }
+    deploy(db);
+    let unconfirmed = run(port, &dir, &["masters", "accept"], 2);
+    assert!(unconfirmed.contains("adopt    volume db#data"), "{unconfirmed}");
+    assert_eq!(running(), [0, 1, 1, 0, 1]);
+
+    run(port, &dir, &["masters", "accept", "--yes"], 0);
+    eventually_is(SOON, "/web is rolled back, and /db finds its data", [1, 0, 0, 1, 0], running);
+    wait_for_no_problems(&cluster.address());
+}
+
+#[test]
+fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
+    let temporary = tempfile::tempdir().expect("a directory");
+    let (dir, [old_port, new_port, agent_port]) = (temporary.path(), [(); 3].map(|()| free_port()));
+    let start_agent = |master_port| Daemon::start(&mut agent_command_at(agent_port, master_port, dir));
+    let old = master(old_port, dir, &[]);
+    wait_for_master(old_port);
+    run(old_port, dir, &["masters", "backup", "backup"], 0);
+    drop(old);
+    restore(new_port, dir);
+    let restored = (master(new_port, &dir.join("new"), &[]), start_agent(new_port));
+    eventually(SOON, "the agent has checkpointed its ID", || dir.join("agent/meta/slaves/latest").exists());
+    run(new_port, dir, &["masters", "accept", "--yes"], 0);
+    drop(restored);
+
+    let (refusing, old) = (start_agent(old_port), master(old_port, dir, &[]));
+    wait_for_problem(&address_list(&[old_port]), "Agents refuse these masters");
+    assert_eq!(get_json(old_port, "/slaves")["slaves"], json!([]));
+    drop(refusing);
+
+    let new = master(new_port, &dir.join("new"), &[]);
+    wait_for_problem(&address_list(&[new_port]), "and is fenced");
+    assert_ne!(get(old_port, "/state").map(|(status, _)| status), Some(200));
+    eventually(SOON, "the fence is on disk", || dir.join("master/registry/fenced").exists());
+    drop(old);
+    let _agent = start_agent(new_port);
+    wait_for_no_problems(&address_list(&[new_port]));
+
+    drop(new);
+    let _old = master(old_port, dir, &[]);
+    eventually(SOON, "it stays fenced", || {
+        get_json(old_port, "/masters")["waits"].as_str().is_some_and(|why| why.contains("fenced"))
+    });
+}
+
+#[test]
+fn a_failing_scheduled_backup_is_reported_until_it_succeeds() {
+    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (dir, backups) = (temporary.path(), temporary.path().join("backups"));
+    fs::write(&backups, "not a directory").expect("written");
+    let _daemons = (master(port, dir, &[&format!("--backup_dir={}", backups.display())]), agent(port, dir));
+    wait_for_problem(&address_list(&[port]), "Scheduled backups are failing");
+    fs::remove_file(&backups).expect("removed");
+    wait_for_no_problems(&address_list(&[port]));
+    let written = fs::read_dir(&backups).expect("a directory").flatten().next().expect("a backup");
+    fs::copy(written.path(), dir.join("backup")).expect("copied");
+    restore(port, dir);
+}
+
+#[test]
+fn only_an_administrator_downloads_a_backup_or_accepts_a_restore() {
+    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let accounts = ["admin", "alice"].map(|name| json!({"principal": name, "secret": "s"}));
+    let file = dir.path().join("accounts");
+    fs::write(&file, json!({"credentials": accounts}).to_string()).expect("written");
+    let acls = json!({"deploy_services": [
+        {"principals": {"values": ["admin"]}, "groups": {"values": ["/"]}},
+        {"principals": {"type": "ANY"}, "groups": {"type": "NONE"}},
+    ]});
+    let (credentials, acls) = (format!("--credentials={}", file.display()), format!("--acls={acls}"));
+    let _master = master(port, dir.path(), &[&credentials, &acls, "--authenticate_http_readwrite"]);
+    for (who, expected) in [("admin", 200), ("alice", 403), ("nobody", 401)] {
+        let account = mesos_auth::Account::new(who, "s").basic();
+        let headers = [("Content-Type", "application/json"), ("Authorization", &account)];
+        for (method, path, body) in [("GET", "/masters/backup", ""), ("POST", "/masters/accept", "[]")] {
+            eventually_is(SOON, &format!("{who}: {path}"), Some(expected), || {
+                request(port, method, path, &headers, body.as_bytes()).map(|(status, _)| status)
+            });
+        }
+    }
+}
