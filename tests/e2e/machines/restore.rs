@@ -65,7 +65,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     deploy(app("/web", &v2));
     deploy(db.clone());
     run(port, &dir, &["jobs", "add", "report", &format!("--command={job}")], 0);
-    run(port, &dir, &["jobs", "run", "report", "--no-wait"], 0);
+    run(port, &dir, &["jobs", "run", "report"], 0);
     eventually_is(SOON, "the newer tasks run", [0, 1, 1, 0, 1], running);
 
     restore(port, &dir);
