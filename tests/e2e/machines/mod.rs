@@ -2,3 +2,5 @@
 mod clocks;
 mod restore;
 mod waits;
+
+mod identity;

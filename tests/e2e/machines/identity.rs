@@ -1,0 +1,214 @@
+//! Agents that return with another size, name, address or ID, and the restart of `mesos local`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use mesos_testkit::{
+    Daemon, Local, SOON, address_list, capture, eventually, eventually_is, free_port, get_json, mesos, post,
+    wait_for_no_problems, wait_for_problem,
+};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+/// Creates the app `/db`. It appends a line to a file in its volume, and copies that file to `dir/starts`.
+fn create_database(port: u16, dir: &Path) {
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let cmd = format!("echo >> data/starts; cp data/starts {}; exec sleep 600", dir.display());
+    let app = json!({
+        "id": "db", "cmd": cmd, "cpus": 0.1, "mem": 128, "container": {"type": "MESOS", "volumes": [volume]},
+    });
+    eventually_is(SOON, "the app is created", Some(201), || {
+        let headers = [("Content-Type", "application/json")];
+        post(port, "/services/v2/apps", &headers, app.to_string().as_bytes()).map(|(status, _)| status)
+    });
+    wait_for_database(port, dir, 1);
+}
+
+fn database_task(port: u16) -> Value {
+    get_json(port, "/services/v2/apps/db/tasks")["tasks"][0].clone()
+}
+
+/// Waits until `/db` runs on a volume that has recorded `n_starts` starts, and returns its task.
+#[track_caller]
+fn wait_for_database(port: u16, dir: &Path, n_starts: usize) -> Value {
+    eventually_is(SOON, "the app runs", (n_starts, json!("TASK_RUNNING")), || {
+        (fs::read(dir.join("starts")).unwrap_or_default().len(), database_task(port)["state"].clone())
+    });
+    database_task(port)
+}
+
+/// A master, and an agent that starts as `a1` and runs `/db`.
+struct Fixture {
+    port: u16,
+    _master: Daemon,
+    agent: Daemon,
+    dir: TempDir,
+}
+
+/// Returns the command for the agent `aN` at 127.0.0.N.
+fn agent(master_port: u16, work_dir: &Path, n: u8, mem: u32) -> Command {
+    let mut command = mesos();
+    command.args([
+        "agent",
+        &format!("--master=127.0.0.1:{master_port}"),
+        &format!("--work_dir={}", work_dir.display()),
+        &format!("--hostname=a{n}"),
+        &format!("--ip=127.0.0.{n}"),
+        &format!("--port={}", free_port()),
+        &format!("--resources=cpus:1;mem:{mem};disk:100"),
+        "--registration_backoff_factor=100ms",
+        "--logging_level=ERROR",
+    ]);
+    command
+}
+
+impl Fixture {
+    fn start() -> Fixture {
+        let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+        let master = Daemon::start(mesos().args([
+            "master",
+            "--ip=127.0.0.1",
+            &format!("--port={port}"),
+            "--registry=in_memory",
+            "--services",
+            "--services_port=0",
+            "--logging_level=ERROR",
+        ]));
+        let agent = Daemon::start(&mut agent(port, &dir.path().join("agent"), 1, 512));
+        let fixture = Fixture { port, _master: master, agent, dir };
+        create_database(port, fixture.dir.path());
+        fixture
+    }
+
+    fn masters(&self) -> String {
+        address_list(&[self.port])
+    }
+
+    fn agent_command(&self, n: u8, mem: u32) -> Command {
+        agent(self.port, &self.dir.path().join("agent"), n, mem)
+    }
+
+    fn boot(&mut self, n: u8, mem: u32) {
+        self.agent = Daemon::start(&mut self.agent_command(n, mem));
+    }
+
+    /// Kills the agent and its tasks. The agent loses its ID.
+    fn clean_up(&mut self) {
+        self.agent.signal("-KILL");
+        self.agent.wait(SOON);
+        assert_eq!(capture(self.agent_command(1, 512).arg("--recover=cleanup")).code, Some(0));
+    }
+
+    /// Kills the agent and its tasks, and leaves the work directory as a power failure would.
+    fn power_off(&mut self) {
+        let meta = self.dir.path().join("agent/meta");
+        let id = fs::read_link(meta.join("slaves/latest")).expect("the agent has an id");
+        self.clean_up();
+        std::os::unix::fs::symlink(id, meta.join("slaves/latest")).expect("linked");
+        fs::write(meta.join("boot_id"), "earlier").expect("written");
+    }
+
+    #[track_caller]
+    fn run(&self, args: &[&str]) -> String {
+        let (code, text) = capture(mesos().args(args).env("MESOS_MASTER", self.masters())).into_combined();
+        assert_eq!(code, Some(0), "{text}");
+        text
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        if self.agent.is_running() {
+            self.clean_up();
+        }
+    }
+}
+
+#[test]
+fn an_agent_keeps_its_id_and_volumes_on_a_changed_machine() {
+    let mut it = Fixture::start();
+    let id = database_task(it.port)["slaveId"].clone();
+    it.power_off();
+    it.boot(1, 100);
+    let report = wait_for_problem(&it.masters(), "The reservations on a1 no longer fit");
+    assert!(report.contains("mem:28 for the role marathon"), "{report}");
+    it.power_off();
+    it.boot(2, 508);
+    let task = wait_for_database(it.port, it.dir.path(), 2);
+    assert_eq!((&task["slaveId"], &task["host"]), (&id, &json!("a2")));
+    wait_for_no_problems(&it.masters());
+}
+
+#[test]
+fn an_app_finds_its_volume_after_a_cleanup_and_after_maintenance() {
+    let mut it = Fixture::start();
+    it.clean_up();
+    it.boot(2, 512);
+    assert_eq!(wait_for_database(it.port, it.dir.path(), 2)["host"], "a2");
+    it.run(&["maintenance", "start", "a2", "--yes"]);
+    assert!(it.agent.wait(SOON).success());
+    wait_for_problem(&it.masters(), "a2 is down for maintenance");
+    it.boot(3, 512);
+    assert!(!it.agent.wait(SOON).success(), "a refused agent fails, so that systemd starts it again");
+    it.run(&["maintenance", "stop", "a2"]);
+    it.boot(3, 512);
+    assert_eq!(wait_for_database(it.port, it.dir.path(), 3)["host"], "a3");
+    wait_for_no_problems(&it.masters());
+}
+
+#[test]
+fn a_copy_of_a_live_agent_is_reported() {
+    let it = Fixture::start();
+    let id = database_task(it.port)["slaveId"].as_str().expect("an id").to_owned();
+    let [original, copy] =
+        ["agent", "copy"].map(|name| it.dir.path().join(name).join("meta/slaves").join(&id));
+    fs::create_dir_all(&copy).expect("created");
+    fs::copy(original.join("slave.info"), copy.join("slave.info")).expect("copied");
+    std::os::unix::fs::symlink(&id, copy.with_file_name("latest")).expect("linked");
+    let duplicate = Daemon::start(&mut agent(it.port, &it.dir.path().join("copy"), 2, 512));
+    wait_for_problem(&it.masters(), "Another machine claims to be agent a1");
+    drop(duplicate);
+    wait_for_no_problems(&it.masters());
+    assert_eq!(wait_for_database(it.port, it.dir.path(), 1)["host"], "a1");
+}
+
+#[test]
+fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
+    let mut it = Fixture::start();
+    it.run(&["agents", "drain", "a1", "--yes"]);
+    wait_for_problem(&it.masters(), "/db");
+    let output = it.run(&["agents", "gone", "a1", "--yes"]);
+    assert!(output.contains("persistent volumes is lost: db#data#"), "{output}");
+    assert!(it.agent.wait(SOON).success());
+    it.boot(2, 512);
+    eventually(SOON, "the app has a new instance", || database_task(it.port)["host"] == "a2");
+    wait_for_database(it.port, it.dir.path(), 1);
+    wait_for_no_problems(&it.masters());
+    for command in [&["status"][..], &["why", "app:/db"]] {
+        eventually(SOON, "the loss is reported", || it.run(command).contains("lost its data on a1"));
+    }
+    let volumes = fs::read_dir(it.dir.path().join("agent/volumes/roles/marathon")).expect("a directory");
+    assert_eq!(volumes.count(), 2, "the old volume is not destroyed");
+}
+
+#[test]
+fn a_local_cluster_restarts_with_its_agents_apps_and_data() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let work_dir = format!("--work_dir={}", dir.path().join("cluster").display());
+    let flags = ["--agents=2", &work_dir, "--services_port=0", "--resources=cpus:1;mem:512;disk:100"];
+    let of_agents = |port: u16, pointer: &str| -> BTreeSet<String> {
+        let agents = get_json(port, "/slaves")["slaves"].as_array().cloned().unwrap_or_default();
+        agents.iter().filter_map(|agent| Some(agent.pointer(pointer)?.to_string())).collect()
+    };
+    let local = Local::start(&flags);
+    assert_eq!(["/hostname", "/resources/ports"].map(|it| of_agents(local.port, it).len()), [2, 2]);
+    let ids = of_agents(local.port, "/id");
+    create_database(local.port, dir.path());
+    drop(local);
+    let local = Local::start(&flags);
+    wait_for_database(local.port, dir.path(), 2);
+    assert_eq!(of_agents(local.port, "/id"), ids);
+    wait_for_no_problems(&address_list(&[local.port]));
+}
