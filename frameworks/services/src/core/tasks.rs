@@ -221,7 +221,10 @@ impl Services {
             version: instance.version,
             slave_id: instance.agent_id.clone(),
         });
-        managed.record_failure(now);
+        // The backoff is for programs that fail. It must not grow with the number of instances on a machine.
+        if instance.started_at().is_none() || !is_lost_with_agent(status) {
+            managed.record_failure(now);
+        }
     }
 
     /// Handles an instance whose tasks have all terminated.
@@ -309,6 +312,21 @@ impl Services {
         for id in affected {
             self.drive(&id, now);
         }
+    }
+}
+
+/// Returns whether a task terminated because its agent restarted or was removed.
+fn is_lost_with_agent(status: &TaskStatus) -> bool {
+    use task_status::Reason;
+    match status.reason() {
+        Reason::AgentRestarted | Reason::AgentRemoved | Reason::AgentRemovedByOperator => true,
+        Reason::Reconciliation => {
+            matches!(
+                status.state(),
+                TaskState::TaskGone | TaskState::TaskGoneByOperator | TaskState::TaskUnknown
+            )
+        }
+        _ => false,
     }
 }
 

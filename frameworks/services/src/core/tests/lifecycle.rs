@@ -298,3 +298,21 @@ fn stuck_deployments_of_one_group_block_no_other_group_and_no_deletion() {
     world.update(app("/bank/web", 1), false).unwrap();
     world.remove("/shop/idle");
 }
+
+#[test]
+fn instances_restart_without_backoff_after_a_reboot() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([{"id": "/web", "cmd": "a", "instances": 8}]), false).unwrap();
+    world.settle();
+    for task in std::mem::take(&mut world.tasks).into_keys() {
+        let status = TaskStatus {
+            task_id: task.as_str().into(),
+            state: TaskState::TaskGone as i32,
+            reason: Some(mesos_api::v1::task_status::Reason::AgentRestarted as i32),
+            ..TaskStatus::default()
+        };
+        world.services.status(&status, world.now);
+    }
+    let operations = world.answer("a");
+    assert_eq!(world.apply_operations("a", operations).len(), 8);
+}
