@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
-use libprocess::{Node, Pid, Tls};
+use libprocess::{Future, Node, Pid, Tls, Upid};
 use mesos_batch::jobs;
 use mesos_services as services;
 use mesos_services::NameServer;
@@ -60,6 +60,14 @@ impl JobPorts {
 /// Serves the job API on the services port. Metronome's `/v1/jobs` does not collide with any Marathon path.
 pub(crate) fn serve_versions(host: &Pid<jobs::Host>, node: &Node) -> anyhow::Result<()> {
     Ok(jobs::VERSIONS.into_iter().try_for_each(|id| node.spawn(id, Port(host.clone())).map(drop))?)
+}
+
+/// Resolves with a reason when the host of either scheduler on `node` terminates. A host restarts its
+/// scheduler, but only a restart of the daemon replaces a host.
+pub(crate) fn termination(node: &Node) -> Future<String> {
+    crate::commands::first([services::ID, jobs::ID].map(|id| {
+        node.wait(Upid::new(id, node.address())).map(move |()| format!("the actor `{id}` has terminated"))
+    }))
 }
 
 /// Parses the value of `--services_role`.

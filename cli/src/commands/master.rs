@@ -89,7 +89,8 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     // The future is abandoned if the master's actors terminate without a reason.
     let fatal =
         master.fatal.outcome().map(|why| why.unwrap_or_else(|_| "its actors have terminated".to_owned()));
-    let end = first([interrupted.map(|()| None), fatal.map(Some)]);
+    let schedulers = services.services.then(|| services::termination(&own_node).map(Some));
+    let end = first([interrupted.map(|()| None), fatal.map(Some)].into_iter().chain(schedulers));
     let fatal = wait_for(end).flatten();
     notify::stopping();
     let _ = own_node.shutdown().wait(SHUTDOWN_TIMEOUT);

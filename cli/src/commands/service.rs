@@ -26,7 +26,7 @@ use crate::flags::LogFlags;
 use crate::http;
 use crate::keys::Keys;
 use crate::output::outln;
-use crate::schedulers::{JobPorts, name_server, role, serve_versions};
+use crate::schedulers::{JobPorts, name_server, role, serve_versions, termination};
 
 /// How long to wait for the masters to learn that a standby scheduler can take over.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -143,7 +143,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         }
     };
     let names = flags.dns_port.map(|port| name_server(SocketAddr::new(ip, port))).transpose()?;
-    let (of_services, of_jobs) = (tell.clone(), tell);
+    let (of_services, of_jobs) = (tell.clone(), tell.clone());
     let hears = Box::new(move |told| _ = of_services.send(Some(told)));
     let services =
         node.spawn(services::ID, services::Host::new(options(hears), names).with_role(flags.services_role))?;
@@ -153,6 +153,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         }
     });
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(hears), ()))?;
+    termination(&node).settled(move |why| _ = tell.send(why.ok().map(LeadershipEvent::Failed)));
     serve_versions(&jobs, &node)?;
     let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;
     let failed = loop {
