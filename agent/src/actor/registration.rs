@@ -190,6 +190,7 @@ impl Agent {
                 version,
                 agent_capabilities: capabilities(),
                 last_registration: self.outdated_registration(),
+                conditions: Vec::new(),
                 resource_version_uuid,
             };
             ctx.send(&master, message);

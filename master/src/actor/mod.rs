@@ -169,6 +169,7 @@ impl Process for Master {
         ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_agent);
         ctx.install(on(Cluster::unregister_slave));
         ctx.install(on(Cluster::update_agent));
+        ctx.install(on(Cluster::agent_health));
         ctx.install(on(Cluster::status_update));
         ctx.install(on(Cluster::operation_status));
         ctx.install(on(Cluster::executor_message));

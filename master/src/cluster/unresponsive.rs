@@ -38,11 +38,14 @@ impl Cluster {
         }
     }
 
-    /// Activates or deactivates an agent in the allocator, based on its connection and on operator
+    /// Activates or deactivates an agent in the allocator, based on its connection, its health and operator
     /// deactivation.
     pub(crate) fn update_activity(&mut self, id: &AgentId) {
         let Some(agent) = self.agents.get(id) else { return };
-        let active = agent.connected && !agent.unresponsive && !self.agents.admin_state(id).deactivated;
+        let active = agent.connected
+            && !agent.unresponsive
+            && agent.is_healthy()
+            && !self.agents.admin_state(id).deactivated;
         if agent.active != active {
             self.set_agent_active(id, active);
             let call = if active { AllocatorCall::ActivateAgent } else { AllocatorCall::DeactivateAgent };

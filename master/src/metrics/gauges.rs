@@ -27,6 +27,7 @@ pub(crate) fn install(ctx: &mut Context<Master>) {
         ctx.pull_gauge(&format!("master/{name}"), move |master: &Master| value(&master.cluster));
     };
     gauge("slaves_unreachable", |it| it.agents.unreachable.len() as f64);
+    gauge("slaves_unhealthy", |it| it.agents.sums.n_unhealthy as f64);
     gauge("frameworks_connected", |it| frameworks(it, Framework::is_connected));
     gauge("frameworks_disconnected", |it| frameworks(it, |framework| !framework.is_connected()));
     gauge("frameworks_active", |it| frameworks(it, |framework| framework.active));

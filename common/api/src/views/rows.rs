@@ -18,8 +18,11 @@ pub struct AgentRow<'a> {
     /// Hostname.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<Cow<'a, str>>,
-    /// `active`, `draining`, `drained`, `deactivated`, `disconnected`, `unreachable` or `recovering`.
+    /// `active`, `unhealthy`, `draining`, `drained`, `deactivated`, `disconnected`, `unreachable` or `recovering`.
     pub state: Cow<'a, str>,
+    /// Why the agent is unhealthy. Absent if it is healthy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<Cow<'a, str>>,
     /// When the agent last registered or became unreachable, in Unix seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<f64>,

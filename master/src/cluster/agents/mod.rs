@@ -1,6 +1,7 @@
 //! The agent table and the events that modify it.
 
 mod drain;
+mod health;
 mod identity;
 mod register;
 mod remove;
@@ -18,7 +19,7 @@ pub(crate) use identity::Duplicate;
 use imbl::{OrdMap, OrdSet};
 use indexmap::IndexSet;
 use libprocess::{Time, Upid};
-use mesos_api::internal::RegisterSlaveMessage;
+use mesos_api::internal::{AgentCondition, RegisterSlaveMessage};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{
     Address, AgentId, AgentInfo, ExecutorId, ExecutorInfo, FrameworkId, MachineId, OfferId, Operation,
@@ -51,7 +52,9 @@ pub(crate) struct Agent {
     pub connected: bool,
     /// The link is up but has been silent for several seconds.
     pub unresponsive: bool,
-    /// Whether its resources are offered: it is connected and responsive, and no operator deactivated it.
+    /// The faults that the agent last reported. Empty if it is healthy.
+    pub conditions: Vec<AgentCondition>,
+    /// Whether its resources are offered: it is connected, responsive and healthy, and no operator deactivated it.
     pub active: bool,
     /// Connection counter, used to recognize stale timers from an earlier disconnection.
     pub connection: u64,
@@ -97,6 +100,10 @@ impl Agent {
             path: Some(format!("/{}", self.pid.id())),
             ..Url::default()
         }
+    }
+
+    pub(crate) fn is_healthy(&self) -> bool {
+        self.conditions.is_empty()
     }
 
     pub(crate) fn machine(&self) -> MachineKey {

@@ -133,6 +133,7 @@ impl Cluster {
         );
         self.add_agent(agent, Vec::new(), Vec::new());
         self.record_shortfall(&id, &message.checkpointed_resources);
+        self.update_conditions(&id, &message.conditions);
         let message = self.registered_message(&id);
         self.send(&pid, message);
         self.shut_down_if_machine_is_down(&id);
@@ -169,6 +170,7 @@ impl Cluster {
             capability_list: capabilities,
             connected: true,
             unresponsive: false,
+            conditions: Vec::new(),
             active: true,
             connection: 1,
             registered: self.wall_time,

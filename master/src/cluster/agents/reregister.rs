@@ -166,6 +166,7 @@ impl Cluster {
         (agent.tasks, agent.used) = (task_ids, used);
         let duplicates = self.add_agent(agent, executors, tasks);
         self.record_shortfall(&id, &message.checkpointed_resources);
+        self.update_conditions(&id, &message.conditions);
 
         let connection = Some(self.connection());
         self.send(
@@ -275,12 +276,13 @@ impl Cluster {
         let expected = self.expected_total(&id, &info, &capabilities);
         let has_missed_some = expected.as_ref().is_some_and(|expected| *expected != total);
         let total = expected.unwrap_or(total);
-        let deactivated = self.agents.admin_state(&id).deactivated;
         if self.agents.get(&id).is_some_and(|agent| agent.total != total) {
             // Outstanding offers refer to the old resources.
             self.rescind_offers_of_agent(&id);
         }
-        let Some(was_connected) = self.agents.get(&id).map(|agent| agent.connected) else { return };
+        if self.agents.get(&id).is_none() {
+            return;
+        }
         self.record_reregistration(&id, &message, info.clone(), total.clone());
         self.record_shortfall(&id, &message.checkpointed_resources);
         let unavailability = self.machine_of_agent(&info, &pid).and_then(|machine| machine.unavailability);
@@ -304,9 +306,8 @@ impl Cluster {
         self.remove_missing_executors(&id, &message.executor_infos);
         self.resend_kills(&id, &pid);
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: Some(pid.clone()) });
-        if !was_connected && !deactivated {
-            self.allocator(AllocatorCall::ActivateAgent(id.clone()));
-        }
+        self.update_conditions(&id, &message.conditions);
+        self.update_activity(&id);
         self.update_frameworks_on_agent(&pid, &message.frameworks);
         self.resend_drain(&id);
     }

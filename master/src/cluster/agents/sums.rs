@@ -20,6 +20,7 @@ pub(crate) struct AgentTotals {
     pub used: Amounts,
     pub n_disconnected: i128,
     pub n_inactive: i128,
+    pub n_unhealthy: i128,
 }
 
 impl AgentTotals {
@@ -35,6 +36,7 @@ impl AgentTotals {
         agent.used.values().for_each(|used| add(&mut self.used, used, sign));
         self.n_disconnected += sign * i128::from(!agent.connected);
         self.n_inactive += sign * i128::from(!agent.active);
+        self.n_unhealthy += sign * i128::from(!agent.is_healthy());
     }
 
     /// Modifies a framework's usage on an agent. The totals are updated from the old and new usage rather

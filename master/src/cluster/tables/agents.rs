@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use libprocess::{Time, Upid, quoted};
-use mesos_api::internal::{LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
+use mesos_api::internal::{AgentCondition, LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
 use mesos_api::resources::{Conversion, Resources};
 use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::{
@@ -316,6 +316,10 @@ impl Cluster {
         self.agents.inner.change(id, |agent| agent.unresponsive = unresponsive);
     }
 
+    pub(crate) fn set_agent_conditions(&mut self, id: &AgentId, conditions: Vec<AgentCondition>) {
+        self.agents.inner.change(id, |agent| agent.conditions = conditions);
+    }
+
     /// Marks an agent as disconnected and inactive.
     pub(crate) fn record_disconnection(&mut self, id: &AgentId) {
         self.agents
@@ -331,12 +335,10 @@ impl Cluster {
         info: Arc<AgentInfo>,
         total: Resources,
     ) {
-        let (now, wall_time, deactivated) =
-            (self.now, self.wall_time, self.agents.admin_state(id).deactivated);
+        let (now, wall_time) = (self.now, self.wall_time);
         self.agents.inner.change(id, |agent| {
             if !agent.connected {
                 agent.connection += 1;
-                agent.active = !deactivated;
             }
             agent.connected = true;
             agent.reregistered = Some(wall_time);

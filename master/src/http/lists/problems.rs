@@ -114,6 +114,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(backups_and_restores(seen));
     all.extend(lost_agents(seen));
     all.extend(missing_agents(seen));
+    all.extend(unhealthy_agents(seen).take(PER_KIND_MAX));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
     all.extend(roles_without_their_guarantee(seen).take(PER_KIND_MAX));
@@ -350,6 +351,22 @@ fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> 
             command: format!("mesos agents show {}", agent.id),
             ..Problem::default()
         }
+    })
+}
+
+fn unhealthy_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    let all = agents(&seen.snapshot).take_while(|_| seen.snapshot.sums.n_unhealthy > 0);
+    all.filter_map(|agent| {
+        Some(Problem {
+            detail: agent.conditions()?,
+            key: format!("unhealthy {}", agent.id()),
+            state: "failed",
+            what: format!("Agent {} is unhealthy", agent.host()),
+            link: format!("#/agents/{}", agent.id()),
+            see: "Agent",
+            command: format!("mesos why {}", agent.id()),
+            ..Problem::default()
+        })
     })
 }
 

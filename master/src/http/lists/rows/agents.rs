@@ -63,9 +63,16 @@ impl<'a> AgentRow<'a> {
             _ if drain == Some(DrainState::Drained) => "drained",
             _ if drain.is_some() => "draining",
             _ if admin_state.deactivated => "deactivated",
+            Some(agent) if !agent.is_healthy() => "unhealthy",
             Some(agent) if !agent.active => "deactivated",
             Some(_) => "active",
         }
+    }
+
+    /// Why the agent is unhealthy. `None` if it is healthy, or if it is disconnected and its report is stale.
+    pub(crate) fn conditions(&self) -> Option<String> {
+        let agent = self.agent.filter(|agent| agent.connected && !agent.is_healthy())?;
+        Some(agent.conditions.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("; "))
     }
 
     pub(crate) fn id(&self) -> &'a str {
@@ -125,14 +132,23 @@ impl<'a> AgentRow<'a> {
 impl<'a> Row<'a> for AgentRow<'a> {
     const ORDER: &'static str = "host";
     const FACETS: &'static [&'static str] = &["state", "zone"];
-    const STATE_NAMES: &'static [&'static str] =
-        &["active", "draining", "drained", "deactivated", "disconnected", "unreachable", "recovering"];
+    const STATE_NAMES: &'static [&'static str] = &[
+        "active",
+        "unhealthy",
+        "draining",
+        "drained",
+        "deactivated",
+        "disconnected",
+        "unreachable",
+        "recovering",
+    ];
     const HAS_ATTRIBUTES: bool = true;
 
     columns!(row => views::AgentRow<'a> {
         id: Text = Cow::from(row.id());
         host: Text = non_empty(row.host());
         state: Text = Cow::from(row.state());
+        conditions: Text = row.conditions().map(Cow::from);
         since: Time = time(row.since().map(|at| at.as_secs_f64()));
         tasks: Count = row.n_tasks();
         cpus: Number = row.agent.map(|_| row.total("cpus"));

@@ -21,6 +21,10 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnap
             help.push(advice);
         }
     };
+    let conditions = agent.and_then(|agent| agent.conditions());
+    if conditions.is_some() {
+        advise(format!("Repair {name}"), "Its agent detects the repair by itself.");
+    }
     match state {
         "deactivated" | "drained" => {
             advise(format!("Reactivate {name}"), "`mesos agents reactivate` does that.")
@@ -63,7 +67,10 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnap
             format!("{} are free on {name}, but no framework is subscribed.", free.join("; "))
         }
         ("active", free) => format!("{} are free on {name}.", free.join("; ")),
-        (state, _) => format!("{name} is {state}, so its resources are not offered."),
+        (state, _) => {
+            let reported = conditions.map(|it| format!(" It reports that {it}.")).unwrap_or_default();
+            format!("{name} is {state}, so its resources are not offered.{reported}")
+        }
     };
     WhyResponse {
         about: About::Agent,

@@ -24,6 +24,7 @@ fn agent(n: usize) -> Arc<Agent> {
         capabilities: AgentCapabilities::default(),
         connected: true,
         unresponsive: false,
+        conditions: Vec::new(),
         active: true,
         connection: 1,
         registered: Time::EPOCH,

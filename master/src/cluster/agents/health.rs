@@ -1,0 +1,50 @@
+//! Stops offering an agent while it reports a fault of its machine, such as a full disk.
+//!
+//! The agent decides when a condition starts and clears. Conditions are not stored in the registry, because every
+//! registration carries them. They affect neither running tasks nor a deactivation by an operator.
+
+use libprocess::Upid;
+use mesos_api::internal::{AgentCondition, AgentHealthMessage};
+use mesos_api::v1::AgentId;
+
+use crate::cluster::Cluster;
+
+/// Maximum number of conditions kept per agent.
+const CONDITIONS_MAX: usize = 8;
+/// Maximum number of characters kept of a condition's message.
+const MESSAGE_CHARS_MAX: usize = 512;
+
+impl Cluster {
+    /// Handles `AgentHealthMessage`.
+    pub(crate) fn agent_health(&mut self, from: &Upid, message: AgentHealthMessage) {
+        let AgentHealthMessage { agent_id, conditions } = message;
+        if self.agent_of(&agent_id, from).is_some() {
+            self.update_conditions(&agent_id, &conditions);
+        }
+    }
+
+    /// Replaces an agent's conditions, and stops or resumes its offers.
+    pub(super) fn update_conditions(&mut self, id: &AgentId, reported: &[AgentCondition]) {
+        let conditions: Vec<_> = reported.iter().take(CONDITIONS_MAX).map(sanitized).collect();
+        let Some(agent) = self.agents.get(id).filter(|agent| agent.conditions != conditions) else { return };
+        let was_healthy = agent.is_healthy();
+        match conditions.first() {
+            Some(first) if was_healthy => {
+                tracing::warn!(agent = %id, reason = first.message, "agent is unhealthy")
+            }
+            Some(_) => {}
+            None => tracing::info!(agent = %id, "agent is healthy again"),
+        }
+        self.set_agent_conditions(id, conditions);
+        self.update_activity(id);
+        if was_healthy {
+            self.rescind_offers_of_agent(id);
+        }
+    }
+}
+
+/// Truncates the message and removes its control characters, because it is printed on operators' terminals.
+fn sanitized(condition: &AgentCondition) -> AgentCondition {
+    let message = condition.message.chars().take(MESSAGE_CHARS_MAX).filter(|c| !c.is_control()).collect();
+    AgentCondition { r#type: condition.r#type, message }
+}
