@@ -19,6 +19,7 @@ use crate::tables::filters::Filters;
 use crate::tables::frameworks::{Client, Framework, Role};
 use crate::tables::keys::{AgentKey, FrameworkKey, RoleKey};
 use crate::tables::maintenance::InverseFilters;
+use crate::tables::rounds::Rounds;
 
 /// Hierarchical dominant resource fairness (DRF) over agents, frameworks and roles.
 ///
@@ -50,6 +51,7 @@ pub struct Allocator {
     /// Reservations on all agents, summed by role. Empty sums are removed.
     pub(crate) reservations: BTreeMap<Arc<str>, Amounts>,
     pub(crate) filters: Filters,
+    pub(crate) rounds: Rounds,
     /// Only agents with these hostnames are offered; `None` means all.
     pub(crate) whitelist: Option<BTreeSet<String>>,
     pub(crate) paused: bool,
@@ -110,6 +112,7 @@ impl Allocator {
             roles_version: 0,
             role_sorter: Sorter::new(options.sorter),
             filters: Filters::default(),
+            rounds: Rounds::default(),
             whitelist: None,
             paused: false,
             candidates: Candidates::default(),

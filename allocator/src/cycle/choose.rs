@@ -45,7 +45,7 @@ impl Allocator {
         if !self.can_be_offered(agent) {
             return Vec::new();
         }
-        let asking = self.clients_to_evaluate(agent, stage);
+        let asking = self.clients_to_evaluate(agent, stage, run);
         if asking.is_empty() {
             return Vec::new();
         }
@@ -107,8 +107,8 @@ impl Allocator {
         visit.chosen
     }
 
-    /// Returns the clients to evaluate, omitting clients whose decision is cached or follows from quota.
-    fn clients_to_evaluate(&mut self, agent: AgentKey, stage: Stage) -> BitSet {
+    /// Returns the tier's clients to evaluate, omitting clients whose decision is cached or follows from quota.
+    fn clients_to_evaluate(&mut self, agent: AgentKey, stage: Stage, run: &CycleState) -> BitSet {
         let state = &mut self.agents[agent.0];
         state.invalidate_stale_decisions(state.traits.indivisible && !self.ledger.is_empty());
         state.declined.subtract(&self.fresh);
@@ -119,6 +119,7 @@ impl Allocator {
         let mut asking = self.active.clone();
         asking.subtract(&state.declined);
         asking.subtract(&state.held_back);
+        self.rounds.retain_tier(&mut asking, agent, run.tier, run.now);
         if self.is_out_of_headroom(agent, stage) {
             asking = self.hold_back_all(agent, asking);
         }

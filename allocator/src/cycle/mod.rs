@@ -19,6 +19,8 @@
 //! Allocation is coarse-grained: the first eligible framework gets all of an agent's remaining resources.
 //! Fairness emerges over many agents and cycles, as frameworks decline what they do not need.
 //!
+//! Both stages run once for each [`Tier`]. On an agent that nobody has declined, all clients are in one tier.
+//!
 //! **Cost.** A visit *settles* an agent: every client has been evaluated, and a client that gets no offer
 //! from a set of resources gets none from any subset. Only an event can change that. `visits.rs` selects the
 //! agents to visit and the clients to evaluate.
@@ -36,6 +38,7 @@ use rand::Rng;
 
 use crate::allocation::{AgentAllocation, Allocation, FrameworkAllocation};
 use crate::tables::keys::{AgentKey, ClientKey, FrameworkKey};
+use crate::tables::rounds::Tier;
 use crate::{Allocator, Time};
 
 /// The stages of a cycle.
@@ -50,6 +53,10 @@ pub(crate) enum Stage {
 /// The working state of one cycle.
 pub(crate) struct CycleState {
     pub(crate) now: Time,
+    /// The tier being served.
+    pub(crate) tier: Tier,
+    /// The first tier that was offered each agent whose round is in progress.
+    first_tiers: BTreeMap<AgentKey, Tier>,
     allocation: Allocation,
     positions: HashMap<FrameworkKey, usize>,
     /// The index of each first-stage offer among its framework's offers. The second stage may extend the
@@ -65,6 +72,8 @@ impl CycleState {
     fn at(now: Time) -> CycleState {
         CycleState {
             now,
+            tier: Tier::Expedited,
+            first_tiers: BTreeMap::new(),
             allocation: Allocation::default(),
             positions: HashMap::new(),
             given: BTreeMap::new(),
@@ -87,21 +96,44 @@ impl Allocator {
         }
         self.expire_offer_filters(now);
         self.release_held_back();
+        let is_full = self.candidates.all;
+        if is_full {
+            self.rounds.begin_full_cycle();
+        }
         let (agents, maintained) = self.take_candidates();
-        let mut run = CycleState::at(now);
-        if self.ledger.iter().any(|(_, account)| account.is_guaranteed()) {
-            let seed = rng.next_u64();
-            for agent in self.in_order(&agents, seed) {
-                if self.ledger.unsatisfied.is_empty() {
-                    break;
-                }
-                self.visit(agent, Stage::Guarantees, seed, &mut run);
+        for &agent in &agents {
+            // Only a full cycle serves every tier of a round.
+            if is_full || !self.rounds.is_in_progress(agent) {
+                self.unsettled.remove(agent.0);
             }
         }
-        let seed = rng.next_u64();
-        for agent in self.in_order(&agents, seed) {
-            self.unsettled.remove(agent.0);
-            self.visit(agent, Stage::FairShare, seed, &mut run);
+        let has_guarantees = self.ledger.iter().any(|(_, account)| account.is_guaranteed());
+        let stages: Vec<_> = [Stage::Guarantees, Stage::FairShare]
+            .into_iter()
+            .filter(|stage| has_guarantees || *stage == Stage::FairShare)
+            .map(|stage| {
+                let seed = rng.next_u64();
+                (stage, seed, self.in_order(&agents, seed))
+            })
+            .collect();
+        let mut run = CycleState::at(now);
+        for tier in [Tier::Expedited, Tier::Waiting, Tier::Declined] {
+            run.tier = tier;
+            for (stage, seed, order) in &stages {
+                for &agent in order {
+                    if *stage == Stage::Guarantees && self.ledger.unsatisfied.is_empty() {
+                        break;
+                    }
+                    if self.rounds.serves(agent, tier, is_full, now) {
+                        self.visit(agent, *stage, *seed, &mut run);
+                    }
+                }
+            }
+        }
+        for (&agent, &tier) in &run.first_tiers {
+            self.rounds.note_offer(agent, tier);
+            // Earlier tiers were not evaluated on the remainder.
+            self.unsettled.insert(agent.0);
         }
         self.ledger.note_headroom();
         run.allocation.inverse_offers = self.make_inverse_offers(&maintained, now);
@@ -111,6 +143,9 @@ impl Allocator {
     fn visit(&mut self, agent: AgentKey, stage: Stage, seed: u64, run: &mut CycleState) {
         for (client_key, resources) in self.choose(agent, stage, seed, run) {
             self.hold(client_key, agent, &resources);
+            if self.rounds.is_in_progress(agent) {
+                run.first_tiers.entry(agent).or_insert(run.tier);
+            }
             let client = &self.clients[client_key.0];
             let frameworks = &mut run.allocation.frameworks;
             let position = *run.positions.entry(client.framework).or_insert_with(|| {

@@ -125,6 +125,7 @@ impl Allocator {
             self.untrack_if_idle(client);
         }
         self.filters.drop_agent(agent);
+        self.rounds.end(agent);
         self.set_unavailability(agent, None);
         let before = std::mem::take(&mut self.agents[agent.0].total);
         self.note_total(agent, &before);
@@ -185,6 +186,7 @@ impl Allocator {
             changed = true;
         }
         if changed {
+            self.rounds.end(agent);
             self.reconsider(agent);
             self.consider(agent);
         }

@@ -120,6 +120,7 @@ impl Allocator {
         for client in self.clients_of(key) {
             self.update_activity(client);
             self.filters.drop_client(client);
+            self.rounds.drop_client(client);
         }
         Ok(())
     }

@@ -177,8 +177,10 @@ impl Allocator {
             let client = self.frameworks[framework.0].clients.get(role.as_str()).copied();
             if let Some(client) = client {
                 self.note_allocated(client, agent, &part.unallocated());
+                self.rounds.note_demand(client, self.agents.len());
             }
         }
+        self.rounds.note_usage_change(agent);
         Ok(())
     }
 

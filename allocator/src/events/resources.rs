@@ -31,6 +31,9 @@ impl Allocator {
     ) -> Result<()> {
         let Some(&agent) = self.agent_keys.get(agent_id) else { return Ok(()) };
         check_allocated(framework_id, agent_id, resources)?;
+        if allocated {
+            self.rounds.note_usage_change(agent);
+        }
         let not_held = |role: &str| AllocatorError::NotHeld {
             framework_id: framework_id.to_string(),
             agent_id: agent_id.to_string(),
@@ -80,6 +83,19 @@ impl Allocator {
             self.unsettled.remove(agent.0);
         }
         Ok(())
+    }
+
+    /// Records that a framework used nothing of an offer in `role`, and makes the agent a candidate for the
+    /// frameworks that have not declined it yet. Call [`Allocator::recover_resources`] first. Does nothing if
+    /// the agent or the framework has been removed, or if the framework has left the role.
+    pub fn pass_on(&mut self, now: Time, framework_id: &FrameworkId, agent_id: &AgentId, role: &str) {
+        if let Some(&agent) = self.agent_keys.get(agent_id)
+            && let Some(framework) = self.framework_keys.get(framework_id)
+            && let Some(&client) = self.frameworks[framework.0].clients.get(role)
+        {
+            self.rounds.note_decline(client, agent, now, self.options.allocation_interval);
+            self.consider(agent);
+        }
     }
 
     fn recover_from_unknown_framework(

@@ -49,6 +49,14 @@ impl BitSet {
         }
     }
 
+    /// Keeps only the members of `other`.
+    pub(crate) fn intersect(&mut self, other: &BitSet) {
+        self.words.truncate(other.words.len());
+        for (word, theirs) in self.words.iter_mut().zip(&other.words) {
+            *word &= theirs;
+        }
+    }
+
     /// Returns true if this set is a subset of the union of `one` and `other`.
     pub(crate) fn is_covered_by(&self, one: &BitSet, other: &BitSet) -> bool {
         let word = |set: &BitSet, at: usize| set.words.get(at).copied().unwrap_or(0);

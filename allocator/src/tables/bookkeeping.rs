@@ -63,6 +63,7 @@ impl Allocator {
 
     pub(crate) fn untrack(&mut self, client: ClientKey) {
         self.filters.drop_client(client);
+        self.rounds.drop_client(client);
         self.active.remove(client.0);
         self.fresh.remove(client.0);
         self.woken.remove(client.0);
@@ -101,7 +102,7 @@ impl Allocator {
         state.suppressed = suppressed;
         state.min_allocatable = min_allocatable;
         if unsuppressed {
-            self.filters.drop_client(client);
+            self.forget_declines(client);
             self.inverse_filters.drop_framework(framework);
         }
         self.update_activity(client);
@@ -112,9 +113,16 @@ impl Allocator {
 
     pub(crate) fn revive(&mut self, client: ClientKey) {
         self.clients[client.0].suppressed = false;
-        self.filters.drop_client(client);
+        self.forget_declines(client);
         self.update_activity(client);
         self.mark_fresh(client);
+    }
+
+    /// Called when a client asks for offers again.
+    fn forget_declines(&mut self, client: ClientKey) {
+        self.filters.drop_client(client);
+        self.rounds.drop_client(client);
+        self.rounds.note_demand(client, self.agents.len());
     }
 
     /// Activates or deactivates a client according to the state of its framework, role and quota.

@@ -1,4 +1,4 @@
-//! The allocator's tables: agents, frameworks, offer filters and maintenance.
+//! The allocator's tables: agents, frameworks, offer filters, offer rounds and maintenance.
 
 pub(crate) mod agents;
 pub(crate) mod bits;
@@ -8,3 +8,4 @@ pub(crate) mod frameworks;
 pub(crate) mod keys;
 pub(crate) mod maintenance;
 mod names;
+pub(crate) mod rounds;

@@ -293,7 +293,10 @@ impl AllocatorPair {
                 naive.whitelist = (id != "all").then(|| names(id));
                 true
             }
-            "decline" | "recover" => {
+            "decline" | "recover" | "pass" | "finish" => {
+                if word(0) == "finish" {
+                    naive.change_usage(word(2));
+                }
                 let pair = (id.to_owned(), word(2).to_owned());
                 let before = held_before.get(&pair).cloned().unwrap_or_default();
                 if !followed {
@@ -301,8 +304,12 @@ impl AllocatorPair {
                     return naive.held.get(&pair).is_some_and(|held| *held == before);
                 }
                 let returned = before - &cluster.held.get(&pair).cloned().unwrap_or_default();
-                let seconds = (word(0) == "decline").then(|| word(3).parse().unwrap());
-                naive.recover(id, word(2), &returned, seconds)
+                let seconds = matches!(word(0), "decline" | "pass").then(|| word(3).parse().unwrap());
+                let accepted = naive.recover(id, word(2), &returned, seconds);
+                if word(0) == "pass" {
+                    returned.allocations().keys().for_each(|role| naive.pass_on(id, word(2), role));
+                }
+                accepted
             }
             "quota" => naive.update_quota(id, quota(words)),
             "recover_cluster" => naive.recover_cluster(id.parse().unwrap(), word(2), quota(words)),
@@ -315,7 +322,16 @@ impl AllocatorPair {
                 naive.convert_held(id, word(2), &[(convert(word(4)), convert(word(6)))])
             }
             "convert_free" => naive.convert_available(id, &[(resources(word(2)), resources(word(4)))]),
-            "use" => naive.frameworks.contains_key(id) && naive.agents.contains_key(word(2)),
+            "use" => {
+                let known = naive.frameworks.contains_key(id) && naive.agents.contains_key(word(2));
+                if known {
+                    let held =
+                        held_before.get(&(id.to_owned(), word(2).to_owned())).cloned().unwrap_or_default();
+                    held.allocations().keys().for_each(|role| naive.show_demand(id, role));
+                    naive.change_usage(word(2));
+                }
+                known
+            }
             "provider" => {
                 let used = option("used").map(crate::common::used);
                 naive.add_resource_provider(id, &resources(word(2)), used.as_slice())

@@ -378,11 +378,10 @@ fn the_framework_with_the_smallest_share_sees_each_agent_in_as_many_cycles() {
     }
 }
 
-/// The bound requires long filters. Two frameworks with very short filters can pass an agent back and forth
-/// and starve a third framework with a larger share. That framework gets the agent once its share is smaller
-/// than theirs, or once they filter for as many intervals as there are competitors.
+/// Filters alone do not prevent starvation. Unless declined agents are passed on (see `idle.rs`), two
+/// frameworks with short filters keep an agent from a third framework for as long as its share is larger.
 #[test]
-fn short_filters_can_starve_a_framework_with_a_larger_share() {
+fn short_filters_alone_do_not_prevent_starvation() {
     let mut queue = StarvationScenario::new(2, 1, 1);
     let pass_to_and_fro = |queue: &mut StarvationScenario| {
         (0..30).any(|_| {

@@ -11,6 +11,7 @@ mod explain_http;
 mod explain_properties;
 mod fairness;
 mod histories;
+mod idle;
 mod naive;
 mod operations;
 mod properties;

@@ -77,6 +77,10 @@ fn apply(
             let filters = filters.as_ref();
             allocator.recover_resources(now, &framework_id, &agent_id, &resources, filters, allocated)
         }
+        AllocatorCall::PassOn { framework_id, agent_id, role } => {
+            allocator.pass_on(now, &framework_id, &agent_id, &role);
+            Ok(())
+        }
         AllocatorCall::Convert { framework_id, agent_id, conversion } => {
             allocator.update_allocation(&framework_id, &agent_id, &[conversion])
         }

@@ -159,6 +159,12 @@ pub(crate) enum AllocatorCall {
         filters: Option<Filters>,
         allocated: bool,
     },
+    /// The framework used nothing of an offer. Follows the `Recover` of its resources.
+    PassOn {
+        framework_id: FrameworkId,
+        agent_id: AgentId,
+        role: String,
+    },
     UpdateUnavailability {
         agent_id: AgentId,
         unavailability: Option<Unavailability>,

@@ -313,6 +313,22 @@ impl AllocatorFixture {
             // decline FRAMEWORK AGENT SECONDS [RESOURCES], or recover FRAMEWORK AGENT [RESOURCES]
             "decline" => self.recover(id, word(2), word(4), Some(word(3).parse().unwrap())),
             "recover" => self.recover(id, word(2), word(3), None),
+            // pass FRAMEWORK AGENT SECONDS: declines everything, and passes the agent on
+            "pass" => {
+                let held = self.held.get(&(id.to_owned(), word(2).to_owned())).cloned().unwrap_or_default();
+                self.recover(id, word(2), "", Some(word(3).parse().unwrap())).map(|()| {
+                    for role in held.allocations().keys() {
+                        self.allocator.pass_on(self.now, &fid, &agent_id(word(2)), role);
+                    }
+                })
+            }
+            // finish FRAMEWORK AGENT: all of the framework's tasks there terminate
+            "finish" => {
+                let held = self.held.entry((id.to_owned(), word(2).to_owned())).or_default();
+                let done =
+                    self.allocator.recover_resources(self.now, &fid, &agent_id(word(2)), held, None, true);
+                done.map(|()| *held = Resources::new())
+            }
             "advance" => {
                 self.now += Duration::from_millis(id.parse().unwrap());
                 Ok(())

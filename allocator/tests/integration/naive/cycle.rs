@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::resources::{Entry, Limits, Name, Quantities, Resources, Scalar};
 use rand::RngCore;
 
-use super::Naive;
 use super::order::is_within;
+use super::rounds::Tier;
+use super::{Client, Naive};
 
 /// By agent, framework and role.
 pub(crate) type Offers = BTreeMap<(String, String, String), Resources>;
@@ -65,13 +66,31 @@ impl Naive {
             agents.sort_by_key(|(_, joined)| (mesos_allocator::order_key(seed, *joined), *joined));
             agents.into_iter().map(move |(id, joined)| (id, mesos_allocator::turns_seed(seed, joined)))
         };
-        if self.quotas.values().any(|quota| !quota.guarantees.is_empty()) {
-            for (agent, seed) in in_order(rng) {
-                self.give_guarantees(&agent, seed, &mut offers);
+        let has_guarantees = self.quotas.values().any(|quota| !quota.guarantees.is_empty());
+        let first_stage: Vec<_> = if has_guarantees { in_order(rng).collect() } else { Vec::new() };
+        let second_stage: Vec<_> = in_order(rng).collect();
+        if all {
+            self.rounds.n_declines = 0;
+        }
+        let mut first_tiers = BTreeMap::new();
+        for tier in [Tier::Expedited, Tier::Waiting, Tier::Declined] {
+            let turns = |naive: &Naive, agent: &str, seed: u64| {
+                let mut turns = naive.turns(seed);
+                turns.retain(|client| naive.tier(client, agent, all) == Some(tier));
+                turns
+            };
+            for (agent, seed) in &first_stage {
+                self.give_guarantees(agent, turns(self, agent, *seed), &mut offers);
+            }
+            for (agent, seed) in &second_stage {
+                self.give_fair_shares(agent, turns(self, agent, *seed), &mut offers);
+            }
+            for (agent, _, _) in offers.keys() {
+                first_tiers.entry(agent.clone()).or_insert(tier);
             }
         }
-        for (agent, seed) in in_order(rng) {
-            self.give_fair_shares(&agent, seed, &mut offers);
+        for (agent, tier) in first_tiers {
+            self.rounds.offered(&agent, tier);
         }
         let asked = self.make_inverse_offers(|agent| all || some.contains(agent));
         (offers, asked)
@@ -97,8 +116,8 @@ impl Naive {
     }
 
     /// Stage 1. Frameworks in descendants of a role with guarantees also count towards those guarantees.
-    fn give_guarantees(&mut self, agent: &str, seed: u64, offers: &mut Offers) {
-        for (role, framework) in self.turns(seed) {
+    fn give_guarantees(&mut self, agent: &str, turns: Vec<Client>, offers: &mut Offers) {
+        for (role, framework) in turns {
             if let Some(offer) = self.guaranteed(&framework, &role, agent, offers) {
                 self.offer(&framework, &role, agent, offer, offers);
             }
@@ -106,8 +125,8 @@ impl Naive {
     }
 
     /// Stage 2.
-    fn give_fair_shares(&mut self, agent: &str, seed: u64, offers: &mut Offers) {
-        for (role, framework) in self.turns(seed) {
+    fn give_fair_shares(&mut self, agent: &str, turns: Vec<Client>, offers: &mut Offers) {
+        for (role, framework) in turns {
             if let Some(offer) = self.fair(&framework, &role, agent, offers) {
                 self.offer(&framework, &role, agent, offer, offers);
             }

@@ -54,6 +54,7 @@ impl Naive {
         self.held.retain(|(_, agent), _| agent != id);
         self.refusals.retain(|refusal| refusal.agent != id);
         self.candidates.remove(id);
+        self.rounds.by_agent.remove(id);
         let known = self.agents.remove(id).is_some();
         self.track();
         known
@@ -81,6 +82,7 @@ impl Naive {
             || agent.total != before.total
             || agent.capabilities != before.capabilities
         {
+            self.rounds.by_agent.remove(id);
             self.candidates.insert(id.to_owned());
         }
         true
@@ -155,6 +157,7 @@ impl Naive {
     pub(crate) fn deactivate_framework(&mut self, id: &str) -> Accepted {
         let Some(framework) = self.frameworks.get_mut(id) else { return false };
         framework.active = false;
+        self.rounds.retain_clients(|(_, framework)| framework != id);
         self.refusals.retain(|refusal| refusal.framework != id);
         self.inverse_refusals.retain(|((framework, _), _)| framework != id);
         true
@@ -183,6 +186,7 @@ impl Naive {
             framework.info = info;
         }
         self.track();
+        self.revive_in_rounds(id, forgotten.intersection(&joined).cloned().collect());
         true
     }
 
@@ -203,6 +207,7 @@ impl Naive {
         framework.suppressed.retain(|role| !meant(role));
         self.inverse_refusals.retain(|((framework, _), _)| framework != id);
         self.refusals.retain(|it| it.framework != id || !meant(&it.role));
+        self.revive_in_rounds(id, subscribed.iter().filter(|role| meant(role)).cloned().collect());
         self.all_are_candidates = true;
         true
     }

@@ -8,6 +8,7 @@ mod cycle;
 mod events;
 mod order;
 mod permitted;
+mod rounds;
 pub(crate) mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -82,6 +83,7 @@ pub(crate) struct Naive {
     /// Quotas by top-level role.
     pub(crate) quotas: BTreeMap<String, Quota>,
     pub(crate) whitelist: Option<BTreeSet<String>>,
+    rounds: rounds::Rounds,
     paused: bool,
     /// After a failover: the number of agents to wait for.
     pub(crate) recovering: Option<usize>,
@@ -113,6 +115,7 @@ impl Naive {
             weights: BTreeMap::new(),
             quotas: BTreeMap::new(),
             whitelist: None,
+            rounds: rounds::Rounds::default(),
             paused: false,
             recovering: None,
             maintained: BTreeSet::new(),

@@ -182,6 +182,7 @@ impl Naive {
     /// virtual leaf. An inner node that becomes a leaf again keeps its own count.
     pub(super) fn track(&mut self) {
         let clients = self.clients();
+        self.rounds.retain_clients(|client| clients.contains(client));
         self.client_counts.retain(|client, _| clients.contains(client));
         let roles: BTreeSet<&str> = clients.iter().map(|(role, _)| role.as_str()).collect();
         let mut nodes: BTreeSet<String> = BTreeSet::new();

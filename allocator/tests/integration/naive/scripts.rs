@@ -207,7 +207,24 @@ fn return_some() -> impl Strategy<Value = Vec<String>> {
     })
 }
 
-/// One to three statements that belong together.
+/// The holders of one agent answer their offers several times in a row, with a cycle after each answer.
+fn round() -> impl Strategy<Value = Vec<String>> {
+    let answer = one_of(&["0", "0", "0", "3", "use", "finish"]);
+    let turn = (answer, one_of(&["1", "100"]), one_of(&["run", "run", "cycle"]));
+    (agent(), prop::collection::vec(turn, 1..5)).prop_map(|(agent, turns)| {
+        let mut lines = Vec::new();
+        for (answer, millis, cycle) in turns {
+            lines.extend((0..4).map(|n| match answer {
+                "use" | "finish" => format!("{answer} f{n} {agent}"),
+                seconds => format!("pass f{n} {agent} {seconds}"),
+            }));
+            lines.extend([format!("advance {millis}"), cycle.to_owned()]);
+        }
+        lines
+    })
+}
+
+/// Groups of statements that belong together.
 pub(crate) fn history() -> impl Strategy<Value = Vec<Statement>> {
     let step = prop_oneof![
         3 => agents_change().prop_map(|it| vec![it]),
@@ -219,6 +236,7 @@ pub(crate) fn history() -> impl Strategy<Value = Vec<Statement>> {
             vec![format!("unavailable {a}"), "cycle".to_owned(), answer, "advance 400".to_owned(), "cycle".to_owned()]
         }),
         2 => return_some(),
+        2 => round(),
         2 => (return_some(), time_passes()).prop_map(|(mut lines, time)| {
             lines.extend([time, "cycle".to_owned()]);
             lines

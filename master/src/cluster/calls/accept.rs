@@ -93,9 +93,13 @@ impl Cluster {
         // resources.
         let declined = remaining.filter(|entry| offered.contains_entry(entry));
         let changed = remaining - &declined + &resized;
+        // Many frameworks decline by launching no tasks.
+        let is_decline = used.is_empty() && changed.is_empty();
         self.recover_offered(framework_id, &agent_id, declined, Some(filters));
         self.recover_offered(framework_id, &agent_id, changed, None);
-        if !used.is_empty() {
+        if is_decline {
+            self.allocator(AllocatorCall::PassOn { framework_id: framework_id.clone(), agent_id, role });
+        } else if !used.is_empty() {
             self.allocator(AllocatorCall::Allocated {
                 framework_id: framework_id.clone(),
                 agent_id,

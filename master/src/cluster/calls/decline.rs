@@ -14,7 +14,7 @@ impl Cluster {
             // Offers that were rescinded, or that belong to another framework, are ignored.
             if self.offers.get(id).is_some_and(|offer| offer.framework_id() == framework_id) {
                 n_declined += 1;
-                self.discard_offer(id, Some(filters));
+                self.decline_offer(id, Some(filters));
             }
         }
         self.count_of(framework_id, "offers/declined", n_declined);

@@ -15,6 +15,7 @@ use mesos_api::v1::{AgentId, FrameworkId, Offer, OfferId};
 pub(crate) use offer::OFFERS_MAX;
 
 use crate::cluster::agents::Agent;
+use crate::cluster::effect::AllocatorCall;
 
 /// An outstanding offer.
 #[derive(Debug, Clone)]
@@ -28,6 +29,15 @@ pub(crate) struct OfferRecord {
 }
 
 impl OfferRecord {
+    /// Returns the call that tells the allocator that the framework used nothing of this offer.
+    pub(crate) fn pass_on(&self) -> AllocatorCall {
+        AllocatorCall::PassOn {
+            framework_id: self.framework_id.clone(),
+            agent_id: self.agent_id.clone(),
+            role: self.role.clone(),
+        }
+    }
+
     pub(crate) fn id(&self) -> &OfferId {
         &self.id
     }

@@ -84,9 +84,10 @@ impl Cluster {
     /// Rescinds an offer or inverse offer that timed out.
     pub(crate) fn offer_timed_out(&mut self, id: &OfferId) {
         self.rescind_inverse_offer(id);
-        if self.offers.contains_key(id) {
+        if let Some(pass_on) = self.offers.get(id).map(|offer| offer.pass_on()) {
             tracing::info!(offer = %id, "offer timed out");
             self.rescind_offer(id);
+            self.allocator(pass_on);
         }
     }
 }

@@ -31,6 +31,13 @@ impl Cluster {
         }
     }
 
+    /// Discards an offer that its framework did not want, and passes the agent on to other frameworks.
+    pub(crate) fn decline_offer(&mut self, id: &OfferId, filters: Option<Filters>) {
+        let Some(pass_on) = self.offers.get(id).map(|offer| offer.pass_on()) else { return };
+        self.discard_offer(id, filters);
+        self.allocator(pass_on);
+    }
+
     /// Removes an offer, recovers its resources and notifies the framework.
     pub(crate) fn rescind_offer(&mut self, id: &OfferId) {
         self.rescind_offer_for(id, None);
