@@ -300,6 +300,11 @@ impl<P: Process> Context<P> {
         self.node.is_same_process(from, linked)
     }
 
+    /// Returns whether the node of `peer` knows this node by an [alias](Upid::is_alias) on the current link.
+    pub fn has_alias_at(&self, peer: &Upid) -> bool {
+        self.node.transport().is_some_and(|transport| transport.has_alias_at(peer))
+    }
+
     /// Like `link`, but forces a new connection. Use it when the current connection may be half-open.
     pub fn link_reconnect(&mut self, to: impl AsRef<Upid>) {
         self.node.link(&self.upid, to.as_ref(), true);

@@ -28,6 +28,8 @@ mod host;
 #[cfg(feature = "http")]
 pub mod http;
 pub mod inspect;
+#[cfg(feature = "http")]
+pub mod interfaces;
 mod limiter;
 mod links;
 mod mailbox;

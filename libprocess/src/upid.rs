@@ -31,6 +31,13 @@ pub type Address = SocketAddr;
 /// The placeholder address of an anonymous `Upid`.
 pub(crate) const NOWHERE: Address = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
+/// The upper half of every alias: `100::/64`, the discard-only block of RFC 6666, in which no host has an address.
+pub(crate) const ALIAS_PREFIX: u64 = 0x0100 << 48;
+
+pub(crate) fn is_alias(address: Address) -> bool {
+    matches!(address.ip(), IpAddr::V6(ip) if ip.to_bits() >> 64 == u128::from(ALIAS_PREFIX))
+}
+
 /// An untyped PID: a reference to a process on any node, written `id@ip:port`. Corresponds to `process::UPID`
 /// in Apache's libprocess.
 ///
@@ -172,6 +179,12 @@ impl Upid {
     /// protocol, with loopback standing for any local client. Returns `None` for verified and local PIDs.
     pub fn claimed_from(&self) -> Option<IpAddr> {
         self.0.claimed_from
+    }
+
+    /// Returns whether the address is an alias that this node gave to a client (see `NodeBuilder::client`). Only this node can
+    /// send to an alias, and only while the client is connected.
+    pub fn is_alias(&self) -> bool {
+        is_alias(self.address())
     }
 
     /// Returns the PID of the process `id` on the same node. If this PID is only claimed, so is the result.

@@ -37,6 +37,8 @@ pub struct AccessPolicy {
     pub only_uid: Option<u32>,
     /// Which untrusted peers may still send messages.
     pub senders: Senders,
+    /// How an admitted peer gets the address under which its messages arrive.
+    pub peer_identity: PeerIdentity,
     /// DNS names allowed in the `Host` header, to prevent DNS rebinding. `None` allows every name. IP
     /// addresses and names that cannot exist in public DNS are always allowed.
     pub hosts: Option<Vec<String>>,
@@ -61,6 +63,19 @@ pub enum Senders {
     Related,
     /// Any peer. The node's processes must authenticate senders themselves.
     Anyone,
+}
+
+/// How a node keeps the peer of an incoming link from using the address of another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerIdentity {
+    /// The node connects to the announced address and asks for confirmation, so the peer must accept connections.
+    Callback,
+    /// Like `Callback`, but a [client](crate::NodeBuilder::client) gets an [alias](crate::Upid::is_alias), unless it is
+    /// on this machine and as reachable as this node.
+    AliasForClients,
+    /// Like `Callback`, but a peer with a valid TLS certificate may announce any address. Use it only if all holders of
+    /// certificates trust each other.
+    Certificate,
 }
 
 /// The reason a request was denied.
@@ -103,6 +118,7 @@ impl AccessPolicy {
             networks: Vec::new(),
             only_uid: None,
             senders: Senders::Trusted,
+            peer_identity: PeerIdentity::Callback,
             hosts: Some(Vec::new()),
             origins: Vec::new(),
             group_origins: Vec::new(),

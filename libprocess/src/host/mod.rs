@@ -109,6 +109,11 @@ pub(crate) trait Transport: Send + Sync {
         false
     }
 
+    /// See [`Context::has_alias_at`](crate::Context::has_alias_at).
+    fn has_alias_at(&self, _peer: &Upid) -> bool {
+        false
+    }
+
     /// Notifies linked peers that a local process has exited.
     fn local_exited(&self, upid: &Upid, reason: &ExitReason);
 

@@ -38,7 +38,7 @@ pub enum StartError {
         /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// The node listens on all interfaces, and the hostname does not resolve to an IPv4 address to advertise.
+    /// The address of the listening socket could not be read.
     #[error("could not determine a routable address for this node; set an advertised address")]
     NoAddress(#[source] std::io::Error),
     /// See [`TlsError`].
@@ -56,6 +56,7 @@ pub struct NodeBuilder {
     delegate: Option<String>,
     runtime: Option<RuntimeChoice>,
     pub(super) require_ip_match: bool,
+    is_client: bool,
     #[cfg(feature = "http")]
     pub(super) tls: Option<Tls>,
     #[cfg(feature = "http")]
@@ -84,6 +85,20 @@ impl NodeBuilder {
     pub fn advertise(mut self, address: Address) -> NodeBuilder {
         self.advertise_ip = Some(address.ip());
         self.advertise_port = Some(address.port());
+        self
+    }
+
+    /// Like [`advertise`](Self::advertise), with the port that the node listens on.
+    pub fn advertise_ip(mut self, ip: IpAddr) -> NodeBuilder {
+        self.advertise_ip = Some(ip);
+        self
+    }
+
+    /// Makes the node a client, which works behind NAT or a firewall: a peer with
+    /// [`AliasForClients`](crate::access::PeerIdentity::AliasForClients) never needs to connect to it. That peer knows the node by an
+    /// [alias](Upid::is_alias), so it must reply to the sender of a message, and not to a PID inside the message.
+    pub fn client(mut self) -> NodeBuilder {
+        self.is_client = true;
         self
     }
 
@@ -121,7 +136,13 @@ impl NodeBuilder {
         };
         let (inner, clock) = new_node(address, self.delegate, &runtime);
         inner.change_access(|access| *access = self.access);
-        inner.set_transport(TcpTransport::new(&inner, runtime.clone(), self.require_ip_match, secure));
+        inner.set_transport(TcpTransport::new(
+            &inner,
+            runtime.clone(),
+            self.require_ip_match,
+            self.is_client,
+            secure,
+        ));
         let node = Node::new(inner, clock, runtime);
         node.serve(listener);
         Ok(node)
@@ -184,7 +205,7 @@ fn listen(address: &str) -> std::io::Result<TcpListener> {
     Ok(listener)
 }
 
-/// Returns the address to advertise. An unconfigured IP or port comes from the listener or the hostname.
+/// Returns the address to advertise. An unconfigured IP or port comes from the listener or the interfaces.
 #[cfg(feature = "http")]
 fn advertised_address(
     listener: &TcpListener,
@@ -198,9 +219,8 @@ fn advertised_address(
         None if !bound.ip().is_unspecified() => return Ok(SocketAddr::new(bound.ip(), port)),
         None => {}
     }
-    let name = nix::unistd::gethostname()?;
-    let found = (name.to_string_lossy().as_ref(), port).to_socket_addrs()?.find(SocketAddr::is_ipv4);
-    found.ok_or_else(|| std::io::Error::other("this machine's name has no IPv4 address"))
+    let ip = crate::interfaces::external_ips().first().copied().unwrap_or(crate::socket::LOCALHOST);
+    Ok(SocketAddr::new(ip, port))
 }
 
 fn unroutable_address() -> Address {

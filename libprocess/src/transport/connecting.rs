@@ -14,7 +14,7 @@ use super::peer::Peer;
 use crate::links::Loss;
 use crate::quoted::quoted;
 use crate::socket::{Socket, client_ip};
-use crate::upid::Address;
+use crate::upid::{Address, is_alias};
 
 /// How long a peer that responded in plain HTTP is treated as an Apache libprocess node.
 pub(super) const APACHE_TTL: Duration = Duration::from_secs(600);
@@ -28,7 +28,7 @@ impl TcpTransport {
     /// node.
     pub(super) async fn admit_claim(&self, address: Address, client_ip: IpAddr) -> Result<(), Refusal> {
         let is_linked = || self.peers.read().known.get(&address).is_some_and(|peer| peer.is_linked());
-        if address == self.own || is_linked() {
+        if address == self.own || is_alias(address) || is_linked() {
             return Err(Refusal::makes_links(address));
         }
         if self.apache.contains(address) {

@@ -53,6 +53,8 @@ pub(crate) struct Connection {
     pub(crate) incarnation: u64,
     /// Whether the peer opened the connection.
     pub(crate) accepted: bool,
+    /// Whether the peer knows this node by an alias.
+    pub(crate) has_alias: bool,
     pace: KeepaliveConfig,
     outbox: Outbox<SentNames>,
     ended: Notify,
@@ -95,6 +97,7 @@ impl Connection {
             advertised: opened.greeting.address,
             incarnation: opened.greeting.incarnation,
             accepted,
+            has_alias: opened.has_alias,
             pace: opened.pace,
             outbox: Outbox::new(SentNames::default()),
             ended: Notify::new(),

@@ -8,11 +8,14 @@ use tokio::time::timeout;
 use super::handshake::ConnectError;
 use crate::socket::Socket;
 use crate::tls::{TlsContext, explain};
-use crate::upid::Address;
+use crate::upid::{Address, is_alias};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn dial(to: Address, secure: Option<&TlsContext>) -> Result<Socket, ConnectError> {
+    if is_alias(to) {
+        return Err(ConnectError::Unreachable(std::io::ErrorKind::NotConnected.into()));
+    }
     let stream = tcp(to).await?;
     let Some(secure) = secure else { return Ok(Socket::Plain(stream)) };
     match secure.connect(stream, to).await {

@@ -1,7 +1,8 @@
 //! The link handshake: an HTTP upgrade, followed by a greeting from each side.
 //!
 //! The upgrade lets links share a port with HTTP, and lets other HTTP servers decline. Before responding, the
-//! accepting node verifies the address that the connecting node announces; see `proof`.
+//! accepting node verifies the address that the connecting node announces; see `proof`. A client may get an
+//! alias instead; see `alias`.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -13,15 +14,18 @@ use tokio::time::timeout;
 use super::dial::dial;
 use super::keepalive::KeepaliveConfig;
 use super::{TcpTransport, proof, write_all};
+use crate::access::PeerIdentity;
 use crate::http::{Response, StatusCode};
 use crate::quoted::quoted;
-use crate::socket::{Socket, client_ip};
+use crate::socket::{Socket, client_ip, is_within_machine};
 use crate::tls::{TlsContext, explain, is_tls_error};
 use crate::upid::Address;
 
 /// The version of the link protocol: its frames and its greeting.
 pub(super) const VERSION: u16 = 2;
 const PACE: &str = "libprocess-pace";
+const CLIENT_KEY: &str = "libprocess-client-key";
+const ALIAS: &str = "libprocess-alias";
 const MAGIC: [u8; 8] = *b"lp\x00link\n";
 /// The largest HTTP head in a handshake.
 const MAX_HEAD: usize = 8 << 10;
@@ -40,8 +44,10 @@ pub(crate) struct Greeting {
 
 /// The result of a successful handshake.
 pub(crate) struct Handshake {
-    /// The peer's greeting.
+    /// The peer's greeting. If this node gave the peer an alias, the alias replaces the address.
     pub(crate) greeting: Greeting,
+    /// Whether the peer gave this node an alias.
+    pub(crate) has_alias: bool,
     pub(crate) pace: KeepaliveConfig,
     /// The bytes that arrived after the greeting.
     pub(crate) arrived: BytesMut,
@@ -135,9 +141,10 @@ pub(crate) async fn connect(
     // Use the connection's actual peer address, because `to` may be 0.0.0.0.
     let attempt = transport.proofs.begin(stream.tcp().peer_addr().map_err(ConnectError::broken)?);
     let pace = transport.wanted_pace();
+    let key = optional_header(CLIENT_KEY, transport.is_client.then(|| transport.aliases.key_for(to)));
     let request = format!(
         "GET /__link__ HTTP/1.1\r\nHost: {to}\r\nConnection: Upgrade\r\nUpgrade: libprocess-link/{VERSION}\r\n\
-         Libprocess-Address: {}\r\nLibprocess-Token: {}\r\nLibprocess-Pace: {pace}\r\n\r\n",
+         Libprocess-Address: {}\r\nLibprocess-Token: {}\r\nLibprocess-Pace: {pace}\r\n{key}\r\n",
         own.address,
         attempt.token(),
     );
@@ -170,7 +177,8 @@ pub(crate) async fn connect(
     own.append(&mut out);
     write_all(&mut stream, &out).await.map_err(ConnectError::broken)?;
     let greeting = read_greeting(&mut stream, &mut bytes).await?;
-    Ok((stream, Handshake { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+    let has_alias = header(&head, ALIAS).is_some();
+    Ok((stream, Handshake { greeting, has_alias, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
 }
 
 /// Why an incoming link was refused.
@@ -200,21 +208,24 @@ pub(crate) async fn accept(
         write_response(stream, status, "").await?;
         return Ok(None);
     }
-    let announced = match announced(&head, require_ip) {
-        Ok(address) => verify_peer(stream, &head, address, transport).await.map(|()| address),
-        refused => refused,
+    let identified = match announced(&head, require_ip) {
+        Ok(address) => {
+            identify_peer(stream, &head, address, transport).await.map(|known_as| (address, known_as))
+        }
+        Err(refusal) => Err(refusal),
     };
-    let announced = match announced {
-        Ok(address) => address,
+    let (announced, known_as) = match identified {
+        Ok(addresses) => addresses,
         Err(refusal) => {
             write_response(stream, refusal.status, &refusal.text).await?;
             return Err(AcceptError::Refused(refusal.text));
         }
     };
     let pace = transport.wanted_pace();
+    let alias = optional_header(ALIAS, (known_as != announced).then_some(known_as));
     let mut out = format!(
         "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: libprocess-link/{VERSION}\r\n\
-         Libprocess-Pace: {pace}\r\n\r\n"
+         Libprocess-Pace: {pace}\r\n{alias}\r\n"
     )
     .into_bytes();
     own.append(&mut out);
@@ -226,7 +237,12 @@ pub(crate) async fn accept(
             greeting.address
         )));
     }
-    Ok(Some(Handshake { greeting, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+    let greeting = Greeting { address: known_as, ..greeting };
+    Ok(Some(Handshake { greeting, has_alias: false, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+}
+
+fn optional_header(name: &str, value: Option<impl std::fmt::Display>) -> String {
+    value.map(|value| format!("{name}: {value}\r\n")).unwrap_or_default()
 }
 
 async fn write_response(stream: &mut Socket, status: &str, text: &str) -> std::io::Result<()> {
@@ -239,7 +255,42 @@ async fn write_response(stream: &mut Socket, status: &str, text: &str) -> std::i
     stream.shutdown().await
 }
 
-/// Applies the access policy, then asks the node at `announced` whether it opened this connection.
+/// Applies the access policy, and returns the address under which the peer's messages arrive.
+async fn identify_peer(
+    stream: &Socket,
+    head: &str,
+    announced: Address,
+    transport: &TcpTransport,
+) -> Result<Address, Refusal> {
+    let refuse = |text| Refusal { status: "403 Forbidden", text };
+    // The node is dropped at once, because a connection must not keep its node alive.
+    let access = transport.node().ok_or_else(|| refuse("this node is shutting down\n".to_owned()))?.access();
+    let key = header(head, CLIENT_KEY).filter(|_| access.peer_identity == PeerIdentity::AliasForClients);
+    let is_contacted = || key.is_none() && transport.knows(announced);
+    let admitted = access.check_sender(&access.check_socket(stream.tcp()), is_contacted);
+    admitted.map_err(|denied| refuse(access.explain(&denied)))?;
+    if access.peer_identity == PeerIdentity::Certificate
+        && stream.certificate().is_some()
+        && announced != transport.own
+    {
+        return Ok(announced);
+    }
+    let Some(key) = key else {
+        return verify_peer(stream, head, announced, transport).await.map(|()| announced);
+    };
+    // A remote client is never called back. Behind a firewall that would cost a timeout, and the client's identity would
+    // depend on the state of the network.
+    let may_be_reachable = is_within_machine(stream.tcp())
+        && (transport.own.ip().is_loopback() || !announced.ip().is_loopback());
+    if may_be_reachable && verify_peer(stream, head, announced, transport).await.is_ok() {
+        return Ok(announced);
+    }
+    let alias = transport.aliases.alias_of(key);
+    tracing::info!(%alias, from = client_ip(stream.tcp()).map(tracing::field::display), "a client has connected");
+    Ok(alias)
+}
+
+/// Asks the node at `announced` whether it opened this connection.
 async fn verify_peer(
     stream: &Socket,
     head: &str,
@@ -253,12 +304,6 @@ async fn verify_peer(
     if announced == own {
         return Err(refuse(format!("{announced} is the address of this node\n")));
     }
-    let node = transport.node().ok_or_else(|| refuse("this node is shutting down\n".to_owned()))?;
-    let access = node.access();
-    // Dropped, because a connection must not keep its node alive.
-    drop(node);
-    let admitted = access.check_sender(&access.check_socket(stream.tcp()), || transport.knows(announced));
-    admitted.map_err(|denied| refuse(access.explain(&denied)))?;
     let client_ip = client_ip(stream.tcp()).unwrap_or(announced.ip());
     let _permit = transport.proofs.acquire_challenge_permit(client_ip)?;
     let secure = transport.secure.as_deref();

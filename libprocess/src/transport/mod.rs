@@ -5,6 +5,7 @@
 //! or sends a message first, and receives each message as an HTTP request. Both kinds of connection arrive on
 //! the node's single port, whose server passes them to [`accept_native`] and [`deliver_wire_message`].
 
+mod alias;
 mod apache;
 mod connecting;
 mod connection;
@@ -28,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use alias::Aliases;
 use bytes::BytesMut;
 use connection::{CloseReason, Connection};
 use handshake::{Greeting, Handshake};
@@ -153,6 +155,9 @@ pub(crate) struct TcpTransport {
     attempts: Semaphore,
     forwarded: Arc<Semaphore>,
     proofs: Proofs,
+    aliases: Aliases,
+    /// Whether this node accepts an alias from its peers.
+    is_client: bool,
     /// Set if this node uses TLS.
     secure: Option<Arc<TlsContext>>,
     closed: AtomicBool,
@@ -166,6 +171,7 @@ impl TcpTransport {
         node: &Arc<NodeInner>,
         runtime: Runtime,
         require_ip_match: bool,
+        is_client: bool,
         secure: Option<Arc<TlsContext>>,
     ) -> Arc<TcpTransport> {
         Arc::new_cyclic(|me| TcpTransport {
@@ -183,6 +189,8 @@ impl TcpTransport {
             attempts: Semaphore::new(MAX_ATTEMPTS),
             forwarded: Arc::new(Semaphore::new(MAX_FORWARDED)),
             proofs: Proofs::default(),
+            aliases: Aliases::default(),
+            is_client,
             secure,
             closed: AtomicBool::new(false),
             closing: Mutex::default(),
@@ -384,6 +392,10 @@ impl Transport for TcpTransport {
             && ip == expected
             && linked.claimed_from().is_none_or(|known| known == ip)
             && (there.is_some() || self.apache.contains(at))
+    }
+
+    fn has_alias_at(&self, peer: &Upid) -> bool {
+        self.peers.read().known.get(&peer.address()).is_some_and(|peer| peer.has_assigned_alias())
     }
 
     fn local_exited(&self, upid: &Upid, reason: &ExitReason) {

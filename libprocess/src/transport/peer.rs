@@ -16,7 +16,7 @@ use super::outbox::MAX_QUEUED;
 use crate::entropy::os_rng;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
-use crate::upid::{Address, Upid};
+use crate::upid::{Address, Upid, is_alias};
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
 /// Maximum reconnect backoff, kept short so that a restarted peer is found quickly.
@@ -199,6 +199,11 @@ impl Peer {
         }
     }
 
+    /// Whether the peer knows this node by an alias on the active link.
+    pub(super) fn has_assigned_alias(&self) -> bool {
+        matches!(&self.state.lock().mode, Mode::Native(connection) if connection.has_alias)
+    }
+
     /// Records that the peer declined the upgrade.
     pub(super) fn set_not_native(&self) {
         self.state.lock().native = false;
@@ -331,7 +336,7 @@ impl Peer {
             Mode::Idle => {}
             // On a simultaneous open, both sides keep the connection opened by the node with the lower
             // address.
-            Mode::Connecting(_) if self.address < own => {}
+            Mode::Connecting(_) if self.address < own || is_alias(self.address) => {}
             Mode::Connecting(_) => return false,
             Mode::Native(old) if old.incarnation != connection.incarnation => {
                 old.close();
