@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use backup::BackupFlags;
 use clap::{ArgAction, Parser, ValueEnum};
-use libprocess::access::{AccessPolicy, Senders};
+use libprocess::access::{AccessPolicy, PeerIdentity, Senders};
 use mesos_allocator::constraints::RegexLimits;
 use mesos_allocator::sorter::SorterKind;
 use mesos_api::flag;
@@ -295,7 +295,11 @@ impl Flags {
         let security = &self.security;
         let authenticates = security.authenticate_agents && security.authenticate_frameworks;
         let names = self.masters.iter().map(|master| master.host().to_owned()).chain(self.hostname.clone());
-        security.http.access.policy(if authenticates { Senders::Anyone } else { Senders::Trusted }, names)
+        let senders = if authenticates { Senders::Anyone } else { Senders::Trusted };
+        AccessPolicy {
+            peer_identity: PeerIdentity::AliasForClients,
+            ..security.http.access.policy(senders, names)
+        }
     }
 
     /// Returns `--agent_reregister_timeout`. The default is the total ping timeout, and at least `min`.

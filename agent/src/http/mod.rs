@@ -5,6 +5,7 @@ mod files;
 mod operator;
 mod permissions;
 mod sessions;
+mod shipping;
 mod views;
 
 use libprocess::Context;
@@ -21,6 +22,9 @@ pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
     // Executors may run as other users or in their own network namespaces.
     let executor = RouteOptions { self_authenticating: true, ..executor };
     ctx.route_with("/api/v1/executor", executor, executor::call);
+    let shipped =
+        help("For fetchers, a scheduler's program: /shipped/CONTAINER/program/DIGEST.").only(Method::GET);
+    ctx.route_with("/shipped", RouteOptions { self_authenticating: true, ..shipped }, shipping::download);
     let operator = help("The v1 agent API, for operators and for executors managing nested containers.")
         .realm(Realm::ReadWrite);
     let operator = operator.streamed("application/recordio");

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
 use mesos_api::secrets::HideSecrets;
+use mesos_api::shipping;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
@@ -276,6 +277,7 @@ impl Workload {
         self.unschedule_gc(directories);
         let resources = info.resources.iter().chain(first.iter().flat_map(|task| &task.resources));
         let resources = resources.cloned().collect();
+        let command = self.relay_shipped_program(command, framework_id, &container_id);
         Some(ContainerConfig {
             id: container_id,
             command,
@@ -294,6 +296,23 @@ impl Workload {
             volume_images: Vec::new(),
             forked_pid,
         })
+    }
+
+    /// Points the URI of a shipped program at this agent, if only the master can reach the scheduler.
+    fn relay_shipped_program(
+        &self,
+        mut command: CommandInfo,
+        framework_id: &FrameworkId,
+        container_id: &ContainerId,
+    ) -> CommandInfo {
+        let is_reachable = self.framework(framework_id).is_some_and(|framework| framework.pid.is_some());
+        for uri in &mut command.uris {
+            if !is_reachable && let Some(digest) = shipping::digest_of(&uri.value) {
+                let server = format!("{}/shipped/{}", self.settings.endpoint, container_id.value);
+                uri.value = shipping::uri(&server, digest);
+            }
+        }
+        command
     }
 
     /// Queues tasks for their executor, and sends them immediately if it is running. `starts` is set if the

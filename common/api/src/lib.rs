@@ -36,6 +36,7 @@ pub mod resources;
 pub mod roles;
 pub mod schema;
 pub mod secrets;
+pub mod shipping;
 pub mod store;
 mod task_state;
 #[cfg(feature = "timestamp")]

@@ -1,7 +1,8 @@
-//! Finds the address at which masters and agents can reach a driver.
+//! Starts the node of a scheduler driver.
 
-use std::net::{IpAddr, UdpSocket};
+use std::net::IpAddr;
 
+use libprocess::interfaces::source_ip;
 use libprocess::{Address, EnvironmentError, Node, NodeBuilder, Tls};
 use mesos_detector::{Masters, UnresolvedMasters};
 
@@ -27,7 +28,9 @@ pub enum BindError {
     Start(#[from] libprocess::StartError),
 }
 
-/// Starts a node that the masters can reach. It listens on a free port at `LIBPROCESS_IP`, or else on the
+/// Starts a [client](NodeBuilder::client) node, which needs only outgoing connections to the masters.
+///
+/// Apache Mesos connects back to a driver, so the node also listens on a free port at `LIBPROCESS_IP`, or else on the
 /// interface that routes to the first resolvable master. TLS is configured from the `LIBPROCESS_SSL_*`
 /// variables. Blocks on DNS lookups.
 ///
@@ -38,13 +41,13 @@ pub fn bind_node_for(masters: &Masters) -> Result<Node, BindError> {
     bind_node_with(masters, Node::builder().tls(Tls::from_env()?))
 }
 
-/// Like [`bind_node_for`], but with a caller-supplied builder, of which only the listen address is set.
+/// Like [`bind_node_for`], but with a caller-supplied builder, which keeps its TLS settings.
 ///
 /// # Errors
 ///
 /// Fails if no master resolves or is routable, or the node cannot start.
 pub fn bind_node_with(masters: &Masters, node: NodeBuilder) -> Result<Node, BindError> {
-    Ok(node.listen(Address::new(address_for(masters)?, 0).to_string()).start()?)
+    Ok(node.client().listen(Address::new(address_for(masters)?, 0).to_string()).start()?)
 }
 
 /// Returns the local IP address that the masters can reach: `LIBPROCESS_IP`, or else the address of the
@@ -59,11 +62,11 @@ pub fn address_for(masters: &Masters) -> Result<IpAddr, BindError> {
         return Ok(ip);
     }
     let master = masters.first_address()?;
-    address_facing(master).map_err(|source| BindError::NoRoute { master, source })
+    source_ip(master).map_err(|source| BindError::NoRoute { master, source })
 }
 
 /// Like [`bind_node_for`], but honors all `LIBPROCESS_*` variables, including a fixed port and an advertised
-/// address.
+/// address. With `LIBPROCESS_IP` the node is not a client: masters and agents must be able to connect to it.
 ///
 /// # Errors
 ///
@@ -76,27 +79,6 @@ pub fn node_from_env(masters: &Masters) -> Result<Node, BindError> {
     // `from_env` has already validated the port.
     let port = std::env::var("LIBPROCESS_PORT").ok().and_then(|port| port.trim().parse().ok()).unwrap_or(0);
     let master = masters.first_address()?;
-    let ip = address_facing(master).map_err(|source| BindError::NoRoute { master, source })?;
-    Ok(node.listen(Address::new(ip, port).to_string()).start()?)
-}
-
-/// Returns the local address that routes to `peer`. Connecting a UDP socket sends no packets.
-pub(super) fn address_facing(peer: Address) -> std::io::Result<IpAddr> {
-    let any: Address = match peer {
-        Address::V4(_) => ([0, 0, 0, 0], 0).into(),
-        Address::V6(_) => ([0u16; 8], 0).into(),
-    };
-    let socket = UdpSocket::bind(any)?;
-    socket.connect(peer)?;
-    Ok(socket.local_addr()?.ip())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn this_machine_is_reached_through_loopback() {
-        assert_eq!(address_facing(([127, 0, 0, 1], 5051).into()).unwrap(), IpAddr::from([127, 0, 0, 1]));
-    }
+    let ip = source_ip(master).map_err(|source| BindError::NoRoute { master, source })?;
+    Ok(node.client().listen(Address::new(ip, port).to_string()).start()?)
 }

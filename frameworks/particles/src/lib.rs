@@ -114,7 +114,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Counts the particles of a file on the cluster of `masters`, which must be able to reach `node`. Blocks
+/// Counts the particles of a file on the cluster of `masters`. Blocks
 /// until the run finishes or is cancelled, and leaves no task or executor behind.
 ///
 /// # Errors

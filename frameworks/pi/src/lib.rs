@@ -81,7 +81,7 @@ impl fmt::Display for Summary {
     }
 }
 
-/// Computes π on the cluster of `masters`, which must be able to reach `node`. Blocks until the run finishes
+/// Computes π on the cluster of `masters`. Blocks until the run finishes
 /// or is cancelled, and leaves no task or executor behind.
 ///
 /// # Errors

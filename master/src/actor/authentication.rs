@@ -27,7 +27,8 @@ impl Master {
             tracing::warn!(client = %quoted(&message.pid), "refusing to authenticate: {why}");
             return ctx.reply(AuthenticationErrorMessage { error: Some(why.to_owned()) });
         }
-        let client = Upid::parse_ip(&message.pid).filter(|client| client.address() == from.address());
+        let client = Upid::parse_ip(&message.pid)
+            .filter(|client| from.is_alias() || client.address() == from.address());
         // The client's later messages will arrive the same way as this one. Under Apache's protocol their
         // sender is unverified.
         let Some(client) = client.map(|client| from.sibling(client.id())) else {

@@ -8,6 +8,7 @@ mod lease;
 mod rate_limits;
 mod requests;
 mod send;
+mod shipping;
 mod streams;
 mod whitelist;
 
@@ -143,6 +144,7 @@ pub struct Master {
     /// Operator requests waiting for a registry write.
     requests: BTreeMap<RequestId, Promise<Result<(), OperatorError>>>,
     authenticating: cram_md5::Sessions,
+    program_reads: shipping::PendingReads,
     rate_limits: RateLimits,
     n_requests: RequestId,
 }
@@ -174,6 +176,7 @@ impl Process for Master {
         ctx.install(on(Cluster::operation_status));
         ctx.install(on(Cluster::executor_message));
         ctx.install(on(Cluster::executor_exited));
+        ctx.install(Self::read_program);
         // Agents and schedulers.
         ctx.install(Self::authenticate);
         // HTTP.
@@ -375,6 +378,7 @@ impl Master {
             whitelist: Whitelist::new(setup.whitelist.clone()),
             requests: BTreeMap::new(),
             authenticating: cram_md5::Sessions::new(MAX_AUTHENTICATING),
+            program_reads: shipping::PendingReads::new(),
             rate_limits: RateLimits::default(),
             n_requests: 0,
             setup,

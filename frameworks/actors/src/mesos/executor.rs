@@ -112,7 +112,9 @@ impl ActorExecutor {
         let key = SharedKey::from_pem(key_pem)?;
         // These workers run the host and the actor's children. The driver keeps its own thread, so that it can always exit.
         let runtime = Runtime::new(Resources::from_checked(&task.resources).cpus().to_f64().ceil() as usize)?;
-        let node = bind_node_with(&proxy.clone().into(), Node::builder().runtime(runtime).tls(key.tls()))?;
+        // The agent's address is reachable in the cluster. There may be no route to the program's address.
+        let agent = ExecutorEnvironment::from_env()?.agent;
+        let node = bind_node_with(&agent.into(), key.node().runtime(runtime))?;
         node.spawn(GroupSync::ID, GroupSync::leaf(proxy.address()))?;
         let host = node.spawn(task.task_id.as_str(), Host::new(self.types.clone(), proxy, exit))?;
         Ok(Instance { task_id: task.task_id.clone(), node, host, _key: key })

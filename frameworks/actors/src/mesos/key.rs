@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 
-use libprocess::Tls;
+use libprocess::access::{AccessPolicy, PeerIdentity};
+use libprocess::{Node, NodeBuilder, Tls};
 use rcgen::{CertificateParams, KeyPair};
 use rustix::fs::{MemfdFlags, memfd_create};
 
@@ -30,8 +31,15 @@ impl SharedKey {
         Ok(SharedKey { pem, file })
     }
 
+    /// Returns a builder for a node that talks only to holders of this key. The holders are one program, so they need no
+    /// callback, and the program may be behind NAT or a firewall.
+    pub(super) fn node(&self) -> NodeBuilder {
+        let access = AccessPolicy { peer_identity: PeerIdentity::Certificate, ..AccessPolicy::default() };
+        Node::builder().tls(self.tls()).access(access)
+    }
+
     /// Returns the settings for mutual TLS that trust only this key. They are valid for as long as `self` exists.
-    pub(super) fn tls(&self) -> Tls {
+    fn tls(&self) -> Tls {
         let path = format!("/proc/self/fd/{}", self.file.as_raw_fd());
         Tls { require_client_certificate: true, ..Tls::new(&path, &path, &path) }
     }
@@ -41,7 +49,7 @@ impl SharedKey {
 mod tests {
     use std::time::Duration;
 
-    use libprocess::{Context, Message, Node, Process};
+    use libprocess::{Context, Message, Process};
     use serde::{Deserialize, Serialize};
 
     use super::*;
@@ -65,7 +73,7 @@ mod tests {
     fn only_a_node_with_the_same_key_reaches_an_actor() {
         let (key, other) = (SharedKey::generate().unwrap(), SharedKey::generate().unwrap());
         let node = |tls: Option<Tls>| Node::builder().listen("127.0.0.1:0").tls(tls).start().unwrap();
-        let counter = node(Some(key.tls())).spawn("counter", Counter(0)).unwrap();
+        let counter = key.node().listen("127.0.0.1:0").start().unwrap().spawn("counter", Counter(0)).unwrap();
         let ask = |tls, timeout| node(tls).ask(&counter, Count, timeout).wait(timeout);
         let trusting = Tls { verify: false, require_client_certificate: false, ..other.tls() };
         for intruder in [None, Some(trusting)] {

@@ -102,11 +102,8 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
     let scheduler =
         ActorScheduler::new(ExecutorCommand::ship(executor::ARGUMENT, &masters)?, key.pem.clone(), promise);
     let driver_node = bind_node_with(&masters, Node::builder().tls(tls))?;
-    let actors_node = bind_node_with(&masters, Node::builder().tls(key.tls()))?;
-    let no_answer = format!(
-        "no answer from {masters} within {timeout:?}; the masters must be able to reach {}",
-        driver_node.address()
-    );
+    let actors_node = bind_node_with(&masters, key.node())?;
+    let no_answer = format!("no answer from {masters} within {timeout:?}");
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(&driver_node, scheduler, framework, masters, options)?;
     let launcher = MesosLauncher { driver, nodes: [driver_node, actors_node.clone()], _key: key };

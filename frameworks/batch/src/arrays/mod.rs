@@ -105,7 +105,7 @@ pub enum ArrayError {
 }
 
 /// Runs every index in `indices` that has not already succeeded according to `results`. Blocks until all have
-/// finished. The masters must be able to reach `node`.
+/// finished.
 ///
 /// # Errors
 ///

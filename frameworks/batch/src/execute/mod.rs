@@ -119,7 +119,7 @@ pub enum Event {
 }
 
 /// Runs tasks on the cluster of `masters` and returns the terminal status of each. Blocks until all have
-/// terminated. `follow` receives every event. The masters must be able to reach `node`.
+/// terminated. `follow` receives every event.
 ///
 /// # Errors
 ///

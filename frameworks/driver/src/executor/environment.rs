@@ -4,12 +4,11 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use libprocess::interfaces::source_ip;
 use libprocess::{Address, Node, StartError, Upid};
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId};
 use mesos_auth::token;
 use mesos_auth::token::Token;
-
-use crate::address::address_facing;
 
 /// The environment variables that an agent sets for an executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,7 +116,7 @@ impl ExecutorEnvironment {
     pub(super) fn listen_address(&self) -> Result<Address, StartError> {
         let ip = match self.ip {
             Some(ip) => ip,
-            None => address_facing(self.agent.address()).map_err(StartError::NoAddress)?,
+            None => source_ip(self.agent.address()).map_err(StartError::NoAddress)?,
         };
         Ok(Address::new(ip, self.port))
     }

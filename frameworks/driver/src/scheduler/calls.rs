@@ -193,7 +193,9 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         else {
             return;
         };
-        match self.session.agent(&agent_id) {
+        // Agents do not recognize a driver that has an alias.
+        let has_alias = self.session.master().is_some_and(|master| self.ctx.has_alias_at(master));
+        match self.session.agent(&agent_id).filter(|_| !has_alias) {
             Some(agent) => {
                 let message =
                     FrameworkToExecutorMessage { slave_id: agent_id, framework_id, executor_id, data };

@@ -19,7 +19,7 @@ pub struct SchedulerDriver<S: Scheduler> {
 }
 
 impl<S: Scheduler> SchedulerDriver<S> {
-    /// Starts a scheduler on `node`, which the masters must be able to reach. Registers `framework` with the
+    /// Starts a scheduler on `node`, usually from [`bind_node_for`](crate::bind_node_for). Registers `framework` with the
     /// leader of `masters`, and again after each failover. Passing a single [`Upid`] skips leader detection.
     ///
     /// If `framework` has an ID, this scheduler fails over from the scheduler that last used it.

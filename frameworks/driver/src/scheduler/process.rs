@@ -63,6 +63,8 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
         ctx.install(Self::executor_message);
         ctx.install(Self::framework_error);
         ctx.install(Self::come_back);
+        #[cfg(feature = "ship")]
+        ctx.install_ask(|_, read: mesos_api::internal::ReadProgramMessage, _| crate::ship::read_chunk(&read));
         if !self.options.manual_registration {
             self.register(ctx);
         }

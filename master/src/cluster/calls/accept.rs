@@ -279,7 +279,7 @@ impl Cluster {
         let message = RunTaskMessage {
             framework_id: Some(framework_id.clone()),
             framework: FrameworkInfo::default(),
-            pid: framework.pid().map(ToString::to_string),
+            pid: framework.pid_for_agents(),
             task: for_agent,
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),

@@ -171,6 +171,11 @@ impl Framework {
         }
     }
 
+    /// Returns the driver's PID if agents can send to it. Without a PID, agents send through the master.
+    pub(crate) fn pid_for_agents(&self) -> Option<String> {
+        self.pid().filter(|pid| !pid.is_alias()).map(Upid::to_string)
+    }
+
     pub(crate) fn total_used(&self) -> Resources {
         sum(self.used.values())
     }

@@ -102,7 +102,7 @@ impl Cluster {
         let Some(framework) = self.frameworks.get(id) else { return };
         let message = Arc::new(UpdateFrameworkMessage {
             framework_id: id.clone(),
-            pid: framework.pid().map(Upid::to_string),
+            pid: framework.pid_for_agents(),
             framework_info: Some((*framework.info).clone()),
         });
         for agent in agents {

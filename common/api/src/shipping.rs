@@ -1,0 +1,42 @@
+//! What drivers, masters and agents share to ship a scheduler's program to the agents.
+//!
+//! An agent downloads the program from the scheduler's machine if it can reach the driver. Otherwise the agent reads the
+//! program in chunks, which the master relays over its link to the driver.
+
+use std::time::Duration;
+
+use crate::internal::{ProgramChunkMessage, ReadProgramMessage};
+
+/// The maximum size of a chunk, in bytes.
+pub const CHUNK_MAX: usize = 512 << 10;
+/// How long to wait for a chunk.
+pub const READ_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl libprocess::Ask for ReadProgramMessage {
+    type Reply = ProgramChunkMessage;
+}
+
+/// Returns the URI of the program with this SHA-256 `digest` on `server`, which is `host:port` and an optional path.
+pub fn uri(server: &str, digest: &str) -> String {
+    format!("http://{server}/program/{digest}#sha256={digest}")
+}
+
+/// Returns the digest if `uri` has the form that [`uri`] returns.
+pub fn digest_of(uri: &str) -> Option<&str> {
+    let (name, digest) = uri.strip_prefix("http://")?.rsplit_once("/program/")?.1.split_once("#sha256=")?;
+    (name == digest && digest.len() == 64 && digest.bytes().all(|byte| byte.is_ascii_hexdigit()))
+        .then_some(digest)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_uri_of_a_shipped_program_has_a_digest() {
+        let digest = "0a".repeat(32);
+        assert_eq!(digest_of(&uri("10.0.0.1:80", &digest)), Some(digest.as_str()));
+        assert_eq!(digest_of(&format!("http://h/program/app#sha256={digest}")), None);
+        assert_eq!(digest_of(&uri("h", "../state")), None);
+    }
+}
