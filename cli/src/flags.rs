@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
+use libprocess::access::AccessPolicy;
 use mesos_api::duration::DurationError;
 use mesos_api::error::with_causes;
 use mesos_detector::{FileError, HostPort, InvalidHostPort, InvalidMasters, Masters};
@@ -22,7 +23,8 @@ pub(crate) struct ListenFlags {
     /// IP address to listen on. Defaults to all interfaces.
     #[arg(long = "ip", value_name = "IP")]
     pub(crate) ip: Option<std::net::IpAddr>,
-    /// IP address to advertise to peers, if it differs from --ip.
+    /// IP address to advertise to peers, if it differs from --ip. Without --ip, defaults to the address by which this
+    /// machine reaches the masters.
     #[arg(long = "advertise_ip", value_name = "IP")]
     pub(crate) advertise_ip: Option<std::net::IpAddr>,
     /// Port to advertise to peers, if it differs from --port.
@@ -32,6 +34,20 @@ pub(crate) struct ListenFlags {
     /// keys or a credential.
     #[arg(long = "keys", value_name = "DIR")]
     pub(crate) keys: Option<PathBuf>,
+}
+
+impl ListenFlags {
+    /// Fills in the default of `--advertise_ip`. Blocks on DNS.
+    pub(crate) fn facing(
+        mut self,
+        masters: &[HostPort],
+        access: &AccessPolicy,
+    ) -> anyhow::Result<ListenFlags> {
+        if self.advertise_ip.is_none() && self.ip.is_none_or(|ip| ip.is_unspecified()) {
+            self.advertise_ip = Some(crate::advertise::default_ip(masters, access)?);
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Args, Debug, Clone, Serialize)]

@@ -6,6 +6,7 @@
 #[macro_use]
 mod stderr;
 
+mod advertise;
 mod args;
 mod change;
 mod cli;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use libprocess::Tls;
 use mesos_api::flag;
+use mesos_detector::Masters;
 use tokio::signal::unix::SignalKind;
 
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for, when_port_is_free};
@@ -70,6 +71,9 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     };
     let access = agent.access_policy();
     agent.security.http.access.log(agent.security.http.authenticates_operators());
+    // The agent itself reports an invalid --master, and waits for a missing file.
+    let masters = agent.master.parse::<Masters>().ok().and_then(|masters| masters.hosts().ok());
+    let listen = listen.facing(&masters.unwrap_or_default(), &access)?;
     let node = when_port_is_free(mesos_agent::RELEASE_TIMEOUT, || {
         node(&listen, port, "slave(1)", tls.clone(), &access)
     })?;

@@ -60,6 +60,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     };
     let access = master.access_policy();
     master.security.http.access.log(master.security.authenticates_all());
+    let listen = listen.facing(&master.masters, &access)?;
     let own_node = node(&listen, port, mesos_master::PROCESS_ID, tls.clone(), &access)?;
     let master = mesos.start_master(&own_node, master)?;
     if services.services {

@@ -66,11 +66,11 @@ pub(crate) fn node(
     let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
     let listen_on = SocketAddr::new(ip, port).to_string();
     let mut builder = Node::builder().listen(listen_on).delegate(delegate).tls(tls);
-    if listen.advertise_ip.is_some() || listen.advertise_port.is_some() {
-        let Some(ip) = listen.advertise_ip.or(listen.ip) else {
-            anyhow::bail!("--advertise_port needs --advertise_ip or --ip")
+    if let Some(ip) = listen.advertise_ip.or(listen.ip) {
+        builder = match listen.advertise_port {
+            Some(port) => builder.advertise(SocketAddr::new(ip, port)),
+            None => builder.advertise_ip(ip),
         };
-        builder = builder.advertise(SocketAddr::new(ip, listen.advertise_port.unwrap_or(port)));
     }
     start_node(builder, access)
 }

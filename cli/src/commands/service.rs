@@ -21,6 +21,7 @@ use mesos_services as services;
 use mesos_services::host::{HaMode, Journal, LeadershipEvent, Options};
 
 use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
+use crate::advertise::{default_ip, is_localhost};
 use crate::client::ClusterFlags;
 use crate::flags::LogFlags;
 use crate::http;
@@ -96,16 +97,22 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     flags.log.start("service")?;
     let interrupted = interrupted()?;
     let masters = flags.cluster.masters()?;
+    // The schedulers accept messages only from the leading master, which they contact first.
+    let access = flags.http.access.policy(Senders::Related, []);
     let ip = match flags.ip {
         Some(ip) => ip,
-        None => address_for(&masters)?,
+        None => match (address_for(&masters)?, masters.hosts()?) {
+            // A master's name may resolve to a loopback address on its own machine.
+            (ip, hosts) if ip.is_loopback() && !hosts.iter().all(is_localhost) => {
+                default_ip(&hosts, &access)?
+            }
+            (ip, _) => ip,
+        },
     };
     let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
     let gate = flags.gate(keys.as_ref())?;
     // The client certificate names no host, so clients could not verify it.
     let tls = keys.as_ref().map(Keys::of_master).transpose()?.or_else(|| http::tls().cloned());
-    // The schedulers accept messages only from the leading master, which they contact first.
-    let access = flags.http.access.policy(Senders::Related, []);
     flags.http.access.log(!gate.closed.is_empty());
     let listen = |port: u16, delegate: &str| {
         let at = SocketAddr::new(ip, port).to_string();

@@ -95,6 +95,22 @@ impl Masters {
         }
     }
 
+    /// Returns the hosts that a detector connects to first: the masters, or the ZooKeeper servers, which are assumed to
+    /// be on the same network. May block on file I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the masters file cannot be loaded.
+    pub fn hosts(&self) -> Result<Vec<HostPort>, FileError> {
+        Ok(match self.read()? {
+            Masters::Appointed(master) => vec![master.address().into()],
+            Masters::Listed(hosts) => hosts,
+            Masters::ZooKeeper(address) => address.servers().to_vec(),
+            // `read` never returns this.
+            Masters::File(_) => Vec::new(),
+        })
+    }
+
     /// Returns the address of the first master that resolves, so that the caller can pick the network
     /// interface that routes to the masters. May block on file I/O and DNS.
     ///
@@ -102,16 +118,8 @@ impl Masters {
     ///
     /// Fails if the masters file cannot be loaded or no name resolves.
     pub fn first_address(&self) -> Result<SocketAddr, UnresolvedMasters> {
-        let hosts = match self.read()? {
-            Masters::Appointed(master) => return Ok(master.address()),
-            Masters::Listed(hosts) => hosts,
-            // ZooKeeper is assumed to be on the same network as the masters.
-            Masters::ZooKeeper(address) => address.servers().to_vec(),
-            // `read` never returns this.
-            Masters::File(_) => Vec::new(),
-        };
         let mut reasons = Vec::new();
-        for host in &hosts {
+        for host in &self.hosts()? {
             match host.resolve().map(|addresses| addresses.first().copied()) {
                 Ok(Some(address)) => return Ok(address),
                 Ok(None) => reasons.push(format!("{host}: it has no address")),

@@ -366,6 +366,21 @@ impl Search {
         self.update_leader(now);
     }
 
+    /// Replaces the address that a multi-homed leader advertises, if the leader responds only at another address.
+    fn at_reachable_address(&self, leader: Leader) -> Leader {
+        let advertised = Some(Upid::new(CONTENDER, leader.pid.address()));
+        let reached = self.contacts.iter().find_map(|contact| match &contact.phase {
+            Phase::Linked { target, own, .. } if *own == advertised && contact.unreachable == advertised => {
+                Some(target.address())
+            }
+            _ => None,
+        });
+        match reached {
+            Some(address) => Leader { pid: Upid::new(leader.pid.id(), address), ..leader },
+            None => leader,
+        }
+    }
+
     /// Recomputes the leader from the valid responses. If it changed, notifies the owner and returns true.
     fn update_leader(&mut self, now: Time) -> bool {
         let answers = || self.contacts.iter().filter_map(|contact| contact.answer.as_ref());
@@ -381,7 +396,9 @@ impl Search {
         let named = answers().filter(|answer| answer.term == self.term && answer.leader.is_some());
         let (leader, spread) = match (&self.appointed, named.max_by_key(|answer| answer.number)) {
             (Some(appointed), _) => (Some(appointed.clone()), Duration::MAX),
-            (None, Some(answer)) => (answer.leader.clone(), answer.spread),
+            (None, Some(answer)) => {
+                (answer.leader.clone().map(|it| self.at_reachable_address(it)), answer.spread)
+            }
             (None, None) => (self.lone.map(|address| Leader::unannounced(MASTER, address)), Duration::MAX),
         };
         let news = leader != self.reported_leader;

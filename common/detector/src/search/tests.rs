@@ -324,7 +324,8 @@ fn the_address_that_a_contender_advertises_is_used_if_it_can_be_reached() {
     harness.advance(2 * RETRY_MIN);
     assert!(harness.asked().contains(&contender(1)));
     harness.receive_via(1, 7, leader_is(4, Some(7)));
-    assert_eq!((harness.notifications(), harness.asked()), (vec![Some(leader(7))], vec![]));
+    let reachable = Leader { pid: leader(1).pid, ..leader(7) };
+    assert_eq!((harness.notifications(), harness.asked()), (vec![Some(reachable)], vec![]));
     harness.loses(7);
     assert_eq!(harness.notifications(), []);
     // If that fails too, the other address is tried again.
