@@ -13,6 +13,7 @@ use crate::commands::contexts::ContextsFlags;
 use crate::commands::cp::CpFlags;
 use crate::commands::debug::DebugFlags;
 use crate::commands::deploy::DeployFlags;
+use crate::commands::events::EventsFlags;
 use crate::commands::exec::ExecFlags;
 use crate::commands::execute::ExecuteFlags;
 use crate::commands::files::FilesFlags;
@@ -93,12 +94,8 @@ pub(crate) enum Command {
     Top(TopFlags),
     /// Explain why a framework, role or agent gets no offers.
     Why(WhyFlags),
-    /// Stream cluster events.
-    #[command(after_help = "Examples:
-  mesos events                               stream all events until Ctrl-C
-  mesos events role:eng state:failed         task failures in one role
-  mesos events agent:a71 -o jsonl            one JSON object per line")]
-    Events(ListFlags),
+    /// Show past and new cluster events.
+    Events(EventsFlags),
     /// Print the URL of the web UI.
     Ui(UiFlags),
     /// Run a command or shell in a task's container.

@@ -14,7 +14,7 @@ use crate::change::confirm;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
 use crate::output_file::{OutputFile, is_descriptor};
-use crate::task_io::sandbox::{Sandbox, one};
+use crate::task_io::sandbox::{Sandbox, one, split_path};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -27,7 +27,7 @@ dangling symlinks and names that are not UTF-8, are listed on stderr; the rest i
 
 To copy into a sandbox: mesos exec web -- sh -c 'cat > file' < file")]
 pub(crate) struct CpFlags {
-    /// Task name or ID, and a path in its sandbox.
+    /// Task name or ID, app:NAME or job:NAME, and a path in its sandbox.
     #[arg(value_name = "TASK:PATH")]
     from: String,
     /// Local destination file or directory. Use `-` for stdout.
@@ -41,11 +41,11 @@ pub(crate) struct CpFlags {
 }
 
 pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
-    let Some((task, path)) = flags.from.split_once(':') else {
+    let client = flags.cluster.client()?;
+    let Some((task, path)) = split_path(&client, &flags.from)? else {
         let why = format!("`{}` names no file; write TASK:PATH, such as web:stdout", flags.from);
         return Err(CommandError::Usage(why).into());
     };
-    let client = flags.cluster.client()?;
     let task = one(&client, task)?;
     let sandbox = task.sandbox(&client)?;
     let missing = || CommandError::NotFound(format!("task {} has no file `{path}`", task.id));

@@ -19,6 +19,7 @@ use serde_json::Value;
 use crate::client::{Client, ClusterFlags, percent_encode, with_query};
 use crate::output::{counted, number, outln, span};
 use crate::output_file::{OutputFile, is_descriptor};
+use crate::task_io::sandbox::{is_app_or_job, tasks};
 use crate::task_io::{Sandbox, read_tail};
 use crate::{flags, http};
 
@@ -58,10 +59,10 @@ const SECRETS: [&str; 7] = ["environment", "secret", "secrets", "credential", "c
   mesos debug rack:r7 --agents 20            include up to 20 agents of a rack
 
 The bundle contains the cluster state, flags, metrics before and after, the message queue of each actor in the masters and agents,
-why frameworks get no offers, log tails, and events during the recording. Secrets and environments are omitted, but it names hosts,
+why frameworks get no offers, log tails, and the latest events. Secrets and environments are omitted, but it names hosts,
 tasks and commands. A daemon that does not respond is skipped. Anything that could not be collected is listed in `missing.txt`.")]
 pub(crate) struct DebugFlags {
-    /// Agents to include, as a `mesos agents` filter. Agents that are not active are picked first.
+    /// Agents to include, as a `mesos agents` filter, app:NAME or job:NAME. Agents that are not active are picked first.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     /// How long to record events.
@@ -168,6 +169,14 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
 
 /// Returns up to `n` matching agents, those that are not active first.
 fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>> {
+    if is_app_or_job(filter) {
+        let ids: BTreeSet<_> = tasks(client, filter)?.into_iter().map(|task| task.agent_id).collect();
+        if ids.is_empty() {
+            return Err(crate::error::CommandError::NotFound(format!("no task matches `{filter}`")).into());
+        }
+        let ids: Vec<_> = ids.iter().take(n).map(|id| format!("={id}")).collect();
+        return agents(client, &format!("id:{}", ids.join(",")), n);
+    }
     let mut found = client
         .get_json::<Rows<Agent>>(&with_query("/views/agents", &[("filter", filter), ("rows", "1000")]))?
         .rows;
@@ -188,7 +197,7 @@ fn record(client: &Client) -> anyhow::Result<Arc<Mutex<String>>> {
     let (client, events) = (client.clone(), Arc::<Mutex<String>>::default());
     let recorded = events.clone();
     std::thread::Builder::new().name("events".to_owned()).spawn(move || {
-        let asked = with_query("/views/events", &[("sort", "n"), ("rows", "1000")]);
+        let asked = with_query("/views/events", &[("sort", "-n"), ("rows", "1000")]);
         let _ = client.follow(&asked, |line| {
             let mut recorded = recorded.lock().unwrap_or_else(PoisonError::into_inner);
             if recorded.len() + line.len() < EVENTS_MAX {

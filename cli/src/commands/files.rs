@@ -9,7 +9,7 @@ use clap::Args;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
 use crate::output::{Rows, now, number, print, span};
-use crate::task_io::sandbox::one;
+use crate::task_io::sandbox::{one, split_path};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -19,7 +19,7 @@ use crate::task_io::sandbox::one;
 
 Exits with 3 if there is no such task or file.")]
 pub(crate) struct FilesFlags {
-    /// Task name or ID, and optionally a path in its sandbox.
+    /// Task name or ID, app:NAME or job:NAME, and optionally a path in its sandbox.
     #[arg(value_name = "TASK[:PATH]")]
     file: String,
     #[command(flatten)]
@@ -28,7 +28,7 @@ pub(crate) struct FilesFlags {
 
 pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let (task, path) = flags.file.split_once(':').unwrap_or((&flags.file, ""));
+    let (task, path) = split_path(&client, &flags.file)?.unwrap_or((&flags.file, ""));
     let task = one(&client, task)?;
     let sandbox = task.sandbox(&client)?;
     let files = sandbox.list(path)?.filter(|files| !files.is_empty());

@@ -7,7 +7,6 @@ use std::time::Duration;
 use clap::{ArgAction, Args};
 
 use crate::client::{Client, ClusterFlags};
-use crate::commands::apps::task_filter;
 use crate::error::CommandError;
 use crate::task_io::output::{Output, StartAt, TASK_OUTPUT_FILES};
 use crate::task_io::retry_during_outage;
@@ -85,7 +84,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
     if flags.agent.is_some() || flags.leader {
         return daemon(&client, &flags);
     }
-    let filter = flags.tasks.iter().map(|word| task_filter(word)).collect::<Vec<_>>().join(" ");
+    let filter = flags.tasks.join(" ");
     let mut found = tasks(&client, &filter)?;
     if found.is_empty() && flags.follow {
         eprintln!("no task matches yet; waiting");

@@ -11,6 +11,7 @@ pub(crate) mod contexts;
 pub(crate) mod cp;
 pub(crate) mod debug;
 pub(crate) mod deploy;
+pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod execute;
 pub(crate) mod files;

@@ -142,11 +142,17 @@ pub(crate) static EVENTS: List<EventRow<'static>> = List {
     columns: &[
         column("AGE", |row| age(Some(row.at))),
         column("WHAT", |row| row.kind.to_string()),
-        column("NAME", |row| row.name.to_string()),
+        column("NAME", |row| match (&row.app, &row.job) {
+            (Some(app), _) => format!("app:{app}"),
+            (_, Some(job)) => format!("job:{job}"),
+            _ => row.name.to_string(),
+        }),
         column("STATE", |row| row.state.to_string()),
         column("FRAMEWORK", |row| or_empty(&row.framework)),
         column("HOST", |row| or_empty(&row.agent)),
         wide(column("ROLE", |row| row.role.as_deref().unwrap_or_default().join(","))),
+        wide(column("ID", |row| row.id.to_string())),
+        column("", |row| or_empty(&row.reason)),
     ],
 };
 

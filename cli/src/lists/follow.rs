@@ -88,7 +88,10 @@ pub(crate) fn watch<R: ViewRow>(
         && matches!(flags.form.output.as_deref(), None | Some("wide"))
         && list.view != "events";
     let n_rows = if redraws { Screen::height() } else { PAGE_SIZE };
-    let sort = flags.sort.as_deref().unwrap_or(if list.view == "events" { "n" } else { "" });
+    let sort = flags.sort.as_deref().unwrap_or_default();
+    // The master lists the newest events first, but they are printed in the order in which they happened.
+    let is_log = list.view == "events" && matches!(sort, "" | "n");
+    let sort = if is_log { "-n" } else { sort };
     let followed = with_query(
         &format!("/views/{}", list.view),
         &[("filter", filter), ("sort", sort), ("rows", &n_rows.to_string())],
@@ -109,11 +112,19 @@ pub(crate) fn watch<R: ViewRow>(
                 return Err(CommandError::Usage(error).into());
             }
             (has_begun, is_connected) = (true, true);
-            if !redraws && !is_cut && changes.matching > Some(PAGE_SIZE) {
+            if !redraws && !is_log && !is_cut && changes.matching > Some(PAGE_SIZE) {
                 is_cut = true;
                 eprintln!("mesos: following only the first {PAGE_SIZE} {}; use a narrower filter", list.view);
             }
-            let (changed, left) = shown.take(changes.rows, changes.matching, list.key);
+            let (mut changed, left) = shown.take(changes.rows, changes.matching, list.key);
+            if is_log {
+                changed.reverse();
+                if changed.len() == PAGE_SIZE {
+                    eprintln!(
+                        "mesos: skipping to the last {PAGE_SIZE} events; --since without --watch lists more"
+                    );
+                }
+            }
             let is_read = if redraws {
                 screen.draw(&table(&shown))
             } else {

@@ -31,16 +31,16 @@ const PAGE_SIZE: usize = 1000;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ListFlags {
-    /// Filter by words and terms such as state:failed, role:eng/, since:1h, rack:r7 or not:healthy. `show
+    /// Filter by words and terms such as app:web, state:failed, role:eng/, since:1h, rack:r7 or not:healthy. `show
     /// NAME` prints details of one item.
     #[arg(value_name = "FILTER")]
-    filter: Vec<String>,
+    pub(crate) filter: Vec<String>,
     /// Sort by this field, as named in `-o json`. Prefix with `-` for descending order: --sort=-cpus.
     #[arg(long = "sort", value_name = "COLUMN", allow_hyphen_values = true)]
-    sort: Option<String>,
+    pub(crate) sort: Option<String>,
     /// Keep running and print changes.
     #[arg(short = 'w', long = "watch", default_value_t = false, action = ArgAction::Set)]
-    watch: bool,
+    pub(crate) watch: bool,
     /// Wait until all rows also match this filter, e.g. --until=state:running.
     #[arg(long = "until", value_name = "FILTER", conflicts_with = "watch")]
     until: Option<String>,
@@ -99,7 +99,7 @@ pub(crate) fn run<R: ViewRow>(list: &'static List<R>, flags: ListFlags) -> anyho
     if let Some(until) = &flags.until {
         wait_until(list, &client, &filter, until, flags.timeout)?;
     }
-    if flags.watch || list.view == "events" {
+    if flags.watch {
         return watch(list, &client, &filter, &flags);
     }
     let sort = flags.sort.as_deref().unwrap_or_default();

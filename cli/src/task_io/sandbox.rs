@@ -16,6 +16,7 @@ use crate::task_io::session::Endpoint;
 
 /// Maximum number of tasks that one command handles.
 const ROWS: usize = 100;
+const TERMINAL_STATES: &str = "finished,failed,killed,error,lost,dropped,gone,unknown";
 const NOT_A_FILE: &str = "invalid READ_FILE response";
 
 /// A row of the master's tasks view.
@@ -31,7 +32,7 @@ pub(crate) struct Task {
     /// The agent's hostname.
     #[serde(default)]
     agent: Option<String>,
-    agent_id: String,
+    pub(crate) agent_id: String,
     executor_id: String,
 }
 
@@ -57,7 +58,26 @@ struct ClassicAgent {
     pid: String,
 }
 
-/// Returns the matching active tasks, or else the most recent terminated one.
+/// Returns whether `word` names the tasks of an app or job: `app:web`, `job:mail`.
+pub(crate) fn is_app_or_job(word: &str) -> bool {
+    word.starts_with("app:") || word.starts_with("job:")
+}
+
+/// Splits `TASK:PATH`, where the task may be `app:web` or `job:mail`. Returns `None` without a path.
+pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> anyhow::Result<Option<(&'a str, &'a str)>> {
+    let Some((first, rest)) = text.split_once(':') else { return Ok(None) };
+    if !is_app_or_job(text) || rest.is_empty() {
+        return Ok(Some((first, rest)));
+    }
+    let split = rest.split_once(':').map(|(name, path)| (&text[..first.len() + 1 + name.len()], path));
+    // A task may itself be called `app` or `job`.
+    let is_task = tasks(client, first)?.iter().any(|task| task.is_named(first))
+        && tasks(client, split.map_or(text, |(owner, _)| owner))?.is_empty();
+    Ok(if is_task { Some((first, rest)) } else { split })
+}
+
+/// Returns the matching active tasks, or else the most recent terminated one. For an app or job whose tasks
+/// are all still starting, returns both, because a crash loop leaves its output in the terminated task.
 pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
     let page = |filter: &str| -> anyhow::Result<Vec<Task>> {
         let asked = with_query(
@@ -66,6 +86,19 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
         );
         Ok(client.get_json::<Rows<Task>>(&asked)?.rows)
     };
+    if is_app_or_job(filter) {
+        // The master ignores a term without a value, which would select every task.
+        if let Some(word) = filter.split(' ').find(|word| word.ends_with(':')) {
+            return Err(CommandError::Usage(format!("`{word}` needs a name, as in `{word}web`")).into());
+        }
+        let mut tasks = page(&format!("{filter} not:state:{TERMINAL_STATES}"))?;
+        if tasks.iter().all(Task::is_starting) {
+            let terminated = page(&format!("{filter} state:{TERMINAL_STATES}"))?;
+            tasks.extend(terminated.into_iter().take(1));
+        }
+        tasks.reverse();
+        return Ok(tasks);
+    }
     let mut tasks = page(filter)?;
     // The page is full of substring matches, so better matches may be on a later page.
     if tasks.len() == ROWS && !filter.contains([':', '"', ',']) {
@@ -115,7 +148,8 @@ pub(crate) fn one(client: &Client, wanted: &str) -> anyhow::Result<Task> {
     only(tasks(client, wanted)?, wanted, "task")
 }
 
-/// Returns the only task in `found`.
+/// Returns the only task in `found`. The instances of an app or job are interchangeable, so the first running
+/// instance stands for all of them.
 pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Result<Task> {
     match &found[..] {
         [task] => {
@@ -129,6 +163,11 @@ pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Re
         [] => {
             let why = format!("no {what} matches `{wanted}`; `mesos tasks` lists them");
             Err(CommandError::NotFound(why).into())
+        }
+        several if is_app_or_job(wanted) && several.iter().all(|task| task.name == several[0].name) => {
+            let chosen = several.iter().position(|task| task.state == "running").unwrap_or(0);
+            eprintln!("mesos: {wanted} has {} tasks; using {}", several.len(), several[chosen].id);
+            Ok(found.remove(chosen))
         }
         several => {
             let ids: Vec<_> = several.iter().take(5).map(|task| task.id.as_str()).collect();

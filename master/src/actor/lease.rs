@@ -201,9 +201,8 @@ impl Master {
 
     fn handle<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Cluster) -> R) -> R {
         self.version += 1;
-        let is_watched = self.events_until.is_some_and(|until| ctx.now() < until);
-        self.cluster.has_subscribers =
-            is_watched || self.subscribed.n > 0 || tracing::enabled!(tracing::Level::DEBUG);
+        self.cluster.has_event_history = self.viewer.is_some();
+        self.cluster.has_subscribers = self.subscribed.n > 0 || tracing::enabled!(tracing::Level::DEBUG);
         let result = event(self.cluster.set_clocks(ctx.now(), ctx.wall_time()));
         let mut effects = std::mem::take(&mut self.effects);
         loop {

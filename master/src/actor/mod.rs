@@ -133,8 +133,6 @@ pub struct Master {
     pub(crate) viewer: Option<Pid<Viewer>>,
     /// The event streams of operators.
     pub(crate) subscribed: Subscribed,
-    /// Change events are recorded for viewers until this time.
-    pub(crate) events_until: Option<Time>,
     counters: HashMap<Cow<'static, str>, Counter>,
     pub(crate) admission: Admission,
     /// Reusable buffer, empty between events. Allocating it per event would cost more than most effects.
@@ -370,7 +368,6 @@ impl Master {
             observer: None,
             viewer: None,
             subscribed: Subscribed::default(),
-            events_until: None,
             counters: HashMap::new(),
             admission: Admission::new(setup.bounds),
             effects: Vec::new(),

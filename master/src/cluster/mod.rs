@@ -136,6 +136,9 @@ pub(crate) struct Cluster {
     preempted: BTreeMap<(FrameworkId, TaskId), String>,
     /// Whether [`ClusterChange`]s are recorded.
     pub(crate) has_subscribers: bool,
+    /// Whether changes are recorded without subscribers too. This omits the tasks of reregistering agents: a
+    /// failover brings a million of them, and their states have not changed.
+    pub(crate) has_event_history: bool,
     /// A fatal error found by an event. The master must exit.
     pub(crate) fatal: Option<String>,
     /// The monotonic clock, for timeouts.

@@ -193,7 +193,6 @@ fn events_stream_until_stdout_closes() {
 fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
     let cluster = Cluster::start();
     let host = run(&cluster, &["agents", "-o", "name"]).1;
-    // Querying events also makes the master start recording them.
     let hosts = |state: &str| {
         let events = mesos_testkit::get_json(cluster.port, &format!("/views/events?filter=state:{state}"));
         events["rows"][0]["name"].as_str().map(|name| format!("{name}\n"))

@@ -247,10 +247,3 @@ fn instances_of(apps: &[App]) -> String {
     let instances = apps.iter().map(|app| app.status.tasks_running as f64).sum();
     format!("{}: {}", names.join(", "), counted(instances, "instance"))
 }
-
-/// Translates `app:/shop/web` into a filter for that app's tasks. Other words are returned unchanged.
-pub(crate) fn task_filter(word: &str) -> String {
-    let Some(app) = word.strip_prefix("app:") else { return word.to_owned() };
-    let parts: Vec<_> = app.split('/').filter(|part| !part.is_empty()).rev().collect();
-    format!("name:\"={}\"", parts.join("."))
-}

@@ -35,6 +35,11 @@ pub use rows::{
 use serde::{Deserialize, Serialize};
 pub use summary::{ClusterUsage, History, ResourceUsage, Summary};
 
+/// The number of task events that `/views/events` retains.
+pub const TASK_EVENTS_MAX: usize = 10_000;
+/// The number of other events that `/views/events` retains.
+pub const OTHER_EVENTS_MAX: usize = 1000;
+
 /// One page of a filtered and sorted list, selected by the `from` and `rows` parameters.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Page<R> {

@@ -85,6 +85,12 @@ pub struct TaskRow<'a> {
     /// Task name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Cow<'a, str>>,
+    /// The app or pod that the task belongs to, such as `/shop/web`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<Cow<'a, str>>,
+    /// The job that the task belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Cow<'a, str>>,
     /// The task state in lower case without its prefix, such as `running`. `TASK_GONE_BY_OPERATOR` is `gone`.
     pub state: Cow<'a, str>,
     /// When the task entered this state, in Unix seconds.
@@ -301,7 +307,7 @@ pub struct EventRow<'a> {
     pub n: usize,
     /// When the event happened, in Unix seconds.
     pub at: f64,
-    /// `task`, `agent` or `framework`.
+    /// `task`, `agent` or `framework`. The first event of each leader has the kind `master`.
     pub kind: Cow<'a, str>,
     /// ID of the task, agent or framework.
     pub id: Cow<'a, str>,
@@ -309,6 +315,15 @@ pub struct EventRow<'a> {
     pub name: Cow<'a, str>,
     /// Its new state, as in the corresponding list.
     pub state: Cow<'a, str>,
+    /// Human-readable cause of the new state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<Cow<'a, str>>,
+    /// The app or pod that the task belongs to, such as `/shop/web`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<Cow<'a, str>>,
+    /// The job that the task belongs to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Cow<'a, str>>,
     /// Name of the task's framework.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub framework: Option<Cow<'a, str>>,

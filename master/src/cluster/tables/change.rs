@@ -57,10 +57,9 @@ impl fmt::Display for ClusterChange {
 }
 
 impl Cluster {
-    /// Reports a change to subscribers. `change` is not called if there are none, because a failover produces
-    /// a million changes.
+    /// Reports a change to subscribers and to the event history. `change` is called only if either exists.
     pub(super) fn changed(&mut self, change: impl FnOnce(&Cluster) -> Option<ClusterChange>) {
-        if self.has_subscribers
+        if (self.has_subscribers || self.has_event_history)
             && let Some(change) = change(self)
         {
             self.push(Effect::Changed(Box::new(change)));

@@ -79,6 +79,7 @@ impl Cluster {
             starved_since: BTreeMap::new(),
             preempted: BTreeMap::new(),
             has_subscribers: false,
+            has_event_history: false,
             fatal: None,
             now: Time::EPOCH,
             wall_time: Time::EPOCH,

@@ -1,32 +1,32 @@
-//! Recent cluster events. Events are recorded only while a client is watching.
+//! The event history: the latest state changes since this master's election, in memory.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::time::Duration;
+use std::sync::Arc;
 
 use libprocess::Time;
-use mesos_api::v1::{AgentId, FrameworkId, TaskId, TaskState};
-use mesos_api::views;
+use mesos_api::v1::TaskState;
+use mesos_api::views::{self, OTHER_EVENTS_MAX, TASK_EVENTS_MAX};
 use mesos_auth::{Action, Permissions};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::owner::{app_of, job_of};
 use super::rows::state_name;
 use super::value::{Row, columns, non_empty};
 use crate::cluster::frameworks::Framework;
+use crate::cluster::tasks::TaskRecord;
 use crate::cluster::{Cluster, ClusterChange};
 
-/// How long recording continues after the last request for events.
-pub(crate) const RECORDED_FOR: Duration = Duration::from_secs(60);
-const EVENTS_MAX: usize = 1000;
-
-/// A ring buffer of recent events, oldest first.
+/// Two ring buffers, so that a burst of short tasks does not evict the loss of an agent. The events are shared,
+/// because the buffers are copied whenever an event arrives while a view is rendered.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Events {
-    last: VecDeque<Event>,
+    tasks: VecDeque<Arc<Event>>,
+    others: VecDeque<Arc<Event>>,
     n_recorded: usize,
 }
 
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Event {
     n: usize,
     at: f64,
@@ -34,91 +34,109 @@ pub(crate) struct Event {
     id: String,
     name: String,
     state: &'static str,
+    reason: String,
     framework: String,
+    framework_id: String,
     /// The task's role, or all of the framework's roles.
     roles: Vec<String>,
     agent: String,
-    link: String,
     /// The users of the framework and the task, against which the event is authorized.
     framework_user: Option<String>,
     task_user: Option<String>,
 }
 
 impl Events {
+    /// Starts a history with the election of the master on `host`.
+    pub(super) fn new(host: &str, now: Time) -> Events {
+        let mut events = Events::default();
+        let reason = "the event history begins here".to_owned();
+        events.push(Event { reason, ..Event::new("master", host, host, "elected", now) });
+        events
+    }
+
     pub(super) fn push(&mut self, event: Event) {
         self.n_recorded += 1;
-        self.last.push_back(Event { n: self.n_recorded, ..event });
-        if self.last.len() > EVENTS_MAX {
-            self.last.pop_front();
+        let (buffer, max) = match event.kind {
+            "task" => (&mut self.tasks, TASK_EVENTS_MAX),
+            _ => (&mut self.others, OTHER_EVENTS_MAX),
+        };
+        if buffer.len() == max {
+            buffer.pop_front();
         }
+        buffer.push_back(Arc::new(Event { n: self.n_recorded, ..event }));
     }
 
     /// Returns the events that `permissions` permits viewing.
     pub(super) fn limited_to(&self, permissions: &Permissions) -> Events {
-        let seen = |event: &&Event| {
+        let seen = |event: &&Arc<Event>| {
             let sees_framework = || permissions.allow(Action::ViewFramework, event.framework_user.as_deref());
             match event.kind {
-                "agent" => true,
+                "agent" | "master" => true,
                 "framework" => sees_framework(),
                 _ => sees_framework() && permissions.allow(Action::ViewTask, event.task_user.as_deref()),
             }
         };
-        Events { last: self.last.iter().filter(seen).cloned().collect(), ..*self }
+        Events {
+            tasks: self.tasks.iter().filter(seen).cloned().collect(),
+            others: self.others.iter().filter(seen).cloned().collect(),
+            ..*self
+        }
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = &Event> {
-        self.last.iter()
+        self.tasks.iter().chain(&self.others).map(|event| &**event)
     }
 }
 
 impl Event {
+    fn new(kind: &'static str, id: &str, name: &str, state: &'static str, now: Time) -> Event {
+        let name = if name.is_empty() { id } else { name }.to_owned();
+        Event { at: now.as_secs_f64(), kind, id: id.to_owned(), name, state, ..Event::default() }
+    }
+
+    /// Returns the related page of the web UI.
+    fn link(&self) -> String {
+        match self.kind {
+            "master" => "#/masters".to_owned(),
+            "task" => format!("#/tasks/{}/{}", percent_encode(&self.framework_id), percent_encode(&self.id)),
+            kind => format!("#/{kind}s/{}", percent_encode(&self.id)),
+        }
+    }
+
     pub(crate) fn of(change: &ClusterChange, cluster: &Cluster, now: Time) -> Event {
         let event = |kind, id: &str, name: &str, state| Event {
-            n: 0,
-            at: now.as_secs_f64(),
-            kind,
-            id: id.to_owned(),
-            name: if name.is_empty() { id.to_owned() } else { name.to_owned() },
-            state,
-            framework: String::new(),
-            roles: Vec::new(),
-            agent: String::new(),
-            link: format!("#/{kind}s/{}", percent_encode(id)),
             framework_user: cluster.user_of(change),
-            task_user: None,
+            ..Event::new(kind, id, name, state, now)
         };
         let framework = |it: &Framework, state| Event {
             roles: it.roles(),
             ..event("framework", it.id.as_str(), &it.info.name, state)
         };
-        let task = |framework_id: &FrameworkId, id: &TaskId, state: TaskState| {
-            let framework = cluster.frameworks.get(framework_id);
-            let record = framework.and_then(|framework| framework.tasks.get(id));
-            let host = |id: &AgentId| cluster.agents.get(id).map(|agent| agent.info.hostname.clone());
+        let task = |task: &TaskRecord, state: TaskState| {
+            let (brief, framework) = (task.brief(), cluster.frameworks.get(&task.framework_id));
+            let reason = match state {
+                _ if state != task.state() => "",
+                TaskState::TaskRunning if brief.healthy == Some(false) => "unhealthy",
+                _ => &*brief.reason,
+            };
             Event {
+                reason: reason.to_owned(),
                 framework: framework.map(|it| it.info.name.clone()).unwrap_or_default(),
-                roles: record
-                    .and_then(|task| task.resources().allocation_role())
-                    .map(str::to_owned)
-                    .into_iter()
-                    .collect(),
-                agent: record.and_then(|task| host(&task.agent_id)).unwrap_or_default(),
-                link: format!(
-                    "#/tasks/{}/{}",
-                    percent_encode(framework_id.as_str()),
-                    percent_encode(id.as_str())
-                ),
-                task_user: (record.and_then(|task| task.brief().user.as_deref()).map(str::to_owned))
-                    .or_else(|| cluster.user_of(change)),
-                ..event("task", id.as_str(), record.map_or("", |task| &task.brief().name), state_name(state))
+                framework_id: task.framework_id.to_string(),
+                roles: task.resources().allocation_role().map(str::to_owned).into_iter().collect(),
+                agent: cluster
+                    .agents
+                    .get(&task.agent_id)
+                    .map(|it| it.info.hostname.clone())
+                    .unwrap_or_default(),
+                task_user: brief.user.as_deref().map(str::to_owned).or_else(|| cluster.user_of(change)),
+                ..event("task", task.task_id.as_str(), &brief.name, state_name(state))
             }
         };
         match change {
-            ClusterChange::TaskAdded(it) => task(&it.framework_id, &it.task_id, it.state()),
+            ClusterChange::TaskAdded(it) => task(it, it.state()),
             // The task may already be in a later state, which gets its own event.
-            ClusterChange::TaskUpdated { task: it, status } => {
-                task(&it.framework_id, &it.task_id, status.state())
-            }
+            ClusterChange::TaskUpdated { task: it, status } => task(it, status.state()),
             ClusterChange::AgentAdded(agent) => {
                 event("agent", agent.id.as_str(), &agent.info.hostname, "active")
             }
@@ -150,6 +168,7 @@ impl<'a> Row<'a> for &'a Event {
     const WORDS: &'static [&'static str] = &["id", "name", "framework", "agent"];
     const FACETS: &'static [&'static str] = &["kind", "state"];
     const STATE_NAMES: &'static [&'static str] = &[
+        "elected",
         "active",
         "gone",
         "connected",
@@ -176,16 +195,30 @@ impl<'a> Row<'a> for &'a Event {
         id: Text = Cow::from(&*row.id);
         name: Text = Cow::from(&*row.name);
         state: Text = Cow::from(row.state);
+        reason: Text = non_empty(&row.reason);
+        app: Text = app_of(&row.id).map(Cow::from);
+        job: Text = job_of(&row.id, &row.name).map(Cow::from);
         framework: Text = non_empty(&row.framework);
         role: Texts = (!row.roles.is_empty()).then(|| row.roles.iter().map(Cow::from).collect::<Vec<_>>());
         agent: Text = non_empty(&row.agent);
-        link: Text = Cow::from(&*row.link);
+        link: Text = Cow::from(row.link());
     });
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn task_events_evict_only_older_task_events() {
+        let mut events = Events::new("m1", Time::EPOCH);
+        for _ in 0..TASK_EVENTS_MAX + 5 {
+            events.push(Event::new("task", "t", "", "running", Time::EPOCH));
+        }
+        let oldest = |kind: &str| events.rows().find(|it| it.kind == kind).map(|it| it.n);
+        assert_eq!((oldest("master"), oldest("task")), (Some(1), Some(7)));
+        assert_eq!(events.rows().count(), TASK_EVENTS_MAX + 1);
+    }
 
     #[test]
     fn ids_are_percent_encoded() {

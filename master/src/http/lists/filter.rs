@@ -6,6 +6,7 @@
 //! | `state:failed,lost` | whose column has one of these values |
 //! | `role:eng/*`, `role:eng/` | whose column has this prefix |
 //! | `agent:S12` | whose ID has this prefix or suffix |
+//! | `app:web`, `app:/web` | of this app; the leading slash is optional |
 //! | `since:1h` | whose time is within the last hour |
 //! | `cpus:>4`, `tasks:0` | whose number is equal to, above or below the value |
 //! | `rack:r1` | on agents with this attribute |
@@ -113,14 +114,22 @@ impl Term {
         known.any(|column| {
             let is_id = column == R::ID || column.ends_with("_id");
             let found = row.value(column);
-            self.values.iter().any(|value| has(&found, value, is_id, now))
+            self.values.iter().any(|value| match &found {
+                Value::Text(app) if column == "app" && !value.trim_start_matches('=').starts_with('/') => {
+                    text_has(app.trim_start_matches('/'), value, false)
+                }
+                _ => has(&found, value, is_id, now),
+            })
         })
     }
 }
 
-/// The columns that a key selects: `agent` selects both `agent` and `agent_id`.
+/// The columns that a key selects: `agent` selects both `agent` and `agent_id`, and `since` selects
+/// an event's `at`.
 fn columns<'a, R: Row<'a>>(key: &str) -> impl Iterator<Item = &'static str> {
-    R::COLUMNS.iter().copied().filter(move |column| *column == key || column.strip_suffix("_id") == Some(key))
+    R::COLUMNS.iter().copied().filter(move |column| {
+        *column == key || column.strip_suffix("_id") == Some(key) || (key == "since" && *column == "at")
+    })
 }
 
 fn contains(value: &Value<'_>, word: &str) -> bool {

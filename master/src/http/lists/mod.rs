@@ -14,11 +14,13 @@ mod events;
 mod filter;
 mod history;
 mod limited;
+mod owner;
 mod problems;
 mod rows;
 mod skew;
 mod summary;
 mod tabs;
+mod unanswered;
 mod value;
 mod viewer;
 mod why;
@@ -134,10 +136,6 @@ impl ViewQuery {
                 rows: number("rows", 100, ROWS_MAX)?,
             },
         ))
-    }
-
-    fn wants_events(&self) -> bool {
-        matches!(self, ViewQuery::List(List::Events, _))
     }
 
     fn show(&self, seen: &ViewSnapshot) -> Result<ViewResult, QueryError> {

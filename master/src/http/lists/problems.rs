@@ -11,6 +11,7 @@ use mesos_registry::LineageConflict;
 use super::ViewSnapshot;
 use super::rows::{agents, frameworks, machines, masters};
 use super::skew::{self, Daemon};
+use super::unanswered::unanswered_offers;
 use super::value::{Row, columns, non_empty, time};
 use crate::cluster::frameworks::Framework;
 
@@ -117,6 +118,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(unhealthy_agents(seen).take(PER_KIND_MAX));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
+    all.extend(held_offers(seen).take(PER_KIND_MAX));
     all.extend(roles_without_their_guarantee(seen).take(PER_KIND_MAX));
     all.extend(duplicate_agents(seen).take(PER_KIND_MAX));
     all.extend(reservation_shortfalls(seen).take(PER_KIND_MAX));
@@ -284,6 +286,29 @@ fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
         link: "#/agents?filter=state:recovering".to_owned(),
         see: "Agents",
         command: "mesos agents state:recovering".to_owned(),
+        ..Problem::default()
+    })
+}
+
+/// Reports frameworks that sit on offers, but only while another framework waits for offers.
+fn held_offers(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    let waiting: Vec<_> = seen
+        .snapshot
+        .frameworks
+        .values()
+        .filter(|it| it.active && it.offers.is_empty())
+        .filter(|it| it.roles().iter().any(|role| !it.options.suppressed_roles.contains(role)))
+        .map(|it| it.info.name.as_str())
+        .collect();
+    let held = if waiting.is_empty() { Vec::new() } else { unanswered_offers(seen, None) };
+    held.into_iter().map(move |held| Problem {
+        key: format!("unanswered offers {}", held.framework.id),
+        what: format!("{} does not answer its offers", held.framework.info.name),
+        detail: format!("it keeps {} from {}", counted(held.count, "offer"), named(&waiting)),
+        since: Some(held.since),
+        link: "#/offers".to_owned(),
+        see: "Offers",
+        command: "mesos offers".to_owned(),
         ..Problem::default()
     })
 }

@@ -135,10 +135,6 @@ impl Tabs {
         tab.windows.insert(id, OpenWindow { wanted, sent: SentHashes::default(), is_new: true });
     }
 
-    pub(super) fn want_events(&self) -> bool {
-        self.open.values().flat_map(|tab| tab.windows.values()).any(|window| window.wanted.wants_events())
-    }
-
     /// Returns false if no window is open or a tick is already scheduled.
     pub(super) fn begin_tick(&mut self) -> bool {
         let has_windows = self.open.values().any(|tab| !tab.windows.is_empty());

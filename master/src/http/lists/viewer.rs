@@ -11,7 +11,7 @@ use mesos_auth::{Permissions, Scope};
 use mesos_registry::Registrar;
 use serde_json::json;
 
-use super::events::{Event, Events, RECORDED_FOR};
+use super::events::{Event, Events};
 use super::history::{self, History, Point};
 use super::limited::FilteredSnapshots;
 use super::problems::{self, ProblemStartTimes};
@@ -52,7 +52,7 @@ impl Master {
             registrar: self.registrar.clone(),
             history: Arc::default(),
             since: Arc::default(),
-            events: Arc::default(),
+            events: Arc::new(Events::new(self.cluster.info.hostname(), ctx.wall_time())),
             tabs: Tabs::default(),
             skew: SkewMonitor::default(),
             limited: FilteredSnapshots::default(),
@@ -127,11 +127,9 @@ impl Master {
 }
 
 impl Master {
-    /// Records a change as an event, if any client is watching events.
+    /// Records a change in the event history.
     pub(crate) fn report(&mut self, change: &ClusterChange, ctx: &mut Context<Self>) {
-        if self.events_until.is_some_and(|until| ctx.now() < until)
-            && let Some(viewer) = &self.viewer
-        {
+        if let Some(viewer) = &self.viewer {
             let event = Event::of(change, &self.cluster, ctx.wall_time());
             viewer.call(move |viewer, _| Arc::make_mut(&mut viewer.events).push(event));
         }
@@ -199,9 +197,6 @@ impl Viewer {
         snapshot: Snapshot,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        if wanted.wants_events() {
-            self.record_events();
-        }
         let (promise, answer) = Promise::new();
         let seen = self.view_snapshot(snapshot, permissions, ctx);
         ctx.then(seen, move |_, seen, ctx| {
@@ -280,10 +275,6 @@ impl Viewer {
         response
     }
 
-    fn record_events(&self) {
-        self.master.call(|master, ctx| master.events_until = Some(ctx.now() + RECORDED_FOR));
-    }
-
     fn open(&mut self, request: &Request, permissions: Permissions, ctx: &mut Context<Self>) -> Response {
         let (pid, id) = (ctx.pid(), self.tabs.next_id());
         let receive = move |text: String| {
@@ -308,9 +299,6 @@ impl Viewer {
     fn tick(&mut self, ctx: &mut Context<Self>) {
         if !self.tabs.begin_tick() {
             return;
-        }
-        if self.tabs.want_events() {
-            self.record_events();
         }
         self.send_changes(Tabs::all_windows, ctx);
         ctx.delay(TICK, |viewer, ctx| {

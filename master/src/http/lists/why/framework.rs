@@ -12,6 +12,7 @@ use super::{About, Reason, RoleShare, Suggestion, WhyResponse, amounts, span};
 use crate::cluster::frameworks::Framework;
 use crate::http::lists::ViewSnapshot;
 use crate::http::lists::rows::agents;
+use crate::http::lists::unanswered::unanswered_offers;
 
 /// Maximum number of names listed in one sentence.
 const NAMES_MAX: usize = 3;
@@ -186,13 +187,27 @@ fn inactive(group: &Group, seen: &ViewSnapshot) -> String {
     told.collect::<Vec<_>>().join(", ")
 }
 
+/// Names the frameworks that sit on offers of `agent`, or of any agent.
+pub(super) fn help_with_unanswered_offers(seen: &ViewSnapshot, agent: Option<&AgentId>) -> Vec<Suggestion> {
+    let held = unanswered_offers(seen, agent).into_iter().take(NAMES_MAX);
+    held.map(|held| Suggestion {
+        what: format!("{} answers its offers", held.framework.info.name),
+        effect: format!(
+            "It has held an offer for {}. The master's --offer_timeout limits that.",
+            span(seen.now - held.since)
+        ),
+        role: None,
+    })
+    .collect()
+}
+
 fn help(
     name: &str,
     role: &RoleExplanation,
     framework: Option<&Framework>,
     seen: &ViewSnapshot,
 ) -> Vec<Suggestion> {
-    let mut help = Vec::new();
+    let mut help = help_with_unanswered_offers(seen, None);
     let mut add_for = |role: Option<&str>, what: String, effect: String| {
         if !help.iter().any(|it: &Suggestion| it.what == what) {
             help.push(Suggestion { what, effect, role: role.map(str::to_owned) });

@@ -1,0 +1,43 @@
+//! Past events, and the names `app:` and `job:` for tasks.
+
+use mesos_testkit::{Local, SOON, capture, eventually_ok, mesos};
+
+/// Repeats a command until it succeeds and prints `expected`. Returns its stdout and stderr.
+#[track_caller]
+fn wait_for_output(cluster: &Local, words: &[&str], expected: &str) -> String {
+    eventually_ok(SOON, &format!("{words:?} prints `{expected}`"), || {
+        let master = format!("127.0.0.1:{}", cluster.port);
+        let (code, text) = capture(mesos().args(words).env("MESOS_MASTER", master)).into_trimmed();
+        if code == 0 && text.contains(expected) { Ok(text) } else { Err(text) }
+    })
+}
+
+#[test]
+fn an_app_names_its_tasks() {
+    let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
+    wait_for_output(&cluster, &["run", "/shop/web", "--instances=2", "--command=echo hello; sleep 1000"], "");
+    for (words, expected) in [
+        (&["tasks", "app:shop/web"][..], "running"),
+        (&["tasks", "show", "app:/shop/web"], "has 2 tasks"),
+        (&["logs", "app:/shop/"], "hello"),
+        (&["files", "app:/shop/web"], "stderr"),
+        (&["cp", "app:/shop/web:stdout", "-"], "hello"),
+        (&["exec", "-i=false", "app:/shop/web", "--", "cat", "stdout"], "hello"),
+        (&["tasks", "app:web"], "no tasks match"),
+    ] {
+        wait_for_output(&cluster, words, expected);
+    }
+}
+
+#[test]
+fn a_failure_that_nobody_watched_is_in_the_history() {
+    let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
+    wait_for_output(&cluster, &["jobs", "add", "mail", "--command=echo bounced; exit 3"], "mail");
+    wait_for_output(&cluster, &["jobs", "run", "mail"], "mail");
+    wait_for_output(&cluster, &["tasks", "job:mail"], "failed");
+    wait_for_output(&cluster, &["files", "job:mail:stdout"], "bounced");
+    let events = wait_for_output(&cluster, &["events", "--since=1h", "job:mail"], "status 3");
+    for expected in ["job:mail", "staging", "has no earlier events"] {
+        assert!(events.contains(expected), "{events}");
+    }
+}
