@@ -31,6 +31,7 @@ mod message;
 pub mod parts;
 #[cfg(feature = "pattern")]
 pub mod pattern;
+pub mod problems;
 pub mod recordio;
 pub mod resources;
 pub mod roles;

@@ -11,13 +11,16 @@ use ureq::config::IpFamily;
 use ureq::tls::TlsConfig;
 
 use super::check_queue::CheckQueue;
-use super::core::{Instance, ManagedService, Timestamp, check_address, readiness_address};
+use super::core::{CheckFailure, Instance, ManagedService, Timestamp, check_address, readiness_address};
 use super::definition::CHECK_TIMEOUT_MAX;
 use super::scheduler::{Calls, Marathon};
 use crate::host::Hosted;
 
 /// The maximum number of response body bytes to read for a result.
 const BODY_MAX: u64 = 10 << 10;
+
+/// The maximum number of characters of a response body in a problem report.
+const EXCERPT_MAX: usize = 100;
 
 /// Tracks when each check is next due, keyed by task ID and health check index. The index is `None` for the
 /// readiness check.
@@ -148,6 +151,7 @@ impl Marathon {
         purpose: CheckKind,
         now: Timestamp,
     ) {
+        let described = describe_failure(&answer);
         match purpose {
             CheckKind::Health { ignores_1xx } => {
                 let failure = match answer {
@@ -158,6 +162,7 @@ impl Marathon {
                     Ok(_) => None,
                     Err(error) => Some(error.to_string()),
                 };
+                self.services.note_check(task, n, failure.is_some().then_some(described));
                 self.services.record_health(task, n.unwrap_or(0), failure, now);
             }
             CheckKind::Readiness { name, codes, shows_answer } => {
@@ -167,10 +172,27 @@ impl Marathon {
                 if let Some(answer) = answer.filter(|_| shows_answer) {
                     result["lastResponse"] = render_response(answer);
                 }
+                self.services.note_check(task, None, (!is_ready).then_some(described));
                 self.services.record_readiness(task, is_ready, result, now);
             }
         }
     }
+}
+
+/// Describes a probe's result, in case it counts as a failure.
+fn describe_failure(answer: &Result<Option<ProbeResponse>, ProbeError>) -> CheckFailure {
+    let cause = match answer {
+        Ok(Some(ProbeResponse { status, content_type, body })) => {
+            // The beginning of an HTML page says nothing.
+            let words = body.split_whitespace().take_while(|_| !content_type.starts_with("text/html"));
+            let excerpt: String =
+                words.flat_map(|word| " ".chars().chain(word.chars())).take(EXCERPT_MAX).collect();
+            format!("HTTP status {status}{}{excerpt}", if excerpt.is_empty() { "" } else { ":" })
+        }
+        Ok(None) => String::new(),
+        Err(error) => error.to_string(),
+    };
+    CheckFailure { cause, is_answer: answer.is_ok() }
 }
 
 fn render_response(answer: ProbeResponse) -> Value {

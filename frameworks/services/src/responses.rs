@@ -3,6 +3,8 @@
 //! Field names follow Marathon's REST API. Unless noted otherwise, timestamps and versions are RFC 3339 strings in UTC with
 //! milliseconds, so they sort chronologically. The scheduler converts these types to [`Value`] first, which sorts the keys.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -13,15 +15,18 @@ use crate::definition::{App, Pod};
 pub struct AppRow {
     /// App ID, such as `/shop/web`.
     pub id: String,
-    /// `delayed`, `waiting`, `deploying`, `suspended`, `unhealthy` or `running`.
+    /// `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// Desired number of instances.
     pub instances: usize,
-    /// Number of running instances.
+    /// Number of running instances, without those on `disconnected_agents`.
     pub running: usize,
     /// Number of healthy instances. Absent if the app has no health checks.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub healthy: Option<usize>,
+    /// IDs of the instances' agents that the master has no contact with. Marathon's API still shows their last state.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub disconnected_agents: BTreeSet<String>,
     /// CPUs per instance.
     pub cpus: f64,
     /// Megabytes of memory per instance.

@@ -10,6 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use libprocess::http::{BodyWriter, Request, Response};
 use mesos_api::clock::StepDetector;
+use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
@@ -272,6 +273,12 @@ impl Scheduler for Marathon {
         });
         let resident = self.services.resident_tasks(|instance| instance.agent_id == agent.as_str());
         calls.reconcile_tasks(resident.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
+    }
+
+    fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {
+        let now = self.now(calls);
+        self.services.absent_agents = request.absent_agents;
+        self.services.problems(now)
     }
 
     fn framework_message(

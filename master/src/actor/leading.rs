@@ -40,6 +40,9 @@ impl Master {
             Err(error) => return self.fail(format!("the observer cannot be started: {error}"), ctx),
         }
         self.start_viewer(ctx);
+        if self.setup.has_lists {
+            self.poll_schedulers(ctx);
+        }
         self.start_subscribers(ctx);
         self.watch_whitelist(ctx);
         let info = self.cluster.info.clone();

@@ -6,6 +6,7 @@ mod effects;
 mod leading;
 mod lease;
 mod rate_limits;
+pub(crate) mod reports;
 mod requests;
 mod send;
 mod shipping;
@@ -26,6 +27,7 @@ use libprocess::metrics::Counter;
 use libprocess::{Context, Deferred, Message, Pid, Process, Promise, Time, Upid};
 use mesos_allocator::AllocatorProcess;
 use mesos_api::internal::*;
+use mesos_api::problems::ProblemReport;
 use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_auth::session::LOGIN;
@@ -117,6 +119,7 @@ pub struct Master {
     pub(crate) leadership: Option<Leadership>,
     /// Why the latest scheduled backup failed, for display.
     pub(crate) backup_failure: Option<String>,
+    pub(crate) reports: imbl::OrdMap<mesos_api::v1::FrameworkId, reports::Report>,
     pub(crate) gate: LeaseGate,
     pub(crate) setup: MasterConfig,
     pub(crate) gauges: RefCell<Gauges>,
@@ -164,6 +167,7 @@ impl Process for Master {
         ctx.install(on(Cluster::framework_to_executor));
         ctx.install(on(Cluster::reconcile_tasks));
         ctx.install(on(Cluster::driver_call));
+        ctx.install_raw(ProblemReport::name(), Self::problem_report);
         // Agents. Their pongs go to the observer.
         ctx.install(on(Cluster::register_agent));
         ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_agent);
@@ -359,6 +363,7 @@ impl Master {
             leads: false,
             leadership: None,
             backup_failure: None,
+            reports: imbl::OrdMap::new(),
             gate: LeaseGate::new(lease),
             gauges: RefCell::default(),
             ended,

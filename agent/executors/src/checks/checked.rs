@@ -21,6 +21,8 @@ pub(crate) struct TaskChecks {
     health: Option<Health>,
     /// The last reported health.
     healthy: Option<bool>,
+    /// Why the task is unhealthy.
+    failure: Option<String>,
     /// The last result of the task's check.
     status: Option<CheckStatusInfo>,
     checkers: Vec<Pid<Checker>>,
@@ -63,6 +65,7 @@ impl TaskChecks {
             HealthVerdict::Kill => (false, CheckAction::Kill(reason)),
         };
         self.healthy = Some(healthy);
+        self.failure = (!healthy).then(|| result.describe());
         Some(action)
     }
 
@@ -76,6 +79,9 @@ impl TaskChecks {
     /// Adds the latest results to a task status.
     pub(crate) fn describe(&self, status: &mut TaskStatus) {
         status.healthy = self.healthy;
+        if self.failure.is_some() && status.reason() == Reason::TaskHealthCheckStatusUpdated {
+            status.message.clone_from(&self.failure);
+        }
         status.check_status = self.status;
     }
 

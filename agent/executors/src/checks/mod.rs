@@ -59,6 +59,17 @@ impl ProbeResult {
         }
     }
 
+    /// Describes the result for the message of a status update.
+    fn describe(&self) -> String {
+        match self {
+            ProbeResult::Exited(code) => format!("the check exited with status {code}"),
+            ProbeResult::HttpStatus(status) => format!("HTTP status {status}"),
+            ProbeResult::Connected(true) => "the TCP connection succeeded".to_owned(),
+            ProbeResult::Connected(false) => "the TCP connection failed".to_owned(),
+            ProbeResult::Inconclusive(reason) => reason.clone(),
+        }
+    }
+
     pub(crate) fn of_exit(status: Option<i32>) -> ProbeResult {
         match status.map(|status| (wait_status::exit_code(status), status)) {
             Some((Some(code), _)) => ProbeResult::Exited(code),

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `/views/agents`, `tasks`, `frameworks`, `roles`, `offers` | a [`Page`] of [`AgentRow`], [`TaskRow`], [`FrameworkRow`], [`RoleRow`], [`OfferRow`] |
 //! | `/views/machines`, `masters`, `problems`, `events` | a [`Page`] of [`MachineRow`], [`MasterRow`], [`ProblemRow`], [`EventRow`] |
+//! | `/views/conditions` | a [`Page`] of [`ProblemRow`] |
 //! | any of these with `?follow` | one [`PageUpdate`] per line |
 //! | `/views/summary`, `/views/history` | [`Summary`], [`History`] |
 //! | `/views/why` | [`why::WhyResponse`] |

@@ -92,6 +92,7 @@ pub struct TaskRow<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<Cow<'a, str>>,
     /// The task state in lower case without its prefix, such as `running`. `TASK_GONE_BY_OPERATOR` is `gone`.
+    /// An active task is `disconnected` while its agent is.
     pub state: Cow<'a, str>,
     /// When the task entered this state, in Unix seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -274,12 +275,13 @@ pub struct MasterRow<'a> {
     pub heard_secs_ago: Option<f64>,
 }
 
-/// A row of `/views/problems`: a condition that needs an operator.
+/// A row of `/views/problems`: a condition that needs an operator. `/views/conditions` has the rows of apps, pods and
+/// jobs, including conditions that are still too recent to be problems.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProblemRow<'a> {
     /// Position by severity; 0 is the most severe.
     pub rank: usize,
-    /// Icon in the web UI: `unreachable`, `failed` or `warning`.
+    /// Icon in the web UI: `unreachable`, `failed`, `warning` or [`PAST`](Self::PAST).
     pub state: Cow<'a, str>,
     /// One-sentence description.
     pub what: Cow<'a, str>,
@@ -298,6 +300,26 @@ pub struct ProblemRow<'a> {
     pub see: Cow<'a, str>,
     /// CLI command that shows more.
     pub command: Cow<'a, str>,
+    /// A stable name for this kind of problem, such as `crashing`. Empty from older masters.
+    #[serde(default)]
+    pub kind: Cow<'a, str>,
+    /// The runbook's page and anchor, relative to the documentation. Empty from older masters.
+    #[serde(default)]
+    pub runbook: Cow<'a, str>,
+    /// The affected app, pod or job, as [`Workload`](crate::problems::Workload) displays it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workload: Option<Cow<'a, str>>,
+    /// The task whose stderr may show the cause.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_id: Option<Cow<'a, str>>,
+    /// The framework of `task_id`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub framework_id: Option<Cow<'a, str>>,
+}
+
+impl ProblemRow<'_> {
+    /// The `state` of an event that is still listed, but no longer makes the cluster unhealthy.
+    pub const PAST: &'static str = "past";
 }
 
 /// A row of `/views/events`: a state change of a task, agent or framework.

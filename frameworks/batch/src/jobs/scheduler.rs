@@ -9,6 +9,7 @@ use std::time::Duration;
 use libprocess::http::{Request, Response};
 use mesos_api::Timestamp;
 use mesos_api::clock::StepDetector;
+use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{DurationInfo, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus};
 use mesos_auth::Permissions;
@@ -143,6 +144,11 @@ impl Scheduler for JobScheduler {
         // first.
         self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
         self.after_change(calls);
+    }
+
+    fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {
+        let now = self.now(calls);
+        self.jobs.problems(&request.absent_agents, now)
     }
 
     fn error(&mut self, calls: &mut Calls<'_>, message: &str) {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 pub use calls::{InvalidFramework, SchedulerCalls, ids_of, refuse_for};
 pub use handle::SchedulerDriver;
+use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
 use mesos_auth::Account;
 pub use process::SchedulerProcess;
@@ -120,6 +121,17 @@ pub trait Scheduler: Sized + Send + 'static {
         data: &[u8],
     ) {
         let _ = (calls, executor, agent, data);
+    }
+
+    /// Returns what `mesos status` reports about this framework's workloads. Called every second if the framework has
+    /// the [`label`](mesos_api::problems::label), and never with a master of Apache Mesos.
+    fn problems(
+        &mut self,
+        calls: &mut SchedulerCalls<'_, Self>,
+        request: ProblemRequest,
+    ) -> Vec<WorkloadProblem> {
+        let _ = (calls, request);
+        Vec::new()
     }
 
     /// Called when an agent is lost. Its tasks are reported through [status updates](Self::status_update).

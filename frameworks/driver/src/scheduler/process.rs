@@ -8,6 +8,7 @@ use mesos_api::internal::{
     FrameworkRegisteredMessage, FrameworkReregisteredMessage, LostSlaveMessage, RescindResourceOfferMessage,
     ResourceOffersMessage, StatusUpdateMessage,
 };
+use mesos_api::problems::{ProblemReport, ProblemRequest};
 use mesos_api::v0::scheduler::call;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
 use mesos_auth::cram_md5::AuthenticationError;
@@ -63,6 +64,7 @@ impl<S: Scheduler> Process for SchedulerProcess<S> {
         ctx.install(Self::executor_message);
         ctx.install(Self::framework_error);
         ctx.install(Self::come_back);
+        ctx.install(Self::report_problems);
         #[cfg(feature = "ship")]
         ctx.install_ask(|_, read: mesos_api::internal::ReadProgramMessage, _| crate::ship::read_chunk(&read));
         if !self.options.manual_registration {
@@ -425,6 +427,15 @@ impl<S: Scheduler> SchedulerProcess<S> {
             self.launch_backoff.reset(&message.slave_id);
             self.reconcile_after_agent_loss(ctx);
             self.with(ctx, |scheduler, calls| scheduler.agent_lost(calls, &message.slave_id));
+        }
+    }
+
+    fn report_problems(&mut self, from: &Upid, request: ProblemRequest, ctx: &mut Context<Self>) {
+        if self.session.is_registered_with(from) {
+            let problems = self.with(ctx, |scheduler, calls| scheduler.problems(calls, request));
+            if let Some(master) = self.session.connected_to() {
+                ctx.send(master, ProblemReport::bounded(problems));
+            }
         }
     }
 

@@ -2,14 +2,14 @@
 //! part of Marathon's API.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::Method;
 use mesos_api::views::{Facet, Page};
 use serde_json::{Map, Value, json};
 
 use super::{ApiError, ApiResult, Call, ok};
-use crate::core::{ManagedService, Services, Task, Timestamp};
+use crate::core::{ManagedService, Phase, Services, Task, Timestamp};
 use crate::definition::{App, PathId};
 use crate::responses::AppRow;
 
@@ -75,7 +75,9 @@ impl Call<'_, '_> {
 }
 
 fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, now: Timestamp) -> AppRow {
-    let running = || managed.instances.values().filter(|it| it.is_running());
+    let running = || managed.instances.values().filter(|it| services.is_up(it));
+    let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
+    let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
     let is_alive =
         |alive: bool| running().filter(|it| it.tasks.first().and_then(Task::is_alive) == Some(alive)).count();
     let state = if managed.to_launch > 0 && managed.delay.until > now {
@@ -86,6 +88,12 @@ fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, no
         "deploying"
     } else if app.instances == 0 {
         "suspended"
+    } else if !disconnected_agents.is_empty() {
+        "disconnected"
+    } else if managed.instances.values().any(|it| matches!(it.phase, Phase::Unreachable(_))) {
+        "unreachable"
+    } else if running().count() < managed.wanted {
+        "starting"
     } else if is_alive(false) > 0 {
         "unhealthy"
     } else {
@@ -99,6 +107,7 @@ fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, no
         instances: app.instances,
         running: running().count(),
         healthy: (!app.health_checks.is_empty()).then(|| is_alive(true)),
+        disconnected_agents,
         cpus: app.cpus,
         mem: app.mem,
         runs: docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default(),

@@ -6,6 +6,15 @@ use super::instance::instance_of;
 use super::{Services, Timestamp};
 use crate::definition::Service;
 
+/// The latest result of a failing health or readiness check.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct CheckFailure {
+    /// The check's answer, or why there was none.
+    pub(crate) cause: String,
+    /// Whether the task answered. A task that is still starting does not.
+    pub(crate) is_answer: bool,
+}
+
 /// How the results of a health check are interpreted.
 struct HealthPolicy {
     /// Whether the agent counts the failures and kills the task.
@@ -39,6 +48,19 @@ fn policy(service: &Service, task: &str, n: usize) -> Option<HealthPolicy> {
 }
 
 impl Services {
+    /// Keeps the result of a check for reports. `n` is the index of a health check, or `None` for the readiness check.
+    pub(crate) fn note_check(&mut self, task_id: &str, n: Option<usize>, failure: Option<CheckFailure>) {
+        let instance_id = instance_of(task_id);
+        let managed = self.owners.get(instance_id).and_then(|id| self.all.get_mut(id));
+        let Some(task) = managed.and_then(|it| it.instances.get_mut(instance_id)?.task_mut(task_id)) else {
+            return;
+        };
+        match failure {
+            Some(failure) => task.failing_checks.insert(n, failure),
+            None => task.failing_checks.remove(&n),
+        };
+    }
+
     /// Records the result of health check `n`. `failure` is the reason, or `None` on success.
     pub(crate) fn record_health(&mut self, task_id: &str, n: usize, failure: Option<String>, now: Timestamp) {
         let instance_id = instance_of(task_id);
@@ -85,6 +107,7 @@ impl Services {
             self.event("unhealthy_instance_kill_event", now, fields);
             if let Some(managed) = self.all.get_mut(&id) {
                 managed.record_failure(now);
+                managed.record_crash(task_id, None, now);
             }
             self.kill(instance_id, now);
         }

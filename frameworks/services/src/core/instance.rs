@@ -7,7 +7,7 @@ use mesos_api::v1::TaskState;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use super::Timestamp;
+use super::{CheckFailure, Timestamp};
 use crate::definition::PathId;
 
 /// An instance and its tasks; an app instance has exactly one. It is persisted before launch, so that no task
@@ -119,6 +119,10 @@ pub(crate) struct Task {
     /// The latest result of the task's general `check`.
     #[serde(skip)]
     pub(crate) check: Option<Value>,
+    /// The checks whose latest result was a failure, even within a grace period. The key is the index of a health
+    /// check, or `None` for the readiness check.
+    #[serde(skip)]
+    pub(crate) failing_checks: BTreeMap<Option<usize>, CheckFailure>,
 }
 
 /// A container's IP address and the name of its network.
@@ -185,6 +189,7 @@ impl Task {
             message: String::new(),
             health: BTreeMap::new(),
             check: None,
+            failing_checks: BTreeMap::new(),
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::crashes::Crashes;
 use super::replace::Counts;
 use super::residency::DataLoss;
 use super::{Instance, Timestamp};
@@ -47,6 +48,8 @@ pub(crate) struct ManagedService {
     pub(crate) delay: LaunchBackoff,
     #[serde(skip)]
     pub(crate) last_failure: Option<TaskFailure>,
+    #[serde(skip)]
+    pub(super) crashes: Option<Crashes>,
     /// The most recently terminated instances, for a pod's termination history.
     #[serde(skip)]
     pub(crate) terminated: VecDeque<(Instance, Timestamp)>,
@@ -120,6 +123,7 @@ impl ManagedService {
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
             last_failure: None,
+            crashes: None,
             terminated: VecDeque::new(),
             to_launch: 0,
             queue: OfferStats::default(),

@@ -10,6 +10,7 @@
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
+//! | `problems`, `crashes` | what `mesos status` reports |
 //! | `once` | one-off tasks for jobs |
 //! | `restore` | comparing restored state with what runs |
 //! | `clock` | steps of the wall clock |
@@ -18,6 +19,7 @@
 mod change;
 mod clock;
 mod constraints;
+mod crashes;
 mod dependencies;
 mod deployment;
 mod groups;
@@ -29,6 +31,7 @@ mod offers;
 pub(super) mod once;
 mod pool;
 mod ports;
+mod problems;
 mod replace;
 mod residency;
 mod restore;
@@ -44,6 +47,7 @@ use std::sync::Arc;
 pub(super) use change::{ChangeError, Request, StartedDeployment};
 pub(super) use deployment::{Action, Deployment};
 pub(super) use groups::Group;
+pub(super) use health::CheckFailure;
 pub(super) use instance::{Instance, Phase, Task};
 pub(super) use managed::ManagedService;
 pub(super) use mesos_api::Timestamp;
@@ -63,6 +67,8 @@ pub(super) struct Services {
     /// Groups that have explicit settings. Other groups exist implicitly while they have members.
     pub(super) groups: BTreeMap<PathId, Group>,
     pub(super) deployments: Vec<Deployment>,
+    /// The agents that the master has no contact with. Only for reports: a lost connection is no reason to act.
+    pub(super) absent_agents: BTreeSet<String>,
     /// Deleted definitions, retained for group rollbacks.
     removed: Vec<groups::DeletedService>,
     /// Maps each instance ID to its service.

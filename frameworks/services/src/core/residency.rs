@@ -14,6 +14,8 @@ pub(crate) struct DataLoss {
     /// The hostname of the agent that was marked gone.
     pub(crate) host: String,
     pub(crate) at: Timestamp,
+    /// The service's latest version at that time.
+    pub(crate) version: Timestamp,
 }
 
 impl Instance {
@@ -75,7 +77,7 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return };
         let Some(instance) = managed.instances.remove(instance_id) else { return };
         tracing::warn!(app = %id, host = instance.host, "the data of an instance is lost: its agent was marked gone");
-        managed.data_loss = Some(DataLoss { host: instance.host, at: now });
+        managed.data_loss = Some(DataLoss { host: instance.host, at: now, version: managed.latest() });
         self.owners.remove(instance_id);
         self.dirty.instances.insert(instance.id);
         self.dirty.services.insert(id.clone());

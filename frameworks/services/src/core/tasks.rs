@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::instance::{Address, has_terminated, instance_of};
 use super::managed::TaskFailure;
-use super::{Effect, Instance, Phase, Services, Timestamp};
+use super::{CheckFailure, Effect, Instance, Phase, Services, Timestamp};
 use crate::definition::{PathId, Unreachable};
 
 /// An instance that is still staging after this many seconds is killed and relaunched.
@@ -69,6 +69,7 @@ impl Services {
         });
         task.addresses = addresses.collect();
         task.check = status.check_status.as_ref().map(check_result);
+        let known_cause = task.failing_checks.get(&Some(0)).map(|it| it.cause.clone());
         let (ports, addresses) = (task.ports.clone(), addresses_of(&task.addresses));
         if is_new {
             let fields = json!({
@@ -79,7 +80,16 @@ impl Services {
             self.event("status_update_event", now, fields);
         }
         if let Some(is_healthy) = status.healthy {
-            let failure = (!is_healthy).then(|| "the check on the agent failed".to_owned());
+            // Other updates repeat the health, but their message is about something else.
+            let is_result = status.reason() == task_status::Reason::TaskHealthCheckStatusUpdated;
+            let cause = status.message.clone().filter(|it| is_result && !it.is_empty()).or(known_cause);
+            let failure =
+                (!is_healthy).then(|| cause.unwrap_or_else(|| "the check on the agent failed".to_owned()));
+            self.note_check(
+                task_id,
+                Some(0),
+                failure.clone().map(|cause| CheckFailure { cause, is_answer: true }),
+            );
             self.record_health(task_id, 0, failure, now);
         }
         self.advance(&id, &instance_id, state, status, now);
@@ -224,6 +234,22 @@ impl Services {
         // The backoff is for programs that fail. It must not grow with the number of instances on a machine.
         if instance.started_at().is_none() || !is_lost_with_agent(status) {
             managed.record_failure(now);
+            let task_id = status.task_id.as_str();
+            match state {
+                TaskState::TaskKilled if status.healthy == Some(false) => {
+                    managed.record_crash(task_id, None, now)
+                }
+                TaskState::TaskFailed
+                | TaskState::TaskError
+                | TaskState::TaskFinished
+                | TaskState::TaskDropped => {
+                    let message =
+                        if status.message().is_empty() { state.as_str_name() } else { status.message() };
+                    managed.record_crash(task_id, Some(message), now);
+                }
+                // The task was lost with its agent, or killed on purpose.
+                _ => {}
+            }
         }
     }
 
@@ -277,6 +303,7 @@ impl Services {
 
     /// Retries kills and enforces timeouts. Call this about once per second.
     pub(crate) fn tick(&mut self, now: Timestamp) {
+        self.all.values_mut().for_each(|managed| managed.check_recovery(now));
         let mut affected = BTreeSet::new();
         let mut kill = Vec::new();
         let mut away = Vec::new();

@@ -196,6 +196,14 @@ pub struct Constraint {
     pub value: Option<String>,
 }
 
+/// Formats the constraint as `rack:LIKE:r1`.
+impl std::fmt::Display for Constraint {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}:{}", self.field_name, self.operator)?;
+        self.value.iter().try_for_each(|value| write!(f, ":{value}"))
+    }
+}
+
 /// Accepts numbers as well as strings, because old definitions use both.
 fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
     Ok(Option::<Value>::deserialize(deserializer)?.map(as_text))

@@ -34,7 +34,7 @@ use libprocess::{Context, Future, FutureError, Pid, Process, SpawnError, Upid};
 use mesos_api::store::{List, Store, StoreError};
 use mesos_api::v1::framework_info::Capability;
 use mesos_api::v1::framework_info::capability::Type;
-use mesos_api::v1::{FrameworkId, FrameworkInfo};
+use mesos_api::v1::{FrameworkId, FrameworkInfo, Labels};
 use mesos_auth::{Account, Permissions};
 use mesos_detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
@@ -371,6 +371,7 @@ impl<S: Hosted> Host<S> {
             roles,
             capabilities: S::CAPABILITIES.iter().copied().map(capability).collect(),
             checkpoint: Some(true),
+            labels: Some(Labels { labels: vec![mesos_api::problems::label(S::ID)] }),
             failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
             webui_url: Some(self.options.url.clone()).filter(|url| !url.is_empty()),
             principal,

@@ -88,6 +88,11 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
+    /// Whether the agent is disconnected or silent, so that the state of its tasks is unknown.
+    pub(crate) fn is_absent(&self) -> bool {
+        !self.connected || self.unresponsive
+    }
+
     /// The agent's HTTP address.
     pub(crate) fn url(&self) -> Url {
         Url {

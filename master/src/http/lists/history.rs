@@ -7,7 +7,7 @@ use mesos_api::v1::TaskState;
 use mesos_api::views;
 
 use super::ViewSnapshot;
-use super::summary::n_unreachable_tasks;
+use super::summary::{n_unreachable_tasks, task_counts};
 
 /// The sampling interval.
 pub(super) const INTERVAL: Duration = Duration::from_secs(5);
@@ -31,7 +31,8 @@ pub(super) struct Point {
 
 impl Point {
     pub(super) fn of(seen: &ViewSnapshot) -> Point {
-        let tasks = |state: TaskState| seen.snapshot.tasks.get(&state).copied().unwrap_or_default();
+        let (counts, n_disconnected) = task_counts(&seen.snapshot);
+        let tasks = |state: TaskState| counts.get(&state).copied().unwrap_or_default();
         let (sums, both) = (&seen.snapshot.sums, |[plain, revocable]: [i128; 2]| (plain + revocable) as f64);
         let part = |n: usize| both(sums.used[n]) / both(sums.total[n]).max(1.0);
         Point {
@@ -39,7 +40,7 @@ impl Point {
             used: std::array::from_fn(|n| (part(n) * 1e4).round() / 1e4),
             running: tasks(TaskState::TaskRunning),
             staging: tasks(TaskState::TaskStaging) + tasks(TaskState::TaskStarting),
-            unreachable: n_unreachable_tasks(&seen.snapshot),
+            unreachable: n_unreachable_tasks(&seen.snapshot) + n_disconnected,
             failed: seen.snapshot.n_failed,
         }
     }

@@ -35,8 +35,8 @@ use filter::Filter;
 use history::History;
 use mesos_allocator::explain::RoleTree;
 use mesos_http::json::Object;
-use mesos_registry::MemberStatus;
-use problems::{ProblemRow, ProblemStartTimes, problems};
+use mesos_registry::{Entries, MemberStatus};
+use problems::{ProblemRow, ProblemStartTimes, conditions, problems};
 use summary::summary;
 pub(crate) use viewer::Viewer;
 use window::{Query, ROWS_MAX, Window};
@@ -55,6 +55,8 @@ pub(super) struct ViewSnapshot {
     clocks: Arc<skew::ClockOffsets>,
     roles: Arc<RoleTree>,
     masters: Vec<MemberStatus>,
+    /// The key-value store of each principal. Not filtered by the client's permissions.
+    stores: Vec<Entries>,
     history: Arc<History>,
     since: Arc<ProblemStartTimes>,
     events: Arc<Events>,
@@ -85,18 +87,20 @@ enum List {
     Roles,
     Offers,
     Problems,
+    Conditions,
     Machines,
     Masters,
     Events,
 }
 
-const LISTS: [(&str, List); 9] = [
+const LISTS: [(&str, List); 10] = [
     ("agents", List::Agents),
     ("tasks", List::Tasks),
     ("frameworks", List::Frameworks),
     ("roles", List::Roles),
     ("offers", List::Offers),
     ("problems", List::Problems),
+    ("conditions", List::Conditions),
     ("machines", List::Machines),
     ("masters", List::Masters),
     ("events", List::Events),
@@ -159,8 +163,8 @@ impl ViewQuery {
             List::Machines => query.window(rows::machines(snapshot), now, has_attribute),
             List::Masters => query.window(rows::masters(&seen.masters), now, has_attribute),
             List::Events => query.window(seen.events.rows(), now, has_attribute),
-            List::Problems => {
-                let problems = problems(seen);
+            List::Problems | List::Conditions => {
+                let problems = if *list == List::Problems { problems(seen) } else { conditions(seen) };
                 let rows = problems.iter().enumerate().map(|(rank, problem)| ProblemRow(problem, rank));
                 query.window(rows, now, has_attribute)
             }

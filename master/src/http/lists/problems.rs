@@ -1,22 +1,33 @@
 //! Cluster problems that need an operator's attention, each described in one sentence.
 
+mod capacity;
+mod kind;
+mod workloads;
+
 use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_api::problems::reported_workloads;
 use mesos_api::v1::{FrameworkId, TaskState};
 use mesos_api::views;
 use mesos_registry::LineageConflict;
 
+use self::kind::Kind;
+use self::workloads::absent_schedulers;
+pub(super) use self::workloads::conditions;
 use super::ViewSnapshot;
 use super::rows::{agents, frameworks, machines, masters};
 use super::skew::{self, Daemon};
 use super::unanswered::unanswered_offers;
 use super::value::{Row, columns, non_empty, time};
 use crate::cluster::frameworks::Framework;
+use crate::cluster::tasks::TaskRecord;
 
-/// How long a failed task is reported, in seconds.
+/// How long a failed task is listed, in seconds.
 const FAILED_TASK_WINDOW_SECS: f64 = 3600.0;
+/// Seconds for which a one-time event makes the cluster unhealthy. It is listed for longer.
+const RECENT_EVENT_SECS: f64 = 60.0;
 /// Seconds without an offer after which a framework is reported.
 const NO_OFFERS_SECS: f64 = 60.0;
 /// Seconds without a task terminating after which a drain counts as stalled.
@@ -32,6 +43,7 @@ const PER_KIND_MAX: usize = 20;
 
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Problem {
+    kind: Kind,
     /// Identifies the problem. Stable for as long as the problem persists.
     key: String,
     /// The web UI icon: `unreachable`, `failed` or `warning`.
@@ -49,11 +61,16 @@ pub(super) struct Problem {
     see: &'static str,
     /// The CLI command that shows details.
     command: String,
+    /// The affected app, pod or job, such as `app:/web`.
+    workload: Option<String>,
+    /// The task whose stderr may show the cause.
+    task: Option<(FrameworkId, String)>,
 }
 
-impl Default for Problem {
-    fn default() -> Self {
+impl Problem {
+    fn new(kind: Kind) -> Self {
         Problem {
+            kind,
             key: String::new(),
             state: "warning",
             what: String::new(),
@@ -64,6 +81,8 @@ impl Default for Problem {
             link: String::new(),
             see: "",
             command: String::new(),
+            workload: None,
+            task: None,
         }
     }
 }
@@ -101,12 +120,18 @@ pub(super) fn keys(seen: &ViewSnapshot) -> BTreeSet<String> {
 /// The problems to report, most severe first.
 pub(super) fn problems(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut problems = all(seen);
+    // Last, because a problem of the cluster is often their cause.
+    problems.extend(conditions(seen));
     problems.retain_mut(|problem| {
         let known = seen.since.0.get(&problem.key).map(|at| seen.unix_secs(*at));
         let since = *problem.since.get_or_insert(known.unwrap_or(seen.now));
+        if problem.happened && (seen.now - since).abs() > RECENT_EVENT_SECS {
+            problem.state = views::ProblemRow::PAST;
+        }
         // The start is in the future if a clock was ahead.
         (seen.now - since).max(0.0) >= problem.min_age_secs
     });
+    problems.sort_by_key(|problem| problem.state == views::ProblemRow::PAST);
     problems
 }
 
@@ -116,6 +141,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(lost_agents(seen));
     all.extend(missing_agents(seen));
     all.extend(unhealthy_agents(seen).take(PER_KIND_MAX));
+    all.extend(absent_schedulers(seen).into_iter().take(PER_KIND_MAX));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
     all.extend(held_offers(seen).take(PER_KIND_MAX));
@@ -138,11 +164,11 @@ fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut problems = Vec::new();
     // This runs every few seconds, so scan the agents only if there will be a match.
     let kinds = [
-        ("unreachable", !snapshot.unreachable.is_empty()),
+        (Kind::AgentUnreachable, "unreachable", !snapshot.unreachable.is_empty()),
         // An unresponsive agent still has its connection, but is inactive.
-        ("disconnected", snapshot.sums.n_inactive > 0),
+        (Kind::AgentDisconnected, "disconnected", snapshot.sums.n_inactive > 0),
     ];
-    for (state, _) in kinds.into_iter().filter(|(_, occurs)| *occurs) {
+    for (kind, state, _) in kinds.into_iter().filter(|(.., occurs)| *occurs) {
         let lost: Vec<_> = agents(snapshot)
             .filter(|agent| agent.state() == state)
             .filter(|agent| {
@@ -171,7 +197,7 @@ fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
             link: format!("#/agents?filter=state:{state}"),
             see: "Agents",
             command: format!("mesos agents state:{state}"),
-            ..Problem::default()
+            ..Problem::new(kind)
         });
     }
     problems
@@ -179,12 +205,14 @@ fn lost_agents(seen: &ViewSnapshot) -> Vec<Problem> {
 
 fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
     const FAILED: [TaskState; 3] = [TaskState::TaskFailed, TaskState::TaskError, TaskState::TaskLost];
-    let mut groups: BTreeMap<(&str, &str), (usize, f64, &str)> = BTreeMap::new();
+    let mut groups: BTreeMap<(&str, &str), (usize, f64, &TaskRecord)> = BTreeMap::new();
     let snapshot = &seen.snapshot;
     // Terminal tasks with an unacknowledged update are still among the active tasks. There may be a million
     // of those, so scan them only if needed.
     let some_wait = FAILED.iter().any(|state| snapshot.tasks.get(state).is_some_and(|n| *n > 0));
-    let tasks = snapshot.frameworks.values().chain(&snapshot.completed).flat_map(|framework| {
+    // A scheduler that reports problems knows which failures matter, and names the app or job.
+    let frameworks = snapshot.frameworks.values().chain(&snapshot.completed);
+    let tasks = frameworks.filter(|it| reported_workloads(&it.info).is_none()).flat_map(|framework| {
         let waiting = framework.tasks.values().take_while(move |_| some_wait);
         waiting
             .chain(framework.unreachable_tasks.iter())
@@ -197,15 +225,18 @@ fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
         else {
             continue;
         };
-        let (n, last, id) = groups.entry((&framework.info.name, &brief.reason)).or_default();
+        let (n, last, latest) =
+            groups.entry((&framework.info.name, &brief.reason)).or_insert((0, since, &**task));
         *n += 1;
-        *id = task.task_id.as_str();
-        *last = last.max(since);
+        if since > *last {
+            (*last, *latest) = (since, &**task);
+        }
     }
     let mut groups: Vec<_> = groups.into_iter().collect();
     groups.sort_by(|(_, (_, one, _)), (_, (_, other, _))| other.total_cmp(one));
     groups.truncate(PER_KIND_MAX);
-    let problem = |((framework, reason), (n, last, id)): ((&str, &str), (usize, f64, &str))| {
+    let problem = |((framework, reason), (n, last, task)): ((&str, &str), (usize, f64, &TaskRecord))| {
+        let id = task.task_id.as_str();
         // The command gets pasted into a shell, and task IDs are untrusted framework input.
         let is_plain = id.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c));
         let filter = format!("state:failed,error,lost framework:{} since:1h", in_quotes(framework));
@@ -216,6 +247,7 @@ fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
             detail: reason.to_owned(),
             since: Some(last),
             happened: true,
+            task: Some((task.framework_id.clone(), id.to_owned())),
             link: format!("#/tasks?filter={filter}"),
             see: "Tasks",
             command: if n == 1 && is_plain {
@@ -223,21 +255,21 @@ fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
             } else {
                 format!("mesos tasks {}", filter.replace('"', "'"))
             },
-            ..Problem::default()
+            ..Problem::new(Kind::TasksFailed)
         }
     };
     groups.into_iter().map(problem).collect()
 }
 
 fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
-    frameworks(seen).filter_map(|row| {
+    frameworks(seen).filter(|row| reported_workloads(&row.framework.info).is_none()).filter_map(|row| {
         let framework = row.framework;
         let (id, name) = (&framework.id, &framework.info.name);
         let problem = Problem {
             link: format!("#/frameworks/{id}"),
             see: "Framework",
             command: format!("mesos frameworks id:{id}"),
-            ..Problem::default()
+            ..Problem::new(Kind::FrameworkDisconnected)
         };
         if row.state() == "disconnected" {
             let n_tasks = framework.tasks.len();
@@ -245,7 +277,7 @@ fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
                 key: disconnected(id),
                 what: format!("{name} is disconnected"),
                 detail: if n_tasks > 0 {
-                    format!("{} still running", counted(n_tasks, "task"))
+                    format!("it has {}", counted(n_tasks, "task"))
                 } else {
                     String::new()
                 },
@@ -256,13 +288,14 @@ fn framework_problems(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         let wants = framework.roles().iter().any(|role| !framework.options.suppressed_roles.contains(role));
         let waits = row.state() == "connected" && wants && framework.offers.is_empty();
         (waits && seen.now - since > NO_OFFERS_SECS).then(|| Problem {
+            kind: Kind::NoOffers,
             key: format!("no offers {id}"),
             what: format!("{name} gets no offers"),
             detail: format!("it has {}", counted(framework.tasks.len(), "task")),
             since: Some(since),
             link: format!("#/frameworks/{id}/why"),
             see: "Why",
-            command: format!("mesos why {}", in_quotes(name)),
+            command: format!("mesos why {}", shell_word(name)),
             ..problem
         })
     })
@@ -286,7 +319,7 @@ fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
         link: "#/agents?filter=state:recovering".to_owned(),
         see: "Agents",
         command: "mesos agents state:recovering".to_owned(),
-        ..Problem::default()
+        ..Problem::new(Kind::AgentMissing)
     })
 }
 
@@ -332,7 +365,7 @@ fn roles_without_their_guarantee(seen: &ViewSnapshot) -> impl Iterator<Item = Pr
             link: format!("#/roles?filter=name:{}", role.name),
             see: "Roles",
             command: format!("mesos why role:{}", role.name),
-            ..Problem::default()
+            ..Problem::new(Kind::UnderGuarantee)
         })
     })
 }
@@ -352,7 +385,7 @@ fn duplicate_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             link: format!("#/agents/{id}"),
             see: "Agent",
             command: format!("mesos agents id:{id}"),
-            ..Problem::default()
+            ..Problem::new(Kind::AgentDuplicate)
         }
     })
 }
@@ -374,7 +407,7 @@ fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> 
             link: format!("#/agents/{}", agent.id),
             see: "Agent",
             command: format!("mesos agents show {}", agent.id),
-            ..Problem::default()
+            ..Problem::new(Kind::ReservationShortfall)
         }
     })
 }
@@ -390,7 +423,7 @@ fn unhealthy_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             link: format!("#/agents/{}", agent.id()),
             see: "Agent",
             command: format!("mesos why {}", agent.id()),
-            ..Problem::default()
+            ..Problem::new(Kind::AgentUnhealthy)
         })
     })
 }
@@ -407,29 +440,28 @@ fn drains(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         link: format!("#/tasks?filter=agent:{}", agent.host()),
         see: "Tasks",
         command: format!("mesos tasks agent:{}", agent.host()),
-        ..Problem::default()
+        ..Problem::new(Kind::DrainStalled)
     })
 }
 
 fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
-    let problem = |what: &str, detail: &str, command: &str| Problem {
+    let problem = |kind: Kind, what: &str, detail: &str, command: &str| Problem {
         key: what.to_owned(),
         what: what.to_owned(),
         detail: detail.to_owned(),
         link: "#/masters".to_owned(),
         see: "Masters",
         command: command.to_owned(),
-        ..Problem::default()
+        ..Problem::new(kind)
     };
     let snapshot = &seen.snapshot;
     let pending = snapshot.policy.pending_restore().map(|_| {
         let detail = "no app or job is started or stopped until you accept it";
-        problem("A restore awaits your review", detail, "mesos masters diff")
+        problem(Kind::RestorePending, "A restore awaits your review", detail, "mesos masters diff")
     });
-    let failure = snapshot
-        .backup_failure
-        .as_ref()
-        .map(|why| problem("Scheduled backups are failing", why, "mesos masters backup --help"));
+    let failure = snapshot.backup_failure.as_ref().map(|why| {
+        problem(Kind::BackupFailing, "Scheduled backups are failing", why, "mesos masters backup --help")
+    });
     let conflicts = snapshot.lineage_conflicts.iter().map(move |conflict| match conflict {
         LineageConflict::OldMaster { master, is_fenced } => {
             let detail = match is_fenced {
@@ -437,6 +469,7 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
                 false => "it predates a restore, and could not be fenced: stop it",
             };
             problem(
+                Kind::OldLineage,
                 &format!("Master {master} has an older lineage"),
                 detail,
                 &format!("mesos masters --master={master}"),
@@ -444,7 +477,12 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         }
         LineageConflict::Refused(newer) => {
             let detail = format!("they follow a restored cluster of generation {}", newer.generation);
-            problem("Agents refuse these masters", &detail, "mesos masters restore --help")
+            problem(
+                Kind::LineageRefused,
+                "Agents refuse these masters",
+                &detail,
+                "mesos masters restore --help",
+            )
         }
     });
     conflicts.chain(pending).chain(failure)
@@ -466,7 +504,7 @@ fn machines_down(seen: &ViewSnapshot) -> Option<Problem> {
         link: "#/maintenance".to_owned(),
         see: "Maintenance",
         command: "mesos maintenance".to_owned(),
-        ..Problem::default()
+        ..Problem::new(Kind::MachineDown)
     })
 }
 
@@ -492,7 +530,7 @@ fn clock_skew(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             link: format!("#/{list}"),
             see,
             command: format!("mesos {list}"),
-            ..Problem::default()
+            ..Problem::new(Kind::ClockSkew)
         })
     })
 }
@@ -501,10 +539,15 @@ fn masters_behind(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     masters(&seen.masters).filter_map(|row| {
         let host = &row.member.host_port;
         let behind = row.behind().filter(|n| *n > ENTRIES_BEHIND);
-        let silent = row.member.heard_ms_ago.filter(|ms| *ms > SILENT_MS);
-        let (what, detail) = match (silent, behind) {
-            (Some(_), _) => (format!("Master {host} is not responding"), String::new()),
-            (None, Some(n)) => (format!("Master {host} is behind"), format!("by {n} log entries")),
+        // A master that was already down when this leader started has never been heard from.
+        let elected = seen.snapshot.elected.filter(|_| row.member.voter && !row.member.leader);
+        let led_ms = elected.map(|at| ((seen.now - at.as_secs_f64()).abs() * 1000.0) as u64);
+        let silent = row.member.heard_ms_ago.or(led_ms).filter(|ms| *ms > SILENT_MS);
+        let (kind, what, detail) = match (silent, behind) {
+            (Some(_), _) => (Kind::MasterSilent, format!("Master {host} is not responding"), String::new()),
+            (None, Some(n)) => {
+                (Kind::MasterBehind, format!("Master {host} is behind"), format!("by {n} log entries"))
+            }
             (None, None) => return None,
         };
         let since = silent.map(|ms| seen.now - ms as f64 / 1000.0);
@@ -517,7 +560,7 @@ fn masters_behind(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             link,
             see: "Masters",
             command,
-            ..Problem::default()
+            ..Problem::new(kind)
         })
     })
 }
@@ -534,6 +577,12 @@ fn named(names: &[&str]) -> String {
         [first, second] => format!("{first} and {second}"),
         [first, second, others @ ..] => format!("{first}, {second} and {} more", others.len()),
     }
+}
+
+/// Quotes untrusted text for a command that gets pasted into a shell.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "._-:/".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 fn in_quotes(name: &str) -> String {
@@ -558,5 +607,10 @@ impl<'a> Row<'a> for ProblemRow<'a> {
         link: Text = Cow::from(&*row.0.link);
         see: Text = Cow::from(row.0.see);
         command: Text = Cow::from(&*row.0.command);
+        kind: Text = Cow::from(row.0.kind.name());
+        runbook: Text = Cow::from(row.0.kind.runbook());
+        workload: Text = row.0.workload.as_deref().map(Cow::from);
+        task_id: Text = row.0.task.as_ref().map(|(_, task)| Cow::from(task.as_str()));
+        framework_id: Text = row.0.task.as_ref().map(|(framework, _)| Cow::from(framework.as_str()));
     });
 }

@@ -1,10 +1,12 @@
 //! The cluster summary: counts and resource usage.
 
+use std::collections::BTreeMap;
+
 use mesos_api::v1::TaskState;
 use mesos_api::views::{ClusterUsage, ResourceUsage, Summary};
 
 use super::ViewSnapshot;
-use super::rows::{agents, machines, state_name};
+use super::rows::{agents, is_active, machines, state_name};
 use crate::http::views::Snapshot;
 
 pub(crate) const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
@@ -52,11 +54,29 @@ pub(super) fn n_unreachable_tasks(snapshot: &Snapshot) -> usize {
     snapshot.frameworks.values().map(|framework| framework.unreachable_tasks.len()).sum()
 }
 
+/// Returns the number of tasks in each state, and separately the number of active tasks on disconnected agents.
+pub(super) fn task_counts(snapshot: &Snapshot) -> (BTreeMap<TaskState, usize>, usize) {
+    let (mut counts, mut n_disconnected) = (snapshot.tasks.clone(), 0);
+    let absent =
+        snapshot.agents.values().take_while(|_| snapshot.sums.n_inactive > 0).filter(|it| it.is_absent());
+    for (framework_id, task_id) in absent.flat_map(|agent| agent.tasks.iter()) {
+        if let Some(task) = snapshot.frameworks.get(framework_id).and_then(|it| it.tasks.get(task_id))
+            && is_active(task.state())
+        {
+            counts.entry(task.state()).and_modify(|n| *n = n.saturating_sub(1));
+            n_disconnected += 1;
+        }
+    }
+    (counts, n_disconnected)
+}
+
 /// The JSON body of `/views/summary`.
 pub(super) fn summary(seen: &ViewSnapshot, n_problems: usize) -> Vec<u8> {
     let snapshot = &seen.snapshot;
     let n_unreachable = n_unreachable_tasks(snapshot);
-    let states = snapshot.tasks.iter().filter(|(state, n)| **n > 0 && **state != TaskState::TaskUnreachable);
+    let (counts, n_disconnected) = task_counts(snapshot);
+    let disconnected = (n_disconnected > 0).then(|| ("disconnected".to_owned(), n_disconnected));
+    let states = counts.iter().filter(|(state, n)| **n > 0 && **state != TaskState::TaskUnreachable);
     let states = states.map(|(state, n)| (*state, *n)).chain([(TaskState::TaskUnreachable, n_unreachable)]);
     mesos_api::json::to_vec(&Summary {
         cluster: snapshot.cluster_name.as_deref().map(str::to_owned),
@@ -72,7 +92,7 @@ pub(super) fn summary(seen: &ViewSnapshot, n_problems: usize) -> Vec<u8> {
         roles: seen.roles.n_roles,
         offers: snapshot.offers.len(),
         machines: machines(snapshot).count(),
-        states: states.map(|(state, n)| (state_name(state).to_owned(), n)).collect(),
+        states: states.map(|(state, n)| (state_name(state).to_owned(), n)).chain(disconnected).collect(),
         resources: usage(snapshot),
     })
 }

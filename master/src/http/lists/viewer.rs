@@ -161,7 +161,10 @@ impl Viewer {
     fn unfiltered_view_snapshot(&self, snapshot: Snapshot, ctx: &mut Context<Self>) -> Future<ViewSnapshot> {
         let page = Page { limit: Page::LIMIT_MAX, offset: 0 };
         let roles = ctx.dispatch(&self.allocator, move |allocator, _| allocator.state().describe_roles(page));
-        let masters = ctx.dispatch(&self.registrar, |registrar, ctx| registrar.members(ctx));
+        let masters = ctx.dispatch(&self.registrar, |registrar, ctx| {
+            let stores = registrar.replica().into_iter().flat_map(|registry| registry.stores());
+            (registrar.members(ctx), stores.map(|(_, entries)| entries.clone()).collect::<Vec<_>>())
+        });
         let (history, since, events) = (self.history.clone(), self.since.clone(), self.events.clone());
         let (snapshot, now) = (Arc::new(snapshot), ctx.wall_time().as_secs_f64());
         let (monotonic, clocks) = (ctx.now(), self.skew.offsets.clone());
@@ -170,7 +173,7 @@ impl Viewer {
             masters.settled(move |masters| {
                 // An error means that the allocator or the registrar has terminated, so the process is about
                 // to exit.
-                if let (Ok(roles), Ok(masters)) = (roles, masters) {
+                if let (Ok(roles), Ok((masters, stores))) = (roles, masters) {
                     let roles = Arc::new(roles);
                     promise.set(ViewSnapshot {
                         snapshot,
@@ -179,6 +182,7 @@ impl Viewer {
                         clocks,
                         roles,
                         masters,
+                        stores,
                         history,
                         since,
                         events,

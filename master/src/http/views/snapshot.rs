@@ -12,6 +12,7 @@ use mesos_auth::Permissions;
 use mesos_registry::{AgentAdminState, ByAge, LineageConflict, Registry};
 
 use crate::actor::Master;
+use crate::actor::reports::Report;
 use crate::cluster::agents::{Agent, AgentTotals, Duplicate, LostAgent};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::{InverseOffers, Offers};
@@ -45,6 +46,8 @@ pub(crate) struct Snapshot {
     pub(crate) unreachable: ByAge<Time>,
     pub(crate) lost: OrdMap<AgentId, LostAgent>,
     pub(crate) duplicates: OrdMap<Upid, Duplicate>,
+    /// Not filtered by `permissions`.
+    pub(crate) reports: OrdMap<FrameworkId, Report>,
     pub(crate) policy: Registry,
     pub(crate) backup_failure: Option<String>,
     pub(crate) lineage_conflicts: Vec<LineageConflict>,
@@ -79,6 +82,7 @@ impl Snapshot {
             unreachable: cluster.agents.unreachable.clone(),
             lost: cluster.agents.lost.clone(),
             duplicates: cluster.agents.duplicates.clone(),
+            reports: master.reports.clone(),
             policy: cluster.policy.clone(),
             backup_failure: master.backup_failure.clone(),
             lineage_conflicts: master.leadership.iter().flat_map(|it| it.conflicts.clone()).collect(),

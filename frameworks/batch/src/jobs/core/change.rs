@@ -70,8 +70,9 @@ impl Jobs {
                 None => schedule.begin(now),
             }
         }
-        let (history, mut ready_parents) =
+        let (mut history, mut ready_parents) =
             old.map(|old| (old.history, old.ready_parents)).unwrap_or_default();
+        history.resolve_problems(true);
         ready_parents.retain(|parent| job.parents.contains(parent));
         self.dirty_jobs.insert(job.id.clone());
         self.jobs.insert(job.id.clone(), JobRecord { job, history, ready_parents });
@@ -185,6 +186,7 @@ impl Jobs {
     /// Records a success without a run, and triggers the dependent jobs.
     pub(in crate::jobs) fn record_success(&mut self, id: &str, now: Timestamp) -> Result<(), JobError> {
         let record = self.jobs.get_mut(id).ok_or_else(|| JobError::NoJob(id.to_owned()))?;
+        record.history.resolve_problems(true);
         record.history.for_outcome(true, now).note(now);
         self.dirty_jobs.insert(id.to_owned());
         self.succeeded(id, now);
@@ -206,6 +208,7 @@ impl Jobs {
     pub(super) fn finish(&mut self, id: &str, has_succeeded: bool, message: &str, now: Timestamp) {
         let Some(run) = self.forget(id) else { return };
         let Some(record) = self.jobs.get_mut(&run.job) else { return };
+        record.history.resolve_problems(has_succeeded);
         let past = record.history.for_outcome(has_succeeded, now);
         past.add(FinishedRun {
             id: run.id,

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::Recurrence;
+use super::problems::{Failure, SkippedRun};
 
 /// The number of successful runs, and of failed runs, kept per job.
 const HISTORY: usize = 20;
@@ -174,6 +175,12 @@ pub(crate) struct JobRecord {
 pub(crate) struct History {
     pub(crate) successes: OutcomeHistory,
     pub(crate) failures: OutcomeHistory,
+    /// The latest failure, until a run succeeds or the job is redefined.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) open_failure: Option<Failure>,
+    /// The first scheduled run that was skipped since a run last finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) skipped: Option<SkippedRun>,
 }
 
 /// The history of a job's runs with one outcome: success or failure.
@@ -205,7 +212,7 @@ impl History {
     /// Returns the history of the outcome that a run has at `now`. Clients find the latest outcome by comparing the two
     /// `last_at`, so a time that a wrong clock left in the future is moved before `now`.
     pub(crate) fn for_outcome(&mut self, has_succeeded: bool, now: Timestamp) -> &mut OutcomeHistory {
-        let History { successes, failures } = self;
+        let History { successes, failures, .. } = self;
         let (own, other) = if has_succeeded { (successes, failures) } else { (failures, successes) };
         if other.last_at > Some(now) {
             other.last_at = Some(Timestamp(now.0.saturating_sub(1)));

@@ -9,12 +9,14 @@
 //! | `tasks` | status updates and timeouts |
 //! | `clock` | steps of the wall clock |
 //! | `offers` | launching runs on offers |
+//! | `problems` | what `mesos status` reports |
 //! | `restore` | comparing restored state with what runs |
 
 mod change;
 mod clock;
 mod job;
 mod offers;
+mod problems;
 mod restore;
 mod run;
 mod tasks;

@@ -3,6 +3,7 @@
 use mesos_api::Timestamp;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
 
+use super::problems::{Failure, SkippedRun};
 use super::{Jobs, Kill, Stage};
 
 /// The kill retry interval, in seconds.
@@ -48,6 +49,9 @@ impl Jobs {
         task.completed_at = Some(now);
         let has_run = task.started_at.is_some();
         let task_id = task.id.clone();
+        let message = if message.is_empty() { state.as_str_name() } else { message };
+        let failure =
+            Failure { cause: format!("on {}: {message}", task.host), task_id: Some(task_id.clone()) };
         self.owners.remove(&task_id);
         self.dirty_runs.insert(id.to_owned());
         if state == TaskState::TaskFinished {
@@ -62,14 +66,15 @@ impl Jobs {
             return run.delay_relaunch(now);
         }
         run.n_failed += 1;
-        let Some(record) = self.jobs.get(&run.job) else { return };
+        let Some(record) = self.jobs.get_mut(&run.job) else { return };
+        record.history.open_failure = Some(failure);
+        self.dirty_jobs.insert(run.job.clone());
         let (retry, age) = (record.job.retry, now.secs_since(run.retries_since.unwrap_or(run.created_at)));
         let may = retry.times.is_none_or(|times| run.n_failed <= times)
             && retry.within_secs.is_none_or(|secs| age < secs);
         if may {
             return run.back_off(now);
         }
-        let message = if message.is_empty() { state.as_str_name() } else { message };
         self.finish(id, false, message, now);
     }
 
@@ -92,6 +97,10 @@ impl Jobs {
         }
         kill.iter().for_each(|id| self.kill(id, now));
         for id in expired {
+            if let Some(record) = self.runs.get(&id).and_then(|run| self.jobs.get_mut(&run.job)) {
+                let cause = format!("it did not start within {} s", record.job.max_launch_delay);
+                record.history.open_failure = Some(Failure { cause, task_id: None });
+            }
             // A launched task must be killed before the run can finish.
             match self.runs.get(&id).and_then(|run| run.task()) {
                 Some(_) => self.stop(&id, now),
@@ -107,7 +116,13 @@ impl Jobs {
             let is_disabled = record.job.is_disabled;
             for schedule in record.job.schedules.iter_mut().filter(|it| it.due.is_some_and(|due| due <= now))
             {
-                let starts = schedule.take_due(now) && schedule.is_enabled && !is_disabled;
+                let (due_at, is_enabled) = (schedule.due.unwrap_or(now), schedule.is_enabled && !is_disabled);
+                let starts = schedule.take_due(now) && is_enabled;
+                let is_blocked = starts && !schedule.may_overlap && self.runs_by_job.contains_key(id);
+                let is_missed = is_enabled && !starts && now > due_at.after_secs(schedule.deadline_secs);
+                if is_blocked || is_missed {
+                    record.history.skipped.get_or_insert(SkippedRun { due_at, is_blocked });
+                }
                 self.dirty_jobs.insert(id.clone());
                 if starts {
                     due.push((id.clone(), schedule.may_overlap));

@@ -1,6 +1,7 @@
 //! Job lifecycle tests, without a cluster.
 
 mod clock;
+mod problems;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::Resources;

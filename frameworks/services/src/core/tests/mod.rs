@@ -4,6 +4,7 @@ mod clock;
 mod histories;
 mod lifecycle;
 mod pods;
+mod problems;
 mod restore;
 mod volumes;
 

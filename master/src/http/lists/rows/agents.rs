@@ -59,7 +59,7 @@ impl<'a> AgentRow<'a> {
         match self.agent {
             _ if self.unreachable.is_some() => "unreachable",
             None => "recovering",
-            Some(agent) if !agent.connected || agent.unresponsive => "disconnected",
+            Some(agent) if agent.is_absent() => "disconnected",
             _ if drain == Some(DrainState::Drained) => "drained",
             _ if drain.is_some() => "draining",
             _ if admin_state.deactivated => "deactivated",

@@ -19,7 +19,7 @@ use mesos_api::v1::AgentInfo;
 use mesos_api::v1::value::Type;
 pub(super) use offers::offers;
 pub(super) use roles::roles;
-pub(super) use tasks::{state_name, tasks};
+pub(super) use tasks::{is_active, state_name, tasks};
 
 use super::value::Value;
 

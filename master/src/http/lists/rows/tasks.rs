@@ -27,6 +27,12 @@ pub(crate) fn tasks(snapshot: &Snapshot) -> impl Iterator<Item = TaskRow<'_>> {
     })
 }
 
+/// Whether the state claims that the task has a process, or is about to.
+pub(crate) fn is_active(state: TaskState) -> bool {
+    use TaskState::{TaskKilling, TaskRunning, TaskStaging, TaskStarting};
+    matches!(state, TaskStaging | TaskStarting | TaskRunning | TaskKilling)
+}
+
 /// The display name of a state: `running` for `TASK_RUNNING`.
 pub(crate) fn state_name(state: TaskState) -> &'static str {
     match state {
@@ -49,6 +55,13 @@ pub(crate) fn state_name(state: TaskState) -> &'static str {
 impl<'a> TaskRow<'a> {
     pub(crate) fn framework(&self) -> &'a str {
         &self.framework.info.name
+    }
+
+    /// Whether the task was active when its agent disconnected. It may have exited since.
+    fn is_disconnected(&self) -> bool {
+        self.snapshot.sums.n_inactive > 0
+            && is_active(self.task.state())
+            && self.snapshot.agents.get(&self.task.agent_id).is_some_and(|agent| agent.is_absent())
     }
 
     fn agent(&self) -> Option<&'a AgentInfo> {
@@ -74,6 +87,7 @@ impl<'a> Row<'a> for TaskRow<'a> {
         "unreachable",
         "gone",
         "unknown",
+        "disconnected",
     ];
     const HAS_ATTRIBUTES: bool = true;
 
@@ -82,11 +96,11 @@ impl<'a> Row<'a> for TaskRow<'a> {
         name: Text = non_empty(&row.task.brief().name);
         app: Text = app_of(row.task.task_id.as_str()).map(Cow::from);
         job: Text = job_of(row.task.task_id.as_str(), &row.task.brief().name).map(Cow::from);
-        state: Text = Cow::from(state_name(row.task.state()));
+        state: Text = Cow::from(if row.is_disconnected() { "disconnected" } else { state_name(row.task.state()) });
         since: Time = time(row.task.brief().since);
         started: Time = time(row.task.brief().started);
-        reason: Text = non_empty(&row.task.brief().reason);
-        health: Text = row.task.brief().healthy.map(|healthy| Cow::from(if healthy { "healthy" } else { "unhealthy" }));
+        reason: Text = non_empty(if row.is_disconnected() { "its agent does not respond" } else { &row.task.brief().reason });
+        health: Text = row.task.brief().healthy.filter(|_| !row.is_disconnected()).map(|healthy| Cow::from(if healthy { "healthy" } else { "unhealthy" }));
         framework: Text = non_empty(row.framework());
         framework_id: Text = Cow::from(row.task.framework_id.as_str());
         role: Text = row.task.resources().allocation_role().and_then(non_empty);

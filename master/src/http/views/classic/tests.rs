@@ -88,6 +88,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         unreachable: Default::default(),
         duplicates: OrdMap::new(),
         lost: OrdMap::new(),
+        reports: Default::default(),
         backup_failure: None,
         lineage_conflicts: Vec::new(),
         policy: Default::default(),

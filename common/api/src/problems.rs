@@ -1,0 +1,184 @@
+//! How a scheduler reports problems of its apps and jobs to `mesos status`. Not part of Apache Mesos.
+//!
+//! A framework opts in with [`label`]. The leading master then sends its driver a [`ProblemRequest`] every second, and
+//! each [`ProblemReport`] replaces the previous report. Nothing is stored, so a lost message or a failover needs no repair.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use libprocess::Message;
+use serde::{Deserialize, Serialize};
+
+use crate::v1::{FrameworkInfo, Label};
+
+/// The maximum number of problems in a report.
+pub const PROBLEMS_MAX: usize = 500;
+/// The maximum length of each text in a problem, in characters.
+const TEXT_MAX: usize = 400;
+const LABEL_KEY: &str = "mesos.reports_problems";
+
+/// The framework label that asks for [`ProblemRequest`]s. `workloads` names what the scheduler runs, such as `jobs`.
+pub fn label(workloads: &str) -> Label {
+    Label { key: LABEL_KEY.to_owned(), value: Some(workloads.to_owned()) }
+}
+
+/// Returns the value of the framework's [`label`], if it reports problems.
+pub fn reported_workloads(framework: &FrameworkInfo) -> Option<&str> {
+    framework.labels.as_ref()?.labels.iter().find(|it| it.key == LABEL_KEY)?.value.as_deref()
+}
+
+/// Asks a scheduler for its current problems.
+#[derive(Debug, Clone, Serialize, Deserialize, Message)]
+#[message(name = "mesos.ProblemRequest")]
+pub struct ProblemRequest {
+    /// IDs of agents that are disconnected, or have not reregistered since a failover. Until they are marked unreachable,
+    /// no status update tells a scheduler that the state of their tasks is unknown.
+    pub absent_agents: BTreeSet<String>,
+}
+
+/// The response to a [`ProblemRequest`].
+#[derive(Debug, Clone, Serialize, Deserialize, Message)]
+#[message(name = "mesos.ProblemReport")]
+pub struct ProblemReport {
+    /// At most one problem of each kind for each workload.
+    pub problems: Vec<WorkloadProblem>,
+}
+
+impl ProblemReport {
+    /// Keeps the [`PROBLEMS_MAX`] most urgent problems, and makes each text one short line that is safe to print.
+    pub fn bounded(mut problems: Vec<WorkloadProblem>) -> ProblemReport {
+        problems.sort_by_key(|it| it.grace_secs);
+        problems.truncate(PROBLEMS_MAX);
+        for it in &mut problems {
+            let (Workload::App(name) | Workload::Pod(name) | Workload::Job(name)) = &mut it.workload;
+            for text in
+                [name, &mut it.summary, &mut it.detail].into_iter().chain(&mut it.task_id).chain(&mut it.user)
+            {
+                *text = text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+            }
+        }
+        ProblemReport { problems }
+    }
+}
+
+/// What a problem is about. Displayed as an argument of `mesos why`, such as `app:/shop/web`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Workload {
+    /// An app, by its absolute ID.
+    App(String),
+    /// A pod, by its absolute ID.
+    Pod(String),
+    /// A job, by its name.
+    Job(String),
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Workload::App(id) => write!(f, "app:{id}"),
+            Workload::Pod(id) => write!(f, "pod:{id}"),
+            Workload::Job(id) => write!(f, "job:{id}"),
+        }
+    }
+}
+
+/// How a workload differs from what is wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Condition {
+    /// Instances exit or cannot be launched.
+    Crashing,
+    /// A health or readiness check fails.
+    CheckFailing,
+    /// No offer fits.
+    Waiting,
+    /// Tasks are on an agent that is absent or unreachable.
+    AgentAbsent,
+    /// Fewer instances are up than wanted, for none of the reasons above.
+    Degraded,
+    /// A deployment makes no progress.
+    DeploymentStuck,
+    /// Persistent volumes were lost.
+    DataLost,
+    /// The latest run of a job failed.
+    JobFailed,
+    /// A scheduled run did not start.
+    JobOverdue,
+}
+
+impl Condition {
+    /// The `kind` of the problem's row in `/views/problems`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Condition::Crashing => "crashing",
+            Condition::CheckFailing => "check_failing",
+            Condition::Waiting => "waiting",
+            Condition::AgentAbsent => "agent_absent",
+            Condition::Degraded => "degraded",
+            Condition::DeploymentStuck => "deployment_stuck",
+            Condition::DataLost => "data_lost",
+            Condition::JobFailed => "job_failed",
+            Condition::JobOverdue => "job_overdue",
+        }
+    }
+}
+
+/// A problem of one app, pod or job.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct WorkloadProblem {
+    /// The subject of `summary`.
+    pub workload: Workload,
+    /// Selects the runbook.
+    pub condition: Condition,
+    /// Continues the workload's name to a sentence, such as `is crash-looping`.
+    pub summary: String,
+    /// The cause, such as an exit status or the answer to a check.
+    pub detail: String,
+    /// Seconds for which the condition is normal. `mesos why` shows it at once, and `mesos status` afterwards.
+    pub grace_secs: u64,
+    /// Any number that changes when the workload makes progress, which restarts the grace period.
+    pub progress: u64,
+    /// For a one-time event, its time in Unix seconds.
+    pub happened_at: Option<f64>,
+    /// The CPUs, megabytes of memory, megabytes of disk and GPUs that a waiting task needs. The master compares them
+    /// with the agents, of which a scheduler sees only its offers.
+    pub needs: Option<[f64; 4]>,
+    /// The task whose stderr may show the cause.
+    pub task_id: Option<String>,
+    /// The Unix user of the tasks, for the `view_tasks` ACL. `None` is the framework's user.
+    pub user: Option<String>,
+}
+
+impl WorkloadProblem {
+    /// Creates an ongoing problem without a grace period.
+    pub fn new(workload: Workload, condition: Condition, summary: &str, detail: String) -> WorkloadProblem {
+        WorkloadProblem {
+            workload,
+            condition,
+            summary: summary.to_owned(),
+            detail,
+            grace_secs: 0,
+            progress: 0,
+            happened_at: None,
+            needs: None,
+            task_id: None,
+            user: None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_bounded_and_has_no_control_characters() {
+        let job = Workload::Job("a\n\x1b[2J".to_owned());
+        let urgent = WorkloadProblem::new(job, Condition::JobFailed, "failed", "é".repeat(1000));
+        let mut problems = vec![WorkloadProblem { grace_secs: 9, ..urgent.clone() }; PROBLEMS_MAX];
+        problems.push(urgent);
+        let problems = ProblemReport::bounded(problems).problems;
+        assert_eq!((problems.len(), problems[0].grace_secs), (PROBLEMS_MAX, 0));
+        assert_eq!(problems[0].workload.to_string(), "job:a  [2J");
+        assert_eq!(problems[0].detail, "é".repeat(TEXT_MAX));
+    }
+}

@@ -1,0 +1,78 @@
+//! Tells a crash loop from a single crash, and decides when a service has recovered.
+
+use super::instance::instance_of;
+use super::{Instance, ManagedService, Timestamp};
+
+/// An instance that ran for this many seconds does not continue a series of crashes.
+const SERIES_SECS: u64 = 60;
+/// The number of consecutive crashes that make a crash loop.
+const LOOP_MIN: u32 = 3;
+/// Seconds that a replacement must stay up. In a crash loop, it must outlive its predecessor by this much.
+const STABLE_SECS: u64 = 5;
+
+/// A series of crashes, described by the latest crash.
+#[derive(Debug, Clone)]
+pub(super) struct Crashes {
+    pub(super) count: u32,
+    pub(super) task_id: String,
+    pub(super) host: String,
+    /// The message of the status update, or the answer to the health check.
+    pub(super) cause: String,
+    /// Whether the task was killed for failing its health check.
+    pub(super) was_unhealthy: bool,
+    at: Timestamp,
+    uptime_secs: u64,
+    config: Timestamp,
+    has_recovered: bool,
+}
+
+impl Crashes {
+    pub(super) fn is_loop(&self) -> bool {
+        self.count >= LOOP_MIN
+    }
+}
+
+fn uptime_secs(instance: &Instance, now: Timestamp) -> u64 {
+    let started = instance.tasks.iter().filter_map(|task| task.grace_since.or(task.started_at)).max();
+    started.map_or(0, |at| now.secs_since(at))
+}
+
+impl ManagedService {
+    /// Records a task that terminated with `message`. `None` means that it was killed for failing its health check.
+    pub(super) fn record_crash(&mut self, task_id: &str, message: Option<&str>, now: Timestamp) {
+        let Some(instance) = self.instances.get(instance_of(task_id)).filter(|it| it.config == self.config)
+        else {
+            return;
+        };
+        let uptime_secs = uptime_secs(instance, now);
+        let series = self.crashes.as_ref().filter(|it| it.config == self.config && uptime_secs < SERIES_SECS);
+        let check = instance.tasks.iter().find_map(|task| task.failing_checks.values().next_back());
+        self.crashes = Some(Crashes {
+            // Instances that crash together count once.
+            count: series.map_or(1, |it| it.count + u32::from(instance.staged_at >= it.at)),
+            task_id: task_id.to_owned(),
+            host: instance.host.clone(),
+            cause: message.or(check.map(|it| it.cause.as_str())).unwrap_or_default().to_owned(),
+            was_unhealthy: message.is_none(),
+            at: now,
+            uptime_secs,
+            config: self.config,
+            has_recovered: false,
+        });
+    }
+
+    /// The crashes of the current definition, unless the service has recovered.
+    pub(super) fn ongoing_crashes(&self) -> Option<&Crashes> {
+        self.crashes.as_ref().filter(|it| !it.has_recovered && it.config == self.config)
+    }
+
+    /// Marks the service as recovered once all wanted instances are healthy and have stayed up.
+    pub(super) fn check_recovery(&mut self, now: Timestamp) {
+        let Some(crashes) = self.crashes.as_mut().filter(|it| !it.has_recovered) else { return };
+        let needed =
+            STABLE_SECS + if crashes.is_loop() && !crashes.was_unhealthy { crashes.uptime_secs } else { 0 };
+        let current = self.instances.values().filter(|it| it.config == self.config);
+        crashes.has_recovered =
+            current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count() >= self.wanted;
+    }
+}

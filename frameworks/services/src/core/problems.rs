@@ -1,0 +1,240 @@
+//! Compares each service with its definition, for `mesos status` and `mesos why`.
+
+use std::collections::BTreeSet;
+
+use mesos_api::problems::{Condition, Workload, WorkloadProblem};
+
+use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
+use crate::definition::PathId;
+
+/// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
+const LAUNCH_GRACE_SECS: u64 = 8;
+/// Seconds that a new instance may answer a check with an error.
+const CHECK_GRACE_SECS: u64 = 10;
+/// Seconds within which an agent reconnects after a restart or a failover.
+const RECONNECT_GRACE_SECS: u64 = 3;
+/// Seconds that a deployment may make no progress without a known cause, as while an image is pulled.
+const DEPLOYMENT_GRACE_SECS: u64 = 120;
+/// Seconds for which lost data is listed.
+const DATA_LOSS_SECS: u64 = 24 * 60 * 60;
+
+impl Services {
+    /// Returns whether the instance is running on an agent that the master has contact with.
+    pub(crate) fn is_up(&self, instance: &Instance) -> bool {
+        instance.is_running() && !self.is_disconnected(instance)
+    }
+
+    /// Returns whether the instance's agent is absent, but not yet marked unreachable.
+    pub(crate) fn is_disconnected(&self, instance: &Instance) -> bool {
+        instance.is_active() && self.absent_agents.contains(&instance.agent_id)
+    }
+
+    /// Returns how each service differs from its definition.
+    pub(crate) fn problems(&self, now: Timestamp) -> Vec<WorkloadProblem> {
+        let deploying: BTreeSet<_> =
+            self.deployments.iter().flat_map(|it| it.actions()).map(|it| &it.id).collect();
+        let mut problems = Vec::new();
+        for (id, managed) in &self.all {
+            let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
+            let it = Diagnosis { services: self, id, managed, n_up, now };
+            let causes = [it.crashes().or_else(|| it.failing_check()), it.waiting(), it.absent_agents()];
+            if causes.iter().all(Option::is_none) {
+                problems.extend(if deploying.contains(id) { it.deployment() } else { it.degraded() });
+            }
+            problems.extend(causes.into_iter().flatten().chain(it.data_loss()));
+        }
+        problems
+    }
+}
+
+/// Looks for the problems of one service.
+struct Diagnosis<'a> {
+    services: &'a Services,
+    id: &'a PathId,
+    managed: &'a ManagedService,
+    n_up: usize,
+    now: Timestamp,
+}
+
+impl Diagnosis<'_> {
+    fn problem(&self, condition: Condition, summary: &str, cause: &str) -> WorkloadProblem {
+        let (service, id) = (self.managed.enforced(), self.id.to_string());
+        let workload = if service.is_pod() { Workload::Pod(id) } else { Workload::App(id) };
+        let separator = if cause.is_empty() { "" } else { "; " };
+        let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.wanted);
+        let user = service.users().first().copied().flatten().map(str::to_owned);
+        WorkloadProblem { user, ..WorkloadProblem::new(workload, condition, summary, detail) }
+    }
+
+    fn hosts(&self, is_wanted: impl Fn(&Instance) -> bool) -> Option<String> {
+        let instances = self.managed.instances.values().filter(|it| is_wanted(it));
+        let hosts: BTreeSet<_> = instances.map(|it| it.host.as_str()).collect();
+        let first = hosts.first()?;
+        Some(if hosts.len() == 1 {
+            (*first).to_owned()
+        } else {
+            format!("{first} and {} more", hosts.len() - 1)
+        })
+    }
+
+    fn crashes(&self) -> Option<WorkloadProblem> {
+        let crashes = self.managed.ongoing_crashes()?;
+        let cause = format!("on {}: {}", crashes.host, crashes.cause);
+        let problem = if crashes.was_unhealthy {
+            self.problem(Condition::CheckFailing, "fails its health check", &format!("killed {cause}"))
+        } else if crashes.is_loop() {
+            self.problem(
+                Condition::Crashing,
+                "is crash-looping",
+                &format!("{} crashes, the last {cause}", crashes.count),
+            )
+        } else {
+            self.problem(Condition::Crashing, "has crashed", &cause)
+        };
+        Some(WorkloadProblem { task_id: Some(crashes.task_id.clone()), ..problem })
+    }
+
+    fn failing_check(&self) -> Option<WorkloadProblem> {
+        let up = self.managed.instances.values().filter(|it| self.services.is_up(it));
+        let tasks = up.flat_map(|instance| instance.tasks.iter().map(move |task| (instance, task)));
+        let failing = tasks
+            .filter_map(|(instance, task)| Some((instance, task, task.failing_checks.last_key_value()?)));
+        let (instance, task, (index, failure)) = failing.min_by_key(|(instance, ..)| instance.staged_at)?;
+        // Failures within the check's own grace period are not counted.
+        let is_counted =
+            index.and_then(|n| task.health.get(&n)).is_some_and(|it| it.consecutive_failures > 0);
+        let grace_secs = match index {
+            Some(_) if is_counted && instance.has_been_healthy => 0,
+            _ if is_counted || failure.is_answer => CHECK_GRACE_SECS,
+            Some(_) => DEPLOYMENT_GRACE_SECS,
+            // The first probe often comes before the task listens, so wait for the second.
+            None => {
+                let check = self.managed.of(instance).as_app().and_then(|app| app.readiness_checks.first());
+                CHECK_GRACE_SECS + check.map_or(0, |it| u64::from(it.interval_seconds))
+            }
+        };
+        let summary = if index.is_some() { "fails its health check" } else { "fails its readiness check" };
+        Some(WorkloadProblem {
+            grace_secs,
+            progress: instance.staged_at.0,
+            task_id: Some(instance.task_id(task)),
+            ..self.problem(
+                Condition::CheckFailing,
+                summary,
+                &format!("on {}: {}", instance.host, failure.cause),
+            )
+        })
+    }
+
+    fn waiting(&self) -> Option<WorkloadProblem> {
+        let managed = self.managed;
+        if managed.to_launch == 0 || managed.delay.until > self.now {
+            return None;
+        }
+        let (cause, needs) = match self.hosts(|it| it.is_waiting() && it.spare_since.is_none()) {
+            Some(hosts) => (format!("waits for its persistent volumes on {hosts}"), None),
+            None => {
+                let mismatches = managed.queue.rejected.values().map(|(_, why, _)| *why);
+                let mismatches: BTreeSet<_> =
+                    mismatches.filter(|it| *it != Mismatch::UnfulfilledRole).collect();
+                let causes: Vec<_> = mismatches.iter().filter_map(|it| self.describe(*it)).collect();
+                let lacks_resources = causes.is_empty() || causes.len() < mismatches.len();
+                (causes.join("; "), lacks_resources.then(|| self.needs()))
+            }
+        };
+        Some(WorkloadProblem {
+            grace_secs: LAUNCH_GRACE_SECS,
+            progress: managed.to_launch as u64,
+            needs,
+            ..self.problem(Condition::Waiting, "is waiting for an agent", &cause)
+        })
+    }
+
+    /// Describes why offers were declined. Returns `None` for amounts, which the master compares with all agents.
+    fn describe(&self, mismatch: Mismatch) -> Option<String> {
+        let service = self.managed.enforced();
+        Some(match mismatch {
+            Mismatch::UnfulfilledConstraint if service.constraints().is_empty() => {
+                "agents are in another region".to_owned()
+            }
+            Mismatch::UnfulfilledConstraint => {
+                let constraints: Vec<_> = service.constraints().iter().map(ToString::to_string).collect();
+                format!("agents do not satisfy its constraints {}", constraints.join(", "))
+            }
+            Mismatch::InsufficientPorts => {
+                let ports =
+                    service.tasks().into_iter().flat_map(|task| task.ports).filter_map(|port| port.host);
+                let ports: Vec<_> =
+                    ports.map(|port| if port == 0 { "any".to_owned() } else { port.to_string() }).collect();
+                format!("its ports ({}) are in use or not offered", ports.join(", "))
+            }
+            Mismatch::AgentMaintenance => "agents are in a maintenance window".to_owned(),
+            Mismatch::DeclinedScarceResources => {
+                "agents with GPUs are kept for apps that need GPUs".to_owned()
+            }
+            _ => return None,
+        })
+    }
+
+    /// The CPUs, memory, disk and GPUs of one instance.
+    fn needs(&self) -> [f64; 4] {
+        let service = self.managed.enforced();
+        let tasks = service.tasks().into_iter().map(|it| [it.cpus, it.mem, it.disk, it.gpus.into()]);
+        let executor = service.executor().map(|it| [it.cpus, it.mem, it.disk, 0.0]);
+        let volumes = service.persistent_volumes().into_iter().map(|(_, it)| [0.0, 0.0, it.size as f64, 0.0]);
+        tasks.chain(executor).chain(volumes).fold([0.0; 4], |sum, it| std::array::from_fn(|n| sum[n] + it[n]))
+    }
+
+    fn absent_agents(&self) -> Option<WorkloadProblem> {
+        let hosts =
+            self.hosts(|it| self.services.is_disconnected(it) || matches!(it.phase, Phase::Unreachable(_)))?;
+        let problem = self.problem(
+            Condition::AgentAbsent,
+            "is on an absent agent",
+            &format!("no contact with {hosts}"),
+        );
+        Some(WorkloadProblem { grace_secs: RECONNECT_GRACE_SECS, ..problem })
+    }
+
+    /// What the service is waiting for, if nothing has failed.
+    fn pending_step(&self) -> String {
+        let step = |what: &str, is_in: fn(&Instance) -> bool| {
+            self.hosts(is_in).map(|hosts| format!("{what} on {hosts}"))
+        };
+        step("still starting", |it| it.is_active() && !it.is_running())
+            .or_else(|| step("still stopping", Instance::is_being_killed))
+            .or_else(|| step("no health check has passed yet", |it| it.is_running() && !it.is_healthy()))
+            .or_else(|| (self.managed.to_launch > 0).then(|| "its launch is delayed by backoff".to_owned()))
+            .unwrap_or_default()
+    }
+
+    fn deployment(&self) -> Option<WorkloadProblem> {
+        (self.managed.is_being_deleted || !self.managed.is_settled()).then(|| WorkloadProblem {
+            grace_secs: DEPLOYMENT_GRACE_SECS,
+            progress: self.managed.enforced.0 + self.managed.counts().new as u64,
+            ..self.problem(
+                Condition::DeploymentStuck,
+                "has not finished its deployment",
+                &self.pending_step(),
+            )
+        })
+    }
+
+    fn degraded(&self) -> Option<WorkloadProblem> {
+        (self.n_up < self.managed.wanted).then(|| WorkloadProblem {
+            grace_secs: LAUNCH_GRACE_SECS,
+            ..self.problem(Condition::Degraded, "has too few instances", &self.pending_step())
+        })
+    }
+
+    fn data_loss(&self) -> Option<WorkloadProblem> {
+        let loss =
+            self.managed.data_loss.as_ref().filter(|it| self.now.secs_since(it.at) < DATA_LOSS_SECS)?;
+        // A later deployment, such as a restart after restoring the data, acknowledges the loss.
+        (self.managed.latest() <= loss.version).then(|| WorkloadProblem {
+            detail: "the agent with its persistent volumes was marked gone".to_owned(),
+            happened_at: Some(loss.at.0 as f64 / 1000.0),
+            ..self.problem(Condition::DataLost, &format!("lost its data on {}", loss.host), "")
+        })
+    }
+}

@@ -1,0 +1,133 @@
+//! The problems that schedulers report about apps, pods and jobs, and the absence of those schedulers.
+
+use std::cell::LazyCell;
+
+use mesos_api::problems::{Condition, PROBLEMS_MAX, Workload, WorkloadProblem, reported_workloads};
+use mesos_api::store::Version;
+use mesos_api::v1::FrameworkId;
+use mesos_auth::Action;
+
+use super::capacity::{capacities, shortage};
+use super::{Kind, Problem, ViewSnapshot, shell_word};
+
+/// Seconds after an election within which the schedulers are expected to subscribe.
+const SUBSCRIBE_SECS: f64 = 8.0;
+/// The built-in schedulers: their workloads, the store entry of their framework ID, and the prefix of their definitions.
+const STORED: [[&str; 3]; 2] =
+    [["services", "services:framework", "services:/"], ["jobs", "jobs:framework", "jobs:job/"]];
+
+/// Everything that the schedulers report and the client may view, even within its grace period.
+pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
+    let snapshot = &seen.snapshot;
+    let agents = LazyCell::new(|| capacities(snapshot));
+    let mut problems = Vec::new();
+    for (id, report) in snapshot.reports.iter().filter(|(_, report)| !report.is_stale()) {
+        // The snapshot has only the frameworks that the client may view.
+        let Some(framework) = snapshot.frameworks.get(id).filter(|it| it.is_connected()) else { continue };
+        for (reported, since) in report.problems.iter() {
+            let user = reported.user.as_deref().unwrap_or(&framework.info.user);
+            if snapshot.permissions.allow(Action::ViewTask, Some(user)) {
+                let mut problem = describe(reported, id, seen.unix_secs(*since));
+                if let Some(needs) = reported.needs {
+                    problem.detail = format!("{}; {}", problem.detail, shortage(needs, &agents));
+                }
+                problems.push(problem);
+            }
+        }
+        if let Some((last, since)) = report.problems.get(PROBLEMS_MAX - 1) {
+            problems.push(Problem {
+                key: format!("truncated {id}"),
+                what: format!("Only {PROBLEMS_MAX} problems of {} are listed", framework.info.name),
+                since: Some(seen.unix_secs(*since)),
+                min_age_secs: last.grace_secs as f64,
+                link: format!("#/frameworks/{id}"),
+                see: "Framework",
+                command: format!("mesos frameworks id:{id}"),
+                ..Problem::new(Kind::ReportTruncated)
+            });
+        }
+    }
+    problems
+}
+
+fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> Problem {
+    let WorkloadProblem { workload, condition, summary, .. } = reported;
+    let segment = |id: &str| id.replace('%', "%25").replace('/', "%2F").replace('?', "%3F");
+    let (name, link, see) = match workload {
+        Workload::App(id) => (format!("App {id}"), format!("#/apps/{}", segment(id)), "App"),
+        Workload::Job(id) => (format!("Job {id}"), format!("#/jobs/{}", segment(id)), "Job"),
+        Workload::Pod(id) => {
+            let tasks = id.trim_start_matches('/').replace('/', "_");
+            (format!("Pod {id}"), format!("#/tasks?filter=id:{tasks}.instance-*"), "Tasks")
+        }
+    };
+    Problem {
+        key: format!("{} {workload}", condition.name()),
+        state: match condition {
+            Condition::Crashing | Condition::CheckFailing | Condition::DataLost | Condition::JobFailed => {
+                "failed"
+            }
+            Condition::AgentAbsent => "unreachable",
+            Condition::Waiting | Condition::Degraded | Condition::DeploymentStuck | Condition::JobOverdue => {
+                "warning"
+            }
+        },
+        what: format!("{name} {summary}"),
+        detail: reported.detail.clone(),
+        since: Some(reported.happened_at.unwrap_or(since)),
+        happened: reported.happened_at.is_some(),
+        min_age_secs: reported.grace_secs as f64,
+        link,
+        see,
+        command: format!("mesos why {}", shell_word(&workload.to_string())),
+        kind: Kind::Workload(*condition),
+        workload: Some(workload.to_string()),
+        task: reported.task_id.clone().map(|task| (framework.clone(), task)),
+    }
+}
+
+/// Reports the schedulers that cannot report for themselves.
+pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
+    let snapshot = &seen.snapshot;
+    // After a restore, the schedulers stay away on purpose.
+    if snapshot.policy.pending_restore().is_some() {
+        return Vec::new();
+    }
+    let absent = |id: &FrameworkId, workloads: &str, how: &str| Problem {
+        key: super::disconnected(id),
+        state: "unreachable",
+        what: format!("The scheduler of {} {how}", workloads.escape_debug()),
+        detail: "nothing is started, replaced or checked until it returns".to_owned(),
+        link: "#/frameworks".to_owned(),
+        see: "Frameworks",
+        command: "mesos frameworks".to_owned(),
+        ..Problem::new(Kind::SchedulerAbsent)
+    };
+    let mut problems = Vec::new();
+    for (id, framework) in &snapshot.frameworks {
+        let Some(workloads) = reported_workloads(&framework.info) else { continue };
+        if !framework.is_connected() {
+            problems.push(absent(id, workloads, "is disconnected"));
+        } else if snapshot.reports.get(id).is_some_and(|report| report.is_stale()) {
+            problems.push(absent(id, workloads, "is not responding"));
+        }
+    }
+    // A new leader learns of frameworks from their tasks. Without tasks, only the store shows that a scheduler is expected.
+    let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
+    for store in seen.stores.iter().filter(|_| snapshot.permissions.allow(Action::ViewFramework, None)) {
+        for [workloads, id_entry, definitions] in STORED {
+            if let Some(entry) = store.list(id_entry).entries.get(id_entry)
+                && let Ok(id) = serde_json::from_str::<String>(&entry.value).map(FrameworkId::from)
+                && !known.contains_key(&id)
+                && store.version_below(definitions) != Version::NONE
+            {
+                problems.push(Problem {
+                    since: snapshot.elected.map(|at| at.as_secs_f64()),
+                    min_age_secs: SUBSCRIBE_SECS,
+                    ..absent(&id, workloads, "is missing")
+                });
+            }
+        }
+    }
+    problems
+}
