@@ -15,6 +15,8 @@ pub(crate) enum CommandError {
     NotAllowed(String),
     #[error("no master answered: {}; start a master, or pass the addresses of running masters with --master", .0.join("; "))]
     NoAnswer(Vec<String>),
+    #[error("no master leads: {0}; see docs/runbooks.md#the-masters-have-no-quorum")]
+    NoLeader(String),
     #[error("agent {0} does not respond; check its process and its network (`mesos agents` shows its state)")]
     AgentUnreachable(String),
     #[error("the service scheduler does not respond: {0}")]
@@ -40,6 +42,7 @@ impl CommandError {
             CommandError::NotFound(_) => 3,
             CommandError::NotAllowed(_) => 4,
             CommandError::NoAnswer(_)
+            | CommandError::NoLeader(_)
             | CommandError::AgentUnreachable(_)
             | CommandError::SchedulerUnreachable(_)
             | CommandError::Starting(_) => 5,

@@ -25,6 +25,7 @@ mod logging;
 mod notify;
 mod output;
 mod output_file;
+mod problems;
 mod profiler;
 mod progress;
 mod run;

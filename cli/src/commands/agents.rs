@@ -145,7 +145,9 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     }
     let mut frameworks = BTreeSet::new();
     for agent in busy {
-        let filter = format!("agent_id:={} state:staging,starting,running,killing", agent.id);
+        // Older masters reject the state `disconnected`, so name the states that do not count.
+        let ended = "finished,failed,killed,error,lost,dropped,unreachable,gone,unknown";
+        let filter = format!("agent_id:={} not:state:{ended}", agent.id);
         let found: Tasks =
             client.get_json(&with_query("/views/tasks", &[("filter", &filter), ("rows", "1000")]))?;
         frameworks.extend(found.rows.into_iter().map(|task| task.framework_id));

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
+use mesos_api::problems::{Condition, Workload};
 use mesos_api::views::FrameworkRow;
 use mesos_batch::jobs::FRAMEWORK;
 use mesos_batch::jobs::responses::{Job, Run, RunStatus};
@@ -21,6 +22,7 @@ use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::{FRAMEWORKS, List, OutputFlags, amount, column, find, print_filtered};
 use crate::output::{Rows, now, number, outln, print, span};
+use crate::problems::{Problem, conditions};
 
 /// How long to retry while the scheduler is starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -149,14 +151,16 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
                 ))
                 .into());
             }
-            let jobs: Vec<Job> = JobsClient::of(&flags.cluster.client()?)?.all()?;
+            let client = flags.cluster.client()?;
+            let jobs: Vec<Job> = JobsClient::of(&client)?.all()?;
+            let absent = on_absent_agents(&client)?;
             let is_wanted = |job: &JobRow| {
                 without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()))
             };
-            let rows: Vec<_> = jobs.iter().map(row).filter(is_wanted).collect();
+            let rows: Vec<_> = jobs.iter().map(|job| row(job, &absent)).filter(is_wanted).collect();
             print_filtered(&JOBS, &rows, &flags.filter, &flags.form)?;
         }
-        Some(JobsCommand::Show { name, cluster }) => show(&JobsClient::of(&cluster.client()?)?, &name)?,
+        Some(JobsCommand::Show { name, cluster }) => show(&cluster.client()?, &name)?,
         Some(JobsCommand::Add(flags)) => add(&flags)?,
         Some(JobsCommand::Run { names, flags }) => {
             let api = JobsClient::of(&flags.client()?)?;
@@ -346,6 +350,11 @@ impl JobsClient {
         })
     }
 
+    fn job(&self, name: &str) -> anyhow::Result<Job> {
+        let embedded = "embed=activeRuns&embed=schedules&embed=historySummary&embed=history";
+        self.get(&format!("/v1/jobs/{}?{embedded}", percent_encode(name)))
+    }
+
     fn all<T: DeserializeOwned>(&self) -> anyhow::Result<Vec<T>> {
         self.get("/v1/jobs?embed=activeRuns&embed=schedules&embed=historySummary")
     }
@@ -356,8 +365,32 @@ fn time(text: &str) -> Option<f64> {
     text.parse::<jiff::Timestamp>().ok().map(|at| at.as_millisecond() as f64 / 1000.0)
 }
 
-/// Converts a job into a row of the list.
-fn row(job: &Job) -> JobRow {
+/// Returns the workloads with tasks on disconnected agents. Metronome's API still shows their runs as active.
+fn on_absent_agents(client: &Client) -> anyhow::Result<Vec<Problem>> {
+    conditions(client, &format!("kind:{}", Condition::AgentAbsent.name()))
+}
+
+fn is_disconnected(job: &Job, absent: &[Problem]) -> bool {
+    let workload = Workload::Job(job.id.clone()).to_string();
+    absent.iter().any(|it| it.workload.as_deref() == Some(workload.as_str()))
+}
+
+/// Describes a job that has no problem.
+pub(crate) fn job_state(client: &Client, name: &str) -> anyhow::Result<String> {
+    let job = JobsClient::of(client)?.job(name)?;
+    let JobRow { state, schedule, next, last, outcome, .. } = row(&job, &[]);
+    let last =
+        last.map(|at| format!(" Its last run {outcome} {} ago.", span(now() - at))).unwrap_or_default();
+    let next = match next {
+        Some(at) => format!("in {}", span(at - now())),
+        None if job.dependencies.is_empty() => "on demand".to_owned(),
+        None => schedule,
+    };
+    Ok(format!("Job {name} is {state}.{last} Its next run starts {next}."))
+}
+
+/// Converts a job into a row of the list. `absent` is the result of [`on_absent_agents`].
+fn row(job: &Job, absent: &[Problem]) -> JobRow {
     let schedules = || job.schedules.iter().filter(|it| it.enabled);
     let crons: Vec<_> = schedules().map(|it| it.cron.as_str()).collect();
     let after: Vec<_> = job.dependencies.iter().map(|it| it.id.as_str()).collect();
@@ -372,7 +405,7 @@ fn row(job: &Job) -> JobRow {
     let [good, bad] = [&past.last_success_at, &past.last_failure_at].map(|at| at.as_deref().and_then(time));
     JobRow {
         name: job.id.clone(),
-        state: states.min().unwrap_or("idle"),
+        state: if is_disconnected(job, absent) { "disconnected" } else { states.min().unwrap_or("idle") },
         schedule,
         next: schedules().filter_map(|it| time(it.next_run_at.as_deref()?)).reduce(f64::min),
         successes: past.success_count,
@@ -382,10 +415,10 @@ fn row(job: &Job) -> JobRow {
     }
 }
 
-fn show(api: &JobsClient, name: &str) -> anyhow::Result<()> {
-    let embedded = "embed=activeRuns&embed=schedules&embed=historySummary&embed=history";
-    let job: Job = api.get(&format!("/v1/jobs/{}?{embedded}", percent_encode(name)))?;
-    let summary = row(&job);
+fn show(client: &Client, name: &str) -> anyhow::Result<()> {
+    let job = JobsClient::of(client)?.job(name)?;
+    let absent = on_absent_agents(client)?;
+    let summary = row(&job, &absent);
     let mut facts = vec![
         ("name", name.to_owned()),
         ("command", job.run.cmd.clone().unwrap_or_else(|| job.run.args.join(" "))),
@@ -406,6 +439,7 @@ fn show(api: &JobsClient, name: &str) -> anyhow::Result<()> {
     for run in &job.active_runs {
         let state = match run.status {
             RunStatus::Initial => "initial",
+            _ if is_disconnected(&job, &absent) => "disconnected",
             RunStatus::Starting => "starting",
             RunStatus::Active => "active",
         };

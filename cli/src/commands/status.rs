@@ -3,11 +3,13 @@
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use mesos_api::views::{FrameworkRow, Page, ProblemRow, ResourceUsage, Summary};
+use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
 
 use crate::client::{Client, ClusterFlags, with_query};
+use crate::commands::masters::explain_no_leader;
 use crate::lists::{joined, or_empty};
 use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
+use crate::problems::{self, Problem, facts};
 
 /// The exit code if there are problems.
 const EXIT_PROBLEMS: u8 = 8;
@@ -19,7 +21,8 @@ const EXIT_PROBLEMS: u8 = 8;
   mesos status -w                            until Ctrl-C
   mesos status >/dev/null || page-oncall
 
-Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers.")]
+Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers or leads.
+An event that is more than a minute old is listed with `-`, and does not count.")]
 pub(crate) struct StatusFlags {
     /// Filter problems by words and terms such as state:unreachable or not:state:failed.
     #[arg(value_name = "FILTER")]
@@ -34,8 +37,6 @@ pub(crate) struct StatusFlags {
     cluster: ClusterFlags,
 }
 
-type Problem = ProblemRow<'static>;
-
 pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let filter = joined(&flags.filter.iter().map(String::as_str).collect::<Vec<_>>());
@@ -44,15 +45,15 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
         let mut known = Vec::new();
         return watch(|| {
             let report = Report::ask(&client, &filter)?;
-            let whole = report.text(is_json)?;
-            let delta = if is_json { whole.clone() } else { changes(&known, &report.found) };
-            known = report.found;
+            let whole = report.text(&client, is_json)?;
+            let delta = if is_json { whole.clone() } else { changes(&known, &report.current()) };
+            known = report.current();
             Ok(WatchFrame { whole, delta })
         });
     }
-    let report = Report::ask(&client, &filter)?;
-    print(&report.text(is_json)?);
-    Ok(if report.found.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
+    let report = Report::ask(&client, &filter).map_err(|error| explain_no_leader(&client, error))?;
+    print(&report.text(&client, is_json)?);
+    Ok(if report.current().is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
 }
 
 /// The master's summary and problems responses.
@@ -70,11 +71,23 @@ impl Report {
         Ok(Report { summary, problems, found })
     }
 
-    fn text(&self, is_json: bool) -> anyhow::Result<String> {
+    /// The problems that make the cluster unhealthy.
+    fn current(&self) -> Vec<Problem> {
+        self.found.iter().filter(|it| it.state != Problem::PAST).cloned().collect()
+    }
+
+    fn text(&self, client: &Client, is_json: bool) -> anyhow::Result<String> {
         let Report { summary, problems, found } = self;
         Ok(match is_json {
             true => format!("{{\"summary\":{summary},\"problems\":{problems}}}\n"),
-            false => wrapped(&(describe(&serde_json::from_str(summary)?) + &list(found))),
+            false => {
+                let separator = if found.is_empty() { "" } else { "\n" };
+                wrapped(
+                    &(describe(&serde_json::from_str(summary)?)
+                        + separator
+                        + &problems::describe(client, found, true)),
+                )
+            }
         })
     }
 }
@@ -82,7 +95,7 @@ impl Report {
 /// Returns a line for each new or resolved problem.
 fn changes(before: &[Problem], now: &[Problem]) -> String {
     let is_new = |it: &&Problem| !before.iter().any(|old| old.what == it.what && old.detail == it.detail);
-    let new = now.iter().filter(is_new).map(|it| format!("! {}\n", facts(it).join("  ")));
+    let new = now.iter().filter(is_new).map(|it| format!("! {}\n", facts(it)));
     // Compare links, which stay the same when a count in the text changes.
     let is_over = |it: &&Problem| !now.iter().any(|other| other.link == it.link);
     let over = before.iter().filter(is_over).map(|it| format!("resolved: {}\n", it.what));
@@ -137,43 +150,9 @@ fn describe(it: &Summary) -> String {
     format!("{}\n{used}{trusted}", parts.join(" · "))
 }
 
-/// Returns the problem's description and detail, without its time.
-fn facts(problem: &Problem) -> Vec<&str> {
-    std::iter::once(&*problem.what).chain(problem.detail.as_deref()).collect()
-}
-
-/// Formats each problem, untruncated, with a command to investigate it on the next line.
-fn list(problems: &[Problem]) -> String {
-    let text = |it: &Problem| {
-        let when = it.since.map(|at| span(now() - at)).map(|since| match it.happened {
-            Some(_) => format!("{since} ago"),
-            None => format!("for {since}"),
-        });
-        let facts: Vec<_> = facts(it).into_iter().chain(when.as_deref()).collect();
-        format!("! {}\n    {}\n", facts.join("  "), it.command)
-    };
-    let text: String = problems.iter().map(text).collect();
-    if text.is_empty() { text } else { format!("\n{text}") }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn problems_are_never_truncated() {
-        let problem = Problem {
-            what: "2 agents are unreachable".into(),
-            detail: Some("a17 and a18".into()),
-            since: Some(now() - 360.0),
-            command: "mesos agents state:unreachable".into(),
-            ..Problem::default()
-        };
-        let text =
-            "\n! 2 agents are unreachable  a17 and a18  for 6 min\n    mesos agents state:unreachable\n";
-        assert_eq!(list(&[problem]), text);
-        assert_eq!(list(&[]), "");
-    }
 
     #[test]
     fn problem_is_reported_when_it_appears_and_resolves() {

@@ -203,7 +203,10 @@ impl Task {
     }
 
     pub(crate) fn has_ended(&self) -> bool {
-        !matches!(self.state.as_str(), "staging" | "starting" | "running" | "killing" | "unreachable")
+        !matches!(
+            self.state.as_str(),
+            "staging" | "starting" | "running" | "killing" | "disconnected" | "unreachable"
+        )
     }
 
     /// Returns a cluster-wide unique key. Task IDs are unique only within a framework.

@@ -7,3 +7,4 @@ mod restore;
 mod waits;
 
 mod identity;
+mod status;

@@ -217,6 +217,12 @@ fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::
     if started.version.as_deref().is_some_and(|ours| app.spec.version.as_str() > ours) {
         return Err(CommandError::Conflict(format!("{name}: superseded by another deployment")).into());
     }
+    if started.version.is_none() && !super::list::row(services, app.id())?.disconnected_agents.is_empty() {
+        let why = format!(
+            "{name}: the agent of an instance does not respond; run `mesos why app:{name}` for details"
+        );
+        return Err(CommandError::Conflict(why).into());
+    }
     let running: Vec<_> = app.tasks().iter().filter(|task| is_running(task)).collect();
     let n_running = running.len();
     if n_running < app.spec.instances {

@@ -21,7 +21,7 @@ pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow
     let row = row(services, app.id())?;
     let Versions { versions } = services.get_json(&format!("{}/versions", path_of(app.id())))?;
     print(&facts(&app, &row));
-    let tasks: Vec<_> = app.tasks().iter().map(instance).collect();
+    let tasks: Vec<_> = app.tasks().iter().map(|task| instance(task, &row)).collect();
     if !tasks.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "VERSION", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&tasks)));
@@ -42,10 +42,7 @@ fn facts(app: &App, row: &AppRow) -> String {
     let mut facts = vec![
         ("app", app.id().to_owned()),
         ("state", row.state.clone()),
-        (
-            "running",
-            format!("{} of {}", number(app.status.tasks_running as f64), number(app.spec.instances as f64)),
-        ),
+        ("running", format!("{} of {}", number(row.running as f64), number(app.spec.instances as f64))),
         ("runs", row.runs.clone()),
         ("per instance", format!("cpus {}, {}", number(app.spec.cpus), megabytes(app.spec.mem))),
     ];
@@ -56,7 +53,7 @@ fn facts(app: &App, row: &AppRow) -> String {
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)
 }
 
-fn instance(task: &Task) -> Vec<String> {
+fn instance(task: &Task, app: &AppRow) -> Vec<String> {
     let state = task.state.trim_start_matches("TASK_").to_ascii_lowercase();
     let is_unhealthy = task.health_check_results.first().is_some_and(|result| !result.alive);
     let ports: Vec<_> = task.ports.iter().map(u16::to_string).collect();
@@ -64,6 +61,12 @@ fn instance(task: &Task) -> Vec<String> {
         if ports.is_empty() { task.host.clone() } else { format!("{}:{}", task.host, ports.join(",")) };
     let since = task.started_at.as_deref().or(task.staged_at.as_deref());
     let age = since.and_then(seconds_of).map_or("–".to_owned(), |at| span(now() - at));
-    let state = if is_unhealthy { "unhealthy".to_owned() } else { state };
+    let state = if app.disconnected_agents.contains(&task.slave_id) {
+        "disconnected".to_owned()
+    } else if is_unhealthy {
+        "unhealthy".to_owned()
+    } else {
+        state
+    };
     vec![state, age, address, task.version.clone().unwrap_or_default(), task.id.clone()]
 }

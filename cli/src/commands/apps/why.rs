@@ -2,15 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use mesos_api::problems::Workload;
 use mesos_api::views::why::WhyResponse;
-use mesos_services::responses::{Deployment, Info, Offer, Queue, QueueItem, TaskFailure};
+use mesos_services::responses::{
+    Deployment, Info, Offer, PodState, PodStatus, Queue, QueueItem, TaskFailure,
+};
 use mesos_services::{definition, seconds_of};
 use serde_json::{Value, json};
 
-use super::api::{App, Services};
+use super::api::{App, Services, path_of_pod};
+use super::list::row;
 use crate::client::with_query;
 use crate::commands::why::full_text;
-use crate::output::{Rows, counted, now, number, span};
+use crate::output::{Rows, counted, now, number, span, wrapped};
+use crate::problems::{conditions_of, describe};
 
 /// The explanation of why an app is waiting.
 pub(crate) struct AppExplanation {
@@ -28,8 +33,13 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
     let queue: Queue = services.get_json("/queue?embed=lastUnusedOffers")?;
     let item = item(&queue, app.id());
     let short = answer(services, &app, item)?;
-    let mut document = json!({ "app": app.json, "queue": item });
+    // With --service, the masters may be out of reach.
+    let problems = conditions_of(&services.client, &Workload::App(app.id().to_owned())).unwrap_or_default();
+    let mut document = json!({ "app": app.json, "queue": item, "problems": problems });
     let mut text = format!("{short}\n");
+    if !problems.is_empty() {
+        text.push_str(&format!("\n{}", wrapped(&describe(&services.client, &problems, false))));
+    }
     // Offers are irrelevant during a launch backoff, or if nothing is queued.
     if let Some(item) = item.filter(|item| item.delay.overdue) {
         let reasons = reasons(item);
@@ -47,6 +57,13 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
         }
     }
     Ok(AppExplanation { text, short: format!("{short}\n"), document })
+}
+
+/// Describes a pod in one sentence.
+pub(crate) fn pod_state(services: &Services, id: &str) -> anyhow::Result<String> {
+    let pod: PodStatus = services.get_json(&format!("{}::status", path_of_pod(id)))?;
+    let n_stable = pod.instances.iter().filter(|it| it.status == PodState::Stable).count();
+    Ok(format!("Pod {id} has {n_stable} of {} instances up.", pod.desired_instances()))
 }
 
 /// Returns the main reason an app is waiting, if it is in the launch queue.
@@ -88,6 +105,10 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
             Some(failed) => format!("{name} starts {missing} in {}. {failed}", span(wait)),
             None => format!("{name} starts {missing} in {}.", span(wait)),
         });
+    }
+    let is_unreachable = app.tasks().iter().any(|task| task.state == "TASK_UNREACHABLE") && running < wanted;
+    if is_unreachable || !row(services, name)?.disconnected_agents.is_empty() {
+        return Ok(format!("{name} has instances in an unknown state, because their agents do not respond."));
     }
     let unhealthy = app.status.tasks_unhealthy as f64;
     if unhealthy > 0.0 {

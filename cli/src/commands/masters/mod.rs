@@ -320,6 +320,39 @@ fn group(masters: &[HostPort]) -> anyhow::Result<Group> {
     parsed(&response).context("the response is not a list of masters")
 }
 
+/// If `error` says that no master leads, returns an error that names the masters that the quorum lacks.
+pub(crate) fn explain_no_leader(client: &crate::client::Client, error: anyhow::Error) -> anyhow::Error {
+    if !matches!(error.downcast_ref(), Some(mesos_client::Error::NoLeader(_))) {
+        return error;
+    }
+    let Ok(group) = group(client.masters()) else { return CommandError::NoLeader(error.to_string()).into() };
+    let voters: Vec<_> = group.masters.iter().filter(|it| it.voter).collect();
+    let responds = |member: &Member| {
+        member.master.parse::<HostPort>().is_ok_and(|at| crate::http::send(&at, "GET", "/health", "").is_ok())
+    };
+    // In parallel, because each dead machine takes a timeout.
+    let silent: Vec<_> = std::thread::scope(|scope| {
+        let probes: Vec<_> = voters.iter().map(|&it| (it, scope.spawn(move || responds(it)))).collect();
+        probes
+            .into_iter()
+            .filter_map(|(it, probe)| (!probe.join().unwrap_or(false)).then_some(it.master.as_str()))
+            .collect()
+    });
+    let (n_voters, n_up) = (voters.len(), voters.len() - silent.len());
+    let quorum = n_voters / 2 + 1;
+    CommandError::NoLeader(match &group.waits {
+        Some(reason) => format!("there is no quorum yet: {reason}"),
+        None if n_up < quorum => {
+            format!(
+                "there is no quorum: {n_up} of {n_voters} masters respond, and {quorum} are needed; start {}",
+                silent.join(", ")
+            )
+        }
+        None => format!("{error}; a quorum of masters responds, so check the network between them"),
+    })
+    .into()
+}
+
 fn list(masters: &[HostPort]) -> anyhow::Result<ExitCode> {
     let mut n_answers = 0;
     let group = retry(

@@ -1,15 +1,18 @@
 //! `mesos why`: explains why a framework, role or agent gets no offers, and suggests fixes.
 
 mod task;
+mod workload;
 
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
+use mesos_api::problems::Workload;
 use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::apps::SchedulerFlags;
-use crate::commands::apps::why::explain;
+use crate::commands::apps::why::{explain, pod_state};
+use crate::commands::jobs::job_state;
 use crate::error::CommandError;
 use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
@@ -20,13 +23,14 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
   mesos why role:eng               why role eng gets no offers
   mesos why a31                    why agent a31 is not used
   mesos why app:/web               why an app has fewer instances than it should have
+  mesos why job:report             why a job failed or is overdue
   mesos why backup                 why that task failed; task:backup if a framework has its name
   mesos why spark -w               print the explanation whenever it changes, until Ctrl-C
   mesos why 'cpus:64;mem:1024'     whether any agent has room for such a task
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
-    /// A framework, role:NAME, app:NAME, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
+    /// A framework, role:NAME, app:NAME, pod:NAME, job:NAME, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
     #[arg(value_name = "SUBJECT")]
     of: String,
     /// Consider only this agent.
@@ -50,20 +54,34 @@ pub(crate) fn why(client: &Client, of: &str) -> anyhow::Result<WhyResponse> {
 }
 
 pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
-    if let Some(agent) =
-        flags.on.as_ref().filter(|_| flags.of.starts_with("app:") || flags.of.starts_with("task:"))
+    if let Some(agent) = flags
+        .on
+        .as_ref()
+        .filter(|_| ["app:", "pod:", "job:", "task:"].iter().any(|it| flags.of.starts_with(it)))
     {
-        return Err(
-            CommandError::Usage(format!("the agent `{agent}` has no effect for an app or a task")).into()
-        );
+        return Err(CommandError::Usage(format!(
+            "the agent `{agent}` has no effect for an app, a job or a task"
+        ))
+        .into());
     }
     let client = flags.cluster.client()?;
     let asked =
         with_query("/views/why", &[("of", &flags.of), ("on", flags.on.as_deref().unwrap_or_default())]);
+    let absolute = |name: &str| format!("/{}", name.trim_matches('/'));
     // Returns the full text and a one-line summary.
     let ask = || -> anyhow::Result<(String, String)> {
         if let Some(app) = flags.of.strip_prefix("app:") {
-            let why = explain(&flags.at.of(client.clone()), app)?;
+            let why = match explain(&flags.at.of(client.clone()), app) {
+                Ok(why) => why,
+                Err(error) => {
+                    return workload::explain(
+                        &client,
+                        &Workload::App(absolute(app)),
+                        Err(error),
+                        flags.output.is_some(),
+                    );
+                }
+            };
             let document = format!("{}\n", why.document);
             return Ok(if flags.output.is_some() {
                 (document.clone(), document)
@@ -72,6 +90,19 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
             });
         }
         let is_json = flags.output.is_some();
+        if let Some(name) = flags.of.strip_prefix("job:") {
+            return workload::explain(
+                &client,
+                &Workload::Job(name.to_owned()),
+                job_state(&client, name),
+                is_json,
+            );
+        }
+        if let Some(name) = flags.of.strip_prefix("pod:") {
+            let id = absolute(name);
+            let state = pod_state(&flags.at.of(client.clone()), &id);
+            return workload::explain(&client, &Workload::Pod(id), state, is_json);
+        }
         if let Some(name) = flags.of.strip_prefix("task:") {
             let none =
                 || CommandError::NotFound(format!("no task is named `{name}`; `mesos tasks` lists them"));

@@ -4,13 +4,9 @@ use mesos_api::views::{Page, TaskRow};
 use serde_json::json;
 
 use crate::client::{Client, with_query};
-use crate::lists::{TASKS, age, fields};
+use crate::lists::{TASKS, age};
 use crate::output::{shell_word, wrapped};
-use crate::task_io::{Sandbox, read_tail};
-
-const LAST_LINES: usize = 5;
-/// In characters. Longer lines are truncated.
-const MAX_LINE: usize = 300;
+use crate::problems::stderr_tail;
 
 /// Returns the full text and a one-line summary, or `None` if no task has this name or ID.
 pub(crate) fn explain(
@@ -33,7 +29,7 @@ pub(crate) fn explain(
         part(": ", task.reason.as_deref())
     );
     // Show the reason even if the agent is unreachable or the user may not read the sandbox.
-    let stderr = last_lines(client, &task).unwrap_or_default();
+    let stderr = stderr_tail(client, &task).unwrap_or_default();
     if is_json {
         let document =
             json!({ "about": "task", "name": name, "answer": answer, "task": task, "stderr": stderr });
@@ -64,13 +60,4 @@ fn find(client: &Client, name: &str) -> anyhow::Result<Option<TaskRow<'static>>>
         }
     }
     Ok(None)
-}
-
-fn last_lines(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<Vec<String>> {
-    let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();
-    let printable = |line: &str| line.chars().filter(|c| !c.is_control()).take(MAX_LINE).collect();
-    let mut lines: Vec<String> =
-        String::from_utf8_lossy(&end).lines().rev().take(LAST_LINES).map(printable).collect();
-    lines.reverse();
-    Ok(lines)
 }
