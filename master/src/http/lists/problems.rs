@@ -342,7 +342,7 @@ fn held_offers(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         link: "#/offers".to_owned(),
         see: "Offers",
         command: "mesos offers".to_owned(),
-        ..Problem::default()
+        ..Problem::new(Kind::OffersHeld)
     })
 }
 

@@ -53,6 +53,7 @@ kinds! {
         TasksFailed: "tasks_failed", "tasks-of-a-framework-failed";
         FrameworkDisconnected: "framework_disconnected", "a-framework-is-disconnected";
         NoOffers: "no_offers", "a-framework-gets-no-offers";
+        OffersHeld: "offers_held", "a-framework-does-not-answer-its-offers";
         UnderGuarantee: "under_guarantee", "a-role-is-under-its-guarantee";
         SchedulerAbsent: "scheduler_absent", "a-scheduler-is-absent";
         ReportTruncated: "report_truncated", "a-scheduler-has-more-problems-than-are-listed";
