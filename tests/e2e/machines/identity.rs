@@ -134,6 +134,7 @@ fn an_agent_keeps_its_id_and_volumes_on_a_changed_machine() {
     it.boot(1, 100);
     let report = wait_for_problem(&it.masters(), "The reservations on a1 no longer fit");
     assert!(report.contains("mem:28 for the role marathon"), "{report}");
+    eventually(SOON, "`why` has the cause", || it.run(&["why", "app:/db"]).contains("no longer fit"));
     it.power_off();
     it.boot(2, 508);
     let task = wait_for_database(it.port, it.dir.path(), 2);
@@ -178,17 +179,16 @@ fn a_copy_of_a_live_agent_is_reported() {
 fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
     let mut it = Fixture::start();
     it.run(&["agents", "drain", "a1", "--yes"]);
-    wait_for_problem(&it.masters(), "/db");
     let output = it.run(&["agents", "gone", "a1", "--yes"]);
     assert!(output.contains("persistent volumes is lost: db#data#"), "{output}");
     assert!(it.agent.wait(SOON).success());
     it.boot(2, 512);
     eventually(SOON, "the app has a new instance", || database_task(it.port)["host"] == "a2");
     wait_for_database(it.port, it.dir.path(), 1);
+    wait_for_problem(&it.masters(), "/db lost its data on a1");
+    assert!(it.run(&["why", "app:/db"]).contains("lost its data on a1"));
+    it.run(&["apps", "restart", "/db", "--yes"]);
     wait_for_no_problems(&it.masters());
-    for command in [&["status"][..], &["why", "app:/db"]] {
-        eventually(SOON, "the loss is reported", || it.run(command).contains("lost its data on a1"));
-    }
     let volumes = fs::read_dir(it.dir.path().join("agent/volumes/roles/marathon")).expect("a directory");
     assert_eq!(volumes.count(), 2, "the old volume is not destroyed");
 }

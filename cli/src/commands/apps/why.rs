@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesos_api::problems::Workload;
+use mesos_api::views::Page;
 use mesos_api::views::why::WhyResponse;
 use mesos_services::responses::{
     Deployment, Info, Offer, PodState, PodStatus, Queue, QueueItem, TaskFailure,
@@ -15,7 +16,7 @@ use super::list::row;
 use crate::client::with_query;
 use crate::commands::why::full_text;
 use crate::output::{Rows, counted, now, number, span, wrapped};
-use crate::problems::{conditions_of, describe};
+use crate::problems::{Problem, conditions_of, describe};
 
 /// The explanation of why an app is waiting.
 pub(crate) struct AppExplanation {
@@ -34,7 +35,9 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
     let item = item(&queue, app.id());
     let short = answer(services, &app, item)?;
     // With --service, the masters may be out of reach.
-    let problems = conditions_of(&services.client, &Workload::App(app.id().to_owned())).unwrap_or_default();
+    let mut problems =
+        conditions_of(&services.client, &Workload::App(app.id().to_owned())).unwrap_or_default();
+    problems.extend(reservation_shortfalls(services, &app).unwrap_or_default());
     let mut document = json!({ "app": app.json, "queue": item, "problems": problems });
     let mut text = format!("{short}\n");
     if !problems.is_empty() {
@@ -57,6 +60,18 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
         }
     }
     Ok(AppExplanation { text, short: format!("{short}\n"), document })
+}
+
+/// Returns the reservations that no longer fit on the agents where the app's stopped instances have volumes.
+fn reservation_shortfalls(services: &Services, app: &App) -> anyhow::Result<Vec<Problem>> {
+    let stopped = app.status.tasks.iter().flatten().filter(|task| task.staged_at.is_none());
+    let links: Vec<_> = stopped.map(|task| format!("#/agents/{}", task.slave_id)).collect();
+    if links.is_empty() {
+        return Ok(Vec::new());
+    }
+    let query = with_query("/views/problems", &[("filter", "kind:=reservation_shortfall")]);
+    let page: Page<Problem> = services.client.get_json(&query)?;
+    Ok(page.rows.into_iter().filter(|problem| links.iter().any(|link| *link == problem.link)).collect())
 }
 
 /// Describes a pod in one sentence.
@@ -167,7 +182,10 @@ fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer
         "UnfulfilledConstraint" => {
             return ("its constraints exclude them".to_owned(), json!(app)["constraints"].to_string());
         }
-        "UnfulfilledRole" | "NoCorrespondingReservationFound" => {
+        "NoCorrespondingReservationFound" => {
+            return ("they do not offer its volumes".to_owned(), String::new());
+        }
+        "UnfulfilledRole" => {
             return ("their resources are for other roles".to_owned(), String::new());
         }
         "AgentMaintenance" => return ("they are scheduled for maintenance".to_owned(), String::new()),
