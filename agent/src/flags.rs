@@ -127,10 +127,14 @@ pub struct Flags {
     /// How long to keep the directories of terminated executors.
     #[arg(long, default_value = "1weeks")]
     pub gc_delay: Duration,
-    /// Fraction of the disk to keep free, from 0 to 1. The fuller the disk, the earlier directories are
-    /// garbage collected.
+    /// Fraction of the disk's bytes and inodes to keep free, from 0 to 1. The fuller the disk, the earlier
+    /// directories are garbage collected.
     #[arg(long, default_value_t = 0.1)]
     pub gc_disk_headroom: f64,
+    /// Maximum number of directories that wait for --gc_delay; beyond it, the oldest are deleted. A task leaves up
+    /// to five. This bounds the agent's memory.
+    #[arg(long, default_value_t = 100_000)]
+    pub gc_max_directories: usize,
     /// Delete a nested container's sandbox --gc_delay after it terminates, even if its executor is still
     /// running.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]

@@ -31,6 +31,7 @@
 
 mod actor;
 mod flags;
+mod health;
 mod http;
 mod peer;
 pub mod programs;

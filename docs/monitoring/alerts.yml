@@ -57,6 +57,14 @@ groups:
           summary: The disk of the agent {{ $labels.instance }} is full or broken. New tasks fail there.
           description: "`curl {{ $labels.instance }}/health` has the error."
 
+      - alert: MesosAgentsUnhealthy
+        expr: master_slaves_unhealthy > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} agents get no tasks, because their disks or launches fail."
+          description: "`mesos status` names the agents and their faults."
+
       - alert: MesosContainersDoNotStart
         expr: increase(slave_container_launch_errors[15m]) > 5
         labels: {severity: warning}

@@ -1,89 +1,13 @@
-//! Agent faults with real daemons: a full disk, a killed agent, stopped executors.
+//! Agent faults with real daemons: a killed agent, stopped executors.
 
-use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use mesos_testkit::framework::Framework;
-use mesos_testkit::{
-    Cluster, Daemon, SOON, eventually, get, get_json, processes_with, signal, sleepers, unique_sleep,
-};
+use mesos_testkit::{Cluster, Daemon, SOON, eventually, processes_with, signal, sleepers, unique_sleep};
 
 fn parent(pid: u32) -> u32 {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
     stat.rsplit(')').next().and_then(|rest| rest.split(' ').nth(2)?.parse().ok()).expect("a parent")
-}
-
-fn agent_port(cluster: &Cluster) -> u16 {
-    let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64();
-    u16::try_from(port.expect("it is registered")).expect("a port")
-}
-
-/// A tmpfs of a few megabytes. Unmounted on drop.
-struct SmallDisk(PathBuf);
-
-impl SmallDisk {
-    fn mount(at: &Path) -> SmallDisk {
-        std::fs::create_dir_all(at).expect("a directory");
-        let mount = Command::new("mount").args(["-t", "tmpfs", "-o", "size=4m", "tmpfs"]).arg(at).status();
-        assert!(mount.expect("mount runs").success(), "cannot mount a tmpfs on {}", at.display());
-        SmallDisk(at.to_owned())
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
-    }
-}
-
-#[test]
-#[ignore = "needs root: cargo xtask privileged"]
-fn a_full_disk_fails_only_the_task_that_needs_it() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let _disk = SmallDisk::mount(&dir.path().join("agent"));
-    let mut cluster = Cluster::start_in(dir);
-    let port = agent_port(&cluster);
-    let cannot_checkpoint =
-        || get_json(port, "/metrics/snapshot")["slave/cannot_checkpoint"].as_f64() == Some(1.0);
-    let framework = Framework::start(cluster.port);
-    let (ends, stays) = (unique_sleep(), unique_sleep());
-    framework.launch("ends", &ends);
-    framework.launch("stays", &stays);
-    framework.until("stays", "TASK_RUNNING");
-    framework.until("ends", "TASK_RUNNING");
-    assert_eq!(get(port, "/health").expect("an answer").0, 200);
-    assert!(!cannot_checkpoint());
-
-    let fills = unique_sleep();
-    framework.launch("fills", &format!("cat /dev/zero > zeros; touch full; {fills}"));
-    framework.until("fills", "TASK_RUNNING");
-    let sandboxes = cluster.dir.path().join("agent/slaves");
-    let zeros = || {
-        let found = Command::new("find").arg(&sandboxes).args(["-name", "zeros", "-size", "+1M"]).output();
-        String::from_utf8(found.expect("find runs").stdout).expect("a path").lines().next().map(PathBuf::from)
-    };
-    eventually(SOON, "the disk is full", || !sleepers(&fills).is_empty());
-    framework.launch("needs it", "true");
-    let dropped = framework.until("needs it", "TASK_DROPPED");
-    assert!(dropped.message().contains("No space left on device"), "{dropped:?}");
-    eventually(SOON, "the agent says that it cannot checkpoint", || {
-        let health = get(port, "/health").expect("an answer");
-        health.0 == 503 && health.1.contains("No space left on device") && cannot_checkpoint()
-    });
-    // Other tasks can still send terminal updates.
-    framework.kill("ends");
-    framework.until("ends", "TASK_KILLED");
-    assert!(get(port, "/health").expect("an answer").0 == 503, "the disk is still full");
-
-    std::fs::remove_file(zeros().expect("it fills the disk")).expect("removed");
-    eventually(SOON, "the agent can checkpoint", || {
-        get(port, "/health").expect("an answer").0 == 200 && !cannot_checkpoint()
-    });
-    framework.launch("comes later", "true");
-    framework.until("comes later", "TASK_FINISHED");
-    assert!(cluster.agent.is_running());
-    assert_eq!(sleepers(&stays).len(), 1, "the other task still runs");
-    assert_eq!(framework.states("stays"), ["TASK_STARTING", "TASK_RUNNING"]);
 }
 
 /// Kills a process's TCP connections to a port. Returns `None` if the kernel does not support that.

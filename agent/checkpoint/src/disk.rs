@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use libprocess::Time;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{Mode, OFlags, fcntl_setfl};
 
-use super::{CheckpointError, Layout, Write};
+use super::{CheckpointError, DiskSpace, Layout, Write};
 
 /// Size of the probe write: roughly what a task launch writes.
 const PROBE_BYTES: usize = 64 << 10;
@@ -52,7 +52,7 @@ pub trait Disk: Send + Sync + 'static {
         None
     }
 
-    /// Checks with a test write that `directory` is writable.
+    /// Checks with a test write that `directory` is writable, or could be created.
     ///
     /// # Errors
     ///
@@ -66,7 +66,12 @@ pub trait Disk: Send + Sync + 'static {
     /// Fails on an I/O error, or if a symlink redirects the path.
     fn remove(&self, directory: &Path) -> io::Result<()>;
 
-    /// Returns the fraction of the disk in use, from 0 to 1, if known.
+    /// Measures the file system that contains `directory`, or would contain it. Returns `None` if it is unknown.
+    fn space(&self, _directory: &Path) -> Option<DiskSpace> {
+        None
+    }
+
+    /// Returns the [usage](DiskSpace::usage) of the work directory's file system, if known.
     fn usage(&self) -> Option<f64>;
 }
 
@@ -134,9 +139,10 @@ impl Disk for FileSystem {
     }
 
     fn probe(&self, directory: &Path) -> Result<(), CheckpointError> {
-        let written = fs::create_dir_all(directory)
-            .and_then(|()| tempfile::tempfile_in(directory))
-            .and_then(|mut file| file.write_all(&[0; PROBE_BYTES]));
+        let written = tempfile::tempfile_in(nearest_existing(directory)).and_then(|mut file| {
+            write_direct(&mut file)?;
+            file.write_all(&[0; PROBE_BYTES])
+        });
         written.map_err(|source| CheckpointError::Write { path: directory.to_owned(), source })
     }
 
@@ -164,10 +170,33 @@ impl Disk for FileSystem {
         }
     }
 
+    fn space(&self, directory: &Path) -> Option<DiskSpace> {
+        DiskSpace::of(nearest_existing(directory))
+    }
+
     fn usage(&self) -> Option<f64> {
-        let stat = nix::sys::statvfs::statvfs(&self.directory).ok()?;
-        let blocks = stat.blocks() as f64;
-        (blocks > 0.0).then(|| 1.0 - stat.blocks_available() as f64 / blocks)
+        DiskSpace::of(&self.directory).map(DiskSpace::usage)
+    }
+}
+
+/// Returns `path`, or its nearest ancestor that exists.
+fn nearest_existing(path: &Path) -> &Path {
+    path.ancestors().find(|it| it.symlink_metadata().is_ok()).unwrap_or(path)
+}
+
+/// Writes one block with `O_DIRECT`, if the file system supports that, because the page cache hides a device that hangs
+/// or fails. Unlike fsync, a direct write does not wait for the data of other processes. See open(2).
+fn write_direct(file: &mut fs::File) -> io::Result<()> {
+    #[repr(align(4096))]
+    struct Block([u8; 4096]);
+
+    if fcntl_setfl(&*file, OFlags::DIRECT).is_err() {
+        return Ok(());
+    }
+    match file.write_all(&Block([0; 4096]).0) {
+        // EINVAL means that the file system needs a larger alignment.
+        Err(error) if error.kind() != io::ErrorKind::InvalidInput => Err(error),
+        _ => Ok(fcntl_setfl(&*file, OFlags::empty())?),
     }
 }
 

@@ -91,20 +91,27 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
+/// Moves `path` to `to`, from where it will be deleted. The move needs space, so on a full disk `path` is deleted in place.
 pub(super) fn rename(path: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(parent(to))?;
-    match fs::rename(path, to) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        renamed => renamed,
+    use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
+    let moved = fs::create_dir_all(parent(to)).and_then(|()| fs::rename(path, to));
+    let gone = moved.or_else(|error| match error.kind() {
+        StorageFull | QuotaExceeded if path.symlink_metadata()?.is_dir() => fs::remove_dir_all(path),
+        StorageFull | QuotaExceeded => fs::remove_file(path),
+        _ => Err(error),
+    });
+    match gone {
+        Err(error) if error.kind() == NotFound && path.symlink_metadata().is_err() => Ok(()),
+        gone => gone,
     }
 }
 
 pub(super) fn empty(path: &Path, into: &Path) -> io::Result<()> {
-    fs::create_dir_all(into)?;
+    fs::create_dir_all(path)?;
     for entry in fs::read_dir(path)? {
         let entry = entry?;
         if !into.starts_with(entry.path()) {
-            fs::rename(entry.path(), into.join(entry.file_name()))?;
+            rename(&entry.path(), &into.join(entry.file_name()))?;
         }
     }
     Ok(())

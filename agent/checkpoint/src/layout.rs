@@ -80,6 +80,16 @@ impl Layout {
         self.work_dir.join("slaves").join(&agent.value)
     }
 
+    /// The parent of all [`Layout::framework`] directories.
+    pub fn frameworks(&self, agent: &AgentId) -> PathBuf {
+        self.agent(agent).join("frameworks")
+    }
+
+    /// The sandbox of the container with which an agent tests that launches work.
+    pub fn test_sandbox(&self, agent: &AgentId) -> PathBuf {
+        self.agent(agent).join("test-launch")
+    }
+
     /// The checkpoints of one agent id.
     pub fn agent_meta(&self, agent: &AgentId) -> PathBuf {
         self.meta().join("slaves").join(&agent.value)

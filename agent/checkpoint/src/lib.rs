@@ -7,6 +7,7 @@ mod disk;
 mod files;
 pub mod journal;
 mod layout;
+mod space;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -16,6 +17,7 @@ use prost::Message;
 pub use self::disk::{Disk, FileSystem};
 use self::files::{append, empty, fsync_ancestors, link, parent, remove, rename, replace};
 pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
+pub use self::space::{Capacity, DiskSpace};
 
 /// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger
 /// length prefix indicates corruption.
@@ -102,7 +104,7 @@ pub enum Write {
         /// The directory. Missing parents are created too.
         path: PathBuf,
     },
-    /// Renames a directory, if it exists.
+    /// Renames a directory that is to be deleted, if it exists. On a full disk, deletes it instead.
     Rename {
         /// The directory.
         path: PathBuf,
@@ -110,7 +112,7 @@ pub enum Write {
         to: PathBuf,
     },
     /// Moves a directory's contents to another directory on the same file system, which may be a
-    /// subdirectory.
+    /// subdirectory. On a full disk, deletes them instead.
     Empty {
         /// The directory to empty. It is not removed.
         path: PathBuf,

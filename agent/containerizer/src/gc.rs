@@ -1,4 +1,5 @@
-//! Removes directories that are no longer needed: after `--gc_delay`, or earlier if the disk fills up.
+//! Removes directories that are no longer needed: after `--gc_delay`, or earlier if the disk runs out of bytes or
+//! inodes, or more than `--gc_max_directories` are waiting.
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -27,17 +28,23 @@ fn plausible_age(mtime: Time, wall_time: Time, delay: Duration) -> Duration {
 }
 
 /// The scheduled removals with their deadlines, and the removals in progress.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Schedule {
+    /// Beyond this many entries, the earliest are due immediately.
+    capacity: usize,
     /// A hash map, because these paths are long and slow to compare.
-    due: HashMap<PathBuf, Time>,
+    due: HashMap<Arc<Path>, Time>,
     /// The same entries, sorted by time.
-    order: BTreeSet<(Time, PathBuf)>,
+    order: BTreeSet<(Time, Arc<Path>)>,
     removing: BTreeSet<PathBuf>,
 }
 
 impl Schedule {
-    fn add(&mut self, path: PathBuf, due: Time) {
+    fn new(capacity: usize) -> Schedule {
+        Schedule { capacity, due: HashMap::new(), order: BTreeSet::new(), removing: BTreeSet::new() }
+    }
+
+    fn add(&mut self, path: Arc<Path>, due: Time) {
         self.forget(&path);
         self.order.insert((due, path.clone()));
         self.due.insert(path, due);
@@ -70,8 +77,9 @@ impl Schedule {
         }
         let is_apart =
             |path: &Path| self.removing.iter().all(|it| !it.starts_with(path) && !path.starts_with(it));
-        let mut due = self.order.iter().take_while(|(due, _)| *due <= until);
-        let path = due.find(|(_, path)| is_apart(path))?.1.clone();
+        let excess = self.order.len().saturating_sub(self.capacity);
+        let due = self.order.iter().enumerate().take_while(|(n, (due, _))| *n < excess || *due <= until);
+        let path = due.map(|(_, (_, path))| &**path).find(|path| is_apart(path))?.to_owned();
         self.take(&path);
         Some(path)
     }
@@ -107,12 +115,13 @@ impl GarbageCollector {
     /// Creates a collector that deletes scheduled directories after `delay`, and calls `removed` for each.
     ///
     /// Every `watch_interval` it lowers the maximum age to `delay * (1 - headroom - disk usage)`, where `headroom` and
-    /// the usage are fractions from 0 to 1.
+    /// the usage are fractions from 0 to 1. If more than `capacity` directories are scheduled, it deletes the oldest.
     pub fn new(
         disk: Arc<dyn Disk>,
         delay: Duration,
         headroom: f64,
         watch_interval: Duration,
+        capacity: usize,
         removed: Deferred<PathBuf>,
     ) -> GarbageCollector {
         GarbageCollector {
@@ -121,7 +130,7 @@ impl GarbageCollector {
             headroom,
             watch_interval,
             removed,
-            schedule: Schedule::default(),
+            schedule: Schedule::new(capacity),
             early_until: Time::default(),
             timer: None,
             waiting: Vec::new(),
@@ -129,16 +138,20 @@ impl GarbageCollector {
     }
 
     /// Schedules the removal of directories after the delay.
-    pub fn schedule(&mut self, paths: Vec<PathBuf>, ctx: &mut Context<Self>) {
+    pub fn schedule(&mut self, paths: Vec<impl Into<Arc<Path>>>, ctx: &mut Context<Self>) {
         self.schedule_since(paths.into_iter().map(|path| (path, None)).collect(), ctx);
     }
 
     /// Schedules removals with the delay counted from the given wall-clock time, or from now for `None`.
-    pub fn schedule_since(&mut self, paths: Vec<(PathBuf, Option<Time>)>, ctx: &mut Context<Self>) {
+    pub fn schedule_since(
+        &mut self,
+        paths: Vec<(impl Into<Arc<Path>>, Option<Time>)>,
+        ctx: &mut Context<Self>,
+    ) {
         let (now, wall_time) = (ctx.now(), ctx.wall_time());
         for (path, since) in paths {
             let age = since.map_or(Duration::ZERO, |since| plausible_age(since, wall_time, self.delay));
-            self.schedule.add(path, now + self.delay - age);
+            self.schedule.add(path.into(), now + self.delay - age);
         }
         self.remove_due(ctx);
     }
@@ -216,16 +229,21 @@ impl GarbageCollector {
         }
     }
 
+    /// Removes the directories that are too old for the disk `usage`, a fraction from 0 to 1.
+    pub fn prune(&mut self, usage: f64, ctx: &mut Context<Self>) {
+        let age = max_age(self.delay, self.headroom, usage);
+        ctx.metrics().gauge(MAX_AGE).set(age.as_secs_f64());
+        self.early_until = ctx.now() + self.delay.saturating_sub(age);
+        self.remove_due(ctx);
+    }
+
     fn watch(&mut self, ctx: &mut Context<Self>) {
         ctx.delay(self.watch_interval, |collector, ctx| {
             let disk = collector.disk.clone();
             let usage = ctx.blocking(move || disk.usage());
             ctx.then(usage, |collector, usage, ctx| {
                 if let Ok(Some(usage)) = usage {
-                    let age = max_age(collector.delay, collector.headroom, usage);
-                    ctx.metrics().gauge(MAX_AGE).set(age.as_secs_f64());
-                    collector.early_until = ctx.now() + collector.delay.saturating_sub(age);
-                    collector.remove_due(ctx);
+                    collector.prune(usage, ctx);
                 }
                 collector.watch(ctx);
             });
@@ -270,10 +288,10 @@ mod tests {
 
     #[test]
     fn a_removal_can_be_cancelled_before_it_begins() {
-        let mut schedule = Schedule::default();
+        let mut schedule = Schedule::new(100);
         let at = Time::from_secs_f64;
         for (path, due) in [("/a", 1.0), ("/b", 1.0), ("/c", 2.0)] {
-            schedule.add(path.into(), at(due));
+            schedule.add(Path::new(path).into(), at(due));
         }
         assert!(schedule.cancel(&["/a".into()]).is_empty());
         assert_eq!(schedule.take_due(at(1.0)), Some("/b".into()));
@@ -287,10 +305,10 @@ mod tests {
 
     #[test]
     fn few_removals_run_at_once_and_none_within_another() {
-        let mut schedule = Schedule::default();
+        let mut schedule = Schedule::new(100);
         let at = Time::from_secs_f64;
         for path in ["/a", "/a/b", "/c", "/d", "/e", "/f"] {
-            schedule.add(path.into(), at(1.0));
+            schedule.add(Path::new(path).into(), at(1.0));
         }
         let taken: Vec<_> = std::iter::from_fn(|| schedule.take_due(at(1.0))).collect();
         assert_eq!(taken, ["/a", "/c", "/d", "/e"].map(PathBuf::from));
@@ -299,11 +317,22 @@ mod tests {
     }
 
     #[test]
-    fn scheduling_a_path_again_replaces_its_time() {
-        let mut schedule = Schedule::default();
+    fn the_oldest_directories_beyond_the_capacity_are_due_immediately() {
+        let mut schedule = Schedule::new(2);
         let at = Time::from_secs_f64;
-        schedule.add("/a".into(), at(1.0));
-        schedule.add("/a".into(), at(5.0));
+        for (path, due) in [("/a", 9.0), ("/b", 6.0), ("/c", 8.0), ("/d", 7.0)] {
+            schedule.add(Path::new(path).into(), at(due));
+        }
+        let taken: Vec<_> = std::iter::from_fn(|| schedule.take_due(at(1.0))).collect();
+        assert_eq!(taken, ["/b", "/d"].map(PathBuf::from));
+    }
+
+    #[test]
+    fn scheduling_a_path_again_replaces_its_time() {
+        let mut schedule = Schedule::new(100);
+        let at = Time::from_secs_f64;
+        schedule.add(Path::new("/a").into(), at(1.0));
+        schedule.add(Path::new("/a").into(), at(5.0));
         assert_eq!(schedule.next_after(at(0.0)), Some(at(5.0)));
         assert_eq!(schedule.take_due(at(4.0)), None);
         assert_eq!(schedule.take_due(at(5.0)), Some("/a".into()));
@@ -327,7 +356,7 @@ mod tests {
             .unwrap();
         // The interval is so long that the test never checks the disk's usage.
         let disk = Arc::new(FileSystem { directory: directory.path().into() });
-        let collector = GarbageCollector::new(disk, DAY, 0.0, 7 * DAY, removed);
+        let collector = GarbageCollector::new(disk, DAY, 0.0, 7 * DAY, 100, removed);
         let collector = node.spawn("gc", collector).unwrap();
         let begun = Some(node.clock().wall_time());
         node.clock().advance(DAY / 2);

@@ -64,6 +64,11 @@ pub trait Containerizer: Send + Sync + 'static {
     /// terminated.
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>);
 
+    /// Returns whether a container without an image can run the host's programs.
+    fn runs_processes(&self) -> bool {
+        false
+    }
+
     /// Recovers a container that a previous agent run launched. `report` is called as for `launch`. If the
     /// first process is gone, the container is reported as terminated.
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>);

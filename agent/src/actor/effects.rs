@@ -125,6 +125,7 @@ impl Agent {
         if let (ExecutorEvent::Registered { container_id, .. }, Some(helpers)) = (&tell.event, &self.helpers)
         {
             helpers.containerizer.has_started(container_id);
+            self.health.launch_succeeded();
         }
         match tell.address {
             ExecutorAddress::Process(to) => {
@@ -172,6 +173,9 @@ impl Agent {
                 }
                 if termination.reason == Some(mesos_api::v1::task_status::Reason::ContainerLaunchFailed) {
                     ctx.metrics().counter("slave/container_launch_errors").inc();
+                }
+                if self.workload.executor_of(&container_id).is_some_and(|executor| !executor.was_sent) {
+                    self.health.launch_failed();
                 }
                 if termination.status.is_none() {
                     // No process ran, perhaps because the disk is full.

@@ -1,7 +1,7 @@
 //! The agent's metrics.
 
 use libprocess::Context;
-use mesos_api::internal::StatusUpdate;
+use mesos_api::internal::{StatusUpdate, agent_condition};
 use mesos_api::resources::Resources;
 use mesos_api::v1::TaskState;
 use mesos_containerizer::machine::scalar_amount;
@@ -35,8 +35,13 @@ pub(super) fn install(ctx: &mut Context<Agent>) {
     ] {
         ctx.metrics().counter(&format!("slave/{name}"));
     }
-    for name in ["container_launch_errors", "recovery_errors", "executors_preempted", "executors_terminated"]
-    {
+    for name in [
+        "container_launch_errors",
+        "recovery_errors",
+        "executors_preempted",
+        "executors_terminated",
+        "test_launches",
+    ] {
         ctx.metrics().counter(&format!("slave/{name}"));
     }
     for (_, counter) in TERMINAL_COUNTERS {
@@ -46,6 +51,18 @@ pub(super) fn install(ctx: &mut Context<Agent>) {
     ctx.pull_gauge("slave/cannot_checkpoint", |agent: &Agent| {
         f64::from(agent.checkpoints.refusal().is_some())
     });
+    let conditions = [
+        ("disk_space", agent_condition::Type::DiskSpace),
+        ("disk_inodes", agent_condition::Type::DiskInodes),
+        ("disk_unwritable", agent_condition::Type::DiskUnwritable),
+        ("disk_hung", agent_condition::Type::DiskHung),
+        ("launches_failing", agent_condition::Type::LaunchesFailing),
+    ];
+    for (name, kind) in conditions {
+        ctx.pull_gauge(&format!("slave/conditions/{name}"), move |agent: &Agent| {
+            f64::from(agent.health.conditions().iter().any(|it| it.r#type() == kind))
+        });
+    }
     ctx.pull_gauge("slave/frameworks_active", |agent: &Agent| {
         agent.workload.frameworks().filter(|framework| framework.state == FrameworkState::Running).count()
             as f64

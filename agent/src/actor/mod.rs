@@ -6,6 +6,7 @@ mod executor_auth;
 mod from_executor;
 mod from_master;
 mod full_disk;
+mod health;
 mod identity;
 mod leader;
 mod metrics;
@@ -48,6 +49,7 @@ use self::oversubscription::Oversubscription;
 use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
 use crate::flags::{Flags, Security};
+use crate::health::Health;
 use crate::recovery::RecoveredState;
 use crate::resources::Machine;
 use crate::status_updates::StatusUpdateManager;
@@ -156,6 +158,9 @@ pub struct Agent {
     pub(crate) statistics: Limiter,
     journal: Journal<Agent>,
     pub(crate) checkpoints: Checkpoints,
+    pub(crate) health: Health,
+    /// Until this is set, the registration has told the master all there is to know about `health`.
+    was_ever_unhealthy: bool,
     boot_id: String,
     failure: Arc<OnceLock<String>>,
     #[expect(dead_code, reason = "held open to keep the lock")]
@@ -208,6 +213,8 @@ impl Agent {
             statistics: Limiter::new(2, Duration::from_secs(1)),
             journal: Journal::new(setup.host.disk),
             checkpoints: Checkpoints::default(),
+            health: Health::default(),
+            was_ever_unhealthy: false,
             boot_id: setup.host.boot_id,
             failure: setup.failure,
             lock: setup.host.lock,
@@ -329,6 +336,7 @@ impl Agent {
             *self.flags.gc_delay,
             self.flags.gc_disk_headroom,
             *self.flags.disk_watch_interval,
+            self.flags.gc_max_directories,
             removed,
         );
         let updates = StatusUpdateManager::new(forward, on_write_error, disk);
@@ -394,6 +402,7 @@ impl Process for Agent {
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);
+        self.check_health(ctx);
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {

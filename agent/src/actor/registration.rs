@@ -190,7 +190,7 @@ impl Agent {
                 version,
                 agent_capabilities: capabilities(),
                 last_registration: self.outdated_registration(),
-                conditions: Vec::new(),
+                conditions: self.health.conditions(),
                 resource_version_uuid,
             };
             ctx.send(&master, message);
@@ -198,6 +198,7 @@ impl Agent {
             self.launch_queued_tasks(ctx);
             let mut message = self.workload.reregistration();
             message.version = version;
+            message.conditions = self.health.conditions();
             message.last_registration = self.outdated_registration();
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
@@ -341,6 +342,7 @@ impl Agent {
             ..Default::default()
         };
         ctx.send(master, message);
+        self.report_health(ctx);
         self.send_operation_updates(ctx);
         self.retry_operations(ctx);
     }
@@ -366,6 +368,7 @@ impl Agent {
             return;
         }
         self.expect_ping(ctx);
+        self.report_health(ctx);
         if !message.connected {
             tracing::info!("the master considers this agent disconnected; registering again");
             self.disconnect(ctx);

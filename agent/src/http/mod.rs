@@ -43,7 +43,8 @@ pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
         gate.permissions(request.principal.clone()).answer(&request).into()
     });
     ctx.route_with("/flags", shown("The agent's configuration."), views::state::flags);
-    let health = help("200, or 503 with the reason while checkpoints cannot be written.").only(Method::GET);
+    let health = help("200, or 503 with the reason while the agent is unhealthy or cannot checkpoint.")
+        .only(Method::GET);
     ctx.route_with("/health", health, self::health);
     let containers = shown("The containers, with their status and usage.");
     ctx.route_with("/containers", containers, views::containers::containers);
@@ -57,11 +58,14 @@ pub(crate) fn install(gate: AuthPolicy, ctx: &mut Context<Agent>) {
 }
 
 fn health(agent: &mut Agent, _request: Request, _ctx: &mut Context<Agent>) -> Response {
-    match agent.checkpoints.refusal() {
-        None => Response::ok(),
-        Some(error) => {
-            let text = format!("The agent cannot checkpoint, and refuses tasks that need it: {error}");
-            Response::text(StatusCode::SERVICE_UNAVAILABLE, text)
-        }
+    let conditions = agent.health.conditions();
+    let mut lines: Vec<_> =
+        conditions.iter().map(|it| format!("The agent is unhealthy: {}", it.message)).collect();
+    if let Some(error) = agent.checkpoints.refusal() {
+        lines.push(format!("The agent cannot checkpoint, and refuses tasks that need it: {error}"));
     }
+    if lines.is_empty() {
+        return Response::ok();
+    }
+    Response::text(StatusCode::SERVICE_UNAVAILABLE, lines.join("\n"))
 }

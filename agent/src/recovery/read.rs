@@ -107,7 +107,9 @@ impl Reader<'_> {
         self.recovered.drained_since = self.disk.modified(&drain);
         self.may_be_torn = self.recovered.rebooted;
         let mut completed = Vec::new();
-        for name in self.names(&self.layout.agent_meta(&id).join("frameworks"))? {
+        let checkpointed = self.names(&self.layout.agent_meta(&id).join("frameworks"))?;
+        self.schedule_gc_of_other_frameworks(&id, &checkpointed);
+        for name in checkpointed {
             let framework_id = FrameworkId::from(name);
             match self.framework(&id, &framework_id)? {
                 Some((mut framework, ended)) if !framework.executors.is_empty() => {
@@ -132,6 +134,24 @@ impl Reader<'_> {
             self.recovered.completed.push(framework);
         }
         Ok(())
+    }
+
+    /// Schedules the sandboxes of the frameworks that are not in the sorted list `checkpointed`. Their executors have
+    /// terminated with the previous agent. Each level is scheduled, because a new task unschedules its ancestors.
+    fn schedule_gc_of_other_frameworks(&mut self, agent: &AgentId, checkpointed: &[String]) {
+        // An unreadable directory is removed with its parent.
+        let names = |directory: &Path| self.names(directory).unwrap_or_default().into_iter();
+        let children = |directory: PathBuf| names(&directory).map(move |name| directory.join(name));
+        let (root, mut paths) = (self.layout.frameworks(agent), Vec::new());
+        for name in names(&root).filter(|name| checkpointed.binary_search(name).is_err()) {
+            let framework = root.join(name);
+            for executor in children(framework.join("executors")) {
+                paths.extend(children(executor.join("runs")));
+                paths.push(executor);
+            }
+            paths.push(framework);
+        }
+        self.schedule_gc(paths, None);
     }
 
     fn schedule_gc(&mut self, directories: impl IntoIterator<Item = PathBuf>, since: Option<Time>) {

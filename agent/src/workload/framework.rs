@@ -42,7 +42,12 @@ impl Framework {
         self.executors.values().find(|executor| executor.has(task))
     }
 
-    pub(super) fn remember(&mut self, executor: Executor, at_most: usize) {
+    pub(super) fn remember(&mut self, mut executor: Executor, at_most: usize) {
+        // An empty slot for a task takes kilobytes.
+        executor.queued.shrink_to_fit();
+        executor.launched.shrink_to_fit();
+        executor.terminated.shrink_to_fit();
+        executor.completed.shrink_to_fit();
         while self.completed_executors.len() >= at_most.max(1) {
             self.completed_executors.pop_front();
         }

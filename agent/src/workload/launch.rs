@@ -380,7 +380,7 @@ impl Workload {
         let layout = &self.settings.layout;
         let meta = layout.task_meta(path, &executor.container_id, task_id);
         let updates = layout.task_updates(path, &executor.container_id, task_id);
-        if self.to_remove.contains(&meta) {
+        if self.to_remove.contains(meta.as_path()) {
             self.unschedule_gc(vec![meta]);
             writes.push(Write::marker(updates));
         }
@@ -427,7 +427,7 @@ impl Workload {
 
     /// Unschedules directories that are needed again from garbage collection.
     fn unschedule_gc(&mut self, paths: Vec<std::path::PathBuf>) {
-        let paths: Vec<_> = paths.into_iter().filter(|path| self.to_remove.remove(path)).collect();
+        let paths: Vec<_> = paths.into_iter().filter(|path| self.to_remove.remove(path.as_path())).collect();
         if !paths.is_empty() {
             self.effects.push(Effect::UnscheduleGc { paths });
         }

@@ -11,6 +11,7 @@ mod environment;
 mod executor;
 mod executor_registration;
 mod framework;
+mod history;
 mod kill;
 mod launch;
 mod master;
@@ -23,7 +24,7 @@ mod tests;
 mod updates;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -159,7 +160,7 @@ pub(crate) enum Effect {
     /// Call the handler of a container's timeout after a delay.
     After { delay: Duration, container_id: ContainerId, timeout: Timeout },
     /// Schedule directories for garbage collection after `--gc_delay`.
-    ScheduleGc { paths: Vec<PathBuf> },
+    ScheduleGc { paths: Vec<Arc<Path>> },
     /// Unschedule directories from garbage collection. Later effects wait for any removal in progress.
     UnscheduleGc { paths: Vec<PathBuf> },
     /// Drop all status updates of a removed framework.
@@ -205,7 +206,10 @@ pub(crate) struct Workload {
     /// The executor in each container.
     containers: BTreeMap<ContainerId, (FrameworkId, ExecutorId)>,
     /// Directories scheduled for garbage collection. A new container that reuses one must unschedule it.
-    to_remove: std::collections::HashSet<PathBuf>,
+    /// The paths are shared with the garbage collector.
+    to_remove: std::collections::HashSet<Arc<Path>>,
+    /// Bytes of completed executors and tasks that were added since the history was last trimmed.
+    history_growth: usize,
     /// Set while the agent is being drained.
     pub draining: Option<DrainConfig>,
     /// When the drain started, in seconds since the epoch.
@@ -230,6 +234,7 @@ impl Workload {
             completed: VecDeque::new(),
             containers: BTreeMap::new(),
             to_remove: Default::default(),
+            history_growth: 0,
             draining: None,
             drained_since: None,
             terminating: false,

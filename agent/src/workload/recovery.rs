@@ -48,7 +48,8 @@ impl Workload {
             self.recover_framework(framework, past.rebooted, &mut updates);
         }
         // The caller schedules the garbage collection, because the delay started before the restart.
-        self.to_remove.extend(past.over.into_iter().map(|(path, _)| path));
+        self.to_remove.extend(past.over.into_iter().map(|(path, _)| std::sync::Arc::from(path)));
+        self.trim_history();
         self.finish_drain();
         updates
     }

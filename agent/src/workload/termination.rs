@@ -1,6 +1,9 @@
 //! Handles container launch and termination. Removes terminated executors and idle frameworks once their
 //! updates are acknowledged.
 
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, FrameworkId, NetworkInfo, TaskResourceLimitation, TaskState};
 use mesos_checkpoint::{ExecutorPath, Write};
@@ -8,7 +11,7 @@ use mesos_containerizer::Termination;
 use tracing::info;
 
 use super::framework::{dropped, state_or_lost};
-use super::{COMPLETED_FRAMEWORKS_MAX, Effect, ExecutorState, FrameworkState, Workload, launch};
+use super::{COMPLETED_FRAMEWORKS_MAX, Effect, ExecutorState, FrameworkState, Workload, history, launch};
 
 impl Workload {
     /// Records the PID and networks of a launched container.
@@ -115,7 +118,9 @@ impl Workload {
         }
         let framework_id = framework.id.clone();
         let (sandbox, checkpoint) = (executor.sandbox.clone(), executor.checkpoint);
+        let bytes = history::executor_bytes(&executor);
         framework.remember(executor, at_most);
+        self.history_grew(bytes);
         self.containers.remove(container_id);
         let layout = &self.settings.layout;
         let path = ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &executor_id };
@@ -158,13 +163,14 @@ impl Workload {
         self.finish_drain();
     }
 
-    pub(super) fn schedule_removal(&mut self, paths: Vec<std::path::PathBuf>) {
+    pub(super) fn schedule_removal(&mut self, paths: Vec<PathBuf>) {
+        let paths: Vec<Arc<Path>> = paths.into_iter().map(Arc::from).collect();
         self.to_remove.extend(paths.iter().cloned());
         self.effects.push(Effect::ScheduleGc { paths });
     }
 
     /// Records that a directory was garbage collected and can no longer be unscheduled.
-    pub(crate) fn collected(&mut self, path: &std::path::Path) {
+    pub(crate) fn collected(&mut self, path: &Path) {
         self.to_remove.remove(path);
     }
 }

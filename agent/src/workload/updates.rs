@@ -243,6 +243,7 @@ impl Workload {
             return;
         };
         executor.complete(task_id);
+        let bytes = executor.completed.back().map_or(0, super::history::task_bytes);
         let container_id = executor.container_id.clone();
         if executor.checkpoint {
             let executor_id = executor.id().clone();
@@ -250,6 +251,7 @@ impl Workload {
             let meta = self.settings.layout.task_meta(path, &container_id, task_id);
             self.schedule_removal(vec![meta]);
         }
+        self.history_grew(bytes);
         self.remove_executor_if_done(&container_id);
     }
 }

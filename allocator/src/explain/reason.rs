@@ -44,7 +44,9 @@ impl Kind {
             Kind::NotTakingTurns => "would be offered if the framework were active in this role",
             Kind::Holds => "nothing is left, and the framework is offered or uses some of it",
             Kind::NothingLeft => "nothing is left: other frameworks are offered it or use it",
-            Kind::AgentInactive => "the agent is disconnected, draining, or deactivated by an operator",
+            Kind::AgentInactive => {
+                "the agent is disconnected, unhealthy, draining, or deactivated by an operator"
+            }
             Kind::NotWhitelisted => "the agent's hostname is not on the whitelist",
             Kind::NeedsGpuResources => {
                 "the agent has gpus, and the framework lacks the capability GPU_RESOURCES"

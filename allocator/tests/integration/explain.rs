@@ -244,7 +244,7 @@ fn inactive_and_unlisted_agents_have_different_reasons() {
         "framework f role=r | agent a cpus:4 host=x | agent b cpus:4 | deactivate_agent b | whitelist y,z",
         "f",
         expect![[r#"
-            b agent_inactive: the agent is disconnected, draining, or deactivated by an operator
+            b agent_inactive: the agent is disconnected, unhealthy, draining, or deactivated by an operator
             a not_whitelisted: the agent's hostname is not on the whitelist of 2 hostnames
         "#]],
     );

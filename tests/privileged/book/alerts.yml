@@ -32,6 +32,7 @@ tests:
       - {series: 'master_event_queue_dispatches{instance="m2"}', values: '0x60'}
       - {series: 'registrar_state_store_ms_p99{instance="m2"}', values: '3000x60'}
       - {series: 'slave_registered{instance="a1"}', values: '0x60'}
+      - {series: 'master_slaves_unhealthy{instance="m2"}', values: '1x60'}
       - {series: 'slave_cannot_checkpoint{instance="a1"}', values: '1x60'}
       - {series: 'slave_container_launch_errors{instance="a1"}', values: '0+1x60'}
     promql_expr_test:
@@ -45,6 +46,7 @@ tests:
           - {labels: '{alertname="MesosAgentsAreLost"}', value: 1}
           - {labels: '{alertname="MesosAgentIsNotRegistered"}', value: 1}
           - {labels: '{alertname="MesosAgentCannotCheckpoint"}', value: 1}
+          - {labels: '{alertname="MesosAgentsUnhealthy"}', value: 1}
           - {labels: '{alertname="MesosContainersDoNotStart"}', value: 1}
           - {labels: '{alertname="MesosTasksFail"}', value: 1}
           - {labels: '{alertname="MesosIsFull"}', value: 1}

@@ -24,6 +24,7 @@ pub struct MesosContainerizer {
     actor: Pid<Containers>,
     tracker: Arc<dyn Tracker>,
     docker: Option<Isolators>,
+    runs_processes: bool,
 }
 
 impl MesosContainerizer {
@@ -34,6 +35,7 @@ impl MesosContainerizer {
     ) -> Result<MesosContainerizer, SpawnError> {
         let tracker = settings.tracker.clone();
         let docker = settings.docker.clone();
+        let runs_processes = settings.runs_processes;
         let settings = Arc::new(settings);
         let cache = ctx.spawn(Id::prefix("fetcher"), Cache::new(settings.clone())).ok();
         let has_images = settings.has("docker/runtime");
@@ -48,7 +50,12 @@ impl MesosContainerizer {
             free_permits: PERMITS_PER_CORE * n_cores,
             waiting: VecDeque::new(),
         };
-        Ok(MesosContainerizer { actor: ctx.spawn(Id::prefix("containerizer"), containers)?, tracker, docker })
+        Ok(MesosContainerizer {
+            actor: ctx.spawn(Id::prefix("containerizer"), containers)?,
+            tracker,
+            docker,
+            runs_processes,
+        })
     }
 
     fn with(
@@ -72,6 +79,10 @@ impl Containerizer for MesosContainerizer {
 
     fn launch(&self, config: ContainerConfig, report: Deferred<Report>) {
         self.actor.call(move |it, ctx| it.add(config, false, report, ctx));
+    }
+
+    fn runs_processes(&self) -> bool {
+        self.runs_processes
     }
 
     fn recover(&self, config: ContainerConfig, report: Deferred<Report>) {

@@ -90,10 +90,10 @@ impl ImageGcConfig {
         self.excluded_images.iter().map(|image| image.docker.name.parse()).collect()
     }
 
-    /// Returns whether the free space on the filesystem of `directory` is below the headroom.
+    /// Returns whether the free bytes or inodes on the filesystem of `directory` are below the headroom.
     pub(super) fn is_due(&self, directory: &Path) -> bool {
-        let found = nix::sys::statvfs::statvfs(directory);
-        found.is_ok_and(|it| (it.blocks_available() as f64) < self.image_disk_headroom * it.blocks() as f64)
+        mesos_checkpoint::DiskSpace::of(directory)
+            .is_some_and(|it| 1.0 - it.usage() < self.image_disk_headroom)
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use libprocess::http::StatusCode;
-use libprocess::{Context, Future, Pid, Promise};
+use libprocess::{Context, Future, Pid, Promise, Time};
 use mesos_api::resources::{Entry, Range, Resources};
 use mesos_api::secrets::HideSecrets;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
@@ -22,6 +22,9 @@ pub(crate) use self::session::{AttachTarget, SessionLaunch, SessionTarget};
 use super::Agent;
 use crate::actor::session::Session;
 use crate::workload::ExecutorState;
+
+/// Maximum number of terminated containers to remember per root container. An executor need not remove them.
+const TERMINATED_MAX: usize = 1000;
 
 /// The HTTP status and message of a rejected container call.
 pub(crate) type Refused = (StatusCode, String);
@@ -47,8 +50,9 @@ struct NestedContainer {
     /// Pending until the container's first process has been forked.
     launched: Option<Promise<Result<Launched, Refused>>>,
     waiting: Vec<Promise<Termination>>,
-    /// How the container terminated. Kept until the container is removed.
+    /// How the container terminated. Kept until the container is removed or evicted.
     ended: Option<Termination>,
+    ended_at: Option<Time>,
     session: Option<Pid<Session>>,
     pid: Option<u32>,
     user: Option<String>,
@@ -66,6 +70,17 @@ impl Nested {
     /// Returns the containers that have not terminated, each with the PID of its first process.
     pub(crate) fn running(&self) -> impl Iterator<Item = (&ContainerId, Option<u32>)> {
         self.0.iter().filter(|(_, inner)| inner.ended.is_none()).map(|(id, inner)| (id, inner.pid))
+    }
+
+    /// Forgets the container below `root` that terminated first, if there are more than [`TERMINATED_MAX`].
+    fn evict_terminated(&mut self, root: &ContainerId) {
+        let below = self.0.iter().filter(|(id, _)| id.parent.is_some() && id.root() == root);
+        let terminated = below.filter_map(|(id, inner)| Some((inner.ended_at?, id)));
+        if terminated.clone().count() > TERMINATED_MAX
+            && let Some(oldest) = terminated.min().map(|(_, id)| id.clone())
+        {
+            self.0.remove(&oldest);
+        }
     }
 
     /// Returns the containers whose root container is `root`.
@@ -249,7 +264,8 @@ impl Agent {
                 for waiting in inner.waiting.drain(..) {
                     waiting.set(termination.clone());
                 }
-                inner.ended = Some(termination);
+                (inner.ended, inner.ended_at) = (Some(termination), Some(ctx.now()));
+                self.nested.evict_terminated(report.container_id.root());
                 self.collect_nested(&report.container_id);
                 self.standalone_terminated(&report.container_id, ctx);
             }
@@ -321,5 +337,22 @@ impl Agent {
         for id in below {
             self.nested.0.remove(&id);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_oldest_terminated_containers_are_evicted() {
+        let (root, mut nested) = (ContainerId::from("root"), Nested::default());
+        let id = |n: usize| ContainerId { value: n.to_string(), parent: Some(Box::new(root.clone())) };
+        for n in 0..TERMINATED_MAX + 3 {
+            let ended_at = (n > 0).then(|| Time::from_nanos(n as u64));
+            nested.0.insert(id(n), NestedContainer { ended_at, ..NestedContainer::default() });
+            nested.evict_terminated(&root);
+        }
+        assert_eq!([0, 1, 2, 3].map(|n| nested.0.contains_key(&id(n))), [true, false, false, true]);
     }
 }

@@ -297,3 +297,17 @@ fn only_executors_with_revocable_resources_are_preempted() {
             store guest TASK_GONE REASON_CONTAINER_PREEMPTED "others need its revocable resources: high load"
     "#]]);
 }
+
+#[test]
+fn large_completed_tasks_are_evicted_oldest_first() {
+    let mut scenario = Scenario::new();
+    for id in (0..20).map(|n| format!("t{n}")) {
+        scenario.run(TaskInfo { name: "x".repeat(4 << 20), ..command_task(&id) }, Some(true));
+        let container = scenario.container();
+        scenario.terminated(&container, Termination::default());
+        scenario.acknowledge_end(&id);
+    }
+    let framework = scenario.workload.completed_frameworks().next().unwrap();
+    let kept: Vec<_> = framework.completed_executors.iter().map(|executor| executor.id().as_str()).collect();
+    assert_eq!(kept, ["t13", "t14", "t15", "t16", "t17", "t18", "t19"]);
+}

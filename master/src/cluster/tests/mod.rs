@@ -30,6 +30,7 @@ use crate::cluster::{Ids, OperatorError, OperatorRequest};
 
 mod agents;
 mod frameworks;
+mod health;
 mod identity;
 mod large;
 mod offers;

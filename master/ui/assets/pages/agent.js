@@ -96,6 +96,7 @@ export default function Agent({ path: [, id, tab = 'tasks'] }) {
   const at = Object.entries(tabs).filter(([, name]) => name)
   return html`<${Page} title=${name} note=${html`<${State} of=${row.state} />${lasts(row) && html` for <${Age} at=${row.since} />`}`} command=${`mesos agents show ${name}`} actions=${html`<${AgentActions} row=${row}><${Schedule} host=${row.host} /><//>`}>
     <${Facts} of=${[['Zone', row.zone], ['Address', row.address], ...Object.entries(row.attributes ?? {}), ['Version', row.version], ['ID', row.id]]} />
+    ${row.conditions && html`<p><${State} of="unhealthy">This agent gets no new tasks, because ${row.conditions}.<//></p>`}
     ${row.state === 'draining' && html`<${Drain} row=${row} />`}
     <${Use} row=${row} measured=${line.at(-1)} />
     <section class=${tab === 'log' ? 'fill inside' : ''}>

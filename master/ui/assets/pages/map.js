@@ -18,7 +18,7 @@ const FILTER_MAX = 4000
 const DRAG_THRESHOLD = 5
 
 const colours = { cpus: 'CPUs', mem: 'Mem', tasks: 'Tasks', state: 'State' }
-const states = ['unreachable', 'draining', 'deactivated', 'staging']
+const states = ['unreachable', 'unhealthy', 'draining', 'deactivated', 'staging']
 const looks = { disconnected: 'unreachable', drained: 'deactivated', recovering: 'staging' }
 
 /** Returns all agents, fetched in ranges of 1,000, and their total count. */

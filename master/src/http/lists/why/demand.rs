@@ -42,7 +42,10 @@ pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
                 what: "Reactivate or reconnect an agent".to_owned(),
                 ..Suggestion::default()
             });
-            format!("{} large enough for {demand}, but deactivated, draining or disconnected.", are(n))
+            format!(
+                "{} large enough for {demand}, but unhealthy, deactivated, draining or disconnected.",
+                are(n)
+            )
         }
         (_, _, 0) => {
             help.push(Suggestion {

@@ -1,0 +1,56 @@
+//! The free bytes and inodes of a file system. See statvfs(3).
+
+use std::path::Path;
+
+/// An amount of bytes or inodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Capacity {
+    /// Zero if the file system has no limit, as for inodes on Btrfs.
+    pub total: u64,
+    /// What unprivileged users can still allocate.
+    pub available: u64,
+}
+
+impl Capacity {
+    fn usage(self) -> f64 {
+        if self.total == 0 { 0.0 } else { 1.0 - self.available as f64 / self.total as f64 }
+    }
+}
+
+/// A measurement of a file system.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskSpace {
+    /// Space for the content of files.
+    pub bytes: Capacity,
+    /// Each file, directory and symlink takes one.
+    pub inodes: Capacity,
+}
+
+impl DiskSpace {
+    /// Measures the file system that contains `path`. Blocks. Returns `None` on an I/O error.
+    pub fn of(path: &Path) -> Option<DiskSpace> {
+        let stat = rustix::fs::statvfs(path).ok()?;
+        let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
+        Some(DiskSpace {
+            bytes: Capacity { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) },
+            inodes: Capacity { total: stat.f_files, available: stat.f_favail },
+        })
+    }
+
+    /// Returns the used fraction of the bytes or of the inodes, whichever is larger, from 0 to 1.
+    pub fn usage(self) -> f64 {
+        self.bytes.usage().max(self.inodes.usage())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn usage_counts_inodes_if_they_are_scarcer_than_bytes() {
+        let bytes = Capacity { total: 100, available: 75 };
+        let usage = |total, available| DiskSpace { bytes, inodes: Capacity { total, available } }.usage();
+        assert_eq!([usage(8, 8), usage(8, 1), usage(0, 0)], [0.25, 0.875, 0.25]);
+    }
+}

@@ -1,0 +1,131 @@
+//! Runs the checks that [`Health`] asks for, and reports its conditions to the master.
+
+use std::error::Error as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use libprocess::Context;
+use mesos_api::internal::AgentHealthMessage;
+use mesos_api::resources::Resources;
+use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, container_info};
+use mesos_checkpoint::Disk;
+use mesos_containerizer::environment::DEFAULT_PATH;
+use mesos_containerizer::{ContainerConfig, Report, ReportKind, Termination};
+
+use super::{Agent, AgentState};
+use crate::health::{DiskProbe, Health, TICK};
+
+/// How long a test launch may take before it is destroyed and counts as failed.
+const TEST_LAUNCH_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Agent {
+    /// Checks the machine now, and then every [`TICK`].
+    pub(super) fn check_health(&mut self, ctx: &mut Context<Self>) {
+        self.update_health(ctx, Health::tick);
+        self.probe_disk(ctx);
+        self.test_launch(ctx);
+        ctx.delay(TICK, Self::check_health);
+    }
+
+    /// Sends the conditions to the master. Repeated with each ping, because the message may be lost.
+    pub(super) fn report_health(&self, ctx: &mut Context<Self>) {
+        if let Some(master) = self.registration.registered_with().filter(|_| self.was_ever_unhealthy) {
+            let (agent_id, conditions) = (self.workload.agent_id(), self.health.conditions());
+            ctx.send(master, AgentHealthMessage { agent_id, conditions });
+        }
+    }
+
+    fn update_health(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Health)) {
+        let before = self.health.conditions();
+        event(&mut self.health);
+        let after = self.health.conditions();
+        if after == before {
+            return;
+        }
+        for new in after.iter().filter(|new| before.iter().all(|old| old.r#type != new.r#type)) {
+            tracing::warn!(reason = new.message, "the agent is unhealthy, and gets no new tasks");
+        }
+        if after.is_empty() {
+            tracing::info!("the agent is healthy again");
+        }
+        self.was_ever_unhealthy = true;
+        self.report_health(ctx);
+    }
+
+    /// Bypasses the journal, which a hung disk blocks.
+    fn probe_disk(&mut self, ctx: &mut Context<Self>) {
+        if !self.health.begin_probe() {
+            return;
+        }
+        let (disk, layout) = (self.journal.disk(), &self.workload.settings.layout);
+        let directories = [layout.meta(), layout.frameworks(&self.workload.agent_id())];
+        let probed = ctx.blocking(move || probe(&*disk, &directories));
+        ctx.then(probed, |agent, probed, ctx| agent.disk_probed(probed.unwrap_or_default(), ctx));
+    }
+
+    fn disk_probed(&mut self, probe: DiskProbe, ctx: &mut Context<Self>) {
+        let usage = probe.spaces.iter().map(|space| space.usage()).fold(0.0, f64::max);
+        self.update_health(ctx, |health| health.probe_finished(probe));
+        if let Some(helpers) = self.helpers.as_ref().filter(|_| self.health.is_disk_full()) {
+            // The collector's own check may be a whole `--disk_watch_interval` away.
+            helpers.collector.call(move |collector, ctx| collector.prune(usage, ctx));
+        }
+        if self.health.is_disk_hung() {
+            // The disk has responded at last. The next probe shows whether it is fast again.
+            self.probe_disk(ctx);
+        }
+    }
+
+    /// Launches a container that has no input from a tenant, if launches are suspect.
+    fn test_launch(&mut self, ctx: &mut Context<Self>) {
+        let Some(containerizer) = self.containerizer().filter(|it| it.runs_processes()) else { return };
+        if self.state != AgentState::Running || !self.health.begin_test_launch() {
+            return;
+        }
+        let id = ContainerId::from(ctx.uuid().to_string().as_str());
+        let sandbox = self.workload.settings.layout.test_sandbox(&self.workload.agent_id());
+        let report = ctx.defer(|agent: &mut Self, report: Report, ctx| {
+            if let ReportKind::Terminated(termination) = report.kind {
+                agent.test_launch_terminated(termination, ctx);
+            }
+        });
+        containerizer.launch(test_container(id.clone(), sandbox), report);
+        ctx.timeout(TEST_LAUNCH_TIMEOUT, move |_, _| containerizer.destroy(&id));
+    }
+
+    fn test_launch_terminated(&mut self, termination: Termination, ctx: &mut Context<Self>) {
+        let error = (termination.status != Some(0)).then_some(termination.message);
+        let sandbox = self.workload.settings.layout.test_sandbox(&self.workload.agent_id());
+        let disk = self.journal.disk();
+        // If the removal fails, the next test launch reuses the sandbox.
+        let removed = ctx.blocking(move || disk.remove(&sandbox));
+        ctx.then(removed, |agent, _, ctx| {
+            agent.update_health(ctx, |health| health.test_launch_finished(error));
+            ctx.metrics().counter("slave/test_launches").inc();
+        });
+    }
+}
+
+fn probe(disk: &dyn Disk, directories: &[PathBuf]) -> DiskProbe {
+    let error = directories.iter().find_map(|directory| {
+        let error = disk.probe(directory).err()?;
+        Some(format!("{} in {}", error.source().unwrap_or(&error), directory.display()))
+    });
+    DiskProbe { spaces: directories.iter().filter_map(|directory| disk.space(directory)).collect(), error }
+}
+
+fn test_container(id: ContainerId, sandbox: PathBuf) -> ContainerConfig {
+    ContainerConfig {
+        id,
+        sandbox,
+        command: CommandInfo { value: Some("exit 0".to_owned()), ..CommandInfo::default() },
+        // Overrides `--default_container_info`, whose image may have no shell.
+        container: Some(ContainerInfo {
+            r#type: container_info::Type::Mesos.into(),
+            ..ContainerInfo::default()
+        }),
+        environment: [("PATH".to_owned(), DEFAULT_PATH.to_owned())].into(),
+        resources: Resources::parse("cpus:1;mem:64", "*").unwrap_or_default().to_messages(),
+        ..ContainerConfig::default()
+    }
+}

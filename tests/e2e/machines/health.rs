@@ -1,0 +1,189 @@
+//! Agents whose disk is full, unwritable or hung, or that cannot launch containers.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use mesos_testkit::framework::Framework;
+use mesos_testkit::{
+    Cluster, Daemon, SOON, agent_command, eventually, eventually_is, free_port, get, get_json, master, post,
+    program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
+};
+use serde_json::{Value, json};
+
+#[track_caller]
+fn shell(dir: &Path, script: &str) {
+    assert!(
+        Command::new("sh").args(["-ec", script]).current_dir(dir).status().expect("sh runs").success(),
+        "{script}"
+    );
+}
+
+/// The file system of an agent's work directory. Thawed and unmounted on drop.
+struct SmallDisk(PathBuf);
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(&self.0).output();
+        let _ = Command::new("umount").arg("--lazy").arg(&self.0).status();
+    }
+}
+
+const TMPFS: &str = "mount -t tmpfs -o size=16m,nr_inodes=2000 tmpfs agent";
+const EXT4: &str = "truncate -s 32M image; mkfs.ext4 -q image; mount -o loop image agent";
+
+fn cluster_on(mount: &str) -> (Cluster, SmallDisk) {
+    let dir = tempfile::tempdir().expect("a directory");
+    shell(dir.path(), &format!("mkdir agent; {mount}"));
+    let disk = SmallDisk(dir.path().join("agent"));
+    (Cluster::start_in(dir), disk)
+}
+
+fn agent_port(cluster: &Cluster) -> u16 {
+    get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16
+}
+
+fn agent_metric(cluster: &Cluster, name: &str) -> f64 {
+    get_json(agent_port(cluster), "/metrics/snapshot")[name].as_f64().expect("a metric")
+}
+
+/// Checks that the fault is reported as `text` everywhere, and that a new task runs only after `repair`.
+fn assert_unhealthy_until(cluster: &Cluster, framework: &Framework, text: &str, repair: impl FnOnce()) {
+    wait_for_problem(&cluster.address(), text);
+    framework.launch("waits", "true");
+    let row = &get_json(cluster.port, "/views/agents")["rows"][0];
+    assert_eq!(row["state"], "unhealthy");
+    let why = cluster.run(&["why", row["id"].as_str().expect("an ID")]);
+    assert!(why.stdout.contains(text), "{why:?}");
+    let health = || get(agent_port(cluster), "/health").expect("a response");
+    assert!(matches!(health(), (503, body) if body.contains(text)));
+    assert_eq!(get_json(cluster.port, "/metrics/snapshot")["master/slaves_unhealthy"], 1.0);
+    assert!(framework.states("waits").is_empty());
+
+    repair();
+    framework.until("waits", "TASK_FINISHED");
+    wait_for_no_problems(&cluster.address());
+    eventually_is(SOON, "the agent is healthy", 200, || health().0);
+}
+
+fn use_up_inodes(dir: &Path) {
+    assert!((0..10_000).any(|n| File::create(dir.join(n.to_string())).is_err()));
+}
+
+#[test]
+fn an_agent_that_cannot_create_sandboxes_gets_no_tasks() {
+    let cluster = Cluster::start();
+    let framework = Framework::start(cluster.port);
+    let sandboxes = cluster.dir.path().join("agent/slaves");
+    fs::write(&sandboxes, "not a directory").expect("written");
+    assert_unhealthy_until(&cluster, &framework, "its disk is not writable", || {
+        assert_eq!(agent_metric(&cluster, "slave/conditions/disk_unwritable"), 1.0);
+        fs::remove_file(&sandboxes).expect("removed");
+    });
+}
+
+#[test]
+fn an_agent_that_cannot_launch_containers_gets_no_tasks() {
+    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let original = agent_command(port, dir.path());
+    shell(dir.path(), &format!("cp '{}' mesos", mesos_testkit::binary().display()));
+    let master = master(port, dir.path());
+    let agent =
+        Daemon::start(program(&dir.path().join("mesos")).args(original.get_args()).arg("--ip=127.0.0.1"));
+    let cluster = Cluster { port, master, agent, dir };
+    cluster.wait_for_agents(1);
+    shell(cluster.dir.path(), "chmod a-x mesos");
+    let framework = Framework::start(port);
+    for id in ["a", "b", "c"] {
+        framework.launch(id, "true");
+        framework.until_it(id, "it fails", |status| status.state().is_terminal());
+    }
+    assert_unhealthy_until(&cluster, &framework, "its launches fail", || {
+        shell(cluster.dir.path(), "chmod a+x mesos")
+    });
+}
+
+#[test]
+fn the_failed_launches_of_a_tenant_leave_the_agent_healthy() {
+    let cluster = Cluster::start();
+    let framework = Framework::start(cluster.port);
+    for round in [1.0, 2.0] {
+        for id in ["a", "b", "c"].map(|id| format!("{id}{round}")) {
+            framework.launch_with(&id, "true", |task| {
+                task.command.as_mut().expect("a command").user = Some("no-such-user".to_owned());
+            });
+            framework.until_it(&id, "it fails", |status| status.state().is_terminal());
+        }
+        eventually_is(SOON, "a test launch", round, || agent_metric(&cluster, "slave/test_launches"));
+    }
+    assert_eq!(agent_metric(&cluster, "slave/conditions/launches_failing"), 0.0);
+    framework.launch("good", "true");
+    framework.until("good", "TASK_FINISHED");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_full_disk_stops_new_tasks_and_spares_running_tasks() {
+    let (cluster, disk) = cluster_on(TMPFS);
+    let framework = Framework::start(cluster.port);
+    let stays = unique_sleep();
+    for (id, command) in [("ends", &unique_sleep()), ("stays", &stays)] {
+        framework.launch(id, command);
+        framework.until(id, "TASK_RUNNING");
+    }
+    shell(&disk.0, "! cat /dev/zero > zeros 2> /dev/null");
+    assert_unhealthy_until(&cluster, &framework, "its disk is full", || {
+        framework.kill("ends");
+        framework.until("ends", "TASK_KILLED");
+        shell(&disk.0, "rm zeros");
+    });
+    assert_eq!(sleepers(&stays).len(), 1);
+    assert_eq!(framework.states("stays"), ["TASK_STARTING", "TASK_RUNNING"]);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_hung_disk_stops_new_tasks() {
+    let (cluster, disk) = cluster_on(EXT4);
+    let framework = Framework::start(cluster.port);
+    shell(&disk.0, "fsfreeze --freeze .");
+    assert_unhealthy_until(&cluster, &framework, "its disk is hung", || {
+        shell(&disk.0, "fsfreeze --unfreeze .")
+    });
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_sandbox_that_took_all_inodes_is_collected_when_its_task_terminates() {
+    let (cluster, _disk) = cluster_on(TMPFS);
+    let framework = Framework::start(cluster.port);
+    framework.launch("fills", &format!("seq 2000 | xargs touch; {}", unique_sleep()));
+    assert_unhealthy_until(&cluster, &framework, "its disk is out of inodes", || framework.kill("fills"));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_volume_that_fills_the_disk_can_be_destroyed() {
+    let (cluster, disk) = cluster_on(TMPFS);
+    let id = json!({"value": get_json(cluster.port, "/slaves")["slaves"][0]["id"]});
+    let call = |name: &str, field: &str, resource: &Value| {
+        let call = json!({"type": name.to_uppercase(), name: {"agent_id": id, field: [resource]}});
+        let headers = [("Content-Type", "application/json")];
+        let (status, body) =
+            post(cluster.port, "/api/v1", &headers, call.to_string().as_bytes()).expect("a response");
+        assert_eq!(status, 202, "{body}");
+    };
+    let mut volume = json!({
+        "name": "disk", "type": "SCALAR", "scalar": {"value": 8}, "reservations": [{"type": "DYNAMIC", "role": "db"}],
+    });
+    call("reserve_resources", "resources", &volume);
+    volume["disk"] = json!({"persistence": {"id": "v"}, "volume": {"mode": "RW", "container_path": "data"}});
+    call("create_volumes", "volumes", &volume);
+    let data = disk.0.join("volumes/roles/db/v");
+    eventually(SOON, "the volume exists", || data.exists());
+    use_up_inodes(&data);
+    assert_unhealthy_until(&cluster, &Framework::start(cluster.port), "its disk is out of inodes", || {
+        call("destroy_volumes", "volumes", &volume);
+    });
+    assert!(!data.exists());
+}
