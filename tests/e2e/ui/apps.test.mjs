@@ -33,7 +33,7 @@ before(async () => {
   await services('/apps', { ...sleeps, id: '/shop/db' })
   await services('/apps', { ...sleeps, id: '/greedy', cpus: 1000 })
   await cluster.mesos('jobs', 'add', 'backup', '--cron=30 6 29 2 *', '--time_zone=Europe/Berlin', '--command=echo saved $((6 * 7)) files')
-  await cluster.mesos('jobs', 'add', 'report', '--after=backup', '--command=exit 1')
+  await cluster.mesos('jobs', 'add', 'report', '--after=backup', '--command=echo page $((6 * 7)) is missing >&2; exit 1')
   await cluster.mesos('jobs', 'run', 'backup')
   await running('/shop/web', 3)
   await running('/shop/db', 1)
@@ -52,6 +52,7 @@ const pages = {
   apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], versions: [at('/shop/web', '/versions'), '/shop/web', 'current'],
   definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Insufficient CPUs'], deployments: ['#/deployments', 'Deployments', '/greedy'],
   jobs: ['#/jobs', 'Jobs', /^failed$/], job: ['#/jobs/backup', 'backup', /^succeeded$/],
+  'failed-job': ['#/jobs/report', 'report', 'page 42 is missing'], 'app-problems': ['#/', '2 problems', 'needs 1000 CPUs; the largest agent has'],
 }
 
 for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], ['dark', 390]]) {

@@ -16,8 +16,8 @@ export function seconds(text) {
 
 /** Counts and links the running tasks that an action affects. */
 export function AffectedTasks({ filter, what }) {
-  const hit = useView({ view: 'tasks', filter: `${filter} state:running`, rows: 0 })
-  return hit && (hit.matching > 0 ? html`<a class="within" href=${address('tasks', { filter: `${filter} state:running` })}>${plural(hit.matching, 'task')}</a> ${what}` : 'No running tasks are affected.')
+  const hit = useView({ view: 'tasks', filter: `${filter} state:running,disconnected`, rows: 0 })
+  return hit && (hit.matching > 0 ? html`<a class="within" href=${address('tasks', { filter: `${filter} state:running,disconnected` })}>${plural(hit.matching, 'task')}</a> ${what}` : 'No running tasks are affected.')
 }
 
 /** The persistent volumes that the cluster loses with an agent. */

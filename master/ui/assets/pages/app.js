@@ -3,6 +3,7 @@
 import { useDocument } from '../live.js'
 import { Age, Empty, Facts, Page, State, Tabs, address, html, quoted, useKey, useNow } from '../parts.js'
 import { AppActions, Rollback } from '../actions/app.js'
+import { Problems, useConditions } from '../problems.js'
 import { at, definition, differences, pathOf, useService } from '../services.js'
 import { day, number, plural, span } from '../words.js'
 import { openApp } from './apps.js'
@@ -10,7 +11,7 @@ import { openApp } from './apps.js'
 const lower = state => state.replace('TASK_', '').toLowerCase()
 const healthOf = task => task.healthCheckResults?.[0]?.alive
 
-function Instances({ app, framework }) {
+function Instances({ app, row, framework }) {
   if (app.tasks.length === 0) return html`<${Empty} title="No instances are running.">${app.instances > 0 ? html`<a href=${`${openApp(app)}/why`}>Why?</a>` : 'The app is suspended. Scale it up to start instances.'}<//>`
   const newest = app.versionInfo?.lastConfigChangeAt ?? app.version
   const task = it => address(`tasks/${framework}/${encodeURIComponent(it.id)}`)
@@ -18,7 +19,7 @@ function Instances({ app, framework }) {
     <thead><tr><th scope="col">Instance</th><th scope="col">State</th><th scope="col">Address</th><th scope="col" class="n">Duration</th><th scope="col" class="wide">Version</th><td class="rest wide"></td><td></td></tr></thead>
     <tbody>${app.tasks.map(it => html`<tr key=${it.id}>
       <th scope="row"><a href=${task(it)}>${it.id.split('.instance-')[1]?.slice(0, 8) ?? it.id}</a></th>
-      <td><${State} of=${healthOf(it) === false ? 'unhealthy' : lower(it.state)} /></td>
+      <td><${State} of=${row.disconnected_agents?.includes(it.slaveId) ? 'disconnected' : healthOf(it) === false ? 'unhealthy' : lower(it.state)} /></td>
       <td>${it.host}${it.ports?.length > 0 && `:${it.ports.join(', ')}`}</td>
       <td class="n"><${Age} at=${at(it.startedAt ?? it.stagedAt)} /></td>
       <td class="wide muted">${it.version < newest ? 'old' : 'current'}</td><td class="rest wide"></td>
@@ -50,12 +51,12 @@ const reasons = {
 }
 
 /** Explains why instances are pending: first the scheduler's reasons, then the allocator's. */
-function Why({ app, item, framework }) {
+function Why({ app, row, item, framework }) {
   const now = useNow()
   const offers = useDocument(framework && item?.delay.overdue && `/views/why?of=${framework}`, now)
   const failure = app.lastTaskFailure
   const failed = failure && html`<p>An instance failed <${Age} at=${at(failure.timestamp)} /> ago on ${failure.host}: ${failure.message || lower(failure.state)}</p>`
-  if (!item) return html`<${Empty} title=${app.tasksRunning >= app.instances ? 'No instances are pending.' : 'Instances are starting.'}>${number(app.tasksRunning)} of ${number(app.instances)} are running.<//>${failed}`
+  if (!item) return html`<${Empty} title=${['starting', 'deploying'].includes(row.state) ? 'Instances are starting.' : 'No instances are pending.'}>${number(row.running)} of ${number(app.instances)} are running.<//>${failed}`
   const missing = plural(item.count, 'instance')
   if (!item.delay.overdue) return html`<section><h2>${missing} will start in ${span(item.delay.timeLeftSeconds)}</h2>${failed}</section>`
   const declined = item.processedOffersSummary.rejectSummaryLastOffers.filter(it => it.declined > 0)
@@ -70,24 +71,27 @@ const tabs = { instances: 'Instances', versions: 'Versions', definition: 'Defini
 
 export default function App({ path: [, id, tab = 'instances'] }) {
   const { reply, error } = useService(pathOf(id))
+  // Unlike Marathon's fields, the row does not count instances on disconnected agents as running.
+  const row = useService(`/views/apps?filter=${encodeURIComponent(`id:=${id}`)}`).reply?.rows[0]
+  const conditions = useConditions(`workload:"=app:${id}"`)
   const { reply: queue } = useService('/queue')
   const framework = useDocument('/services/v2/info')?.frameworkId
   useKey('w', () => { location.hash = `${openApp({ id })}/why` })
   const app = reply?.app
-  if (!app) return html`<${Page} title=${id} command="mesos apps">${error && html`<${Empty} title=${error.status === 404 ? 'No such app.' : 'The service scheduler is not responding.'}>${error.message} <a class="within" href="#/apps">All apps</a><//>`}<//>`
-  const item = queue?.queue.find(it => it.app.id === id)
+  if (!app || !row) return html`<${Page} title=${id} command="mesos apps">${error && html`<${Empty} title=${error.status === 404 ? 'No such app.' : 'The service scheduler is not responding.'}>${error.message} <a class="within" href="#/apps">All apps</a><//>`}<//>`
+  const item = queue?.queue.find(it => it.app?.id === id)
   const hasChecks = app.healthChecks.length > 0
-  const state = item ? item.delay.overdue ? 'waiting' : 'delayed' : app.deployments.length > 0 ? 'deploying' : app.instances === 0 ? 'suspended' : app.tasksUnhealthy > 0 ? 'unhealthy' : 'running'
   const ports = (app.portDefinitions ?? app.container?.portMappings ?? []).map(it => `${it.name ? `${it.name}: ` : ''}${it.servicePort ?? it.port}`)
   const shown = { instances: Instances, versions: Versions, why: Why }[tab]
   const commands = { why: `mesos why app:${id}`, instances: `mesos apps show ${quoted(id)}` }
-  return html`<${Page} title=${id} note=${html`<${State} of=${state} />`} keys=${[['w', 'why pending']]} actions=${html`<${AppActions} app=${app} />`} command=${commands[tab] ?? commands.instances}>
+  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['w', 'why pending']]} actions=${html`<${AppActions} app=${app} />`} command=${commands[tab] ?? commands.instances}>
     <${Facts} of=${[
-      ['Running', `${number(app.tasksRunning)} of ${number(app.instances)}`], ['Healthy', hasChecks && number(app.tasksHealthy)], ['Deployment', app.deployments.length > 0 && html`<a href="#/deployments">in progress</a>`],
+      ['Running', `${number(row.running)} of ${number(app.instances)}`], ['Healthy', hasChecks && number(row.healthy ?? 0)], ['Deployment', app.deployments.length > 0 && html`<a href="#/deployments">in progress</a>`],
       ['Image', app.container?.docker?.image], ['Command', app.cmd ?? app.args?.join(' ')], ['CPUs', number(app.cpus)], ['Mem, MB', number(app.mem)], ['Service ports', ports.join(', ')],
       ['Changed', html`<${Age} at=${at(app.version)} /> ago`], ...Object.entries(app.labels),
     ]} />
+    <${Problems} rows=${conditions} isOwnPage />
     <${Tabs} label="App tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([to, name]) => [name, to === 'instances' ? openApp({ id }) : `${openApp({ id })}/${to}`])} />
-    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} item=${item} framework=${framework} />`}
+    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} row=${row} item=${item} framework=${framework} />`}
   <//>`
 }

@@ -2,14 +2,15 @@
 
 import { Empty, Facts, Page, State, Tabs, address, html, quoted, useNow } from '../parts.js'
 import { JobActions } from '../actions/job.js'
+import { Problems, useConditions } from '../problems.js'
 import { at, useService } from '../services.js'
 import { day, number, span } from '../words.js'
 import { embedded, nextRun, openJob, stateOf, stateOfRun, when } from './jobs.js'
 
-function Runs({ job: { activeRuns, history } }) {
+function Runs({ job: { activeRuns, history }, conditions }) {
   const now = useNow()
   const runs = [
-    ...activeRuns.map(run => ({ ...run, state: stateOfRun(run), tasks: run.tasks.map(task => task.id) })),
+    ...activeRuns.map(run => ({ ...run, state: stateOfRun(run, conditions), tasks: run.tasks.map(task => task.id) })),
     ...history.successfulFinishedRuns.map(run => ({ ...run, state: 'succeeded' })),
     ...history.failedFinishedRuns.map(run => ({ ...run, state: 'failed' })),
   ].sort((one, other) => at(other.createdAt) - at(one.createdAt))
@@ -25,14 +26,16 @@ function Runs({ job: { activeRuns, history } }) {
 
 export default function Job({ path: [, id, tab] }) {
   const { reply: job, error } = useService(`/jobs/${encodeURIComponent(id)}?${embedded}&embed=history`)
+  const conditions = useConditions(`workload:"=job:${id}"`)
   if (!job) return html`<${Page} title=${id} command="mesos jobs">${error && html`<${Empty} title=${error.status === 404 ? 'No such job.' : 'The job scheduler is not responding.'}>${error.message} <a class="within" href="#/jobs">All jobs</a><//>`}<//>`
   const { activeRuns, history, historySummary, ...definition } = job
-  return html`<${Page} title=${id} note=${html`<${State} of=${stateOf(job)} />`} actions=${html`<${JobActions} job=${job} />`} command=${`mesos jobs show ${quoted(id)}`}>
+  return html`<${Page} title=${id} note=${html`<${State} of=${stateOf(job, conditions)} />`} actions=${html`<${JobActions} job=${job} />`} command=${`mesos jobs show ${quoted(id)}`}>
     <${Facts} of=${[
       ['Schedule', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['CPUs', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
       ['Succeeded', number(history.successCount)], ['Failed', number(history.failureCount)], ['Description', job.description],
     ]} />
+    <${Problems} rows=${conditions} isOwnPage />
     <${Tabs} label="Job tabs" at=${tab ? 'Definition' : 'Runs'} of=${[['Runs', openJob(job)], ['Definition', `${openJob(job)}/definition`]]} />
-    ${tab ? html`<pre class="text">${JSON.stringify(definition, null, 2)}</pre>` : html`<${Runs} job=${job} />`}
+    ${tab ? html`<pre class="text">${JSON.stringify(definition, null, 2)}</pre>` : html`<${Runs} job=${job} conditions=${conditions} />`}
   <//>`
 }

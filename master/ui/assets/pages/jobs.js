@@ -2,6 +2,7 @@
 
 import { useState } from '../vendor/hooks.mjs'
 import { Age, Empty, Page, State, address, html } from '../parts.js'
+import { useConditions } from '../problems.js'
 import { at, useService } from '../services.js'
 import { day, number, plural } from '../words.js'
 
@@ -10,11 +11,13 @@ const part = 100
 
 export const openJob = ({ id }) => address(`jobs/${encodeURIComponent(id)}`)
 
-export const stateOfRun = ({ status }) => ({ INITIAL: 'waiting', STARTING: 'starting', ACTIVE: 'running' })[status]
+/** Metronome's API shows a run as active even if its agent is disconnected. Only `conditions` tell. */
+export const stateOfRun = ({ status, jobId }, conditions) =>
+  status !== 'INITIAL' && conditions.some(it => it.kind === 'agent_absent' && it.workload === `job:${jobId}`) ? 'disconnected' : ({ INITIAL: 'waiting', STARTING: 'starting', ACTIVE: 'running' })[status]
 
 /** The state of the job's oldest active run, or else of its last finished run. */
-export function stateOf({ activeRuns, historySummary: { lastSuccessAt, lastFailureAt } }) {
-  if (activeRuns.length > 0) return stateOfRun(activeRuns[0])
+export function stateOf({ activeRuns, historySummary: { lastSuccessAt, lastFailureAt } }, conditions = []) {
+  if (activeRuns.length > 0) return stateOfRun(activeRuns[0], conditions)
   return lastFailureAt > (lastSuccessAt ?? '') ? 'failed' : lastSuccessAt ? 'succeeded' : 'new'
 }
 
@@ -30,16 +33,17 @@ export function nextRun({ schedules }) {
 
 export const embedded = 'embed=activeRuns&embed=schedules&embed=historySummary'
 
-function Row({ job }) {
+function Row({ job, conditions }) {
   const { successCount, failureCount, lastSuccessAt, lastFailureAt } = job.historySummary
   const last = [lastSuccessAt, lastFailureAt].filter(Boolean).sort().at(-1)
-  return html`<tr><th scope="row"><a href=${openJob(job)}>${job.id}</a></th><td><${State} of=${stateOf(job)} /></td>
+  return html`<tr><th scope="row"><a href=${openJob(job)}>${job.id}</a></th><td><${State} of=${stateOf(job, conditions)} /></td>
     <td class="n">${last ? html`<${Age} at=${at(last)} /> ago` : '–'}</td><td class="n wide">${number(successCount)}</td><td class="n wide">${number(failureCount)}</td>
     <td class="wide">${nextRun(job) ?? '–'}</td><td class="rest wide muted">${when(job)}</td></tr>`
 }
 
 export default function Jobs() {
   const { reply, error } = useService(`/jobs?${embedded}`)
+  const conditions = useConditions('kind:agent_absent')
   const [shown, show] = useState(part)
   const jobs = reply?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
   return html`<${Page} title="Jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
@@ -48,7 +52,7 @@ export default function Jobs() {
     ${jobs?.length > 0 && html`<div class="scroll"><table>
       <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last run</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
         <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th></tr></thead>
-      <tbody>${jobs.slice(0, shown).map(job => html`<${Row} key=${job.id} job=${job} />`)}</tbody></table></div>`}
+      <tbody>${jobs.slice(0, shown).map(job => html`<${Row} key=${job.id} job=${job} conditions=${conditions} />`)}</tbody></table></div>`}
     ${jobs?.length > shown && html`<p><button onClick=${() => show(shown + part)}>Show more</button></p>`}
   <//>`
 }

@@ -1,21 +1,11 @@
 // The overview page: problems first, then cluster utilization.
 
 import { useView } from '../live.js'
-import { Age, Bar, Page, Plot, State, Ticks, html } from '../parts.js'
+import { Bar, Page, Plot, State, Ticks, html } from '../parts.js'
+import { Problems, rowsOf } from '../problems.js'
 import { number, percent, plural, unit } from '../words.js'
 
 const RECENT = 300
-
-function Problems({ rows }) {
-  if (rows.length === 0) return html`<p class="problem-free">Nothing needs attention.</p>`
-  return html`<ol class="rows problems">${rows.map(({ state, what, detail, since, happened, link, see }) => html`
-    <li>
-      <${State} of=${state}><a href=${link}>${what}</a><//>
-      <span class="muted">${detail}</span>
-      <span class="muted n">${happened ? '' : 'for '}<${Age} at=${since} />${happened ? ' ago' : ''}</span>
-      <a href=${link} aria-label="${see}: ${what}">${see}</a>
-    </li>`)}</ol>`
-}
 
 function Resource({ name, of, line, points }) {
   const { by, name: units } = unit(name, of.total)
@@ -33,10 +23,10 @@ function Resource({ name, of, line, points }) {
   </tr>`
 }
 
-function Count({ state, line, points, now, each = '', tone }) {
+function Count({ state, filter = state, line, points, now, each = '', tone }) {
   const [least, most] = [Math.min(...line, now), Math.max(...line, now)]
   return html`<tr>
-    <th scope="row"><a class="plain-state" href="#/tasks?filter=state:${state}"><${State} of=${state} /></a></th>
+    <th scope="row"><a class="plain-state" href="#/tasks?filter=state:${filter}"><${State} of=${state} /></a></th>
     <td class="n">${number(now)}${each}</td>
     <td class="n wide">${number(least)}${each}</td>
     <td class="n broad wide">${number(most)}${each}</td>
@@ -48,7 +38,7 @@ export function Overview({ summary }) {
   const problems = useView({ view: 'problems' })
   const history = useView({ view: 'history' })?.document
   if (!summary || !problems || !history) return html`<${Page} title="Overview" command="mesos status" />`
-  const rows = [...problems.rows.entries()].sort(([a], [b]) => a - b).map(([, row]) => row)
+  const rows = rowsOf(problems)
   const fresh = rows.filter(({ since }) => since > Date.now() / 1000 - RECENT).length
   const until = history.until ?? Date.now() / 1000
   // After startup, the plots grow from 1 to 3 to 15 minutes.
@@ -58,6 +48,7 @@ export function Overview({ summary }) {
   const shown = ['cpus', 'mem', 'disk', 'gpus'].filter(name => resources[name].total > 0)
   return html`<${Page} title=${rows.length ? plural(rows.length, 'problem') : 'No problems'} command="mesos status"
       note=${fresh > 0 ? `${fresh === rows.length ? 'new' : `${fresh} of them new`} in the last 5 min` : plural(summary.agents, 'agent')}>
+    ${rows.length === 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
     <${Problems} rows=${rows} />
     <section>
       <h2>Resources</h2>
@@ -84,7 +75,7 @@ export function Overview({ summary }) {
         <tbody>
           <${Count} state="running" line=${history.running} points=${points} now=${states.running ?? 0} />
           <${Count} state="staging" line=${history.staging} points=${points} now=${(states.staging ?? 0) + (states.starting ?? 0)} />
-          <${Count} state="unreachable" line=${history.unreachable} points=${points} now=${states.unreachable} tone="bad" />
+          <${Count} state="unreachable" filter="unreachable,disconnected" line=${history.unreachable} points=${points} now=${states.unreachable + (states.disconnected ?? 0)} tone="bad" />
           <${Count} state="failed" line=${history.failed_per_minute} points=${points} now=${history.failed_per_minute.at(-1) ?? 0} each=" / min" tone="bad" />
         </tbody>
       </table></div>

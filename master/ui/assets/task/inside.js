@@ -14,7 +14,7 @@ const STREAMS = ['stdout', 'stderr']
 const POLL_INTERVAL = 1000
 
 export const runs = state => ['running', 'killing', 'starting'].includes(state)
-const isTerminal = state => !runs(state) && state !== 'staging' && state !== 'unreachable'
+const isTerminal = state => !runs(state) && !['staging', 'disconnected', 'unreachable'].includes(state)
 
 /** A task's sandbox path and output files, with the most recently modified file last. */
 export async function outputOf(row) {

@@ -1,0 +1,50 @@
+// Lists of problems: all of them on the overview, and those of one app or job on its page.
+
+import { useEffect, useState } from './vendor/hooks.mjs'
+import { useView } from './live.js'
+import { Age, State, html } from './parts.js'
+
+/** The number of problems whose stderr is shown. Each takes several requests. */
+const WITH_STDERR = 5
+const LINES = 5
+const TAIL_BYTES = 4096
+
+export const rowsOf = view => [...view?.rows.entries() ?? []].sort(([a], [b]) => a - b).map(([, row]) => row)
+
+/** The conditions of apps and jobs that match `filter`, including those that are too recent to be problems. */
+export const useConditions = filter => rowsOf(useView({ view: 'conditions', filter, rows: 500 }))
+
+async function stderrOf({ task_id, framework_id }) {
+  const { read, sandbox } = await import('./relay.js')
+  const response = await fetch(`/views/tasks?filter=${encodeURIComponent(`id:"=${task_id}" framework_id:"=${framework_id}" state:running,finished,failed,killed`)}`)
+  const [task] = (await response.json()).rows
+  if (!task) return ''
+  const path = `${await sandbox(task)}/stderr`
+  const { size } = await read(task.agent_id, path, 0, 0)
+  const { data } = await read(task.agent_id, path, Math.max(0, size - TAIL_BYTES), TAIL_BYTES)
+  return new TextDecoder().decode(data).trimEnd().split('\n').slice(-LINES).join('\n')
+}
+
+/** Shows nothing if the agent does not respond, or if the user may not read the sandbox. */
+function Stderr({ of }) {
+  const [text, set] = useState('')
+  useEffect(() => {
+    let isDone = false
+    stderrOf(of).catch(() => '').then(text => isDone || set(text))
+    return () => { isDone = true }
+  }, [of.task_id, of.framework_id])
+  return text && html`<pre title="The end of stderr">${text}</pre>`
+}
+
+/** `isOwnPage`: the problems are about the current page, so they need no links. */
+export function Problems({ rows, isOwnPage }) {
+  const withStderr = rows.filter(row => row.task_id && row.state !== 'past').slice(0, WITH_STDERR)
+  return rows.length > 0 && html`<ol class="rows problems">${rows.map(row => html`
+    <li>
+      <${State} of=${row.state}>${isOwnPage ? row.what : html`<a href=${row.link}>${row.what}</a>`}<//>
+      <span class="muted">${row.detail}</span>
+      <span class="muted n">${row.happened ? '' : 'for '}<${Age} at=${row.since} />${row.happened ? ' ago' : ''}</span>
+      ${isOwnPage ? html`<span></span>` : html`<a href=${row.link} aria-label="${row.see}: ${row.what}">${row.see}</a>`}
+      ${withStderr.includes(row) && html`<${Stderr} key=${row.link} of=${row} />`}
+    </li>`)}</ol>`
+}
