@@ -259,6 +259,10 @@ mod tests {
         assert!(may(ADMIN_PRINCIPAL));
         assert!(!may(AGENT_PRINCIPAL));
         assert!(acls.allow(mesos_auth::Action::RegisterAgent, Some(AGENT_PRINCIPAL), None));
+        let acls = Some(std::sync::Arc::new(acls));
+        let is_administrator =
+            |who| mesos_auth::Permissions::named(acls.clone(), Some(who)).is_administrator();
+        assert_eq!([ADMIN_PRINCIPAL, AGENT_PRINCIPAL, "alice"].map(is_administrator), [true, false, false]);
     }
 
     #[test]

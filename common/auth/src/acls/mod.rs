@@ -201,7 +201,13 @@ impl Acls {
     pub(crate) fn allow_every(&self, action: Action, principal: Option<&str>) -> bool {
         let mut exceptions =
             self.entries_for(action, principal).take_while(|(objects, _)| matches!(objects, Entity::Some(_)));
-        exceptions.all(|(_, allowed)| allowed) && self.allow(action, principal, None)
+        // The first match decides, so an earlier entry may allow everything that an exception denies.
+        let is_overridden = |objects: &Entity| match objects {
+            Entity::Some(names) => names.iter().all(|name| self.allow(action, principal, Some(name))),
+            Entity::Any | Entity::None => false,
+        };
+        exceptions.all(|(objects, allowed)| allowed || is_overridden(objects))
+            && self.allow(action, principal, None)
     }
 
     /// Returns true if `principal` may perform every action on every object.
