@@ -57,7 +57,7 @@ impl Services {
             differences.extend(compare_tasks(id, managed, &running, inventory));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
-            let detail = format!("{} is not defined; deploy it to keep it", name_of(instance));
+            let detail = format!("{} is not defined; deploy it to have the task replaced", name_of(instance));
             differences
                 .extend(tasks.iter().map(|task| Consequence::Kill.of(inventory.describe(task), &detail)));
         }

@@ -288,7 +288,15 @@ impl Cluster {
     /// Removes a framework that has not resubscribed within its failover timeout.
     pub(crate) fn failover_timed_out(&mut self, id: &FrameworkId, subscription: u64) {
         let waits = |it: &Framework| !it.is_connected() && it.subscription == subscription;
-        if self.frameworks.get(id).is_some_and(waits) {
+        let Some(framework) = self.frameworks.get(id).filter(|it| waits(it)) else { return };
+        let after = Duration::try_from_secs_f64(framework.info.failover_timeout()).unwrap_or(Duration::MAX);
+        if self.is_restore_pending() && after >= Duration::from_secs(1) {
+            // A scheduler with restored state stays away until the operator accepts the restore.
+            self.push(Effect::Delay {
+                after,
+                then: Timeout::FrameworkFailover { id: id.clone(), subscription },
+            });
+        } else {
             tracing::info!(framework = %id, "framework did not resubscribe within its failover timeout");
             self.remove_framework(id);
         }
