@@ -85,23 +85,14 @@ fn stopped_executor_is_killed_with_its_task_or_framework() {
 }
 
 #[test]
-#[ignore = "needs root: cargo xtask privileged"]
-fn read_only_sandbox_disk_is_reported_to_the_framework() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start_in(dir);
-    let disk = SmallDisk::mount(&cluster.dir.path().join("agent/slaves"));
-    let remount = |options| {
-        assert!(
-            Command::new("mount").args(["-o", options]).arg(&disk.0).status().expect("it runs").success()
-        );
-    };
-    remount("remount,ro");
+fn a_sandbox_that_cannot_be_created_is_reported_to_the_framework() {
+    let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
-    framework.launch("first", "true");
-    let dropped = framework.until("first", "TASK_DROPPED");
+    framework.launch("first", &format!("touch ../../../blocked; {}", unique_sleep()));
+    let find = || Command::new("find").arg(cluster.dir.path()).args(["-name", "blocked"]).output();
+    eventually(SOON, "a file is in the way", || !find().expect("find runs").stdout.is_empty());
+    framework.launch("blocked", "true");
+    let dropped = framework.until("blocked", "TASK_DROPPED");
     assert!(dropped.message().contains("sandbox"), "{dropped:?}");
-    assert!(dropped.message().contains("Read-only file system"), "{dropped:?}");
-    remount("remount,rw");
-    framework.launch("later", "true");
-    framework.until("later", "TASK_FINISHED");
+    assert!(dropped.message().contains("Not a directory"), "{dropped:?}");
 }

@@ -143,6 +143,17 @@ fn a_full_disk_stops_new_tasks_and_spares_running_tasks() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn a_read_only_sandbox_disk_stops_new_tasks() {
+    let cluster = Cluster::start();
+    shell(cluster.dir.path(), "mkdir agent/slaves; mount -t tmpfs -o ro tmpfs agent/slaves");
+    let _disk = SmallDisk(cluster.dir.path().join("agent/slaves"));
+    assert_unhealthy_until(&cluster, &Framework::start(cluster.port), "Read-only file system", || {
+        shell(cluster.dir.path(), "mount -o remount,rw agent/slaves");
+    });
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_hung_disk_stops_new_tasks() {
     let (cluster, disk) = cluster_on(EXT4);
     let framework = Framework::start(cluster.port);
@@ -186,4 +197,17 @@ fn a_volume_that_fills_the_disk_can_be_destroyed() {
         call("destroy_volumes", "volumes", &volume);
     });
     assert!(!data.exists());
+}
+
+#[test]
+fn a_restarted_agent_collects_sandboxes_that_have_no_checkpoint() {
+    let mut cluster = Cluster::start();
+    let id = get_json(cluster.port, "/slaves")["slaves"][0]["id"].as_str().expect("an ID").to_owned();
+    cluster.agent.signal("-TERM");
+    cluster.agent.wait(SOON);
+    let framework = cluster.dir.path().join(format!("agent/slaves/{id}/frameworks/f"));
+    fs::create_dir_all(framework.join("executors/e/runs/c")).expect("a sandbox");
+    cluster.agent =
+        Daemon::start(agent_command(cluster.port, cluster.dir.path()).arg("--gc_max_directories=0"));
+    eventually(SOON, "the sandbox is deleted", || !framework.exists());
 }
