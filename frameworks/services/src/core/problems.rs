@@ -37,7 +37,7 @@ impl Services {
         for (id, managed) in &self.all {
             let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
             let it = Diagnosis { services: self, id, managed, n_up, now };
-            let causes = [it.crashes().or_else(|| it.failing_check()), it.waiting(), it.absent_agents()];
+            let causes = [it.crashes(), it.failing_check(), it.waiting(), it.absent_agents()];
             if causes.iter().all(Option::is_none) {
                 problems.extend(if deploying.contains(id) { it.deployment() } else { it.degraded() });
             }
@@ -95,6 +95,9 @@ impl Diagnosis<'_> {
     }
 
     fn failing_check(&self) -> Option<WorkloadProblem> {
+        if self.managed.ongoing_crashes().is_some_and(|it| it.was_unhealthy) {
+            return None;
+        }
         let up = self.managed.instances.values().filter(|it| self.services.is_up(it));
         let tasks = up.flat_map(|instance| instance.tasks.iter().map(move |task| (instance, task)));
         let failing = tasks
@@ -144,7 +147,7 @@ impl Diagnosis<'_> {
         };
         Some(WorkloadProblem {
             grace_secs: LAUNCH_GRACE_SECS,
-            progress: managed.to_launch as u64,
+            progress: managed.instances.values().map(|it| it.staged_at.0).max().unwrap_or(0),
             needs,
             ..self.problem(Condition::Waiting, "is waiting for an agent", &cause)
         })
