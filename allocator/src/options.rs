@@ -62,7 +62,7 @@ impl Default for Options {
             region: None,
             headroom_scraps: false,
             agent_recovery_factor: 0.8,
-            recovery_timeout: Duration::from_secs(10 * 60),
+            recovery_timeout: Duration::from_secs(75),
         }
     }
 }

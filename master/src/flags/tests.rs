@@ -101,6 +101,7 @@ fn rates_and_weights_are_read() {
 #[test]
 fn the_waits_after_a_failover_default_to_the_agent_timeout() {
     let waits = |flags: Flags| {
+        let flags = Flags { registry: RegistryKind::InMemory, ..flags };
         [flags.cluster_config().unwrap().recovery_timeout, flags.allocator().unwrap().recovery_timeout]
             .map(|it| it.as_secs())
     };

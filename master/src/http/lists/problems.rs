@@ -314,7 +314,8 @@ fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
         state: "unreachable",
         what,
         detail,
-        since: seen.snapshot.elected.map(|at| at.as_secs_f64()),
+        // The clock may have been set back since the election.
+        since: seen.snapshot.elected.map(|at| at.as_secs_f64()).filter(|at| *at <= seen.now),
         min_age_secs: MISSING_AGENT_SECS,
         link: "#/agents?filter=state:recovering".to_owned(),
         see: "Agents",
