@@ -98,8 +98,16 @@ impl Observer {
         }
     }
 
-    /// Stops pinging an agent.
-    pub(crate) fn forget(&mut self, id: &AgentId) {
+    /// Stops pinging an agent. A silent agent gets a last ping, which makes it reregister as soon as it resumes.
+    /// Otherwise it would wait for its own ping timeout, while its tasks run beside their replacements.
+    pub(crate) fn unwatch(&mut self, id: &AgentId, ctx: &mut Context<Self>) {
+        if let Some(agent) = self.agents.get(id).filter(|agent| agent.reported) {
+            ctx.send(&agent.pid, PingSlaveMessage { connected: false });
+        }
+        self.forget(id);
+    }
+
+    fn forget(&mut self, id: &AgentId) {
         if let Some(agent) = self.agents.remove(id) {
             self.due.remove(&agent.due);
             self.remove_address(&agent.pid, id);

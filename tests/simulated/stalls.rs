@@ -226,3 +226,12 @@ fn an_unresponsive_agent_is_not_offered() {
     cluster.sim.run_for(secs(3));
     assert!(cluster.with_framework(|it| it.n_offers) > n_offers);
 }
+
+#[test]
+fn an_agent_that_became_unreachable_during_a_stall_returns_at_once() {
+    let mut cluster = StallFixture::running(0, 1);
+    cluster.inject(Fault::Stop, Victim::Agent, secs(100));
+    let n_offers = cluster.with_framework(|it| it.n_offers);
+    cluster.sim.run_for(secs(5));
+    assert!(cluster.with_framework(|it| it.n_offers) > n_offers);
+}

@@ -41,7 +41,7 @@ impl Master {
             }
             Effect::StopObserving(agent_id) => {
                 if let Some(observer) = &self.observer {
-                    observer.call(move |observer, _| observer.forget(&agent_id));
+                    observer.call(move |observer, ctx| observer.unwatch(&agent_id, ctx));
                 }
             }
             Effect::Allocator(call) => self.for_allocator.push(call),
