@@ -120,7 +120,7 @@ export function press(event) {
 // ---- State: always an icon and a word
 
 const icons = {
-  connected: 'running', leader: 'running', killing: 'draining', starting: 'staging', standby: 'staging', recovering: 'staging', joining: 'staging',
+  connected: 'running', leader: 'running', elected: 'running', killing: 'draining', starting: 'staging', standby: 'staging', recovering: 'staging', joining: 'staging',
   disconnected: 'unreachable', lost: 'failed', error: 'failed', dropped: 'failed', gone: 'unreachable', ended: 'finished', drained: 'deactivated',
   planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', suspended: 'deactivated', delayed: 'warning',
   succeeded: 'finished', new: 'deactivated', past: 'deactivated',
@@ -200,3 +200,10 @@ export const Empty = ({ title, children }) => html`<p class="empty"><b>${title}<
 
 /** Quotes a word for a shell. */
 export const quoted = text => /^[\w:/.,=@%+-]*$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
+
+/** Links to the logs, tasks and events of an app or job. They include its terminated tasks. */
+export function OwnerLinks({ kind, id }) {
+  const filter = `${kind}:${/\s/.test(id) ? `"${id}"` : id}`
+  const link = (page, text) => html`<a class="within" href=${address(page, { filter })}>${text}</a>`
+  return html`${link('log', 'Logs')}, ${link('tasks', 'tasks')}, ${link('events', 'events')}`
+}

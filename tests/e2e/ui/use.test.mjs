@@ -41,7 +41,7 @@ test('the map draws only cells that have changed, and a selection lists its agen
   await page.mouse.move(x + 5, y + 26)
   await page.locator('.tip').waitFor()
   await page.mouse.down()
-  await page.mouse.move(x + 60, y + 60, { steps: 3 })
+  await page.mouse.move(x + 250, y + 60, { steps: 3 })
   await page.locator('.band').waitFor()
   await page.mouse.up()
   await heading(page, 'Agents')

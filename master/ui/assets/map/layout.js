@@ -3,8 +3,8 @@
 const GAP = 24
 const HEAD = 24
 const BLOCK = 200
-/** Cell sizes as `[width, height]`. The larger sizes fit a name. */
-const SIZES = [[40, 44], [40, 28], [24, 24], [14, 14], [8, 8]]
+/** Cell sizes as `[width, height]`. The larger sizes fit a name, and the largest also a line of detail. */
+const SIZES = [[140, 48], [96, 44], [64, 28], [40, 28], [24, 24], [14, 14], [8, 8]]
 /** The maximum height of the map, in viewport heights. */
 const SCREENS = 2.5
 
@@ -22,7 +22,7 @@ function place(groups, width, [least, high]) {
   const largest = Math.max(1, ...groups.map(([, rows]) => rows.length))
   // Few large groups get wide blocks.
   const wanted = Math.max(BLOCK, Math.ceil(Math.sqrt(largest)) * least)
-  const columns = Math.max(1, Math.floor((width + GAP) / (wanted + GAP)))
+  const columns = Math.max(1, Math.min(groups.length, Math.floor((width + GAP) / (wanted + GAP))))
   const block = Math.floor((width - (columns - 1) * GAP) / columns)
   const across = Math.max(1, Math.floor((block + 1) / (least + 1)))
   const wide = Math.floor((block + 1) / across) - 1

@@ -3,6 +3,8 @@
 const FONT = 11
 const PADDING = 3
 const ICON = 14
+/** The cell height from which a line of detail fits below the name. */
+const TWO_LINES = 44
 /** Some browsers cannot render larger canvases. */
 const PIXELS_MAX = 16_000
 
@@ -34,7 +36,7 @@ export class Painter {
     this.#key = undefined
   }
 
-  /** `show` maps a row to `{ name, load }` or `{ name, state }`. Returns the number of cells drawn. */
+  /** `show` maps a row to `{ name, detail, load }` or `{ name, detail, state }`. Returns the number of cells drawn. */
   draw(placed, show) {
     const { canvas, context } = this
     const whole = placed.key !== this.#key
@@ -50,7 +52,7 @@ export class Painter {
     let drawn = 0
     placed.cells.forEach(({ row, x, y }, n) => {
       const now = show(row)
-      const shown = `${now.state ?? now.load} ${now.name}`
+      const shown = `${now.state ?? now.load} ${now.name} ${placed.high >= TWO_LINES ? now.detail : ''}`
       if (shown === this.#shown[n]) return
       this.#shown[n] = shown
       this.#cell(now, x, y, placed.wide, placed.high)
@@ -59,23 +61,24 @@ export class Painter {
     return drawn
   }
 
-  #cell({ name, load, state }, x, y, wide, high) {
+  #cell({ name, detail, load, state }, x, y, wide, high) {
     const { context } = this
     context.clearRect(x - 0.5, y - 0.5, wide + 1, high + 1)
+    const lines = high >= TWO_LINES ? [name, detail] : [name]
     const has = state && this.#colours.states[state]
     if (!has) {
       const { fill, text } = this.#colours.loads[load]
       context.fillStyle = fill
       context.fillRect(x, y, wide, high)
       context.fillStyle = text
-      return this.#name(name, x + wide / 2, y + high / 2, wide)
+      return this.#label(lines, x + wide / 2, y + high / 2, wide)
     }
     context.strokeStyle = has.tone
     context.strokeRect(x + 0.5, y + 0.5, wide - 1, high - 1)
     const hasIcon = has.icon && high >= 2 * ICON
     if (hasIcon) {
       context.save()
-      context.translate(x + wide / 2 - ICON * 0.4, y + high / 2 - ICON)
+      context.translate(x + wide / 2 - ICON * 0.4, y + high / 2 - (lines.length + 1) * ICON / 2 + 1)
       context.scale(0.8, 0.8)
       context.fillStyle = has.tone
       context.fill(has.icon, has.rule)
@@ -85,12 +88,17 @@ export class Painter {
       context.fillRect(x + 3, y + 3, wide - 6, high - 6)
     }
     context.fillStyle = has.text
-    this.#name(name, x + wide / 2, y + high / 2 + (hasIcon ? ICON / 2 : 0), wide)
+    this.#label(lines, x + wide / 2, y + high / 2 + (hasIcon ? ICON / 2 : 0), wide)
   }
 
-  /** Draws the hostname without its domain, if it fits. */
-  #name(name, x, y, wide) {
-    const short = /^[\d.]+$/.test(name) ? name : name.split('.')[0]
-    if (wide >= 24 && this.context.measureText(short).width <= wide - 2 * PADDING) this.context.fillText(short, x, y)
+  /** Draws centered lines. A long line loses its beginning, because hostnames usually differ at the end. */
+  #label(lines, x, y, wide) {
+    if (wide < 24) return
+    const fits = text => this.context.measureText(text).width <= wide - 2 * PADDING
+    lines.forEach((line, n) => {
+      let text = line
+      for (let cut = 1; cut < line.length && !fits(text); cut++) text = `…${line.slice(cut)}`
+      this.context.fillText(text, x, y + (n - (lines.length - 1) / 2) * ICON)
+    })
   }
 }

@@ -1,7 +1,7 @@
 // App detail page: instances, versions, definition, and why instances are pending.
 
 import { useDocument } from '../live.js'
-import { Age, Empty, Facts, Page, State, Tabs, address, html, quoted, useKey, useNow } from '../parts.js'
+import { Age, Empty, Facts, OwnerLinks, Page, State, Tabs, address, html, quoted, useKey, useNow } from '../parts.js'
 import { AppActions, Rollback } from '../actions/app.js'
 import { Problems, useConditions } from '../problems.js'
 import { at, definition, differences, pathOf, useService } from '../services.js'
@@ -89,6 +89,7 @@ export default function App({ path: [, id, tab = 'instances'] }) {
       ['Running', `${number(row.running)} of ${number(app.instances)}`], ['Healthy', hasChecks && number(row.healthy ?? 0)], ['Deployment', app.deployments.length > 0 && html`<a href="#/deployments">in progress</a>`],
       ['Image', app.container?.docker?.image], ['Command', app.cmd ?? app.args?.join(' ')], ['CPUs', number(app.cpus)], ['Mem, MB', number(app.mem)], ['Service ports', ports.join(', ')],
       ['Changed', html`<${Age} at=${at(app.version)} /> ago`], ...Object.entries(app.labels),
+      ['See', html`<${OwnerLinks} kind="app" id=${id} />`],
     ]} />
     <${Problems} rows=${conditions} isOwnPage />
     <${Tabs} label="App tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([to, name]) => [name, to === 'instances' ? openApp({ id }) : `${openApp({ id })}/${to}`])} />

@@ -1,17 +1,20 @@
-// The live event stream.
+// The leader's event history, updated live.
 
 import { useRef, useState } from '../vendor/hooks.mjs'
-import { Empty, State, html, useCopy } from '../parts.js'
+import { State, html, useCopy } from '../parts.js'
 import { ListPage } from '../list.js'
-import { clock } from '../words.js'
+import { clock, day } from '../words.js'
+
+const isToday = at => new Date(at * 1000).toDateString() === new Date().toDateString()
 
 const columns = [
-  { title: 'Time', class: 'muted', cell: row => clock(row.at, true) },
+  { title: 'Time', class: 'muted', cell: row => isToday(row.at) ? clock(row.at, true) : day(row.at) },
   { title: 'Kind', sort: 'kind', cell: row => row.kind },
-  { title: 'Name', head: true, cell: row => html`<a href=${row.link}>${row.name}</a>` },
+  { title: 'Name', head: true, cell: row => html`<a href=${row.link}>${row.app ? `app:${row.app}` : row.job ? `job:${row.job}` : row.name}</a>` },
   { title: 'State', sort: 'state', cell: row => row.state && html`<${State} of=${row.state} />` },
   { title: 'Framework', class: 'wide', cell: row => row.framework },
-  { title: 'Agent', class: 'rest wide', cell: row => row.agent },
+  { title: 'Agent', class: 'wide', cell: row => row.agent },
+  { title: 'Reason', class: 'rest wide', cell: row => row.reason },
 ]
 
 export default function Events() {
@@ -22,6 +25,6 @@ export default function Events() {
   const actions = html`<div class="actions end">
     <button onClick=${() => pause(!paused)}>${paused ? 'Resume' : 'Pause'}</button>
     <button onClick=${() => copy(JSON.stringify(rows(), null, 2))}>${copied ? 'Copied' : 'Copy as JSON'}</button></div>`
-  return html`<${ListPage} view="events" title="Events" one="event" columns=${columns} order="-n" open=${row => row.link} placeholder="state:failed role:eng" actions=${actions} paused=${paused} seen=${seen}
-    empty=${html`<${Empty} title="No events since this page was opened.">Events are recorded only while a client is watching.<//>`} />`
+  return html`<${ListPage} view="events" title="Events" one="event" columns=${columns} order="-n" open=${row => row.link} placeholder="app:web state:failed since:1h" actions=${actions} paused=${paused} seen=${seen}
+    before=${html`<p class="muted">The leading master keeps the last 10,000 task events and 1,000 other events. A failover or restart clears them.</p>`} />`
 }

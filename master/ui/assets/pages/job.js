@@ -1,6 +1,6 @@
 // Job detail page: runs and definition.
 
-import { Empty, Facts, Page, State, Tabs, address, html, quoted, useNow } from '../parts.js'
+import { Empty, Facts, OwnerLinks, Page, State, Tabs, address, html, quoted, useNow } from '../parts.js'
 import { JobActions } from '../actions/job.js'
 import { Problems, useConditions } from '../problems.js'
 import { at, useService } from '../services.js'
@@ -33,6 +33,7 @@ export default function Job({ path: [, id, tab] }) {
     <${Facts} of=${[
       ['Schedule', when(job)], ['Next run', nextRun(job)], ['Command', job.run.cmd ?? job.run.args?.join(' ')], ['CPUs', number(job.run.cpus)], ['Mem, MB', number(job.run.mem)],
       ['Succeeded', number(history.successCount)], ['Failed', number(history.failureCount)], ['Description', job.description],
+      ['See', html`<${OwnerLinks} kind="job" id=${id} />`],
     ]} />
     <${Problems} rows=${conditions} isOwnPage />
     <${Tabs} label="Job tabs" at=${tab ? 'Definition' : 'Runs'} of=${[['Runs', openJob(job)], ['Definition', `${openJob(job)}/definition`]]} />

@@ -31,6 +31,8 @@ function useAgents() {
   return [rows, first?.total]
 }
 
+const withoutDomain = host => /^[\d.]+$/.test(host) ? host : host.split('.')[0]
+
 const valueOf = (row, name) => row.attributes?.[name] ?? (name === 'zone' ? row.zone : undefined)
 
 /** The attributes that agents can be grouped by. */
@@ -164,7 +166,9 @@ export default function AgentMap() {
   const most = useMemo(() => rows?.reduce((most, row) => Math.max(most, row.tasks), 1), [rows])
   const show = useMemo(() => row => {
     const part = by === 'tasks' ? row.tasks / most : by === 'state' ? 0.3 : row[`${by}_used`] / row[by]
-    return { name: row.host ?? row.id, ...row.state === 'active' ? { load: step(part || 0) } : { state: looks[row.state] ?? row.state } }
+    const name = withoutDomain(row.host ?? row.id)
+    if (row.state !== 'active') return { name, detail: row.state, state: looks[row.state] ?? row.state }
+    return { name, detail: by === 'tasks' || by === 'state' ? plural(row.tasks, 'task') : `${colours[by]} ${percent(part || 0)}`, load: step(part || 0) }
   }, [by, most])
   const set = change => replaceAddress(address('map', { colour: by, by: group, ...change }))
   const used = rows => {

@@ -7,6 +7,8 @@ import { Kill } from '../actions/task.js'
 import { Inside, commands, runs } from '../task/inside.js'
 import { pointsFor, useContainers } from '../usage.js'
 import { clock, number } from '../words.js'
+import { openApp } from './apps.js'
+import { openJob } from './jobs.js'
 
 const lower = state => state.replace('TASK_', '').toLowerCase()
 
@@ -50,11 +52,15 @@ function Task({ framework, id, tab = 'log' }) {
   const task = documents?.tasks?.[0]
   if (!task) return html`<${Page} title="Task" command="mesos tasks">${documents && html`<${Empty} title="No such task.">Completed tasks are removed after a while: <a href="#/tasks">all tasks</a>.<//>`}<//>`
   const state = lower(task.state)
+  // The framework of an app or job also runs all other apps or jobs.
+  const offersTeardown = row && !row.app && !row.job
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
-      keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}<${Teardown} id=${framework} name=${row?.framework ?? framework} /></div>`}>
+      keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}${offersTeardown && html`<${Teardown} id=${framework} name=${row.framework ?? framework} />`}</div>`}>
     <${Facts} of=${[
+      ['App', row?.app && id.includes('._app.') && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
+      ['Job', row?.job && html`<a href=${openJob({ id: row.job })}>${row.job}</a>`],
       ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
       ['Role', row?.role],
       ['Agent', html`<a href=${address(`agents/${task.slave_id}`)}>${row?.agent ?? task.slave_id}</a>`],
