@@ -6,11 +6,11 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use libprocess::access::AccessPolicy;
-use libprocess::{Future, Node, Promise, Tls};
+use libprocess::{Future, Node, NodeBuilder, Promise, Tls};
 use mesos_auth::access::AccessFlags;
 use mesos_detector::{HostPort, Masters};
 use tempfile::TempDir;
@@ -56,6 +56,9 @@ pub(crate) struct ClusterOptions {
 
 /// How long to wait for the OS to release a stopped node's port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long requests wait for a single master to recover its registry.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A master or agent, by zero-based index.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,8 +121,10 @@ impl Cluster {
             agent_ips.fill(plan.ip);
         }
         let tls = keys.as_ref().map(Keys::of_master).transpose()?;
-        let mut template =
-            mesos_master::Flags { hostname: Some("localhost".to_owned()), ..mesos_master::Flags::default() };
+        // Clients are redirected to this name.
+        let is_localhost = plan.ip == Ipv4Addr::LOCALHOST || plan.ip.is_unspecified();
+        let hostname = if is_localhost { "localhost".to_owned() } else { plan.ip.to_string() };
+        let mut template = mesos_master::Flags { hostname: Some(hostname), ..mesos_master::Flags::default() };
         template.security.http.access = plan.access.clone();
         if let Some(keys) = &keys {
             keys.protect_master(&mut template);
@@ -134,7 +139,11 @@ impl Cluster {
             };
             let address = SocketAddr::new(plan.ip, port);
             let port_file = work_dir.join(format!("master-{}.port", n + 1));
-            nodes.push(listen_as_before(address, &port_file, mesos_master::PROCESS_ID, &tls, &access)?);
+            let builder = Node::builder()
+                .delegate(mesos_master::PROCESS_ID)
+                .tls(tls.clone())
+                .hold_requests(plan.masters == 1);
+            nodes.push(listen_as_before(&builder, address, &port_file, &access)?);
         }
         let single = nodes.len() == 1;
         let all: Vec<HostPort> = nodes.iter().map(|node| node.address().into()).collect();
@@ -169,6 +178,7 @@ impl Cluster {
             let address = node.address();
             cluster.masters.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, master)) });
         }
+        cluster.release_requests();
         let all = all.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",");
         let tls = cluster.keys.as_ref().map(Keys::of_agent).transpose()?;
         let has_own_ips = !agent_ips.iter().skip(1).any(|ip| *ip == plan.ip);
@@ -189,12 +199,26 @@ impl Cluster {
                 keys.protect_agent(&mut flags);
             }
             let (address, port_file) = (SocketAddr::new(*ip, 0), flags.work_dir.with_extension("port"));
-            let node = listen_as_before(address, &port_file, "slave(1)", &tls, &flags.access_policy())?;
+            let builder = Node::builder().delegate("slave(1)").tls(tls.clone());
+            let node = listen_as_before(&builder, address, &port_file, &flags.access_policy())?;
             let agent = cluster.mesos.start_agent(&node, flags.clone())?;
             let address = node.address();
             cluster.agents.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, agent)) });
         }
         Ok(cluster)
+    }
+
+    /// Lets a single master answer once it has recovered, so that a script's first request does not get a 503.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the master")]
+    fn release_requests(&self) {
+        let [Daemon { running: Some((node, master)), .. }] = &self.masters[..] else { return };
+        let started = Instant::now();
+        while matches!(master.serves().wait(RECOVERY_TIMEOUT), Ok(false))
+            && started.elapsed() < RECOVERY_TIMEOUT
+        {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        node.release_requests();
     }
 
     fn start_master_on(
@@ -368,20 +392,23 @@ fn listen(
     tls: Option<Tls>,
     access: &AccessPolicy,
 ) -> anyhow::Result<Node> {
+    listen_with(Node::builder().delegate(delegate).tls(tls), address, access)
+}
+
+fn listen_with(builder: NodeBuilder, address: SocketAddr, access: &AccessPolicy) -> anyhow::Result<Node> {
     let access = AccessPolicy { only_uid: Some(nix::unistd::geteuid().as_raw()), ..access.clone() };
-    start_node(Node::builder().listen(address.to_string()).delegate(delegate).tls(tls), &access)
+    start_node(builder.listen(address.to_string()), &access)
 }
 
 /// Like `listen`, but port 0 prefers the port of the previous start, which is kept in `port_file`. The Raft
 /// group refers to masters by their ports, and executors that survived a crash refer to their agent's port.
 fn listen_as_before(
+    builder: &NodeBuilder,
     address: SocketAddr,
     port_file: &Path,
-    delegate: &str,
-    tls: &Option<Tls>,
     access: &AccessPolicy,
 ) -> anyhow::Result<Node> {
-    let listen_on = |port| listen(SocketAddr::new(address.ip(), port), delegate, tls.clone(), access);
+    let listen_on = |port| listen_with(builder.clone(), SocketAddr::new(address.ip(), port), access);
     if address.port() != 0 {
         return listen_on(address.port());
     }

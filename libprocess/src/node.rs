@@ -91,6 +91,8 @@ struct HttpState {
     routes: RwLock<BTreeMap<Box<str>, BTreeMap<String, http::Route>>>,
     serving: Mutex<Option<http::ServerHandle>>,
     guard: OnceLock<http::Guard>,
+    /// True while requests must wait. See `NodeBuilder::hold_requests`.
+    is_held: tokio::sync::watch::Sender<bool>,
     access: RwLock<Arc<AccessPolicy>>,
 }
 
@@ -283,6 +285,17 @@ impl NodeInner {
     pub(crate) fn set_guard(&self, guard: http::Guard) {
         if self.http.guard.set(guard).is_err() {
             tracing::error!("this node already has a guard; ignoring the new one");
+        }
+    }
+
+    pub(crate) fn hold_requests(&self, hold: bool) {
+        self.http.is_held.send_replace(hold);
+    }
+
+    pub(crate) async fn requests_released(&self) {
+        if *self.http.is_held.borrow() {
+            // Cannot fail, because `self` owns the sender.
+            let _ = self.http.is_held.subscribe().wait_for(|is_held| !is_held).await;
         }
     }
 

@@ -53,6 +53,12 @@ pub struct Handle {
 }
 
 impl Handle {
+    /// Returns whether this master leads and has recovered the registry. The future is abandoned if the master has
+    /// terminated.
+    pub fn serves(&self) -> Future<bool> {
+        self.pid.dispatch(|master, _| master.serves())
+    }
+
     /// Returns a reader of the cluster state, for other processes in the same program.
     pub fn reader(&self) -> Reader {
         Reader::new(self.contender.clone())

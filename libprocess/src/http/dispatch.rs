@@ -166,6 +166,7 @@ async fn answer_with_body(
         state.unhandled.wait_for_inspection().await;
         return Ok(response);
     }
+    node.requests_released().await;
     let target = find(&node, raw).await;
     let peer = match &target {
         Ok(target) if target.route.options.self_authenticating => access.check_sender(&state.trust, || false),

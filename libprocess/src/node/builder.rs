@@ -61,6 +61,8 @@ pub struct NodeBuilder {
     pub(super) tls: Option<Tls>,
     #[cfg(feature = "http")]
     access: AccessPolicy,
+    #[cfg(feature = "http")]
+    holds_requests: bool,
 }
 
 #[derive(Clone)]
@@ -127,6 +129,13 @@ impl NodeBuilder {
         self
     }
 
+    /// Makes HTTP requests wait until [`Node::release_requests`], so that a client that connects during startup
+    /// gets a late response instead of an error. Messages are not delayed.
+    pub fn hold_requests(mut self, hold: bool) -> NodeBuilder {
+        self.holds_requests = hold;
+        self
+    }
+
     fn start_listening(self, address: String, runtime: Runtime) -> Result<Node, StartError> {
         let listener = listen(&address).map_err(|source| StartError::Listen { address, source })?;
         let secure = self.tls.map(|tls| TlsContext::start(tls, &runtime)).transpose()?;
@@ -135,6 +144,7 @@ impl NodeBuilder {
             (ip, port) => advertised_address(&listener, ip, port).map_err(StartError::NoAddress)?,
         };
         let (inner, clock) = new_node(address, self.delegate, &runtime);
+        inner.hold_requests(self.holds_requests);
         inner.change_access(|access| *access = self.access);
         inner.set_transport(TcpTransport::new(
             &inner,

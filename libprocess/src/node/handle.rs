@@ -76,6 +76,12 @@ impl Node {
         self.inner.set_guard(guard);
     }
 
+    /// Starts serving the HTTP requests that [`NodeBuilder::hold_requests`] delays. Idempotent.
+    #[cfg(feature = "http")]
+    pub fn release_requests(&self) {
+        self.inner.hold_requests(false);
+    }
+
     /// Spawns a process. Workers are assigned round-robin.
     ///
     /// # Errors

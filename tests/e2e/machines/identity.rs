@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use mesos_testkit::{
-    Daemon, Local, SOON, address_list, capture, eventually, eventually_is, free_port, get_json, mesos, post,
-    wait_for_no_problems, wait_for_problem,
+    Daemon, Local, SOON, address_list, capture, eventually, eventually_is, eventually_some, free_port, get,
+    get_json, mesos, post, wait_for_no_problems, wait_for_problem,
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -211,4 +211,15 @@ fn a_local_cluster_restarts_with_its_agents_apps_and_data() {
     wait_for_database(local.port, dir.path(), 2);
     assert_eq!(of_agents(local.port, "/id"), ids);
     wait_for_no_problems(&address_list(&[local.port]));
+}
+
+#[test]
+fn a_local_cluster_answers_its_first_request() {
+    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let mut command = mesos();
+    command
+        .args(["local", "--quiet", "--services=false", &format!("--port={port}"), "--work_dir"])
+        .arg(dir.path());
+    let _local = Daemon::start(command.stdout(Stdio::null()));
+    assert_eq!(eventually_some(SOON, "a response", || get(port, "/state")).0, 200);
 }
