@@ -21,6 +21,11 @@ fn problems(world: &mut SimulatedCluster) -> String {
 #[test]
 fn only_the_daemon_with_the_wrong_clock_is_reported() {
     let mut world = cluster(1);
+    // The masters' clocks would drift apart by seconds.
+    for node in world.daemon_nodes() {
+        let now = world.sim.now();
+        world.sim.clock(node).rate(1.0).set_wall_time(now);
+    }
     let app = json!({ "id": "web", "cmd": "sleep", "cpus": 1, "mem": 64, "instances": 2 });
     change(&mut world, &Method::POST, "/services/v2/apps", &app);
     let leader = world.leader_node();

@@ -146,7 +146,7 @@ pub(crate) struct Cluster {
     /// The wall clock, for times that are shown, sent or stored.
     pub(crate) wall_time: Time,
     /// When the registry was recovered, by the monotonic clock.
-    recovered_at: Time,
+    pub(crate) recovered_at: Time,
     /// When this master marked each agent unreachable or gone, by the monotonic clock.
     lost_at: BTreeMap<AgentId, Time>,
     /// The tasks in the tables, counted by state.

@@ -231,8 +231,11 @@ impl Diagnosis<'_> {
     }
 
     fn data_loss(&self) -> Option<WorkloadProblem> {
-        let loss =
-            self.managed.data_loss.as_ref().filter(|it| self.now.secs_since(it.at) < DATA_LOSS_SECS)?;
+        let loss = self
+            .managed
+            .data_loss
+            .as_ref()
+            .filter(|it| self.now.0.abs_diff(it.at.0) / 1000 < DATA_LOSS_SECS)?;
         // A later deployment, such as a restart after restoring the data, acknowledges the loss.
         (self.managed.latest() <= loss.version).then(|| WorkloadProblem {
             detail: "the agent with its persistent volumes was marked gone".to_owned(),

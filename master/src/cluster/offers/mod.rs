@@ -26,6 +26,8 @@ pub(crate) struct OfferRecord {
     pub resources: Resources,
     pub role: String,
     pub made: Time,
+    /// `made` by the monotonic clock.
+    pub outstanding_since: Time,
 }
 
 impl OfferRecord {

@@ -32,7 +32,15 @@ impl Cluster {
             };
             let (id, framework_id) = (self.ids.next_offer(), framework.id.clone());
             made.push(id.clone());
-            self.add_offer(OfferRecord { id, framework_id, agent_id, resources, role, made: self.wall_time });
+            self.add_offer(OfferRecord {
+                id,
+                framework_id,
+                agent_id,
+                resources,
+                role,
+                made: self.wall_time,
+                outstanding_since: self.now,
+            });
         }
         let is_waiting = self.unsent_offers.contains_key(framework_id);
         self.unsent_offers.entry(framework_id.clone()).or_default().extend(made);

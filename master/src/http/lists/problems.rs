@@ -314,8 +314,7 @@ fn missing_agents(seen: &ViewSnapshot) -> Option<Problem> {
         state: "unreachable",
         what,
         detail,
-        // The clock may have been set back since the election.
-        since: seen.snapshot.elected.map(|at| at.as_secs_f64()).filter(|at| *at <= seen.now),
+        since: seen.snapshot.leading_since.map(|at| seen.unix_secs(at)),
         min_age_secs: MISSING_AGENT_SECS,
         link: "#/agents?filter=state:recovering".to_owned(),
         see: "Agents",
@@ -541,8 +540,8 @@ fn masters_behind(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         let host = &row.member.host_port;
         let behind = row.behind().filter(|n| *n > ENTRIES_BEHIND);
         // A master that was already down when this leader started has never been heard from.
-        let elected = seen.snapshot.elected.filter(|_| row.member.voter && !row.member.leader);
-        let led_ms = elected.map(|at| ((seen.now - at.as_secs_f64()).abs() * 1000.0) as u64);
+        let elected = seen.snapshot.leading_since.filter(|_| row.member.voter && !row.member.leader);
+        let led_ms = elected.map(|at| (seen.monotonic - at).as_millis() as u64);
         let silent = row.member.heard_ms_ago.or(led_ms).filter(|ms| *ms > SILENT_MS);
         let (kind, what, detail) = match (silent, behind) {
             (Some(_), _) => (Kind::MasterSilent, format!("Master {host} is not responding"), String::new()),

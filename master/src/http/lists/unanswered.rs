@@ -29,7 +29,7 @@ pub(super) fn unanswered_offers<'a>(
                 .iter()
                 .filter_map(|id| seen.snapshot.offers.get(id))
                 .filter(|offer| agent.is_none_or(|agent| offer.agent_id() == agent))
-                .map(|offer| offer.made.as_secs_f64())
+                .map(|offer| seen.unix_secs(offer.outstanding_since))
                 .filter(|made| seen.now - made > UNANSWERED_SECS)
                 .collect();
             Some(UnansweredOffers {

@@ -29,6 +29,8 @@ pub(crate) struct Snapshot {
     pub(crate) info: MasterInfo,
     pub(crate) started: Time,
     pub(crate) elected: Option<Time>,
+    /// `elected` by the monotonic clock.
+    pub(crate) leading_since: Option<Time>,
     pub(crate) cluster_name: Option<String>,
     pub(crate) trusted_networks: Arc<[Network]>,
     pub(crate) flags: Arc<BTreeMap<String, String>>,
@@ -67,6 +69,7 @@ impl Snapshot {
             info: cluster.info.clone(),
             started: master.start_time,
             elected: master.elected,
+            leading_since: master.elected.map(|_| cluster.recovered_at),
             trusted_networks: master.setup.trusted_networks.clone(),
             cluster_name: master.setup.cluster_name.clone(),
             flags: master.setup.flags.clone(),

@@ -99,6 +99,8 @@ pub(crate) struct SchedulePast {
     fired: VecDeque<Timestamp>,
     /// Whether the start of a repeating interval came from the scheduler's clock instead of from the user.
     has_implicit_start: bool,
+    /// Whether the due time was taken back, so that the schedule has passed it before.
+    is_rewound: bool,
 }
 
 impl Schedule {
@@ -111,7 +113,7 @@ impl Schedule {
         };
         self.due = self.when.next_after(from);
         let has_implicit_start = matches!(self.when, Recurrence::Repeat { start, .. } if start == now);
-        self.past = SchedulePast { fired: VecDeque::new(), has_implicit_start };
+        self.past = SchedulePast { fired: VecDeque::new(), has_implicit_start, is_rewound: false };
     }
 
     /// Returns whether a run is due, and advances the schedule. Missed runs are coalesced into one.
@@ -120,12 +122,21 @@ impl Schedule {
         let earliest = self.earliest(now);
         let is_in_time = due > earliest || self.when.next_after(earliest).is_some_and(|next| next <= now);
         self.due = self.when.next_after(now);
+        self.past.is_rewound = false;
         let fires = is_in_time && !self.has_fired(due, self.due);
         if fires {
             self.past.fired.push_front(now);
             self.past.fired.truncate(FIRED_MAX);
         }
         fires
+    }
+
+    /// Returns whether the deadline of the due run has passed, unless a wrong date is the likely cause.
+    pub(crate) fn is_overdue(&self, now: Timestamp) -> bool {
+        const DOWNTIME_MAX_SECS: u64 = 90 * 24 * 60 * 60;
+        let deadline =
+            self.due.filter(|_| !self.past.is_rewound).map(|due| due.after_secs(self.deadline_secs));
+        deadline.is_some_and(|at| now > at && now.secs_since(at) < DOWNTIME_MAX_SECS)
     }
 
     /// Returns whether the schedule has fired, at `from` or later, for the occurrence that precedes `next`.
@@ -148,6 +159,7 @@ impl Schedule {
             .take_while(|at| self.due.is_none_or(|due| *at < due))
             .find(|at| !self.has_fired(*at, self.when.next_after(*at)));
         self.due = next.or(self.due);
+        self.past.is_rewound |= next.is_some();
         next.is_some()
     }
 

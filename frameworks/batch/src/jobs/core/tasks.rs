@@ -117,9 +117,10 @@ impl Jobs {
             for schedule in record.job.schedules.iter_mut().filter(|it| it.due.is_some_and(|due| due <= now))
             {
                 let (due_at, is_enabled) = (schedule.due.unwrap_or(now), schedule.is_enabled && !is_disabled);
+                let is_overdue = schedule.is_overdue(now);
                 let starts = schedule.take_due(now) && is_enabled;
                 let is_blocked = starts && !schedule.may_overlap && self.runs_by_job.contains_key(id);
-                let is_missed = is_enabled && !starts && now > due_at.after_secs(schedule.deadline_secs);
+                let is_missed = is_enabled && !starts && is_overdue;
                 if is_blocked || is_missed {
                     record.history.skipped.get_or_insert(SkippedRun { due_at, is_blocked });
                 }

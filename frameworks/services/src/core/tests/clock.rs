@@ -45,6 +45,6 @@ fn the_unreachable_timeout_keeps_its_length() {
     check_timeout(
         100,
         |world, task| world.send_status(task, TaskState::TaskUnreachable),
-        |world| !world.offer().is_empty(),
+        |world| !world.answer("a").is_empty(),
     );
 }

@@ -122,7 +122,7 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
                 && store.version_below(definitions) != Version::NONE
             {
                 problems.push(Problem {
-                    since: snapshot.elected.map(|at| at.as_secs_f64()),
+                    since: snapshot.leading_since.map(|at| seen.unix_secs(at)),
                     min_age_secs: SUBSCRIBE_SECS,
                     ..absent(&id, workloads, "is missing")
                 });

@@ -73,6 +73,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         info: MasterInfo::default(),
         started: Time::EPOCH,
         elected: None,
+        leading_since: None,
         cluster_name: None,
         trusted_networks: Default::default(),
         flags: Arc::default(),

@@ -92,3 +92,15 @@ fn a_waiting_run_keeps_its_launch_timeout() {
         }
     }
 }
+
+#[test]
+fn a_corrected_date_makes_no_job_overdue() {
+    for steps in [[YEAR, 0], [-48 * HOUR, 48 * HOUR]] {
+        let mut world = JobsFixture::new([by_cron("job", "0 3 * * *", true)]);
+        for secs in steps {
+            step(&mut world, secs);
+            assert_eq!(runs_within(&mut world, 2), 0);
+        }
+        assert!(world.jobs.get("job").unwrap().history.skipped.is_none(), "{steps:?}");
+    }
+}
