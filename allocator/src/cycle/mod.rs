@@ -117,7 +117,7 @@ impl Allocator {
             })
             .collect();
         let mut run = CycleState::at(now);
-        for tier in [Tier::Expedited, Tier::Waiting, Tier::Declined] {
+        for tier in Tier::IN_ORDER {
             run.tier = tier;
             for (stage, seed, order) in &stages {
                 for &agent in order {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::cycle::Stage;
 use crate::sorter::{Rank, Sorter, SorterKind};
 use crate::tables::keys::{AgentKey, ClientKey, RoleKey};
+use crate::tables::rounds::Tier;
 use crate::{Allocator, Time};
 
 /// Maximum number of (framework, agent) checks per explanation when searching for a preceding framework.
@@ -138,7 +139,11 @@ impl<'a> SortOrder<'a> {
         }
         let roles = self.roles.get_or_insert_with(|| in_order(&allocator.role_sorter, allocator));
         let guarantees = !allocator.ledger.unsatisfied.is_empty();
-        for stage in [Stage::Guarantees, Stage::FairShare].into_iter().skip(usize::from(!guarantees)) {
+        let stages = [Stage::Guarantees, Stage::FairShare].into_iter().skip(usize::from(!guarantees));
+        let tiers = Tier::IN_ORDER
+            .into_iter()
+            .filter(|tier| *tier == Tier::Waiting || allocator.rounds.is_in_progress(agent));
+        for (tier, stage) in tiers.flat_map(|tier| stages.clone().map(move |stage| (tier, stage))) {
             for role in &*roles {
                 let role_state = &allocator.roles[role.0];
                 let unsatisfied =
@@ -149,6 +154,9 @@ impl<'a> SortOrder<'a> {
                 let frameworks = self.frameworks.entry(*role);
                 for &other in &*frameworks.or_insert_with(|| in_order(&role_state.sorter, allocator)) {
                     self.asks_left = self.asks_left.checked_sub(1)?;
+                    if allocator.rounds.tier(other, agent, now) != tier {
+                        continue;
+                    }
                     let pair = allocator.pair(other, agent, now);
                     let available = &pair.agent.available;
                     let (answer, _) = allocator.decide_offer(&pair, other, agent, available, stage);

@@ -31,6 +31,10 @@ pub(crate) enum Tier {
     Declined,
 }
 
+impl Tier {
+    pub(crate) const IN_ORDER: [Tier; 3] = [Tier::Expedited, Tier::Waiting, Tier::Declined];
+}
+
 #[derive(Clone, Debug, Default)]
 struct Round {
     declined: BitSet,
@@ -133,6 +137,15 @@ impl Rounds {
             Tier::Expedited => self.is_overdue(round, now),
             Tier::Waiting => !self.is_throttled(),
             Tier::Declined => is_full_cycle,
+        }
+    }
+
+    /// Returns the client's tier on the agent. [`Rounds::retain_tier`] is the same for many clients.
+    pub(crate) fn tier(&self, client: ClientKey, agent: AgentKey, now: Time) -> Tier {
+        match self.agents.get(&agent) {
+            Some(round) if round.declined.contains(client.0) => Tier::Declined,
+            Some(round) if self.is_overdue(round, now) && !self.idle.contains(client.0) => Tier::Expedited,
+            _ => Tier::Waiting,
         }
     }
 

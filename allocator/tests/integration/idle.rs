@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use expect_test::expect;
 use mesos_allocator::AgentAllocation;
+use mesos_allocator::explain::{ExplainQuery, Reason};
 use mesos_api::v1::{Filters, FrameworkId};
 
-use crate::common::{AllocatorFixture, check, resources};
+use crate::common::{AllocatorFixture, check, framework_id, resources};
 
 const N_IDLE: usize = 100;
 
@@ -136,4 +137,18 @@ fn a_framework_that_declined_too_little_is_first_when_a_task_finishes() {
             poor <- a cpus:4
         "#]],
     );
+}
+
+#[test]
+fn explanations_follow_the_round() {
+    let mut cluster = AllocatorFixture::default();
+    cluster.run("agent a cpus:4 used=rich,r,cpus:3 | framework rich role=r | framework poor role=r | run");
+    cluster.run("pass poor a 0");
+    let is_first = |id: &str| {
+        let explained =
+            cluster.allocator.explain(cluster.now, &framework_id(id), &ExplainQuery::default()).unwrap();
+        let groups = explained.roles[0].agents.as_ref().unwrap();
+        matches!(groups[0].agents[0].reason, Reason::WouldBeOffered { before: None, .. })
+    };
+    assert_eq!((is_first("rich"), is_first("poor")), (true, false));
 }
