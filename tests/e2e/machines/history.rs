@@ -15,7 +15,11 @@ fn wait_for_output(cluster: &Local, words: &[&str], expected: &str) -> String {
 #[test]
 fn an_app_names_its_tasks() {
     let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
-    wait_for_output(&cluster, &["run", "/shop/web", "--instances=2", "--command=echo hello; sleep 1000"], "");
+    wait_for_output(
+        &cluster,
+        &["run", "/shop/web", "--instances=2", "--", "sh", "-c", "echo hello; sleep 1000"],
+        "",
+    );
     for (words, expected) in [
         (&["tasks", "app:shop/web"][..], "running"),
         (&["tasks", "show", "app:/shop/web"], "has 2 tasks"),
