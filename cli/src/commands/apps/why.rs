@@ -54,7 +54,9 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
         let asked = with_query("/views/why", &[("of", &framework)]);
         // A standalone scheduler may be connected to a different cluster.
         if let Ok(answer) = services.client.get_json::<Value>(&asked) {
-            let offers: WhyResponse = serde_json::from_value(answer.clone())?;
+            let mut offers: WhyResponse = serde_json::from_value(answer.clone())?;
+            // If offers were declined, more of the same offers would not help. A quota or a weight may.
+            offers.help.retain(|it| reasons.is_empty() || it.role.is_some());
             text.push_str(&format!("\n{}", full_text(&offers, None)));
             document["offers"] = answer;
         }
