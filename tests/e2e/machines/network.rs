@@ -11,12 +11,13 @@ use mesos_testkit::{Cluster, eventually};
 
 /// Runs `task` from a node that announces an address at which nothing listens.
 fn run_unreachable(masters: Masters, task: TaskInfo) {
-    let node = bind_node_with(&masters, Node::builder().advertise(([127, 0, 0, 1], 1).into())).unwrap();
+    let node =
+        bind_node_with(&masters, Node::builder().advertise(([127, 0, 0, 1], 1).into())).expect("a node");
     let running = std::thread::spawn(move || {
-        run(&node, masters, Options::new("laptop", vec![task]), |_| {}, &Cancel::new()).unwrap()
+        run(&node, masters, Options::new("laptop", vec![task]), |_| {}, &Cancel::new()).expect("a result")
     });
     eventually(Duration::from_secs(180), "the task has terminated", || running.is_finished());
-    let status = running.join().unwrap().remove(0);
+    let status = running.join().expect("no panic").remove(0);
     assert_eq!(status.state(), TaskState::TaskFinished, "{}", status.message());
 }
 
