@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent, eventually, free_port, master_with_long_agent_timeout, mesos,
+    Cluster, Daemon, SOON, agent, eventually, free_port, get_json, master_with_long_agent_timeout, mesos,
     wait_for_no_problems, wait_for_problem,
 };
 
@@ -46,6 +46,11 @@ fn a_replaced_service_daemon_stands_by_and_takes_over_again() {
     let (first_port, second_port) = (free_port(), free_port());
     let mut first = start(first_port);
     eventually(SOON, "the first daemon is active", || is_active(first_port));
+    // Otherwise each daemon would register frameworks of its own.
+    eventually(SOON, "the framework IDs are stored", || {
+        let store = get_json(cluster.port, "/store");
+        ["services:framework", "jobs:framework"].into_iter().all(|name| store["entries"][name].is_object())
+    });
     first.signal("-STOP");
     let second = start(second_port);
     eventually(SOON, "the second daemon takes over", || is_active(second_port));
