@@ -121,7 +121,7 @@ impl Client {
     }
 
     fn get_once(&self, path: &str) -> Result<(HostPort, String), Error> {
-        let (mut failures, mut no_leader) = (Vec::new(), None);
+        let (mut failures, mut no_leader, mut last_redirect) = (Vec::new(), None, None);
         for (index, response) in self.hedged_responses(path) {
             let master = &self.masters[index];
             let response = match response {
@@ -132,6 +132,12 @@ impl Client {
                     continue;
                 }
             };
+            // Do not wait for the same dead leader once for each standby.
+            if let Some(location) = response.header("Location")
+                && last_redirect.replace(location.to_owned()).is_some_and(|last| last == location)
+            {
+                continue;
+            }
             let followed = self.http.follow_redirects(master, response, "GET");
             match followed.and_then(|(at, response)| Ok((from_leader(&at, response)?, at))) {
                 Ok((response, leader)) => {
@@ -176,11 +182,15 @@ impl Client {
     /// Retries a request while the masters elect a leader.
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
     fn retry_during_election<T>(&self, mut request: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
-        let start = Instant::now();
+        let (start, mut has_extra_attempt) = (Instant::now(), !self.election_timeout.is_zero());
         loop {
             match request() {
                 Err(Error::NoLeader(_)) if start.elapsed() < self.election_timeout => {
                     std::thread::sleep(RETRY_INTERVAL)
+                }
+                // Waiting for a dead leader can take the whole timeout, during which its successor is elected.
+                Err(Error::NoLeader(NoLeader::LeaderUnreachable { .. })) if has_extra_attempt => {
+                    has_extra_attempt = false;
                 }
                 outcome => return outcome,
             }
@@ -291,6 +301,7 @@ mod tests {
     }
 
     const OK: &str = "200 OK\r\n\r\n7";
+    const DEAD: &str = "307 Temporary Redirect\r\nLocation: //127.0.0.1:1/master/state\r\n\r\n";
     const NONE: &str = "503 Service Unavailable\r\n\r\nNo leader elected";
 
     #[test]
@@ -317,7 +328,6 @@ mod tests {
 
     #[test]
     fn call_is_retried_only_until_a_leader_accepts_it() {
-        const DEAD: &str = "307 Temporary Redirect\r\nLocation: //127.0.0.1:1/master/state\r\n\r\n";
         let retried = client(vec![master(&[DEAD, NONE, OK, NONE, OK, DEAD, OK, OK])]);
         assert_eq!(retried.call_json("null").unwrap(), Reply::Response("7".to_owned()));
         let failed = client(vec![master(&[OK, "503 Service Unavailable\r\n\r\nlost", OK, OK])]);
@@ -331,6 +341,12 @@ mod tests {
         assert_eq!(client.hedged_responses("/").next().unwrap().0, 1);
         assert_eq!(client.get("/").unwrap(), "7");
         assert_eq!(client.preferred.load(Ordering::Relaxed), 1);
+    }
+
+    #[test]
+    fn a_redirect_to_a_dead_leader_is_retried_even_if_it_took_the_whole_timeout() {
+        let client = client(vec![master(&[DEAD, OK])]).with_election_timeout(Duration::from_nanos(1));
+        assert_eq!(client.get("/").unwrap(), "7");
     }
 
     #[test]

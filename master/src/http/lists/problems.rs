@@ -37,7 +37,7 @@ const MISSING_AGENT_SECS: f64 = 5.0;
 /// Log entries by which a master may lag before it is reported.
 const ENTRIES_BEHIND: u64 = 1000;
 /// Milliseconds of silence after which a master counts as unresponsive.
-const SILENT_MS: u64 = 10_000;
+const SILENT_MS: u64 = 6_000;
 /// Maximum number of problems reported per kind.
 const PER_KIND_MAX: usize = 20;
 
