@@ -366,7 +366,10 @@ impl SimulatedCluster {
             self.n_leaders += 1;
         }
         for (n, agent) in self.agents.iter().enumerate() {
-            assert_eq!(agent.failure.get(), None, "agent {n} could not go on");
+            // An agent that returns after it was marked gone is refused, and fails.
+            if agent.id.as_ref().is_none_or(|id| !self.mark_gone_requested.contains(id)) {
+                assert_eq!(agent.failure.get(), None, "agent {n} failed");
+            }
             let tasks = agent.computer.tasks.lock();
             assert!(tasks.broken.is_empty(), "agent {n}: {:?}", tasks.broken);
         }

@@ -184,7 +184,7 @@ fn an_unused_agent_is_offered_after_each_advice() {
 
     cluster.operate(OperatorRequest::Deactivate(id.clone()));
     assert_eq!(helps(&cluster.why("localhost", "localhost is deactivated")), ["Reactivate localhost"]);
-    let why = cluster.why("cpus:1", "1 agent is large enough for cpus:1, but deactivated");
+    let why = cluster.why("cpus:1", "1 agent is large enough for cpus:1, but unhealthy, deactivated");
     assert_eq!(why["reasons"][0]["because"], "are large enough, but not active");
     cluster.operate(OperatorRequest::Reactivate(id.clone()));
     assert_eq!(spark.wait(event::Type::Offers).offers.unwrap().offers[0].agent_id, id);
