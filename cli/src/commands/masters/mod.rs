@@ -325,19 +325,12 @@ pub(crate) fn explain_no_leader(client: &crate::client::Client, error: anyhow::E
     if !matches!(error.downcast_ref(), Some(mesos_client::Error::NoLeader(_))) {
         return error;
     }
-    let Ok(group) = group(client.masters()) else { return CommandError::NoLeader(error.to_string()).into() };
-    let voters: Vec<_> = group.masters.iter().filter(|it| it.voter).collect();
-    let responds = |member: &Member| {
-        member.master.parse::<HostPort>().is_ok_and(|at| crate::http::send(&at, "GET", "/health", "").is_ok())
-    };
-    // In parallel, because each dead machine takes a timeout.
-    let silent: Vec<_> = std::thread::scope(|scope| {
-        let probes: Vec<_> = voters.iter().map(|&it| (it, scope.spawn(move || responds(it)))).collect();
-        probes
-            .into_iter()
-            .filter_map(|(it, probe)| (!probe.join().unwrap_or(false)).then_some(it.master.as_str()))
-            .collect()
-    });
+    let (up, down) = probe(client.masters().iter().cloned());
+    let Ok(group) = group(&up) else { return CommandError::NoLeader(error.to_string()).into() };
+    let voters = group.masters.iter().filter(|it| it.voter);
+    let voters: Vec<HostPort> = voters.filter_map(|it| it.master.parse().ok()).collect();
+    let (up, _) = probe(voters.iter().filter(|it| !down.contains(it)).cloned());
+    let silent: Vec<_> = voters.iter().filter(|it| !up.contains(it)).map(HostPort::to_string).collect();
     let (n_voters, n_up) = (voters.len(), voters.len() - silent.len());
     let quorum = n_voters / 2 + 1;
     CommandError::NoLeader(match &group.waits {
@@ -351,6 +344,18 @@ pub(crate) fn explain_no_leader(client: &crate::client::Client, error: anyhow::E
         None => format!("{error}; a quorum of masters responds, so check the network between them"),
     })
     .into()
+}
+
+/// Returns the masters that respond, and the others. Asks them in parallel, because each dead machine takes a timeout.
+fn probe(masters: impl Iterator<Item = HostPort>) -> (Vec<HostPort>, Vec<HostPort>) {
+    let ask =
+        |master: HostPort| std::thread::spawn(move || http::send(&master, "GET", "/health", "").is_ok());
+    let probes: Vec<_> = masters.map(|master| (ask(master.clone()), master)).collect();
+    let (mut up, mut down) = (Vec::new(), Vec::new());
+    for (probe, master) in probes {
+        if probe.join().unwrap_or(false) { up.push(master) } else { down.push(master) }
+    }
+    (up, down)
 }
 
 fn list(masters: &[HostPort]) -> anyhow::Result<ExitCode> {
