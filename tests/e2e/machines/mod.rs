@@ -1,7 +1,7 @@
 //! Machines that reboot, change, fill up or have a wrong clock, and what `mesos status` reports about them.
 mod clocks;
-mod history;
 mod health;
+mod history;
 mod network;
 mod offers;
 mod restore;
