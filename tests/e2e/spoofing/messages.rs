@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use libprocess::{Message, Upid};
+use mesos_api::problems::{Condition, ProblemReport, ProblemRequest, Workload, WorkloadProblem};
 use mesos_api::schema::{Field, Kind, Label, Schema};
 use mesos_api::v1::agent::{Call, call};
 use mesos_api::v1::{CommandInfo, ContainerId};
@@ -116,6 +117,16 @@ impl KnownIds {
                 LeaderIs { contender, term, leader: Some(attacker), masters, spread_ms: 0, lineage: None }
                     .encode(&mut out)
                     .expect("encoded");
+            }
+            "mesos.ProblemRequest" => {
+                ProblemRequest { absent_agents: [self.agent_id.clone()].into() }
+                    .encode(&mut out)
+                    .expect("encoded");
+            }
+            "mesos.ProblemReport" => {
+                let problem =
+                    WorkloadProblem::new(Workload::App("/x".into()), Condition::Crashing, "x", String::new());
+                ProblemReport { problems: vec![problem] }.encode(&mut out).expect("encoded");
             }
             // A container nested in the task's container.
             "mesos.agent.Ask" => {
