@@ -94,6 +94,18 @@ fn status_names_apps_and_jobs_with_their_causes_until_they_are_repaired() {
 }
 
 #[test]
+fn an_app_without_any_instance_is_reported_during_its_deployment() {
+    let it = Fixture::start();
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let uri = format!("http://{}/web.tar", silent.local_addr().expect("an address"));
+    it.create(json!({"id": "web", "cpus": 0.1, "mem": 32, "cmd": unique_sleep(), "fetch": [{"uri": uri}]}));
+    wait_for_problem(&it.cluster.address(), "App /web has not finished its deployment  0 of 1 up");
+    drop(silent);
+    it.run(&["apps", "remove", "web", "--force", "--yes"]);
+    wait_for_no_problems(&it.cluster.address());
+}
+
+#[test]
 fn nothing_is_running_on_a_silent_agent() {
     let it = Fixture::start();
     let (port, masters) = (it.cluster.port, it.cluster.address());

@@ -212,8 +212,9 @@ impl Diagnosis<'_> {
     }
 
     fn deployment(&self) -> Option<WorkloadProblem> {
+        let is_down = self.n_up == 0 && self.managed.wanted > 0 && !self.managed.is_being_deleted;
         (self.managed.is_being_deleted || !self.managed.is_settled()).then(|| WorkloadProblem {
-            grace_secs: DEPLOYMENT_GRACE_SECS,
+            grace_secs: if is_down { LAUNCH_GRACE_SECS } else { DEPLOYMENT_GRACE_SECS },
             progress: self.managed.enforced.0 + self.managed.counts().new as u64,
             ..self.problem(
                 Condition::DeploymentStuck,
