@@ -86,6 +86,10 @@ fn status_names_apps_and_jobs_with_their_causes_until_they_are_repaired() {
     {
         eventually(SOON, text, || it.run(&["why", subject]).contains(text));
     }
+    for (filter, code) in [("app:search", 8), ("app:/search", 8), ("job:backup", 8), ("app:backup", 0)] {
+        let output = it.cluster.run(&["status", filter]);
+        assert!(output.code == Some(code) && !output.stdout.contains("/cart"), "{filter}: {output:?}");
+    }
     std::fs::write(&repaired, "").expect("a file");
     it.run(&["jobs", "run", "backup"]);
     it.run(&["apps", "remove", "search", "--force", "--yes"]);

@@ -115,8 +115,11 @@ impl Term {
             let is_id = column == R::ID || column.ends_with("_id");
             let found = row.value(column);
             self.values.iter().any(|value| match &found {
-                Value::Text(app) if column == "app" && !value.trim_start_matches('=').starts_with('/') => {
-                    text_has(app.trim_start_matches('/'), value, false)
+                Value::Text(app) if column == "app" => path_has(app, value),
+                Value::Text(workload) if column == "workload" && key != column => {
+                    workload.split_once(':').is_some_and(|(kind, name)| {
+                        (kind == key || (kind == "pod" && key == "app")) && path_has(name, value)
+                    })
                 }
                 _ => has(&found, value, is_id, now),
             })
@@ -124,11 +127,14 @@ impl Term {
     }
 }
 
-/// The columns that a key selects: `agent` selects both `agent` and `agent_id`, and `since` selects
-/// an event's `at`.
+/// The columns that a key selects: `agent` selects both `agent` and `agent_id`, `since` selects
+/// an event's `at`, and `app`, `pod` and `job` select a problem's `workload`.
 fn columns<'a, R: Row<'a>>(key: &str) -> impl Iterator<Item = &'static str> {
     R::COLUMNS.iter().copied().filter(move |column| {
-        *column == key || column.strip_suffix("_id") == Some(key) || (key == "since" && *column == "at")
+        *column == key
+            || column.strip_suffix("_id") == Some(key)
+            || (key == "since" && *column == "at")
+            || (matches!(key, "app" | "pod" | "job") && *column == "workload")
     })
 }
 
@@ -151,6 +157,12 @@ fn has(found: &Value<'_>, wanted: &str, is_id: bool, now: f64) -> bool {
         Value::Time(at) => parse_abbreviated(wanted).ok().is_none_or(|age| *at >= now - age.as_secs_f64()),
         Value::Absent | Value::Named(_) | Value::Amounts(_) => false,
     }
+}
+
+/// Matches a path such as `/shop/web`, whose leading slash is optional in `wanted`.
+fn path_has(path: &str, wanted: &str) -> bool {
+    let is_absolute = wanted.trim_start_matches('=').starts_with('/');
+    text_has(if is_absolute { path } else { path.trim_start_matches('/') }, wanted, false)
 }
 
 fn text_has(text: &str, wanted: &str, is_id: bool) -> bool {
