@@ -92,7 +92,7 @@ pub(crate) enum Command {
     Status(StatusFlags),
     /// Show a live, full-screen view of the cluster.
     Top(TopFlags),
-    /// Explain why a framework, role or agent gets no offers.
+    /// Explain why an app, job, task or framework waits or fails.
     Why(WhyFlags),
     /// Show past and new cluster events.
     Events(EventsFlags),

@@ -94,7 +94,7 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
         let mut tasks = page(&format!("{filter} not:state:{TERMINAL_STATES}"))?;
         if tasks.iter().all(Task::is_starting) {
             let terminated = page(&format!("{filter} state:{TERMINAL_STATES}"))?;
-            tasks.extend(terminated.into_iter().take(1));
+            tasks.extend(last_terminated(&terminated).cloned());
         }
         tasks.reverse();
         return Ok(tasks);
@@ -120,6 +120,17 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
     }
     tasks.reverse();
     Ok(tasks)
+}
+
+/// Returns the newest task of `newest_first`, or the task of the same pod instance that failed. The other
+/// containers of a pod are killed after that failure, so they terminate last but do not show the cause.
+fn last_terminated(newest_first: &[Task]) -> Option<&Task> {
+    let newest = newest_first.first()?;
+    // The ID ends with the incarnation, which tells the launches of a resident instance apart.
+    let is_same_launch = |task: &Task| {
+        task.executor_id == newest.executor_id && task.id.rsplit('.').next() == newest.id.rsplit('.').next()
+    };
+    newest_first.iter().find(|task| task.state == "failed" && is_same_launch(task)).or(Some(newest))
 }
 
 /// Narrows the master's substring matches for the bare words of `filter`. An exact name or ID wins over partial matches.

@@ -110,6 +110,27 @@ fn an_app_without_any_instance_is_reported_during_its_deployment() {
 }
 
 #[test]
+fn logs_and_why_show_the_container_that_crashed_a_pod() {
+    let it = Fixture::start();
+    let container = |name: &str, shell: &str| {
+        let resources = json!({"cpus": 0.1, "mem": 32});
+        json!({"name": name, "resources": resources, "exec": {"command": {"shell": shell}}})
+    };
+    let containers = [container("proxy", &unique_sleep()), container("web", "echo no config >&2; exit 4")];
+    let pod = json!({"id": "/shop", "containers": containers, "scheduling": {"backoff": {"backoff": 300}}});
+    let headers = [("Content-Type", "application/json")];
+    let response = post(it.service_port, "/v2/pods", &headers, pod.to_string().as_bytes());
+    assert!(matches!(response, Some((201, _))), "{response:?}");
+    wait_for_problem(&it.cluster.address(), "Pod /shop has crashed");
+    for command in ["logs", "why"] {
+        eventually(SOON, command, || {
+            let output = it.cluster.run(&[command, "app:shop"]);
+            output.stdout.contains("no config") || output.stderr.contains("no config")
+        });
+    }
+}
+
+#[test]
 fn nothing_is_running_on_a_silent_agent() {
     let it = Fixture::start();
     let (port, masters) = (it.cluster.port, it.cluster.address());

@@ -68,6 +68,11 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
     let asked =
         with_query("/views/why", &[("of", &flags.of), ("on", flags.on.as_deref().unwrap_or_default())]);
     let absolute = |name: &str| format!("/{}", name.trim_matches('/'));
+    let explain_pod = |name: &str| {
+        let id = absolute(name);
+        let state = pod_state(&flags.at.of(client.clone()), &id);
+        workload::explain(&client, &Workload::Pod(id), state, flags.output.is_some())
+    };
     // Returns the full text and a one-line summary.
     let ask = || -> anyhow::Result<(String, String)> {
         if let Some(app) = flags.of.strip_prefix("app:") {
@@ -79,7 +84,9 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
                         &Workload::App(absolute(app)),
                         Err(error),
                         flags.output.is_some(),
-                    );
+                    )
+                    // `app:` also names a pod, as it does in `mesos logs`.
+                    .or_else(|error| explain_pod(app).map_err(|_| error));
                 }
             };
             let document = format!("{}\n", why.document);
@@ -99,9 +106,7 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
             );
         }
         if let Some(name) = flags.of.strip_prefix("pod:") {
-            let id = absolute(name);
-            let state = pod_state(&flags.at.of(client.clone()), &id);
-            return workload::explain(&client, &Workload::Pod(id), state, is_json);
+            return explain_pod(name);
         }
         if let Some(name) = flags.of.strip_prefix("task:") {
             let none =
