@@ -11,6 +11,7 @@ use mesos_api::v1::{self, Offer, Resource, TaskState};
 use super::deployment::ActionKind;
 use super::instance::{LocalVolume, instance_of};
 use super::pool::owner_of;
+use super::volumes::is_member;
 use super::{Instance, ManagedService, Phase, Services, Task, Timestamp, constraints};
 use crate::definition::PathId;
 use crate::host::{Consequence, Difference, Inventory};
@@ -46,6 +47,7 @@ impl Services {
             differences.extend(objects.map(|object| consequence.of(format!("{object} on {host}"), &detail)));
         }
         self.update_instances(&running, &reservations, inventory);
+        differences.extend(self.spare_replaced_instances(&running, inventory));
 
         let mut by_service: BTreeMap<Option<PathId>, RunningTasks<'_>> = BTreeMap::new();
         for (instance, tasks) in running {
@@ -148,6 +150,33 @@ impl Services {
         managed.instances.insert(instance.id.clone(), instance);
         self.owners.insert(instance_id.to_owned(), id);
         Some(())
+    }
+
+    /// Marks instances on missing agents as spare if running instances have taken their place, as happens when an
+    /// agent was marked gone after the backup. Otherwise `mark_spares` would pick the volumes that are in use.
+    fn spare_replaced_instances(
+        &mut self,
+        running: &RunningTasks<'_>,
+        inventory: &Inventory<'_>,
+    ) -> Vec<Difference> {
+        let mut differences = Vec::new();
+        for (id, managed) in self.all.iter_mut().filter(|(_, it)| !it.is_being_deleted) {
+            let wanted = managed.service().instances();
+            let members = managed.instances.values_mut().filter(|it| is_member(it));
+            let (in_use, mut missing): (Vec<_>, Vec<_>) =
+                members.partition(|it| running.contains_key(it.id.as_str()));
+            missing.retain(|it| !inventory.agents.contains_key(it.agent_id.as_str()));
+            let n_replaced = (in_use.len() + missing.len()).saturating_sub(wanted).min(in_use.len());
+            for instance in missing.into_iter().take(n_replaced) {
+                await_relaunch(instance, None, inventory.now);
+                instance.spare_since = Some(inventory.now);
+                self.dirty.instances.insert(instance.id.clone());
+                let object = format!("volumes of {} on {}", instance.id, instance.host);
+                let detail = format!("unused; the agent is missing, and {id} runs on other volumes");
+                differences.push(Consequence::Keep.of(object, detail));
+            }
+        }
+        differences
     }
 
     /// Applies what has happened to the stored instances since the backup.

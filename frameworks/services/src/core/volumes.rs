@@ -128,7 +128,7 @@ pub(super) fn create_operation(volumes: Vec<Resource>) -> Operation {
 }
 
 /// Returns whether an instance has volumes and counts toward its service's target instance count.
-fn is_member(instance: &Instance) -> bool {
+pub(super) fn is_member(instance: &Instance) -> bool {
     let is_replaced = instance.is_wiped || matches!(instance.phase, Phase::Inactive(_));
     !instance.volumes.is_empty() && instance.spare_since.is_none() && !is_replaced
 }

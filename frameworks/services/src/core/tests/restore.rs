@@ -81,3 +81,20 @@ fn a_pending_deletion_lists_the_volume_and_the_reservation() {
     world.remove("/db");
     assert_eq!(compare(&mut world), [Delete, Delete, Kill]);
 }
+
+#[test]
+fn an_app_that_left_a_gone_agent_after_the_backup_stays_on_its_new_volume() {
+    let mut world = ServicesFixture::new(&["a", "gone"]);
+    world.unreachable_agents.insert("a".to_owned());
+    deploy(&mut world, json!([database("a", 1)]));
+    let (backup, task) = (world.stored.clone(), world.tasks.keys().next().unwrap().clone());
+    world.unreachable_agents = ["gone".to_owned()].into();
+    world.send_status(&task, TaskState::TaskGoneByOperator);
+    world.settle();
+    let resources = world.agents.clone();
+    world.stored = backup;
+    assert_eq!(compare(&mut world), [Replace, Adopt, Adopt, Keep]);
+    world.restart();
+    world.settle();
+    assert_eq!((world.commands(), &world.agents), (vec!["a"], &resources));
+}
