@@ -55,4 +55,8 @@ fn a_schedule_continues_after_the_date_is_corrected() {
     let before = n_runs();
     eventually(SOON, "the job keeps running", || n_runs() > before + 2);
     wait_for_no_problems(&masters);
+    eventually(SOON, "the leader's age follows the corrected clock", || {
+        let status = mesos().args(["status", &format!("--master={masters}")]).output().expect("it runs");
+        status.status.success() && !String::from_utf8_lossy(&status.stdout).contains(" for 0 s")
+    });
 }

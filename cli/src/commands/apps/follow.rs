@@ -198,7 +198,11 @@ fn is_running(task: &Task) -> bool {
 
 /// Returns whether an instance has failed since the app's last update.
 fn has_failed(app: &App) -> bool {
-    app.status.last_task_failure.as_ref().is_some_and(|failure| failure.timestamp >= app.spec.version)
+    app.status.last_task_failure.as_ref().is_some_and(|failure| {
+        // After a leader with a wrong date, the version can be later than the failure.
+        failure.timestamp >= app.spec.version
+            || failure.other.get("version").is_some_and(|it| *it == app.spec.version)
+    })
 }
 
 /// Prints an app's status after its deployment.

@@ -11,6 +11,8 @@ use crate::output::{Rows, megabytes, now, number, print, span};
 
 /// Maximum number of versions shown.
 const VERSIONS: usize = 5;
+/// A time that is further in the future comes from a wrong clock, so its age is unknown.
+const SKEW_SECS: f64 = 60.0;
 
 pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
     let app = services.app(services.find(name)?.id())?;
@@ -35,7 +37,9 @@ pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow
 }
 
 fn ago(time: &str) -> String {
-    seconds_of(time).map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
+    seconds_of(time)
+        .filter(|at| *at < now() + SKEW_SECS)
+        .map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
 fn facts(app: &App, row: &AppRow) -> String {

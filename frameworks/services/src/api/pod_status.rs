@@ -20,7 +20,7 @@ pub(super) fn of(managed: &ManagedService, pod: &Pod) -> Value {
     };
     let ended = managed.terminated.iter().map(|(_, at)| *at);
     let changed =
-        instances.iter().map(|it| since(it)).chain(ended).max().unwrap_or_default().max(managed.latest());
+        instances.iter().map(|it| since(it)).chain(ended).max().unwrap_or_default().max(managed.changed_at());
     let failure = managed.last_failure.as_ref().filter(|_| status == PodState::Degraded);
     json!(PodStatus {
         spec: pod.clone(),

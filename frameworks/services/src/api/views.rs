@@ -111,7 +111,7 @@ fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, no
         cpus: app.cpus,
         mem: app.mem,
         runs: docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default(),
-        since: managed.latest().0 as f64 / 1000.0,
+        since: managed.changed_at().0 as f64 / 1000.0,
     }
 }
 

@@ -95,7 +95,8 @@ impl Services {
             match (plan.changes.get(&id), new) {
                 (Some((change, _)), Some(service)) => {
                     let restarts = request.restarts(&id);
-                    self.define(id, service, *change, restarts, version);
+                    self.define(id.clone(), service, *change, restarts, version);
+                    self.all.entry(id).and_modify(|managed| managed.changed_at = Some(now));
                 }
                 (Some(_), None) => self.record_deletion(&id, version),
                 (None, _) => {}

@@ -36,6 +36,9 @@ pub(crate) struct ManagedService {
     /// The first version, which may have been evicted from `versions`. Older releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     created: Option<Timestamp>,
+    /// The wall-clock time of the latest change. Older releases did not store it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) changed_at: Option<Timestamp>,
     /// Set when the service is deleted, while its instances are being killed.
     #[serde(default, rename = "isLeaving")]
     pub(crate) is_being_deleted: bool,
@@ -118,6 +121,7 @@ impl ManagedService {
             config: version,
             configs: [(version, version)].into(),
             created: Some(version),
+            changed_at: None,
             is_being_deleted: false,
             data_loss: None,
             instances: BTreeMap::new(),
@@ -132,6 +136,11 @@ impl ManagedService {
 
     pub(crate) fn latest(&self) -> Timestamp {
         self.versions.last_key_value().map_or(self.enforced, |(version, _)| *version)
+    }
+
+    /// Returns when the definition last changed. The version may be later: see `Services::next_version`.
+    pub(crate) fn changed_at(&self) -> Timestamp {
+        self.changed_at.unwrap_or_else(|| self.latest())
     }
 
     /// Returns the latest definition.

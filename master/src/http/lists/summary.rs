@@ -81,7 +81,7 @@ pub(super) fn summary(seen: &ViewSnapshot, n_problems: usize) -> Vec<u8> {
     mesos_api::json::to_vec(&Summary {
         cluster: snapshot.cluster_name.as_deref().map(str::to_owned),
         leader: seen.masters.iter().find(|master| master.leader).map(|master| master.host_port.clone()),
-        elected: snapshot.elected.map(|at| at.as_secs_f64()),
+        elected: snapshot.leading_since.map(|at| seen.unix_secs(at)),
         masters: seen.masters.iter().map(|master| master.host_port.clone()).collect(),
         trusted_networks: snapshot.trusted_networks.iter().map(ToString::to_string).collect(),
         problems: n_problems,

@@ -88,7 +88,7 @@ export default function App({ path: [, id, tab = 'instances'] }) {
     <${Facts} of=${[
       ['Running', `${number(row.running)} of ${number(app.instances)}`], ['Healthy', hasChecks && number(row.healthy ?? 0)], ['Deployment', app.deployments.length > 0 && html`<a href="#/deployments">in progress</a>`],
       ['Image', app.container?.docker?.image], ['Command', app.cmd ?? app.args?.join(' ')], ['CPUs', number(app.cpus)], ['Mem, MB', number(app.mem)], ['Service ports', ports.join(', ')],
-      ['Changed', html`<${Age} at=${at(app.version)} /> ago`], ...Object.entries(app.labels),
+      ['Changed', html`<${Age} at=${row.since} /> ago`], ...Object.entries(app.labels),
       ['See', html`<${OwnerLinks} kind="app" id=${id} />`],
     ]} />
     <${Problems} rows=${conditions} isOwnPage />

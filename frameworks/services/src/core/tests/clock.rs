@@ -48,3 +48,14 @@ fn the_unreachable_timeout_keeps_its_length() {
         |world| !world.answer("a").is_empty(),
     );
 }
+
+#[test]
+fn the_time_of_a_change_does_not_follow_a_version_from_the_future() {
+    let mut world = ServicesFixture::new(&["a"]);
+    ClockStep(YEAR_MS).apply(&mut world.now);
+    world.update(json!([{"id": "old", "cmd": "a"}]), false).unwrap();
+    ClockStep(-YEAR_MS).apply(&mut world.now);
+    world.update(json!([{"id": "old", "cmd": "b"}, {"id": "new", "cmd": "b"}]), true).unwrap();
+    world.restart();
+    assert_eq!(["/old", "/new"].map(|it| world.services.all[&id(it)].changed_at()), [world.now; 2]);
+}
