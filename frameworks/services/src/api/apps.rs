@@ -132,7 +132,7 @@ impl Call<'_, '_> {
         let has_data = |id: &PathId| {
             let mut instances =
                 self.marathon.services.all.get(id).into_iter().flat_map(|it| it.instances.values());
-            self.exists(id) && instances.any(|it| !it.volumes.is_empty() && it.has_run())
+            self.exists(id) && instances.any(|it| !it.volumes.is_empty() && (it.has_run() || it.is_waiting()))
         };
         let Some((id, _)) = services.iter().find(|(id, service)| service.is_none() && has_data(id)) else {
             return Ok(());

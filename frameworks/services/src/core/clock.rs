@@ -37,6 +37,7 @@ impl Services {
                 }
             }
         }
+        self.unreserved_since.clear();
         for volumes in self.unneeded.values_mut() {
             step.apply(&mut volumes.since);
             volumes.missing_since = None;

@@ -258,9 +258,9 @@ impl Instance {
         self.tasks.iter().any(|task| task.is_checked)
     }
 
-    /// Returns whether the instance may have written to its volumes.
+    /// Returns whether the instance is known to have run, which proves that its volumes were created.
     pub(crate) fn has_run(&self) -> bool {
-        self.launches > 1 || self.started_at().is_some()
+        self.launches > 1 || self.tasks.iter().any(|task| task.started_at.is_some())
     }
 
     pub(crate) fn started_at(&self) -> Option<Timestamp> {

@@ -82,6 +82,8 @@ pub(super) struct Services {
     roles: BTreeSet<String>,
     /// Volumes that await destruction, by the ID of their former instance.
     unneeded: BTreeMap<String, volumes::UnneededVolumes>,
+    /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.
+    unreserved_since: BTreeMap<String, Timestamp>,
     last_version: Timestamp,
     effects: Vec<Effect>,
     dirty: stored::DirtyKeys,

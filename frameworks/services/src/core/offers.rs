@@ -60,6 +60,7 @@ impl Services {
         mut uuid: impl FnMut() -> Uuid,
     ) -> Vec<Operation> {
         self.follow_volumes(offer, now);
+        self.forget_unreserved(offer, now);
         let mut operations = self.clean(offer, now);
         let mut waiting: Vec<_> =
             self.waiting(now).map(|(id, managed)| (managed.queue.since, id.clone())).collect();

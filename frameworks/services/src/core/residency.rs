@@ -8,6 +8,9 @@ use super::pool::owner_of;
 use super::{Instance, Phase, Services, Timestamp, constraints, volumes};
 use crate::definition::{PathId, Service};
 
+/// A first launch never reached its agent if the agent's offers lack its reservation for this many seconds.
+const UNRESERVED_AFTER: u64 = 3;
+
 /// The most recent loss of a service's persistent volumes.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct DataLoss {
@@ -56,6 +59,38 @@ impl Services {
             }
             instance.phase = Phase::Waiting;
             self.dirty.instances.insert(instance_id.to_owned());
+            self.drive(&id, now);
+        }
+    }
+
+    /// Replaces the instances whose first launch was lost before it created their volumes. Nothing is
+    /// destroyed, because offers can only suggest that a volume does not exist.
+    pub(super) fn forget_unreserved(&mut self, offer: &Offer, now: Timestamp) {
+        self.unreserved_since.retain(|instance, _| self.owners.contains_key(instance));
+        let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
+        let is_here =
+            |it: &Instance| it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
+        let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
+        let mut unreserved = Vec::new();
+        for (id, managed) in queued.filter(|(_, it)| !it.enforced().persistent_volumes().is_empty()) {
+            for instance in
+                managed.instances.values().filter(|it| it.is_waiting() && !it.has_run() && is_here(it))
+            {
+                if offer.resources.iter().any(|it| owner_of(&it.reservations) == Some(instance.id.as_str())) {
+                    self.unreserved_since.remove(&instance.id);
+                    continue;
+                }
+                let since = *self.unreserved_since.entry(instance.id.clone()).or_insert(now);
+                if now.secs_since(since) >= UNRESERVED_AFTER {
+                    unreserved.push((id.clone(), instance.id.clone()));
+                }
+            }
+        }
+        for (id, instance_id) in unreserved {
+            let Some(managed) = self.all.get_mut(&id) else { continue };
+            managed.instances.remove(&instance_id);
+            self.owners.remove(&instance_id);
+            self.dirty.instances.insert(instance_id);
             self.drive(&id, now);
         }
     }

@@ -44,6 +44,14 @@ impl Services {
         {
             return;
         }
+        // The task of a returning agent keeps its volumes out of offers until it is killed, but they do exist.
+        if was_waiting
+            && matches!(status.state(), TaskState::TaskStarting | TaskState::TaskRunning)
+            && let Some(task) = instance.task_mut(task_id)
+        {
+            task.started_at.get_or_insert(now);
+            self.dirty.instances.insert(instance_id.clone());
+        }
         let Some(task) = instance.task_mut(task_id).filter(|_| !was_waiting) else {
             // A task from an earlier launch, whose agent was unreachable.
             return self.handle_orphan(status, now);
@@ -55,7 +63,7 @@ impl Services {
             self.dirty.instances.insert(instance_id.clone());
         }
         // After a failover, reconciliation can report a terminal state before TASK_RUNNING is resent. Such a
-        // task may have written to its volumes, which `retire` destroys if the task never started.
+        // task may have written to its volumes.
         let is_reconciled_end = status.reason() == task_status::Reason::Reconciliation
             && matches!(state, TaskState::TaskFailed | TaskState::TaskKilled);
         if matches!(state, TaskState::TaskRunning | TaskState::TaskFinished) || is_reconciled_end {
@@ -262,7 +270,11 @@ impl Services {
         status: &TaskStatus,
         now: Timestamp,
     ) {
-        let Some(instance) = self.all.get(id).and_then(|it| it.instances.get(instance_id)) else { return };
+        let Some(instance) = self.all.get_mut(id).and_then(|it| it.instances.get_mut(instance_id)) else {
+            return;
+        };
+        // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
+        instance.is_wiped |= !instance.has_run() && has_never_started(status);
         // TASK_KILLED is also a failure if the agent killed the task for failing its health check.
         let is_drained = status.reason() == task_status::Reason::AgentDraining;
         let has_failed = !is_drained && (state != TaskState::TaskKilled || status.healthy == Some(false));
@@ -280,10 +292,8 @@ impl Services {
         let is_being_deleted = managed.is_being_deleted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         self.dirty.instances.insert(instance_id.to_owned());
-        // If the instance never ran, its volumes may not exist.
-        let has_run = instance.has_run();
         let has_volumes = !instance.volumes.is_empty();
-        if has_volumes && has_run && !instance.is_wiped && !is_being_deleted {
+        if has_volumes && !instance.is_wiped && !is_being_deleted {
             if !instance.is_waiting() {
                 managed.record_termination(managed.instances[instance_id].clone(), now);
             }
@@ -339,6 +349,18 @@ impl Services {
         for id in affected {
             self.drive(&id, now);
         }
+    }
+}
+
+/// Returns whether a terminal update proves that the task's command never ran. A missing TASK_RUNNING does not:
+/// the agent may have stopped before it sent that update.
+fn has_never_started(status: &TaskStatus) -> bool {
+    use task_status::Reason;
+    match status.state() {
+        TaskState::TaskError => true,
+        TaskState::TaskDropped => !matches!(status.reason(), Reason::Reconciliation | Reason::AgentRestarted),
+        TaskState::TaskFailed => status.reason() == Reason::ContainerLaunchFailed,
+        _ => false,
     }
 }
 

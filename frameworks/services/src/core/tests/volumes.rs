@@ -130,6 +130,35 @@ fn a_volume_is_kept_if_the_first_update_is_task_finished() {
     assert_eq!(running_instances(&world), [instance::instance_of(&first)]);
 }
 
+#[test]
+fn a_volume_is_kept_if_task_running_was_lost() {
+    for state in [TaskState::TaskLost, TaskState::TaskGone, TaskState::TaskKilled, TaskState::TaskFailed] {
+        let mut world = ServicesFixture::new(&["a", "b"]);
+        world.update(json!([database("a", 1)]), false).unwrap();
+        let first = world.offer().remove(0);
+        world.send_status(&first, state);
+        world.unreachable_agents.insert("a".to_owned());
+        world.offer();
+        world.settle();
+        assert!(world.tasks.is_empty(), "{state:?}");
+        world.unreachable_agents.clear();
+        world.settle();
+        assert_eq!(running_instances(&world), [instance::instance_of(&first)], "{state:?}");
+    }
+}
+
+#[test]
+fn an_instance_whose_volume_was_never_created_is_replaced() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([database("a", 1)]), false).unwrap();
+    assert!(!world.answer("a").is_empty());
+    world.act();
+    world.restart();
+    assert!(world.offer().is_empty(), "a single offer may be incomplete");
+    world.settle();
+    assert_eq!((running_instances(&world).len(), n_volumes(&world)), (1, 1));
+}
+
 /// Returns a cluster whose database runs on the agent `a`, and the database's task ID.
 fn database_on_a() -> (ServicesFixture, String) {
     let mut world = ServicesFixture::new(&["a", "b"]);
