@@ -34,7 +34,7 @@ fn responds(agent: &Agent) -> bool {
 }
 
 impl Cluster {
-    /// Returns whether the process at `from` may reregister as `id`. If not, records it as a duplicate.
+    /// Returns whether the process at `from` is the agent `id`, or its successor. If not, records it as a duplicate.
     pub(super) fn claim_id(&mut self, id: &AgentId, info: &AgentInfo, from: &Upid) -> bool {
         let holder = self.agents.get(id).filter(|agent| agent.connected && agent.pid != *from);
         let earlier = self.agents.duplicates.get(from).filter(|it| it.id == *id);

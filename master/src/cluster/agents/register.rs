@@ -51,6 +51,13 @@ impl Cluster {
             }
         }
         if let Some(last) = &message.last_registration {
+            // Frameworks find volumes by their reservation, so they cannot tell a copy from the original.
+            let mut disks = message.checkpointed_resources.iter().filter_map(|it| it.disk.as_ref());
+            if disks.any(|disk| disk.persistence.is_some())
+                && !self.claim_id(&last.agent_id, &message.slave, from)
+            {
+                return;
+            }
             self.remove_predecessor(last);
         }
         self.vacate_address(&message.slave, from, previous.as_ref());

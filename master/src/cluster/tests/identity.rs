@@ -122,6 +122,27 @@ fn a_new_agent_replaces_its_predecessor_unless_the_predecessor_responds() {
 }
 
 #[test]
+fn a_copy_with_volumes_is_refused_even_without_the_agent_id() {
+    let mut world = ClusterFixture::with_s0();
+    let resources = mesos_api::resources::Resources::parse("disk(db):10", "*").unwrap().to_messages();
+    let mut volume = resources[0].clone();
+    let disk = volume.disk.get_or_insert_default();
+    disk.persistence.get_or_insert_default().id = "data".into();
+    let mount = disk.volume.get_or_insert_default();
+    (mount.container_path, mount.mode) = ("data".into(), mesos_api::v1::volume::Mode::Rw as i32);
+    let message = RegisterSlaveMessage {
+        slave: AgentInfo { hostname: "copy".into(), resources, ..AgentInfo::default() },
+        checkpointed_resources: vec![volume],
+        version: Some("1.11.0".to_owned()),
+        last_registration: last_registration(),
+        ..Default::default()
+    };
+    world.cluster.register_agent(&new_address(), message);
+    world.settle();
+    assert_eq!((world.registry.admitted().len(), world.cluster.agents.duplicates.len()), (1, 1));
+}
+
+#[test]
 fn agents_that_swap_addresses_keep_their_state() {
     let mut world = ClusterFixture::with_s0();
     world.agent(2, "cpus:4;mem:1024");
