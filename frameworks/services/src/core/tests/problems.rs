@@ -32,7 +32,7 @@ fn every_step_of_a_normal_deployment_has_a_grace_period() {
     assert_eq!((waiting.grace_secs, waiting.needs), (8, Some([2.0, 64.0, 0.0, 0.0])));
     let task = world.offer().remove(0);
     let staging = problem_after(&mut world, 0).unwrap();
-    assert_eq!((staging.grace_secs, &*staging.detail), (120, "0 of 1 up; still starting on a"));
+    assert_eq!((staging.grace_secs, &*staging.detail), (8, "0 of 1 up; still starting on a"));
     world.send_status(&task, TaskState::TaskRunning);
     assert_eq!(problem_after(&mut world, 0), None);
 }
