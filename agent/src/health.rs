@@ -100,7 +100,7 @@ impl Health {
         self.n_failed_launches = 0;
     }
 
-    /// Records that an executor has terminated before it received a task, whoever is at fault.
+    /// Records that an executor has terminated before it received a task, regardless of the cause.
     pub(crate) fn launch_failed(&mut self) {
         self.n_failed_launches = self.n_failed_launches.saturating_add(1);
     }

@@ -99,7 +99,7 @@ pub(crate) struct SchedulePast {
     fired: VecDeque<Timestamp>,
     /// Whether the start of a repeating interval came from the scheduler's clock instead of from the user.
     has_implicit_start: bool,
-    /// Whether the due time was taken back, so that the schedule has passed it before.
+    /// Whether the due time was rewound, so that the schedule has passed it before.
     is_rewound: bool,
 }
 
@@ -144,7 +144,7 @@ impl Schedule {
         self.past.fired.iter().any(|at| *at >= from && self.when.next_after(*at) == next)
     }
 
-    /// Takes back a due time that was computed by a clock ahead of `now`. Returns whether the schedule has changed.
+    /// Rewinds a due time that was computed by a clock ahead of `now`. Returns whether the schedule has changed.
     pub(crate) fn rewind(&mut self, now: Timestamp) -> bool {
         if self.past.has_implicit_start
             && let Some(due) = self.due
