@@ -20,6 +20,7 @@
 
 pub mod attributes;
 pub mod byte_size;
+#[cfg(feature = "timestamp")]
 pub mod clock;
 pub mod duration;
 pub mod error;
