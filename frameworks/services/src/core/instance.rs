@@ -12,7 +12,7 @@ use crate::definition::PathId;
 
 /// An instance and its tasks; an app instance has exactly one. It is persisted before launch, so that no task
 /// is orphaned.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Instance {
     /// `shop_web.instance-<uuid>`. Stable across relaunches.

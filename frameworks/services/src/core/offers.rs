@@ -1,6 +1,6 @@
 //! Launches instances on offers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesos_api::v1::offer::{Operation, operation};
@@ -179,26 +179,9 @@ fn fit(
     }
     let mut instance = again.cloned().unwrap_or_else(|| Instance {
         id: new_id(id, uuid()),
-        launches: 0,
-        agent_id: String::new(),
-        host: String::new(),
-        agent_address: None,
-        region: None,
-        zone: None,
         role: service.role().unwrap_or("*").to_owned(),
-        version: managed.enforced,
-        config,
-        staged_at: now,
-        fields: BTreeMap::new(),
-        tasks: Vec::new(),
         volumes: new_volumes(id, &service, uuid),
-        phase: Phase::Active,
-        is_wiped: false,
-        spare_since: None,
-        has_been_healthy: false,
-        awaits_check: false,
-        is_ready: false,
-        readiness: None,
+        ..Instance::default()
     });
     let mut left = pool.clone();
     let taken = take(&service, &mut instance, offer, &mut left, settings.principal.as_deref(), now)?;

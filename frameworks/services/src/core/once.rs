@@ -1,12 +1,10 @@
 //! One-off tasks for jobs. They support every app feature except ports and health checks.
 
-use std::collections::BTreeMap;
-
 use mesos_api::v1::{Offer, TaskInfo};
 use mesos_driver::OfferRemainder;
 
 use super::offers::take;
-use super::{Instance, Phase, Timestamp, constraints, launch};
+use super::{Instance, Timestamp, constraints, launch};
 use crate::definition::{App, Constraint, PathId, Service};
 
 /// Whether the constraints hold and the amounts may suffice. Much faster than [`app_task`], and needed before it.
@@ -34,26 +32,10 @@ pub fn app_task(
     let service = Service::App(Box::new(app));
     let mut instance = Instance {
         id: task_id.to_owned(),
-        launches: 0,
         agent_id: offer.agent_id.to_string(),
         host: offer.hostname.clone(),
-        agent_address: None,
-        region: None,
-        zone: None,
         role: "*".to_owned(),
-        version: Timestamp::default(),
-        config: Timestamp::default(),
-        staged_at: Timestamp::default(),
-        fields: BTreeMap::new(),
-        tasks: Vec::new(),
-        volumes: Vec::new(),
-        phase: Phase::Active,
-        is_wiped: false,
-        spare_since: None,
-        has_been_healthy: false,
-        awaits_check: false,
-        is_ready: false,
-        readiness: None,
+        ..Instance::default()
     };
     let mut left = remainder.clone();
     let taken = take(&service, &mut instance, offer, &mut left, None, Timestamp::default()).ok()?;

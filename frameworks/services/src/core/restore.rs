@@ -140,12 +140,7 @@ impl Services {
                 .collect(),
             volumes,
             phase: Phase::Waiting,
-            is_wiped: false,
-            spare_since: None,
-            has_been_healthy: false,
-            awaits_check: false,
-            is_ready: false,
-            readiness: None,
+            ..Instance::default()
         };
         managed.instances.insert(instance.id.clone(), instance);
         self.owners.insert(instance_id.to_owned(), id);

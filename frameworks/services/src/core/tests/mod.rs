@@ -38,23 +38,9 @@ pub(crate) fn instance(id: &str) -> Instance {
         launches: 1,
         agent_id: "agent".to_owned(),
         host: "h".to_owned(),
-        agent_address: None,
-        region: None,
-        zone: None,
         role: "*".to_owned(),
-        version: Timestamp(0),
-        config: Timestamp(0),
-        staged_at: Timestamp(0),
-        fields: BTreeMap::new(),
         tasks: vec![Task::new("_app", Vec::new(), false, Timestamp(0))],
-        volumes: Vec::new(),
-        phase: Phase::Active,
-        is_wiped: false,
-        spare_since: None,
-        has_been_healthy: false,
-        awaits_check: false,
-        is_ready: false,
-        readiness: None,
+        ..Instance::default()
     }
 }
 
