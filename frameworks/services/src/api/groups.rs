@@ -114,7 +114,7 @@ impl Call<'_, '_> {
         {
             let at = Timestamp::parse(version)
                 .ok_or_else(|| Invalid::value("/version", "is not a valid timestamp"))?;
-            if services.versions_of_group(group).first().is_none_or(|first| at < *first) {
+            if !services.has_group_version(group, at) {
                 return Err(ApiError::new(404, format!("Group '{group}' has no version {version}")));
             }
             let changes = services.rollback_to(group, at).map_err(|app| {

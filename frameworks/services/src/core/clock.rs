@@ -1,6 +1,6 @@
 //! Keeps timeouts and backoff independent of the wall clock that they are stored in.
 //!
-//! Versions and the times of past events are left alone, because the new clock may be the wrong one.
+//! The times of past events are left alone, because the new clock may be the wrong one. See also `versions`.
 
 use mesos_api::clock::{ClockStep, resume_timeout};
 

@@ -22,7 +22,7 @@ pub(super) struct Crashes {
     pub(super) was_unhealthy: bool,
     at: Timestamp,
     uptime_secs: u64,
-    config: Timestamp,
+    pub(super) config: Timestamp,
     has_recovered: bool,
 }
 

@@ -34,6 +34,9 @@ pub(crate) struct Instance {
     /// See [`ManagedService::config`](super::Managed::config).
     pub(crate) config: Timestamp,
     pub(crate) staged_at: Timestamp,
+    /// Orders a service's instances by launch, even if the clock was set in between. 0 if stored by an older release.
+    #[serde(default)]
+    pub(crate) sequence: u64,
     /// The agent's values for the fields that the service's constraints refer to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,

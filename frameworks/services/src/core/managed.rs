@@ -32,10 +32,10 @@ pub(crate) struct ManagedService {
     /// that introduced it, or by the version of a restart.
     pub(crate) config: Timestamp,
     /// The configuration of each version.
-    configs: BTreeMap<Timestamp, Timestamp>,
+    pub(super) configs: BTreeMap<Timestamp, Timestamp>,
     /// The first version, which may have been evicted from `versions`. Older releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    created: Option<Timestamp>,
+    pub(super) created: Option<Timestamp>,
     /// The wall-clock time of the latest change. Older releases did not store it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) changed_at: Option<Timestamp>,
@@ -224,6 +224,11 @@ impl ManagedService {
         counts.are_done(self.wanted) && counts.new == self.wanted
     }
 
+    /// Returns the [`Instance::sequence`] of the next launch.
+    pub(super) fn next_sequence(&self) -> u64 {
+        self.instances.values().map(|it| it.sequence).max().unwrap_or(0) + 1
+    }
+
     /// Selects up to `n` instances that satisfy `may`, in kill order: unhealthy first, then by
     /// `killSelection`.
     pub(crate) fn select(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
@@ -234,7 +239,7 @@ impl ManagedService {
         let mut instances: Vec<_> = self.instances.values().filter(may_end).collect();
         let is_youngest_first = self.enforced().is_youngest_first();
         instances.sort_by_key(|it| {
-            let age = if is_youngest_first { u64::MAX - it.staged_at.0 } else { it.staged_at.0 };
+            let age = [it.sequence, it.staged_at.0].map(|n| if is_youngest_first { u64::MAX - n } else { n });
             (it.is_healthy(), age, it.id.clone())
         });
         instances.into_iter().take(n).map(|it| it.id.clone()).collect()

@@ -14,6 +14,7 @@
 //! | `once` | one-off tasks for jobs |
 //! | `restore` | comparing restored state with what runs |
 //! | `clock` | steps of the wall clock |
+//! | `versions` | assigning versions, and renaming versions from the future |
 //! | `stored` | persistence |
 
 mod change;
@@ -39,9 +40,11 @@ mod stored;
 mod tasks;
 #[cfg(test)]
 pub(super) mod tests;
+mod versions;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub(super) use change::{ChangeError, Request, StartedDeployment};
@@ -85,6 +88,8 @@ pub(super) struct Services {
     /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.
     unreserved_since: BTreeMap<String, Timestamp>,
     last_version: Timestamp,
+    /// The former names of renamed versions.
+    renamed_versions: Vec<RangeInclusive<Timestamp>>,
     effects: Vec<Effect>,
     dirty: stored::DirtyKeys,
     /// Services whose instances or definitions may have changed.
@@ -175,14 +180,6 @@ impl Services {
 
     fn event(&mut self, kind: &str, now: Timestamp, fields: Value) {
         self.effects.push(Effect::Event(event(kind, now, fields)));
-    }
-
-    /// Returns a new version: a strictly increasing timestamp. Rollbacks rely on the order, so a version is ahead
-    /// of `now` if an earlier version was. Never count a timeout from a version.
-    fn next_version(&mut self, now: Timestamp) -> Timestamp {
-        self.last_version = Timestamp(now.0.max(self.last_version.0 + 1));
-        self.dirty.deployments = true;
-        self.last_version
     }
 
     /// Moves a service toward its desired state, and advances the deployments that wait for it.

@@ -72,6 +72,7 @@ impl Services {
             let Some(managed) = self.all.get_mut(&id) else { continue };
             managed.queue.processed += 1;
             let (mut mismatch, mut has_launched) = (None, false);
+            let mut sequence = None;
             while managed.to_launch > 0 {
                 if n_tasks >= TASKS_MAX || n_bytes >= TASK_BYTES_MAX {
                     // Move to the back of the queue, or one large service would consume every offer.
@@ -81,7 +82,8 @@ impl Services {
                     break 'services;
                 }
                 match fit(&id, managed, offer, &mut pool, &self.settings, now, &mut uuid) {
-                    Ok((instance, taken)) => {
+                    Ok((mut instance, taken)) => {
+                        instance.sequence = *sequence.get_or_insert_with(|| managed.next_sequence());
                         managed.to_launch -= 1;
                         has_launched = true;
                         let service = managed.enforced().clone();

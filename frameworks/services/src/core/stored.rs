@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -31,6 +32,8 @@ struct StoredInstance<T> {
 #[derive(Serialize, Deserialize)]
 struct StoredDeployments<'a> {
     last_version: Timestamp,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    renamed_versions: Vec<RangeInclusive<Timestamp>>,
     deployments: Cow<'a, [Deployment]>,
     unneeded: BTreeMap<String, volumes::UnneededVolumes>,
 }
@@ -57,6 +60,7 @@ impl Services {
                 (services.last_version, services.deployments) =
                     (stored.last_version, stored.deployments.into_owned());
                 services.unneeded = stored.unneeded;
+                services.renamed_versions = stored.renamed_versions;
             } else if key == GROUPS {
                 let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
                 (services.groups, services.removed) = (stored.groups, stored.removed);
@@ -119,6 +123,7 @@ impl Services {
         if dirty.deployments {
             let stored = StoredDeployments {
                 last_version: self.last_version,
+                renamed_versions: self.renamed_versions.clone(),
                 deployments: Cow::Borrowed(&self.deployments),
                 unneeded: self.unneeded.clone(),
             };

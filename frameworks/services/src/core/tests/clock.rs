@@ -59,3 +59,52 @@ fn the_time_of_a_change_does_not_follow_a_version_from_the_future() {
     world.restart();
     assert_eq!(["/old", "/new"].map(|it| world.services.all[&id(it)].changed_at()), [world.now; 2]);
 }
+
+/// Steps the clock, deploys an app, and fails over. Returns the version and the time of the request.
+fn deploy_after(world: &mut ServicesFixture, step: i64, app: Value) -> (Timestamp, Timestamp) {
+    ClockStep(step).apply(&mut world.now);
+    let times = (world.update(json!([app]), false).unwrap().version, world.now);
+    world.restart();
+    world.settle();
+    times
+}
+
+#[test]
+fn versions_from_the_future_are_renamed_in_order_without_a_restart() {
+    let (mut world, root) = (ServicesFixture::new(&["a"]), PathId::root());
+    let (first, _) = deploy_after(&mut world, 60 * YEAR_MS, json!({"id": "web", "cmd": "a"}));
+    let (future, _) = deploy_after(&mut world, YEAR_MS, json!({"id": "web", "cmd": "b"}));
+    let task = world.tasks.keys().next().unwrap().clone();
+    let (version, now) = deploy_after(&mut world, -YEAR_MS, json!({"id": "new", "cmd": "c"}));
+    let renamed = Timestamp(now.0 - 1);
+    assert_eq!((version, world.services.versions_of_group(&root)), (now, [first, renamed, now].into()));
+    assert!(world.is_serving(&task));
+    assert!(!world.stored["/web"].contains(&future.to_string()));
+    assert!(!world.services.has_group_version(&root, future));
+    let rollback = world.services.rollback_to(&root, renamed).unwrap();
+    assert!(rollback[&id("/new")].is_none() && rollback[&id("/web")].is_some());
+}
+
+#[test]
+fn a_clock_that_is_evidently_behind_renames_no_version() {
+    for step in [-3 * YEAR_MS, -50 * YEAR_MS] {
+        let mut world = ServicesFixture::new(&["a"]);
+        let (first, _) = deploy_after(&mut world, 60 * YEAR_MS, json!({"id": "web", "cmd": "a"}));
+        let (second, _) = deploy_after(&mut world, 2 * YEAR_MS, json!({"id": "web", "cmd": "b"}));
+        let (third, _) = deploy_after(&mut world, step, json!({"id": "web", "cmd": "c"}));
+        assert!(world.services.all[&id("/web")].versions.keys().eq(&[first, second, third]));
+    }
+}
+
+#[test]
+fn the_kill_order_follows_the_launches_instead_of_their_dates() {
+    for (selection, survives) in [("YOUNGEST_FIRST", true), ("OLDEST_FIRST", false)] {
+        let app = |n: usize| json!({"id": "web", "cmd": "a", "instances": n, "killSelection": selection});
+        let mut world = ServicesFixture::new(&["a"]);
+        deploy_after(&mut world, 60 * YEAR_MS, app(1));
+        let oldest = world.tasks.keys().next().unwrap().clone();
+        deploy_after(&mut world, -YEAR_MS, app(2));
+        deploy_after(&mut world, 0, app(1));
+        assert_eq!(world.is_serving(&oldest), survives, "{selection}");
+    }
+}
