@@ -15,7 +15,7 @@ use crate::definition::{App, Pod};
 pub struct AppRow {
     /// App ID, such as `/shop/web`.
     pub id: String,
-    /// `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
+    /// `unknown`, `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// Desired number of instances.
     pub instances: usize,
@@ -27,6 +27,9 @@ pub struct AppRow {
     /// IDs of the instances' agents that the master has no contact with. Marathon's API still shows their last state.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub disconnected_agents: BTreeSet<String>,
+    /// Whether a restore awaits review. The instances are then from the backup, and none is known to run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// CPUs per instance.
     pub cpus: f64,
     /// Megabytes of memory per instance.
@@ -263,6 +266,9 @@ pub struct OfferResource {
 /// The body of `GET /v2/pods/{id}::status`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PodStatus {
+    /// Whether a restore awaits review. The instances are then from the backup, and none is known to run.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
     /// The definition.
     pub spec: Pod,
     /// Never [`PodState::Staging`].

@@ -319,6 +319,11 @@ impl Marathon {
         now
     }
 
+    /// Returns whether a restore awaits review, so that the stored instances may not be the running instances.
+    pub(super) fn is_held(&self) -> bool {
+        self.pending_writes.is_held()
+    }
+
     /// Publishes an event to the event stream once all pending writes are stored.
     pub(super) fn publish_when_stored(&mut self, event: Value) {
         self.pending_writes.defer(DeferredEffect::Custom(Effect::Event(event)));

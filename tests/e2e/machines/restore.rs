@@ -76,6 +76,10 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
         cluster.wait_for_agents(1);
         wait_for_problem(&cluster.address(), "A restore awaits your review");
     }
+    for command in [&["apps"][..], &["apps", "show", "web"], &["why", "app:web"]] {
+        let output = run(port, &dir, command, 0);
+        assert!(output.contains("unknown") && !output.contains(" running"), "{output}");
+    }
     let diff = run(port, &dir, &["masters", "diff"], 8);
     for line in
         ["kill     task db.", "kill     task report_", "replace  task web.", "keep     volume db#data"]
@@ -90,6 +94,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     run(port, &dir, &["masters", "accept", "--yes"], 0);
     eventually_is(SOON, "/web is rolled back, and /db finds its data", [1, 0, 0, 1, 0], running);
     wait_for_no_problems(&cluster.address());
+    assert!(!run(port, &dir, &["apps"], 0).contains("unknown"));
 }
 
 #[test]

@@ -40,14 +40,21 @@ static APPS: List<AppRow> = List {
     columns: &[
         column("APP", |row| row.id.clone()),
         column("STATE", |row| row.state.clone()),
-        amount("RUNNING", |row| format!("{}/{}", number(row.running as f64), number(row.instances as f64))),
-        amount("HEALTHY", |row| row.healthy.map_or("–".to_owned(), |n| number(n as f64))),
+        amount("RUNNING", |row| format!("{}/{}", running(row), number(row.instances as f64))),
+        amount("HEALTHY", |row| {
+            row.healthy.filter(|_| !row.is_held).map_or("–".to_owned(), |n| number(n as f64))
+        }),
         amount("CPUS", |row| number(row.cpus)),
         amount("MEM", |row| megabytes(row.mem)),
         column("CHANGED", |row| age(Some(row.since))),
         column("RUNS", |row| row.runs.clone()),
     ],
 };
+
+/// Formats the number of running instances, or `?` if it is unknown.
+pub(super) fn running(row: &AppRow) -> String {
+    if row.is_held { "?".to_owned() } else { number(row.running as f64) }
+}
 
 /// Rows per request.
 const PAGE_SIZE: usize = 1000;

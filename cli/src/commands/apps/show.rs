@@ -6,7 +6,7 @@ use mesos_services::responses::{AppRow, Task, TaskFailure, Versions};
 use mesos_services::seconds_of;
 
 use super::api::{App, Services, path_of};
-use super::list::row;
+use super::list::{row, running};
 use crate::output::{Rows, megabytes, now, number, print, span};
 
 /// Maximum number of versions shown.
@@ -46,7 +46,7 @@ fn facts(app: &App, row: &AppRow) -> String {
     let mut facts = vec![
         ("app", app.id().to_owned()),
         ("state", row.state.clone()),
-        ("running", format!("{} of {}", number(row.running as f64), number(app.spec.instances as f64))),
+        ("running", format!("{} of {}", running(row), number(app.spec.instances as f64))),
         ("runs", row.runs.clone()),
         ("per instance", format!("cpus {}, {}", number(app.spec.cpus), megabytes(app.spec.mem))),
     ];
@@ -65,7 +65,9 @@ fn instance(task: &Task, app: &AppRow) -> Vec<String> {
         if ports.is_empty() { task.host.clone() } else { format!("{}:{}", task.host, ports.join(",")) };
     let since = task.started_at.as_deref().or(task.staged_at.as_deref());
     let age = since.and_then(seconds_of).map_or("–".to_owned(), |at| span(now() - at));
-    let state = if app.disconnected_agents.contains(&task.slave_id) {
+    let state = if app.is_held {
+        "unknown".to_owned()
+    } else if app.disconnected_agents.contains(&task.slave_id) {
         "disconnected".to_owned()
     } else if is_unhealthy {
         "unhealthy".to_owned()

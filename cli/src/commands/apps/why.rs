@@ -18,6 +18,8 @@ use crate::commands::why::full_text;
 use crate::output::{Rows, counted, now, number, span, wrapped};
 use crate::problems::{Problem, conditions_of, describe};
 
+const HELD: &str = "is in an unknown state, because a restore awaits review. `mesos masters diff` compares it with the agents.";
+
 /// The explanation of why an app is waiting.
 pub(crate) struct AppExplanation {
     /// The full explanation, formatted for a terminal.
@@ -79,6 +81,9 @@ fn reservation_shortfalls(services: &Services, app: &App) -> anyhow::Result<Vec<
 /// Describes a pod in one sentence.
 pub(crate) fn pod_state(services: &Services, id: &str) -> anyhow::Result<String> {
     let pod: PodStatus = services.get_json(&format!("{}::status", path_of_pod(id)))?;
+    if pod.is_held {
+        return Ok(format!("Pod {id} {HELD}"));
+    }
     let n_stable = pod.instances.iter().filter(|it| it.status == PodState::Stable).count();
     Ok(format!("Pod {id} has {n_stable} of {} instances up.", pod.desired_instances()))
 }
@@ -105,6 +110,10 @@ fn item<'a>(queue: &'a Queue, app: &str) -> Option<&'a QueueItem> {
 
 fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::Result<String> {
     let name = app.id();
+    let row = row(services, name)?;
+    if row.is_held {
+        return Ok(format!("{name} {HELD}"));
+    }
     let (wanted, running) = (app.spec.instances as f64, app.status.tasks_running as f64);
     let failed =
         app.status.last_task_failure.as_ref().map(|TaskFailure { host, message, timestamp, .. }| {
@@ -124,7 +133,7 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
         });
     }
     let is_unreachable = app.tasks().iter().any(|task| task.state == "TASK_UNREACHABLE") && running < wanted;
-    if is_unreachable || !row(services, name)?.disconnected_agents.is_empty() {
+    if is_unreachable || !row.disconnected_agents.is_empty() {
         return Ok(format!("{name} has instances in an unknown state, because their agents do not respond."));
     }
     let unhealthy = app.status.tasks_unhealthy as f64;

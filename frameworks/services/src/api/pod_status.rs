@@ -10,7 +10,7 @@ use crate::core::{AssignedPort, Instance, ManagedService, Task, Timestamp, assig
 use crate::definition::{PathId, Pod, PodContainer};
 use crate::responses::{PodInstance, PodState, PodStatus, fields};
 
-pub(super) fn of(managed: &ManagedService, pod: &Pod) -> Value {
+pub(super) fn of(managed: &ManagedService, pod: &Pod, is_held: bool) -> Value {
     let instances: Vec<_> = managed.instances.values().filter(|it| !it.is_waiting()).collect();
     let n_stable = instances.iter().filter(|it| state(it) == PodState::Stable).count();
     let status = match managed.is_being_deleted {
@@ -25,6 +25,7 @@ pub(super) fn of(managed: &ManagedService, pod: &Pod) -> Value {
     json!(PodStatus {
         spec: pod.clone(),
         status,
+        is_held,
         message: failure.map(|failure| format!("{} on {}: {}", failure.state, failure.host, failure.message)),
         instances: instances.iter().map(|it| pod_instance(managed, pod, it)).collect(),
         other: fields(json!({

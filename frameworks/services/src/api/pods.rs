@@ -24,7 +24,7 @@ impl Call<'_, '_> {
                 ([], Method::POST) => self.create_pod(),
                 (["status"], Method::GET) => ok(&self
                     .all_pods()
-                    .map(|(managed, pod)| pod_status::of(managed, pod))
+                    .map(|(managed, pod)| pod_status::of(managed, pod, self.marathon.is_held()))
                     .collect::<Vec<_>>()),
                 _ => self.method_not_allowed(),
             };
@@ -42,7 +42,7 @@ impl Call<'_, '_> {
             }
             (["status"], Method::GET) => {
                 let (managed, pod) = self.pod(&id)?;
-                ok(&pod_status::of(managed, pod))
+                ok(&pod_status::of(managed, pod, self.marathon.is_held()))
             }
             (["versions"], Method::GET) => ok(&self.pod(&id)?.0.versions.keys().rev().collect::<Vec<_>>()),
             (["versions", version], Method::GET) => {

@@ -9,9 +9,10 @@ use mesos_api::views::{Facet, Page};
 use serde_json::{Map, Value, json};
 
 use super::{ApiError, ApiResult, Call, ok};
-use crate::core::{ManagedService, Phase, Services, Task, Timestamp};
+use crate::core::{ManagedService, Phase, Task, Timestamp};
 use crate::definition::{App, PathId};
 use crate::responses::AppRow;
+use crate::scheduler::Marathon;
 
 const ROWS: usize = 100;
 const ROWS_MAX: usize = 1000;
@@ -43,7 +44,7 @@ impl Call<'_, '_> {
         let (mut total, mut rows) = (0, Vec::new());
         for (id, managed, app) in apps {
             total += 1;
-            let row = serde_json::to_value(row(&self.marathon.services, id, managed, app, self.now));
+            let row = serde_json::to_value(row(self.marathon, id, managed, app, self.now));
             let Ok(Value::Object(row)) = row else { continue };
             if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
                 rows.push(row);
@@ -74,13 +75,16 @@ impl Call<'_, '_> {
     }
 }
 
-fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, now: Timestamp) -> AppRow {
-    let running = || managed.instances.values().filter(|it| services.is_up(it));
+fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, app: &App, now: Timestamp) -> AppRow {
+    let (services, is_held) = (&marathon.services, marathon.is_held());
+    let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
     let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
     let is_alive =
         |alive: bool| running().filter(|it| it.tasks.first().and_then(Task::is_alive) == Some(alive)).count();
-    let state = if managed.to_launch > 0 && managed.delay.until > now {
+    let state = if is_held {
+        "unknown"
+    } else if managed.to_launch > 0 && managed.delay.until > now {
         "delayed"
     } else if managed.to_launch > 0 {
         "waiting"
@@ -108,6 +112,7 @@ fn row(services: &Services, id: &PathId, managed: &ManagedService, app: &App, no
         running: running().count(),
         healthy: (!app.health_checks.is_empty()).then(|| is_alive(true)),
         disconnected_agents,
+        is_held,
         cpus: app.cpus,
         mem: app.mem,
         runs: docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default(),

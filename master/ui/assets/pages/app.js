@@ -19,7 +19,7 @@ function Instances({ app, row, framework }) {
     <thead><tr><th scope="col">Instance</th><th scope="col">State</th><th scope="col">Address</th><th scope="col" class="n">Duration</th><th scope="col" class="wide">Version</th><td class="rest wide"></td><td></td></tr></thead>
     <tbody>${app.tasks.map(it => html`<tr key=${it.id}>
       <th scope="row"><a href=${task(it)}>${it.id.split('.instance-')[1]?.slice(0, 8) ?? it.id}</a></th>
-      <td><${State} of=${row.disconnected_agents?.includes(it.slaveId) ? 'disconnected' : healthOf(it) === false ? 'unhealthy' : lower(it.state)} /></td>
+      <td><${State} of=${row.is_held ? 'unknown' : row.disconnected_agents?.includes(it.slaveId) ? 'disconnected' : healthOf(it) === false ? 'unhealthy' : lower(it.state)} /></td>
       <td>${it.host}${it.ports?.length > 0 && `:${it.ports.join(', ')}`}</td>
       <td class="n"><${Age} at=${at(it.startedAt ?? it.stagedAt)} /></td>
       <td class="wide muted">${it.version < newest ? 'old' : 'current'}</td><td class="rest wide"></td>
