@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::client::{Client, ClusterFlags, percent_encode, with_query};
 use crate::output::{counted, number, outln, span};
 use crate::output_file::{OutputFile, is_descriptor};
-use crate::task_io::sandbox::{is_app_or_job, tasks};
+use crate::task_io::sandbox::{is_workload, tasks};
 use crate::task_io::{Sandbox, read_tail};
 use crate::{flags, http};
 
@@ -62,7 +62,7 @@ The bundle contains the cluster state, flags, metrics before and after, the mess
 why frameworks get no offers, log tails, and the latest events. Secrets and environments are omitted, but it names hosts,
 tasks and commands. A daemon that does not respond is skipped. Anything that could not be collected is listed in `missing.txt`.")]
 pub(crate) struct DebugFlags {
-    /// Agents to include, as a `mesos agents` filter, app:NAME or job:NAME. Agents that are not active are picked first.
+    /// Agents to include, as a `mesos agents` filter, app:NAME, pod:NAME or job:NAME. Agents that are not active are picked first.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     /// How long to record events.
@@ -169,7 +169,7 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
 
 /// Returns up to `n` matching agents, those that are not active first.
 fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>> {
-    if is_app_or_job(filter) {
+    if is_workload(filter) {
         let ids: BTreeSet<_> = tasks(client, filter)?.into_iter().map(|task| task.agent_id).collect();
         if ids.is_empty() {
             return Err(crate::error::CommandError::NotFound(format!("no task matches `{filter}`")).into());

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use crate::client::{Client, ClusterFlags};
 use crate::error::CommandError;
-use crate::task_io::sandbox::{Task, is_app_or_job, only, tasks};
+use crate::task_io::sandbox::{Task, is_workload, only, tasks};
 use crate::task_io::session::{SessionOptions, exec_session, size};
 
 /// The exit code for a failure of `mesos exec` itself, as in `docker exec`.
@@ -25,7 +25,7 @@ On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code
 with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with 141 if stdout is closed. Each of
 these kills the command.")]
 pub(crate) struct ExecFlags {
-    /// Name or ID of a running task, app:NAME or job:NAME.
+    /// Name or ID of a running task, app:NAME, pod:NAME or job:NAME.
     #[arg(value_name = "TASK")]
     task: String,
     /// Command and arguments. Defaults to a shell. Flags of `mesos` must come before it.
@@ -74,7 +74,7 @@ pub(crate) fn running(client: &Client, wanted: &str) -> anyhow::Result<Task> {
     let mut found = tasks(client, wanted)?;
     if let [last] = &found[..]
         && last.has_ended()
-        && is_app_or_job(wanted)
+        && is_workload(wanted)
     {
         let why = format!("{wanted} has no running task; `mesos logs {wanted}` shows its last output");
         return Err(CommandError::NotFound(why).into());

@@ -19,7 +19,7 @@ use crate::task_io::sandbox::{one, split_path};
 
 Exits with 3 if there is no such task or file.")]
 pub(crate) struct FilesFlags {
-    /// Task name or ID, app:NAME or job:NAME, and optionally a path in its sandbox.
+    /// Task name or ID, app:NAME, pod:NAME or job:NAME, and optionally a path in its sandbox.
     #[arg(value_name = "TASK[:PATH]")]
     file: String,
     #[command(flatten)]

@@ -11,7 +11,7 @@ use super::columns::{Object, named, text};
 use super::{List, OutputFlags, find};
 use crate::client::{Client, with_query};
 use crate::output::{Rows, now, number, print, shell_word, span};
-use crate::task_io::sandbox::{Sandbox, is_app_or_job, one};
+use crate::task_io::sandbox::{Sandbox, is_workload, one};
 
 /// Prints every field of the row called `name`.
 pub(crate) fn show<R>(
@@ -20,7 +20,7 @@ pub(crate) fn show<R>(
     name: &str,
     form: &OutputFlags,
 ) -> anyhow::Result<ExitCode> {
-    let row: &Object = &if list.view == "tasks" && is_app_or_job(name) {
+    let row: &Object = &if list.view == "tasks" && is_workload(name) {
         let task = one(client, name)?;
         find(list, client, &task.id, &format!("framework_id:={}", task.framework_id))?
     } else {

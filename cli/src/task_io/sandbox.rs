@@ -58,19 +58,19 @@ struct ClassicAgent {
     pid: String,
 }
 
-/// Returns whether `word` names the tasks of an app or job: `app:web`, `job:mail`.
-pub(crate) fn is_app_or_job(word: &str) -> bool {
-    word.starts_with("app:") || word.starts_with("job:")
+/// Returns whether `word` names the tasks of an app, pod or job: `app:web`, `pod:shop`, `job:mail`.
+pub(crate) fn is_workload(word: &str) -> bool {
+    matches!(word.split_once(':'), Some(("app" | "pod" | "job", _)))
 }
 
 /// Splits `TASK:PATH`, where the task may be `app:web` or `job:mail`. Returns `None` without a path.
 pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> anyhow::Result<Option<(&'a str, &'a str)>> {
     let Some((first, rest)) = text.split_once(':') else { return Ok(None) };
-    if !is_app_or_job(text) || rest.is_empty() {
+    if !is_workload(text) || rest.is_empty() {
         return Ok(Some((first, rest)));
     }
     let split = rest.split_once(':').map(|(name, path)| (&text[..first.len() + 1 + name.len()], path));
-    // A task may itself be called `app` or `job`.
+    // A task may itself be called `app`, `pod` or `job`.
     let is_task = tasks(client, first)?.iter().any(|task| task.is_named(first))
         && tasks(client, split.map_or(text, |(owner, _)| owner))?.is_empty();
     Ok(if is_task { Some((first, rest)) } else { split })
@@ -86,7 +86,7 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
         );
         Ok(client.get_json::<Rows<Task>>(&asked)?.rows)
     };
-    if is_app_or_job(filter) {
+    if is_workload(filter) {
         // The master ignores a term without a value, which would select every task.
         if let Some(word) = filter.split(' ').find(|word| word.ends_with(':')) {
             return Err(CommandError::Usage(format!("`{word}` needs a name, as in `{word}web`")).into());
@@ -175,7 +175,7 @@ pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Re
             let why = format!("no {what} matches `{wanted}`; `mesos tasks` lists them");
             Err(CommandError::NotFound(why).into())
         }
-        several if is_app_or_job(wanted) && several.iter().all(|task| task.name == several[0].name) => {
+        several if is_workload(wanted) && several.iter().all(|task| task.name == several[0].name) => {
             let chosen = several.iter().position(|task| task.state == "running").unwrap_or(0);
             eprintln!("mesos: {wanted} has {} tasks; using {}", several.len(), several[chosen].id);
             Ok(found.remove(chosen))

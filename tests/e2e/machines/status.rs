@@ -122,9 +122,9 @@ fn logs_and_why_show_the_container_that_crashed_a_pod() {
     let response = post(it.service_port, "/v2/pods", &headers, pod.to_string().as_bytes());
     assert!(matches!(response, Some((201, _))), "{response:?}");
     wait_for_problem(&it.cluster.address(), "Pod /shop has crashed");
-    for command in ["logs", "why"] {
+    for (command, name) in [("logs", "app:shop"), ("logs", "pod:shop"), ("why", "app:shop")] {
         eventually(SOON, command, || {
-            let output = it.cluster.run(&[command, "app:shop"]);
+            let output = it.cluster.run(&[command, name]);
             output.stdout.contains("no config") || output.stderr.contains("no config")
         });
     }

@@ -14,7 +14,7 @@ use super::lists::{Entry, LISTS, filled};
 use super::{TopQuery, TopSnapshot};
 use crate::lists::{joined, or_empty};
 use crate::output::number;
-use crate::task_io::sandbox::is_app_or_job;
+use crate::task_io::sandbox::is_workload;
 
 /// Number of polls over which the task growth rate is averaged.
 const RATE_SAMPLES: usize = 10;
@@ -55,7 +55,7 @@ impl View {
     pub(crate) fn of(words: &[String]) -> View {
         let list = LISTS.iter().position(|list| words.first().is_some_and(|word| word == list.view));
         let filter: Vec<_> = words.iter().skip(usize::from(list.is_some())).map(String::as_str).collect();
-        let names_tasks = filter.iter().any(|word| is_app_or_job(word));
+        let names_tasks = filter.iter().any(|word| is_workload(word));
         let list = list.or_else(|| LISTS.iter().position(|list| names_tasks && list.view == "tasks"));
         View { list: list.unwrap_or(0), filter: joined(&filter), ..View::default() }
     }

@@ -128,12 +128,14 @@ impl Term {
 }
 
 /// The columns that a key selects: `agent` selects both `agent` and `agent_id`, `since` selects
-/// an event's `at`, and `app`, `pod` and `job` select a problem's `workload`.
+/// an event's `at`, and `app`, `pod` and `job` select a problem's `workload`. The `app` column also holds
+/// the IDs of pods.
 fn columns<'a, R: Row<'a>>(key: &str) -> impl Iterator<Item = &'static str> {
     R::COLUMNS.iter().copied().filter(move |column| {
         *column == key
             || column.strip_suffix("_id") == Some(key)
             || (key == "since" && *column == "at")
+            || (key == "pod" && *column == "app")
             || (matches!(key, "app" | "pod" | "job") && *column == "workload")
     })
 }
