@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use mesos_api::problems::{Condition, Workload};
-use mesos_api::views::FrameworkRow;
 use mesos_batch::jobs::FRAMEWORK;
 use mesos_batch::jobs::responses::{Job, Run, RunStatus};
 use mesos_detector::HostPort;
@@ -20,7 +19,7 @@ use crate::client::{Client, ClusterFlags, percent_encode};
 use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http::{self, Response};
-use crate::lists::{FRAMEWORKS, List, OutputFlags, amount, column, find, print_filtered};
+use crate::lists::{List, OutputFlags, amount, column, find_scheduler, print_filtered};
 use crate::output::{Rows, now, number, outln, print, span};
 use crate::problems::{Problem, conditions};
 
@@ -287,21 +286,7 @@ impl JobsClient {
         if http::send(&leader, "GET", "/jobs/info", "").is_ok_and(|answer| answer.status != 404) {
             return Ok(JobsClient(leader, "/jobs"));
         }
-        let framework: FrameworkRow<'_> =
-            find(&FRAMEWORKS, client, FRAMEWORK, "state:connected").map_err(|error| {
-                match error.downcast() {
-                    Ok(CommandError::NotFound(_)) => CommandError::NotFound(
-                        "no job scheduler runs on this cluster; start masters with --services, or `mesos service`".to_owned(),
-                    )
-                    .into(),
-                    Ok(other) => other.into(),
-                    Err(error) => error,
-                }
-            })?;
-        let url = framework.url.unwrap_or_default();
-        let address = url.split_once("://").map_or(&*url, |(_, address)| address).trim_end_matches('/');
-        let address = address.parse();
-        Ok(JobsClient(address.with_context(|| format!("`{url}` is not the address of a job scheduler"))?, ""))
+        Ok(JobsClient(find_scheduler(client, FRAMEWORK, "job")?, ""))
     }
 
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a scheduler that starts")]
@@ -373,6 +358,11 @@ fn on_absent_agents(client: &Client) -> anyhow::Result<Vec<Problem>> {
 fn is_disconnected(job: &Job, absent: &[Problem]) -> bool {
     let workload = Workload::Job(job.id.clone()).to_string();
     absent.iter().any(|it| it.workload.as_deref() == Some(workload.as_str()))
+}
+
+/// Returns the names of all jobs.
+pub(crate) fn job_names(client: &Client) -> anyhow::Result<Vec<String>> {
+    Ok(JobsClient::of(client)?.all::<Job>()?.into_iter().map(|job| job.id).collect())
 }
 
 /// Describes a job that has no problem.

@@ -4,9 +4,13 @@ use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
 use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
+use serde_json::Value;
 
 use crate::client::{Client, ClusterFlags, with_query};
+use crate::commands::apps::{Services, id};
+use crate::commands::jobs::job_names;
 use crate::commands::masters::explain_no_leader;
+use crate::error::CommandError;
 use crate::lists::{joined, or_empty};
 use crate::output::{WatchFrame, counted, now, number, print, span, watch, wrapped};
 use crate::problems::{self, Problem, facts};
@@ -22,9 +26,10 @@ const EXIT_PROBLEMS: u8 = 8;
   mesos status >/dev/null || page-oncall
 
 Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers or leads.
+Exits with 3 if the filter names an app, pod or job that does not exist.
 An event that is more than a minute old is listed with `-`, and does not count.")]
 pub(crate) struct StatusFlags {
-    /// Filter problems by words and terms such as state:unreachable or not:state:failed.
+    /// Filter problems by words and terms such as app:web, state:unreachable or not:state:failed.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     /// Print the master's response as JSON.
@@ -52,8 +57,58 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
         });
     }
     let report = Report::ask(&client, &filter).map_err(|error| explain_no_leader(&client, error))?;
+    check_workloads(&client, &filter, &report.found)?;
     print(&report.text(&client, is_json)?);
     Ok(if report.current().is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
+}
+
+/// Fails if `filter` names an app, pod or job that does not exist, and so would appear to be healthy.
+fn check_workloads(client: &Client, filter: &str, problems: &[Problem]) -> anyhow::Result<()> {
+    for term in filter.replace('"', "").split_whitespace() {
+        let Some((kind @ ("app" | "pod" | "job"), names)) = term.split_once(':') else { continue };
+        for name in names.split(',') {
+            if name.is_empty() {
+                return Err(CommandError::Usage(format!("`{term}` needs a name, as in `{kind}:web`")).into());
+            }
+            let mut reported = problems.iter().filter_map(|it| it.workload.as_deref()?.split_once(':'));
+            if !reported.any(|(_, id)| selects(name, id))
+                && !workload_ids(client, kind)?.iter().any(|id| selects(name, id))
+            {
+                let hint = if kind == "job" {
+                    "`mesos jobs` lists them"
+                } else {
+                    "use the full ID, such as /shop/web"
+                };
+                return Err(CommandError::NotFound(format!("no {kind} `{name}`; {hint}")).into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the IDs that the filter key `kind` can select. `app` also selects pods.
+fn workload_ids(client: &Client, kind: &str) -> anyhow::Result<Vec<String>> {
+    if kind == "job" {
+        return job_names(client);
+    }
+    let services = Services::locate(client)?;
+    let mut definitions: Vec<Value> = services.get_json("/pods")?;
+    if kind == "app" {
+        definitions.extend(services.apps()?);
+    }
+    Ok(definitions.iter().map(|it| id(it).to_owned()).collect())
+}
+
+/// Returns whether a filter value such as `web`, `=/web`, `shop/` or `w*` selects `id` in the master's views.
+fn selects(value: &str, id: &str) -> bool {
+    let is_absolute = value.trim_start_matches('=').starts_with('/');
+    let id = if is_absolute { id } else { id.trim_start_matches('/') };
+    let (value, id) = (value.to_ascii_lowercase(), id.to_ascii_lowercase());
+    match value.strip_prefix('=') {
+        Some(exact) => id == exact,
+        None if value.ends_with(['*', '/']) => id.starts_with(value.strip_suffix('*').unwrap_or(&value)),
+        None => id == value,
+    }
 }
 
 /// The master's summary and problems responses.

@@ -86,7 +86,7 @@ fn status_names_apps_and_jobs_with_their_causes_until_they_are_repaired() {
     {
         eventually(SOON, text, || it.run(&["why", subject]).contains(text));
     }
-    for (filter, code) in [("app:search", 8), ("app:/search", 8), ("job:backup", 8), ("app:backup", 0)] {
+    for (filter, code) in [("app:search", 8), ("app:/search", 8), ("job:backup", 8), ("app:backup", 3)] {
         let output = it.cluster.run(&["status", filter]);
         assert!(output.code == Some(code) && !output.stdout.contains("/cart"), "{filter}: {output:?}");
     }
@@ -95,6 +95,20 @@ fn status_names_apps_and_jobs_with_their_causes_until_they_are_repaired() {
     it.run(&["apps", "remove", "search", "--force", "--yes"]);
     wait_for_no_problems(&masters);
     it.run(&["apps", "remove", "checkout", "cart", "--force", "--yes"]);
+}
+
+#[test]
+fn status_rejects_a_workload_that_does_not_exist() {
+    let it = Fixture::start();
+    it.create(json!({"id": "shop/web", "instances": 0, "cmd": "true"}));
+    it.run(&["jobs", "add", "report", "--command=true"]);
+    for filter in ["app:shop/web", "app:=/shop/web", "app:shop/", "app:Sh*", "job:report", "not:app:typo"] {
+        it.run(&["status", filter]);
+    }
+    for filter in ["app:typo", "pod:typo", "job:typo", "app:shop/web,typo"] {
+        let output = it.cluster.run(&["status", filter]);
+        assert!(output.code == Some(3) && output.stderr.contains("`typo`"), "{filter}: {output:?}");
+    }
 }
 
 #[test]

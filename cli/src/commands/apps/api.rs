@@ -16,6 +16,7 @@ use crate::client::{Client, known, percent_encode};
 use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http;
+use crate::lists::find_scheduler;
 
 /// Retry count for a scheduler that is still starting.
 const STARTUP_RETRIES: usize = 40;
@@ -71,6 +72,13 @@ impl SchedulerFlags {
 }
 
 impl Services {
+    /// Locates the scheduler: in the leading master, or else a registered `mesos service`.
+    pub(crate) fn locate(client: &Client) -> anyhow::Result<Services> {
+        let is_embedded = http::send(&client.leader()?, "GET", "/services/v2/info", "")?.status != 404;
+        let own = if is_embedded { None } else { Some(find_scheduler(client, "marathon", "service")?) };
+        Ok(Services { client: client.clone(), own })
+    }
+
     /// Sends `GET /v2{path}`.
     pub(crate) fn get(&self, path: &str) -> anyhow::Result<Value> {
         self.ask("GET", path, None)
