@@ -22,6 +22,7 @@ pub mod long_wait;
 pub mod machine;
 mod measurement;
 mod metrics;
+pub mod output_tail;
 pub mod rotation;
 pub mod stdio;
 pub mod terminal;

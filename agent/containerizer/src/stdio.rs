@@ -62,10 +62,9 @@ pub enum ReadResult {
 }
 
 impl Stdio {
-    /// Connects all three streams to `/dev/null`.
-    pub fn none() -> Stdio {
-        let null = PathBuf::from("/dev/null");
-        Stdio { input: null.clone(), output: null.clone(), errors: null }
+    /// Connects stdin to `/dev/null`, and both outputs to `pipe`, which must stay open until the container runs.
+    pub fn writing_to(pipe: &io::PipeWriter) -> Stdio {
+        Stdio { input: "/dev/null".into(), output: path(pipe), errors: path(pipe) }
     }
 }
 

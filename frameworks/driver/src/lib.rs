@@ -45,3 +45,9 @@ pub use scheduler::{
 #[cfg(feature = "ship")]
 pub use ship::ShipError;
 pub use user::user;
+
+/// Set this variable to `1` in a task's environment to learn more about its health check from the built-in executors.
+///
+/// A failure within the grace period then causes a status update with a message but without `healthy`, and messages
+/// include the end of a check command's output. Apache Mesos does neither, and ignores the variable.
+pub const HEALTH_DETAILS_VARIABLE: &str = "MESOS_HEALTH_CHECK_DETAILS";

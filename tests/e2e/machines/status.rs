@@ -74,7 +74,7 @@ fn status_names_apps_and_jobs_with_their_causes_until_they_are_repaired() {
         "App /checkout is crash-looping",
         "stderr: no database",
         "App /cart fails its health check",
-        "the check exited with status 3",
+        "the check exited with status 3: no cache",
         "App /search is waiting for an agent  0 of 1 up; needs 640 CPUs; the largest agent has ",
         "Job backup failed",
     ] {
@@ -109,6 +109,42 @@ fn status_rejects_a_workload_that_does_not_exist() {
         let output = it.cluster.run(&["status", filter]);
         assert!(output.code == Some(3) && output.stderr.contains("`typo`"), "{filter}: {output:?}");
     }
+}
+
+#[test]
+fn checks_on_the_agent_are_reported_within_their_grace_period() {
+    let it = Fixture::start();
+    let (masters, sleep, repaired) =
+        (it.cluster.address(), unique_sleep(), it.cluster.dir.path().join("repaired"));
+    let needs = |what: &str| format!("echo no {what}; test -e {}", repaired.display());
+    let fast = |mut check: serde_json::Value| {
+        check["delaySeconds"] = json!(0);
+        check["intervalSeconds"] = json!(1);
+        check
+    };
+    for (id, check) in [
+        ("cart", json!({"protocol": "COMMAND", "command": {"value": needs("cache")}})),
+        ("web", json!({"protocol": "MESOS_HTTP", "port": 1})),
+    ] {
+        it.create(json!({"id": id, "cpus": 0.1, "mem": 32, "cmd": sleep, "healthChecks": [fast(check)]}));
+    }
+    let pod = json!({"id": "/shop", "containers": [{
+        "name": "main", "resources": {"cpus": 0.1, "mem": 32}, "exec": {"command": {"shell": sleep}},
+        "healthCheck": fast(json!({"exec": {"command": {"shell": needs("queue")}}})),
+    }]});
+    let headers = [("Content-Type", "application/json")];
+    let response = post(it.service_port, "/v2/pods", &headers, pod.to_string().as_bytes());
+    assert!(matches!(response, Some((201, _))), "{response:?}");
+    for text in ["status 1: no cache", "status 1: no queue", "App /web fails its health check"] {
+        wait_for_problem(&masters, text);
+    }
+    assert_eq!(get_json(it.service_port, "/v2/apps/cart")["app"]["tasksUnhealthy"], 0, "as in Marathon");
+    std::fs::write(&repaired, "").expect("a file");
+    it.run(&["apps", "remove", "web", "--force", "--yes"]);
+    wait_for_no_problems(&masters);
+    it.run(&["apps", "remove", "cart", "--force", "--yes"]);
+    mesos_testkit::request(it.service_port, "DELETE", "/v2/pods/shop?force=true", &[], b"");
+    eventually(SOON, "all tasks exit", || mesos_testkit::sleepers(&sleep).is_empty());
 }
 
 #[test]

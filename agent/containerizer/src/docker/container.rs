@@ -21,6 +21,7 @@ use super::engine::{Engine, EngineError, EngineRequest};
 use super::{CreateRequest, SupervisorConfig};
 use crate::environment::variables;
 use crate::images::{InvalidReference, Reference, account};
+use crate::output_tail::OutputTail;
 
 /// The interval between attempts to reconnect to an engine that is down, for example for an upgrade.
 const RETRY: Duration = Duration::from_secs(1);
@@ -237,8 +238,14 @@ impl Container {
         networks_in(&self.inspection)
     }
 
-    /// Runs a command in the container and returns its exit code, or `None` if it timed out.
-    pub fn execute(&self, command: &CommandInfo, timeout: Duration) -> Result<Option<i32>, EngineError> {
+    /// Runs a command in the container and returns its exit code, or `None` if it timed out. Its output goes
+    /// to the task's output and to `tail`.
+    pub fn execute(
+        &self,
+        command: &CommandInfo,
+        timeout: Duration,
+        tail: &OutputTail,
+    ) -> Result<Option<i32>, EngineError> {
         let what = "run a command in the container";
         let has_shell = command.shell.unwrap_or(true);
         let shell = if has_shell { &["/bin/sh", "-c", PRINT_PID][..] } else { &[] };
@@ -253,9 +260,9 @@ impl Container {
         let start = EngineRequest::new(what, format!("{path}/start"));
         let mut output =
             self.engine.stream(&EngineRequest { body: json!({}), timeout: Some(timeout), ..start })?;
-        let pid_inside = if has_shell { pid_from(&mut output) } else { None };
+        let pid_inside = if has_shell { pid_from(&mut output, tail) } else { None };
         // The stream closes when the command exits.
-        copy(output);
+        copy(output, Some(tail));
         let found = self.engine.get(what, &format!("{path}/json"), &[])?;
         if found["Running"] != true {
             return Ok(found["ExitCode"].as_i64().map(|code| code as i32));
@@ -292,7 +299,7 @@ impl Container {
     /// containers keep running while the engine is down.
     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
     pub fn follow(&self, output: impl Read) -> Exit {
-        copy(output);
+        copy(output, None);
         let mut is_told = false;
         loop {
             match self.wait() {
@@ -305,7 +312,7 @@ impl Container {
             std::thread::sleep(RETRY);
             let runs = self.inspect().is_ok_and(|found| found["State"]["Running"] == true);
             if let (true, Ok(output)) = (runs, self.output()) {
-                copy(output);
+                copy(output, None);
             }
         }
     }
@@ -341,7 +348,7 @@ pub(super) fn networks_in(inspection: &Value) -> Vec<NetworkInfo> {
 }
 
 /// Reads the pid that `PRINT_PID` prints first, and copies the rest of that frame to stdout.
-fn pid_from(output: &mut impl Read) -> Option<String> {
+fn pid_from(output: &mut impl Read, tail: &OutputTail) -> Option<String> {
     let mut head = [0; 8];
     output.read_exact(&mut head).ok()?;
     let (length, mut part) = (u32::from_be_bytes([head[4], head[5], head[6], head[7]]), Vec::new());
@@ -351,12 +358,13 @@ fn pid_from(output: &mut impl Read) -> Option<String> {
     let rest = if pid.is_some() { part.get(end + 1..) } else { Some(&part[..]) };
     // Ignore write errors, so that a full disk does not block the program.
     let _ = io::stdout().write_all(rest.unwrap_or_default());
+    tail.push(rest.unwrap_or_default());
     pid.map(str::to_owned)
 }
 
 /// Demultiplexes an attach stream to this process's stdout and stderr until EOF. Each frame has an 8-byte
 /// header with the stream type and the payload length.
-fn copy(mut from: impl Read) {
+fn copy(mut from: impl Read, tail: Option<&OutputTail>) {
     let (mut head, mut buffer) = ([0; 8], [0; 16 << 10]);
     while from.read_exact(&mut head).is_ok() {
         let mut left = u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize;
@@ -366,6 +374,9 @@ fn copy(mut from: impl Read) {
             let most = left.min(buffer.len());
             let Ok(n @ 1..) = from.read(&mut buffer[..most]) else { return };
             left -= n;
+            if let Some(tail) = tail {
+                tail.push(&buffer[..n]);
+            }
             // Ignore write errors, so that a full disk does not block the program.
             let _ = to.write_all(&buffer[..n]);
         }

@@ -3,6 +3,8 @@
 use libprocess::{Context, Deferred, Id, Pid, Process, Time};
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CheckStatusInfo, TaskInfo, TaskStatus};
+use mesos_containerizer::environment::variables;
+use mesos_driver::HEALTH_DETAILS_VARIABLE;
 
 use super::checker::{Checker, ProbeLocation};
 use super::{Health, HealthVerdict, ProbeResult, empty_status, plan_check, plan_health, status_of};
@@ -21,7 +23,9 @@ pub(crate) struct TaskChecks {
     health: Option<Health>,
     /// The last reported health.
     healthy: Option<bool>,
-    /// Why the task is unhealthy.
+    /// See [`HEALTH_DETAILS_VARIABLE`].
+    reports_details: bool,
+    /// Why the last health check failed.
     failure: Option<String>,
     /// The last result of the task's check.
     status: Option<CheckStatusInfo>,
@@ -30,7 +34,9 @@ pub(crate) struct TaskChecks {
 
 impl TaskChecks {
     pub(crate) fn new(task: &TaskInfo) -> TaskChecks {
-        TaskChecks { status: task.check.as_ref().map(empty_status), ..TaskChecks::default() }
+        let mut environment = task.command.iter().flat_map(|it| &it.environment).flat_map(variables);
+        let reports_details = environment.any(|it| it == (HEALTH_DETAILS_VARIABLE, "1"));
+        TaskChecks { reports_details, status: task.check.as_ref().map(empty_status), ..TaskChecks::default() }
     }
 
     /// Starts the checks. Their results are sent to `health` and `check`.
@@ -60,12 +66,13 @@ impl TaskChecks {
         let verdict = self.health.as_mut()?.evaluate(result, now);
         let reason = Reason::TaskHealthCheckStatusUpdated;
         let (healthy, action) = match verdict {
-            HealthVerdict::Ignore => return None,
-            HealthVerdict::Report { healthy } => (healthy, CheckAction::Report(reason)),
-            HealthVerdict::Kill => (false, CheckAction::Kill(reason)),
+            HealthVerdict::InGracePeriod if self.reports_details => (None, CheckAction::Report(reason)),
+            HealthVerdict::Ignore | HealthVerdict::InGracePeriod => return None,
+            HealthVerdict::Report { healthy } => (Some(healthy), CheckAction::Report(reason)),
+            HealthVerdict::Kill => (Some(false), CheckAction::Kill(reason)),
         };
-        self.healthy = Some(healthy);
-        self.failure = (!healthy).then(|| result.describe());
+        self.healthy = healthy;
+        self.failure = (healthy != Some(true)).then(|| result.describe(self.reports_details));
         Some(action)
     }
 
@@ -88,6 +95,23 @@ impl TaskChecks {
     pub(crate) fn stop<P: Process>(&mut self, ctx: &mut Context<P>) {
         for checker in self.checkers.drain(..) {
             ctx.terminate(&checker);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_api::v1::HealthCheck;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_in_the_grace_period_is_reported_only_on_request_and_without_a_verdict() {
+        for reports_details in [false, true] {
+            let health = Some(Health::new(&HealthCheck::default(), Time::default()));
+            let mut checks = TaskChecks { health, reports_details, ..TaskChecks::default() };
+            let action = checks.on_health_result(&ProbeResult::Exited(1, String::new()), Time::default());
+            assert_eq!((action.is_some(), checks.healthy), (reports_details, None));
         }
     }
 }

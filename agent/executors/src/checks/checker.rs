@@ -6,6 +6,7 @@ use std::time::Duration;
 use libprocess::{Context, Deferred, Process, Promise, Stalls, Timer};
 use mesos_api::v1::CommandInfo;
 use mesos_containerizer::docker::Supervisor;
+use mesos_containerizer::output_tail::OutputTail;
 use mesos_containerizer::tracker::process_tree;
 
 use super::{CheckPlan, Probe, ProbeResult, docker, probe_network};
@@ -70,9 +71,9 @@ impl Checker {
                 });
             }
             (Probe::Command(command), None) => {
-                let started = ctx.blocking(move || CommandLaunch { command, role: None }.start());
+                let started = ctx.blocking(move || CommandLaunch { command, role: None }.start_check());
                 ctx.then(started, |checker, started, ctx| match started {
-                    Ok(Ok(child)) => checker.started(child, ctx),
+                    Ok(Ok((child, output))) => checker.started(child, output, ctx),
                     Ok(Err(error)) => checker.report(ProbeResult::Inconclusive(error.to_string()), ctx),
                     Err(_) => {}
                 });
@@ -96,7 +97,7 @@ impl Checker {
         });
     }
 
-    fn started(&mut self, child: OwnChild, ctx: &mut Context<Self>) {
+    fn started(&mut self, child: OwnChild, output: OutputTail, ctx: &mut Context<Self>) {
         let pid = child.pid;
         self.runs += 1;
         let run = self.runs;
@@ -115,13 +116,14 @@ impl Checker {
             if let Some((.., timer)) = checker.running.take() {
                 timer.cancel();
             }
-            let result = if checker.timed_out {
+            if checker.timed_out {
                 let timeout = mesos_api::duration::format(checker.plan.timeout);
-                ProbeResult::Inconclusive(format!("the check timed out after {timeout}"))
+                checker
+                    .report(ProbeResult::Inconclusive(format!("the check timed out after {timeout}")), ctx);
             } else {
-                ProbeResult::of_exit(status.ok().flatten())
-            };
-            checker.report(result, ctx);
+                let status = status.ok().flatten();
+                checker.probe_with(move || Some(ProbeResult::of_exit(status, output.into_line())), ctx);
+            }
         });
     }
 

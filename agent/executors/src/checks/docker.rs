@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mesos_api::error::with_causes;
 use mesos_containerizer::docker::Supervisor;
+use mesos_containerizer::output_tail::OutputTail;
 use nix::sched::{CloneFlags, setns};
 
 use super::{Probe, ProbeResult, probe_network};
@@ -17,8 +18,9 @@ pub(super) fn probe(supervisor: &Supervisor, probe: &Probe, timeout: Duration) -
     let Probe::Command(command) = probe else {
         return in_network_of(container.pid()?, || probe_network(probe, timeout)).ok();
     };
-    Some(match container.execute(command, timeout) {
-        Ok(Some(code)) => ProbeResult::Exited(code),
+    let output = OutputTail::default();
+    Some(match container.execute(command, timeout, &output) {
+        Ok(Some(code)) => ProbeResult::Exited(code, output.into_line()),
         Ok(None) => {
             let timeout = mesos_api::duration::format(timeout);
             ProbeResult::Inconclusive(format!("the check timed out after {timeout}"))

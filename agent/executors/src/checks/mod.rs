@@ -36,8 +36,8 @@ pub(crate) enum Probe {
 /// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ProbeResult {
-    /// The command's exit code.
-    Exited(i32),
+    /// The command's exit code, and the end of its output.
+    Exited(i32, String),
     /// The HTTP status code.
     HttpStatus(u16),
     /// Whether the TCP connection succeeded.
@@ -51,7 +51,7 @@ impl ProbeResult {
     /// to 399 are healthy.
     pub(super) fn is_healthy(&self, statuses: &[u32]) -> bool {
         match self {
-            ProbeResult::Exited(code) => *code == 0,
+            ProbeResult::Exited(code, _) => *code == 0,
             ProbeResult::HttpStatus(status) if statuses.is_empty() => (200..400).contains(status),
             ProbeResult::HttpStatus(status) => statuses.contains(&u32::from(*status)),
             ProbeResult::Connected(connected) => *connected,
@@ -60,9 +60,12 @@ impl ProbeResult {
     }
 
     /// Describes the result for the message of a status update.
-    fn describe(&self) -> String {
+    fn describe(&self, with_output: bool) -> String {
         match self {
-            ProbeResult::Exited(code) => format!("the check exited with status {code}"),
+            ProbeResult::Exited(code, output) if with_output && !output.is_empty() => {
+                format!("the check exited with status {code}: {output}")
+            }
+            ProbeResult::Exited(code, _) => format!("the check exited with status {code}"),
             ProbeResult::HttpStatus(status) => format!("HTTP status {status}"),
             ProbeResult::Connected(true) => "the TCP connection succeeded".to_owned(),
             ProbeResult::Connected(false) => "the TCP connection failed".to_owned(),
@@ -70,9 +73,9 @@ impl ProbeResult {
         }
     }
 
-    pub(crate) fn of_exit(status: Option<i32>) -> ProbeResult {
+    pub(crate) fn of_exit(status: Option<i32>, output: String) -> ProbeResult {
         match status.map(|status| (wait_status::exit_code(status), status)) {
-            Some((Some(code), _)) => ProbeResult::Exited(code),
+            Some((Some(code), _)) => ProbeResult::Exited(code, output),
             Some((None, status)) => {
                 ProbeResult::Inconclusive(format!("the check {}", wait_status::describe(status)))
             }
@@ -165,6 +168,8 @@ pub(crate) fn plan_check(check: &CheckInfo) -> Option<CheckPlan> {
 pub(crate) enum HealthVerdict {
     /// Do nothing.
     Ignore,
+    /// The check failed within the grace period, so the task's health is still unknown.
+    InGracePeriod,
     /// Report the task's health to its framework.
     Report { healthy: bool },
     /// Report that the task is unhealthy, and kill it.
@@ -209,7 +214,7 @@ impl Health {
             return HealthVerdict::Report { healthy: true };
         }
         if !self.was_healthy && now < self.grace_until {
-            return HealthVerdict::Ignore;
+            return HealthVerdict::InGracePeriod;
         }
         self.failures += 1;
         self.reported = Some(false);
@@ -235,7 +240,7 @@ pub(crate) fn empty_status(check: &CheckInfo) -> CheckStatusInfo {
 pub(crate) fn status_of(check: &CheckInfo, result: &ProbeResult) -> CheckStatusInfo {
     let mut status = empty_status(check);
     match result {
-        ProbeResult::Exited(code) => {
+        ProbeResult::Exited(code, _) => {
             status.command = Some(check_status_info::Command { exit_code: Some(*code) })
         }
         ProbeResult::HttpStatus(code) => {
@@ -322,7 +327,7 @@ mod tests {
         let check = HealthCheck { grace_period_seconds: Some(10.0), ..Default::default() };
         let up = HealthVerdict::Report { healthy: true };
         let down = HealthVerdict::Report { healthy: false };
-        assert_eq!(verdicts(&check, &[(1.0, false), (2.0, false)]), [HealthVerdict::Ignore; 2]);
+        assert_eq!(verdicts(&check, &[(1.0, false), (2.0, false)]), [HealthVerdict::InGracePeriod; 2]);
         assert_eq!(
             verdicts(&check, &[(1.0, true), (2.0, true), (3.0, false)]),
             [up, HealthVerdict::Ignore, down]

@@ -12,6 +12,7 @@ use mesos_containerizer::environment::variables;
 use mesos_containerizer::images::Runtime;
 use mesos_containerizer::isolators::docker_runtime::IMAGE_VARIABLE;
 use mesos_containerizer::launch::Program;
+use mesos_containerizer::output_tail::OutputTail;
 use mesos_containerizer::tracker::process_tree;
 use mesos_containerizer::wait_status;
 use nix::sys::signal::{SigHandler, Signal, signal};
@@ -28,6 +29,8 @@ const KILL_GRACE: Duration = Duration::from_secs(3);
 pub(crate) enum StartError {
     #[error("the task's command names no program")]
     NoProgram,
+    #[error("could not create a pipe for the output: {0}")]
+    Pipe(io::Error),
     #[error("could not execute `{program}`: {source}")]
     Execute { program: String, source: io::Error },
 }
@@ -43,6 +46,18 @@ pub(crate) struct CommandLaunch {
 impl CommandLaunch {
     /// Spawns the command. The caller must reap the process. Blocks.
     pub(crate) fn start(self) -> Result<OwnChild, StartError> {
+        self.spawn(Stdio::inherit(), Stdio::inherit())
+    }
+
+    /// Like [`start`](Self::start), and records the end of the output.
+    pub(crate) fn start_check(self) -> Result<(OwnChild, OutputTail), StartError> {
+        let mut output = OutputTail::default();
+        let stdout = output.pipe(io::stdout()).map_err(StartError::Pipe)?;
+        let stderr = output.pipe(io::stderr()).map_err(StartError::Pipe)?;
+        Ok((self.spawn(stdout.into(), stderr.into())?, output))
+    }
+
+    fn spawn(self, stdout: Stdio, stderr: Stdio) -> Result<OwnChild, StartError> {
         // In a container with an image, the image may supply the program.
         let image =
             std::env::var(IMAGE_VARIABLE).ok().and_then(|text| serde_json::from_str::<Runtime>(&text).ok());
@@ -52,7 +67,7 @@ impl CommandLaunch {
         };
         let mut command = program.command();
         let own: BTreeMap<&str, &str> = self.command.environment.iter().flat_map(variables).collect();
-        command.envs(own).env_remove(IMAGE_VARIABLE);
+        command.envs(own).env_remove(IMAGE_VARIABLE).stdout(stdout).stderr(stderr);
         if io::stdin().is_terminal() {
             // SAFETY: `take_terminal` only makes system calls, which is safe between fork and exec.
             unsafe { command.pre_exec(take_terminal) };

@@ -185,7 +185,8 @@ impl DefaultExecutor {
             PendingCall::CheckEnd(check, timer) if is_ok => {
                 let ended = Response::decode(&*told.body).ok().and_then(|response| response.wait_container);
                 self.ask(&task_id, PendingCall::Other, &remove(check.container_id), calls);
-                let result = ProbeResult::of_exit(ended.and_then(|ended| ended.exit_status));
+                let ended = ended.unwrap_or_default();
+                let result = ProbeResult::of_exit(ended.exit_status, ended.message.unwrap_or_default());
                 let is_before_timeout = timer.cancel();
                 if result.is_healthy(&[]) || calls.connection_epoch() == Some(check.epoch) {
                     if is_before_timeout && matches!(result, ProbeResult::Inconclusive(_)) {

@@ -15,6 +15,7 @@ use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
 use mesos_checkpoint::{FORKED_PID, Layout, Write, journal};
 use mesos_containerizer::docker::is_for_docker;
 use mesos_containerizer::environment::{DEFAULT_PATH, variables};
+use mesos_containerizer::output_tail::OutputTail;
 use mesos_containerizer::{ContainerConfig, Report, ReportKind, ResourceLimits, Termination};
 use nix::sys::signal::Signal;
 
@@ -54,6 +55,7 @@ struct NestedContainer {
     ended: Option<Termination>,
     ended_at: Option<Time>,
     session: Option<Pid<Session>>,
+    check_output: Option<OutputTail>,
     pid: Option<u32>,
     user: Option<String>,
 }

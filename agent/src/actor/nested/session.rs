@@ -8,6 +8,7 @@ use libprocess::{Context, Future, Pid, Promise, Upid};
 use mesos_api::v1::{CommandInfo, ContainerId, FrameworkId, TaskId};
 use mesos_auth::{Action, Permissions};
 use mesos_containerizer::environment::{DEFAULT_PATH, variables};
+use mesos_containerizer::output_tail::OutputTail;
 use mesos_containerizer::{ContainerConfig, Report, ResourceLimits, Stdio};
 
 use super::{NestedContainer, Refused, unknown};
@@ -147,6 +148,48 @@ impl Agent {
             promise.follow(runs.map(move |runs| runs.map(|_| id)));
         });
         launched
+    }
+
+    /// Runs an executor's check command as a session in `outer`, and records the end of its output.
+    pub(crate) fn launch_check(
+        &mut self,
+        outer: ContainerId,
+        name: String,
+        command: CommandInfo,
+        ctx: &mut Context<Self>,
+    ) -> Future<Result<ContainerId, Refused>> {
+        let mut output = OutputTail::default();
+        let pipe = match output.pipe(std::io::sink()) {
+            Ok(pipe) => pipe,
+            Err(error) => {
+                let why = format!("Failed to create a pipe for the check: {error}");
+                return Future::ready(Err((StatusCode::INTERNAL_SERVER_ERROR, why)));
+            }
+        };
+        let id = outer.child(name.clone());
+        let launch = SessionLaunch {
+            name,
+            at: SessionTarget::Container(outer),
+            command,
+            stdio: Stdio::writing_to(&pipe),
+            is_terminal: false,
+            session: None,
+            // Executors are always authorized for their own container.
+            permissions: Permissions::default(),
+        };
+        let launched = self.launch_session(launch, ctx);
+        if let Some(inner) = self.nested.0.get_mut(&id) {
+            inner.check_output = Some(output);
+        }
+        launched.map(move |launched| {
+            drop(pipe);
+            launched
+        })
+    }
+
+    /// Takes the output of a container from [`launch_check`](Self::launch_check).
+    pub(crate) fn take_check_output(&mut self, id: &ContainerId) -> Option<OutputTail> {
+        self.nested.0.get_mut(id)?.check_output.take()
     }
 
     /// Returns where to attach to a container.

@@ -1,15 +1,14 @@
 //! Agent API calls for nested and standalone containers.
 
 use libprocess::http::StatusCode;
-use libprocess::{Context, Future};
+use libprocess::{Context, Future, Promise};
 use mesos_api::v1::agent::{Call, Response as Said, call, response};
 use mesos_api::v1::{ContainerId, TaskResourceLimitation};
-use mesos_auth::Permissions;
-use mesos_containerizer::{ResourceLimits, Stdio, Termination};
+use mesos_containerizer::{ResourceLimits, Termination};
 
 use super::{Reply, missing};
 use crate::actor::Agent;
-use crate::actor::nested::{Launched, NestedLaunch, Refused, SessionLaunch, SessionTarget};
+use crate::actor::nested::{Launched, NestedLaunch, Refused};
 
 /// Handles a container call. Returns `None` for other call types.
 pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -> Option<Future<Reply>> {
@@ -54,22 +53,14 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
             None => missing(),
             Some(it) => {
                 let Some(outer) = it.container_id.parent.as_deref().cloned() else { return Some(missing()) };
-                let launch = SessionLaunch {
-                    name: it.container_id.value,
-                    at: SessionTarget::Container(outer),
-                    command: it.command.unwrap_or_default(),
-                    stdio: Stdio::none(),
-                    is_terminal: false,
-                    session: None,
-                    // Executors are always authorized for their own container.
-                    permissions: Permissions::default(),
-                };
-                agent.launch_session(launch, ctx).map(|launched| launched.map(|_| (StatusCode::OK, None)))
+                agent
+                    .launch_check(outer, it.container_id.value, it.command.unwrap_or_default(), ctx)
+                    .map(|launched| launched.map(|_| (StatusCode::OK, None)))
             }
         },
         call::Type::WaitContainer => match call.wait_container {
             None => missing(),
-            Some(it) => wait(agent, &it.container_id, |ended| Said {
+            Some(it) => wait(agent, &it.container_id, ctx, |ended| Said {
                 r#type: Some(response::Type::WaitContainer as i32),
                 wait_container: Some(ended),
                 ..Default::default()
@@ -77,7 +68,7 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
         },
         call::Type::WaitNestedContainer => match call.wait_nested_container {
             None => missing(),
-            Some(it) => wait(agent, &it.container_id, |ended| Said {
+            Some(it) => wait(agent, &it.container_id, ctx, |ended| Said {
                 r#type: Some(response::Type::WaitNestedContainer as i32),
                 wait_nested_container: Some(response::WaitNestedContainer {
                     exit_status: ended.exit_status,
@@ -130,12 +121,24 @@ fn launch(agent: &mut Agent, launch: NestedLaunch, ctx: &mut Context<Agent>) -> 
 fn wait(
     agent: &mut Agent,
     id: &ContainerId,
+    ctx: &mut Context<Agent>,
     say: impl FnOnce(response::WaitContainer) -> Said + Send + 'static,
 ) -> Future<Reply> {
-    match agent.wait_for_nested(id) {
-        Ok(ended) => ended.map(|ended| Ok((StatusCode::OK, Some(say(wait_response(ended)))))),
-        Err(refused) => Future::ready(Err(refused)),
+    let mut ended = match agent.wait_for_nested(id) {
+        Ok(ended) => ended.map(wait_response),
+        Err(refused) => return Future::ready(Err(refused)),
+    };
+    // The message of a check's container is the end of its output.
+    if let Some(output) = agent.take_check_output(id) {
+        let (promise, with_output) = Promise::new();
+        ctx.then(ended, move |_, ended, ctx| {
+            let Ok(ended) = ended else { return };
+            let line = ctx.blocking(move || output.into_line());
+            promise.follow(line.map(move |line| response::WaitContainer { message: Some(line), ..ended }));
+        });
+        ended = with_output;
     }
+    ended.map(|ended| Ok((StatusCode::OK, Some(say(ended)))))
 }
 
 fn wait_response(ended: Termination) -> response::WaitContainer {

@@ -11,7 +11,8 @@ use crate::definition::Service;
 pub(crate) struct CheckFailure {
     /// The check's answer, or why there was none.
     pub(crate) cause: String,
-    /// Whether the task answered. A task that is still starting does not.
+    /// Whether the task answered. A task that is still starting does not. Every result from an agent counts
+    /// as an answer, because the agent has already waited for `delaySeconds`.
     pub(crate) is_answer: bool,
 }
 

@@ -87,9 +87,9 @@ impl Services {
             });
             self.event("status_update_event", now, fields);
         }
+        // Other updates repeat the health, but their message is about something else.
+        let is_result = status.reason() == task_status::Reason::TaskHealthCheckStatusUpdated;
         if let Some(is_healthy) = status.healthy {
-            // Other updates repeat the health, but their message is about something else.
-            let is_result = status.reason() == task_status::Reason::TaskHealthCheckStatusUpdated;
             let cause = status.message.clone().filter(|it| is_result && !it.is_empty()).or(known_cause);
             let failure =
                 (!is_healthy).then(|| cause.unwrap_or_else(|| "the check on the agent failed".to_owned()));
@@ -99,6 +99,9 @@ impl Services {
                 failure.clone().map(|cause| CheckFailure { cause, is_answer: true }),
             );
             self.record_health(task_id, 0, failure, now);
+        } else if is_result && let Some(cause) = status.message.clone() {
+            // A failure within the grace period is reported, but not counted.
+            self.note_check(task_id, Some(0), Some(CheckFailure { cause, is_answer: true }));
         }
         self.advance(&id, &instance_id, state, status, now);
         self.emit_instance_events(&id, &instance_id, condition, was_healthy, now);

@@ -23,6 +23,9 @@ impl Variables {
         variables.set("MESOS_TASK_ID", instance.task_id(task));
         variables.set("MARATHON_APP_ID", id.to_string());
         variables.set("MARATHON_APP_VERSION", instance.version.to_string());
+        if task.is_checked {
+            variables.set(mesos_driver::HEALTH_DETAILS_VARIABLE, 1);
+        }
         variables
     }
 
