@@ -311,7 +311,8 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Star
         return Err(StartError::ApacheTasksRunning(flags.work_dir));
     }
     let in_image = flags.sandbox_directory.clone();
-    let prepared = prepare(address, flags, host)?;
+    let mut prepared = prepare(address, flags, host)?;
+    prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, sandboxes) = prepared.agent.running();

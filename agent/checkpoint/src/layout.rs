@@ -65,6 +65,11 @@ impl Layout {
         self.meta().join("boot_id")
     }
 
+    /// The fingerprint that the work directory had when an agent last registered from it.
+    pub fn fingerprint(&self) -> PathBuf {
+        self.meta().join("fingerprint")
+    }
+
     /// The checkpointed `LastRegistration`. Unlike [`Layout::latest_agent`], it outlives the agent ID.
     pub fn last_registration(&self) -> PathBuf {
         self.meta().join("last_registration")

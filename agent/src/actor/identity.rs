@@ -14,12 +14,16 @@ impl Agent {
     fn current_registration(&self) -> LastRegistration {
         let hostname = Some(self.workload.info.hostname.clone());
         let machine = MachineId { hostname, ip: Some(self.workload.settings.ip.clone()) };
-        LastRegistration { agent_id: self.id().cloned().unwrap_or_default(), machine }
+        LastRegistration { agent_id: self.id().cloned().unwrap_or_default(), machine, is_copy: None }
     }
 
     /// Returns the last registration if the agent's ID, hostname or IP address has changed since.
     pub(super) fn outdated_registration(&self) -> Option<LastRegistration> {
-        self.last_registration.clone().filter(|last| *last != self.current_registration())
+        let current = self.current_registration();
+        let last = self.last_registration.clone().filter(|last| *last != current)?;
+        // Under the same hostname and IP address, a new fingerprint means a new disk or mainboard.
+        let is_copy = last.machine != current.machine && self.fingerprint.contradicts(&self.last_fingerprint);
+        Some(LastRegistration { is_copy: is_copy.then_some(true), ..last })
     }
 
     pub(super) fn has_new_address(&self) -> bool {
@@ -32,7 +36,14 @@ impl Agent {
         if self.last_registration.as_ref() != Some(&current) {
             self.write(Write::message(self.workload.settings.layout.last_registration(), &current).durable());
             self.last_registration = Some(current);
-            journal::run(self, ctx);
         }
+        if self.last_fingerprint != self.fingerprint {
+            self.last_fingerprint = self.fingerprint.clone();
+            self.write(
+                Write::text(self.workload.settings.layout.fingerprint(), self.fingerprint.0.clone())
+                    .durable(),
+            );
+        }
+        journal::run(self, ctx);
     }
 }

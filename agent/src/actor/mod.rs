@@ -50,7 +50,7 @@ use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
 use crate::flags::{Flags, Security};
 use crate::health::Health;
-use crate::recovery::RecoveredState;
+use crate::recovery::{Fingerprint, RecoveredState};
 use crate::resources::Machine;
 use crate::status_updates::StatusUpdateManager;
 use crate::workload::{RunTask, Settings, Workload};
@@ -179,6 +179,10 @@ pub struct Agent {
     recovered: RecoveredState,
     /// As checkpointed.
     last_registration: Option<LastRegistration>,
+    /// As checkpointed.
+    last_fingerprint: Fingerprint,
+    /// Empty on a simulated host.
+    pub(crate) fingerprint: Fingerprint,
     /// Applies in the state `Terminating`.
     exit_mode: ExitMode,
     /// Set at the end of an orderly shutdown.
@@ -227,6 +231,8 @@ impl Agent {
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,
             last_registration: None,
+            last_fingerprint: Fingerprint::default(),
+            fingerprint: Fingerprint::default(),
             exit_mode: ExitMode::DiscardId,
             has_shut_down: Arc::default(),
         }

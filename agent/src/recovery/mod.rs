@@ -1,6 +1,7 @@
 //! Loads the previous agent's checkpoints into a [`RecoveredState`]. `workload/recovery.rs` resumes from that
 //! state.
 
+mod fingerprint;
 mod read;
 mod reconfigured;
 
@@ -14,6 +15,7 @@ use mesos_api::v1::{
 };
 use mesos_detector::Lineage;
 
+pub(crate) use self::fingerprint::Fingerprint;
 pub(crate) use self::read::read;
 pub(crate) use self::reconfigured::reconfigured;
 
@@ -24,6 +26,8 @@ pub(crate) struct RecoveredState {
     pub(crate) info: Option<AgentInfo>,
     /// `None` if no agent of this release has registered from the work directory.
     pub(crate) last_registration: Option<LastRegistration>,
+    /// The fingerprint of the work directory at the last registration.
+    pub(crate) fingerprint: Fingerprint,
     /// Whether the machine has rebooted since, in which case no container is still running.
     pub(crate) rebooted: bool,
     /// The newest restored lineage that the agent has seen.

@@ -176,6 +176,28 @@ fn a_copy_of_a_live_agent_is_reported() {
 }
 
 #[test]
+fn a_copy_of_a_stopped_agent_is_refused_until_the_operator_adopts_it() {
+    let mut it = Fixture::start();
+    it.power_off();
+    let [original, copy] = ["agent", "copy"].map(|name| it.dir.path().join(name));
+    assert_eq!(capture(Command::new("cp").arg("-a").args([&original, &copy])).code, Some(0));
+    let duplicate = Daemon::start(&mut agent(it.port, &copy, 2, 512));
+    wait_for_problem(&it.masters(), "Another machine claims to be agent a1");
+    it.boot(3, 512);
+    assert_eq!(wait_for_database(it.port, it.dir.path(), 2)["host"], "a3");
+    drop(duplicate);
+    wait_for_no_problems(&it.masters());
+
+    it.power_off();
+    fs::remove_file(copy.join("meta/fingerprint")).expect("removed");
+    fs::rename(&original, it.dir.path().join("old")).expect("renamed");
+    fs::rename(&copy, &original).expect("renamed");
+    it.boot(2, 512);
+    eventually(SOON, "the app runs on the copy", || database_task(it.port)["host"] == "a2");
+    wait_for_no_problems(&it.masters());
+}
+
+#[test]
 fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
     let mut it = Fixture::start();
     it.run(&["agents", "drain", "a1", "--yes"]);

@@ -18,7 +18,7 @@ const DUPLICATE_CONFIRMED_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of duplicates to remember.
 const DUPLICATES_MAX: usize = 1_000;
 
-/// A process that claims the ID of a responsive agent, typically from a copy of the agent's work directory.
+/// A process that claims the ID of another agent, typically from a copy of the agent's work directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Duplicate {
     pub id: AgentId,
@@ -35,11 +35,18 @@ fn responds(agent: &Agent) -> bool {
 
 impl Cluster {
     /// Returns whether the process at `from` is the agent `id`, or its successor. If not, records it as a duplicate.
-    pub(super) fn claim_id(&mut self, id: &AgentId, info: &AgentInfo, from: &Upid) -> bool {
+    pub(super) fn claim_id(
+        &mut self,
+        id: &AgentId,
+        info: &AgentInfo,
+        from: &Upid,
+        last: Option<&LastRegistration>,
+    ) -> bool {
         let holder = self.agents.get(id).filter(|agent| agent.connected && agent.pid != *from);
         let earlier = self.agents.duplicates.get(from).filter(|it| it.id == *id);
-        if holder.is_some_and(responds) || earlier.is_some_and(|it| it.is_confirmed) {
-            tracing::warn!(from = %quoted(from), agent = %id, "ignoring the reregistration of an agent: its id is in use at another address");
+        let is_copy = last.is_some_and(LastRegistration::is_copy);
+        if is_copy || holder.is_some_and(responds) || earlier.is_some_and(|it| it.is_confirmed) {
+            tracing::warn!(from = %quoted(from), agent = %id, "ignoring the reregistration of an agent: its id belongs to another machine");
             let since = earlier.map_or(self.now, |it| it.since);
             if earlier.is_some() || self.agents.duplicates.len() < DUPLICATES_MAX {
                 let is_confirmed = self.now - since >= DUPLICATE_CONFIRMED_AFTER;

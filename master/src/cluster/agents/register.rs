@@ -34,6 +34,10 @@ impl Cluster {
             return;
         }
         message.slave.id = None;
+        let mut disks = message.checkpointed_resources.iter().filter_map(|it| it.disk.as_ref());
+        let has_volumes = disks.any(|disk| disk.persistence.is_some());
+        // A copy without an ID and without volumes is an unrelated agent.
+        message.last_registration.take_if(|last| last.is_copy() && !has_volumes);
         let previous = self.previous_machine(&message.slave, from, message.last_registration.as_ref());
         if self.is_down(&message.slave, from) || self.was_taken_down(previous.as_ref()) {
             return self.shut_down(from, "Machine is `DOWN`");
@@ -52,10 +56,7 @@ impl Cluster {
         }
         if let Some(last) = &message.last_registration {
             // Frameworks find volumes by their reservation, so they cannot tell a copy from the original.
-            let mut disks = message.checkpointed_resources.iter().filter_map(|it| it.disk.as_ref());
-            if disks.any(|disk| disk.persistence.is_some())
-                && !self.claim_id(&last.agent_id, &message.slave, from)
-            {
+            if has_volumes && !self.claim_id(&last.agent_id, &message.slave, from, Some(last)) {
                 return;
             }
             self.remove_predecessor(last);

@@ -75,7 +75,7 @@ impl Cluster {
         if !self.may_agent_register(from, info) {
             return;
         }
-        if !self.claim_id(&id, info, from) {
+        if !self.claim_id(&id, info, from, message.last_registration.as_ref()) {
             return;
         }
         let previous = self.previous_machine(info, from, message.last_registration.as_ref());

@@ -20,7 +20,7 @@ fn machine(hostname: &str, ip: &str) -> MachineId {
 }
 
 fn last_registration() -> Option<LastRegistration> {
-    Some(LastRegistration { agent_id: s0(), machine: machine("host", "10.0.0.1") })
+    Some(LastRegistration { agent_id: s0(), machine: machine("host", "10.0.0.1"), is_copy: None })
 }
 
 impl ClusterFixture {
@@ -62,15 +62,16 @@ impl ClusterFixture {
     }
 }
 
+const OUTAGES: [fn(&mut ClusterFixture); 4] = [
+    |world| world.cluster.agent_exited(&pid(1)),
+    |world| world.cluster.set_responsive(&pid(1), false),
+    |world| assert!(world.cluster.mark_unreachable(&s0(), "health check timed out")),
+    |world| *world = world.failover(),
+];
+
 #[test]
 fn deactivation_and_maintenance_follow_an_agent_to_its_new_name() {
-    let outages: [fn(&mut ClusterFixture); 4] = [
-        |world| world.cluster.agent_exited(&pid(1)),
-        |world| world.cluster.set_responsive(&pid(1), false),
-        |world| assert!(world.cluster.mark_unreachable(&s0(), "health check timed out")),
-        |world| *world = world.failover(),
-    ];
-    for outage in outages {
+    for outage in OUTAGES {
         let mut world = ClusterFixture::with_s0();
         world.cluster.deactivate_agent(&s0()).unwrap();
         world.schedule_s0();
@@ -190,5 +191,25 @@ fn a_reservation_gets_what_is_left_until_its_agent_grows_again() {
         message.checkpointed_resources = reserved("mem:1024").to_messages();
         world.come_back(1, message);
         assert_eq!((&world.s0().total, &world.s0().shortfall), (&reserved(size), &shortfall));
+    }
+}
+
+#[test]
+fn a_known_copy_is_refused_while_the_original_is_down() {
+    for outage in OUTAGES {
+        let mut world = ClusterFixture::with_s0();
+        outage(&mut world);
+        world.settle();
+        let last_registration =
+            last_registration().map(|last| LastRegistration { is_copy: Some(true), ..last });
+        let message = ReregisterSlaveMessage { last_registration, ..reregistration("S0", vec![]) };
+        world.cluster.reregister_agent(&new_address(), message);
+        world.settle();
+        assert_eq!(
+            (world.cluster.agents.at(&new_address()), world.cluster.agents.duplicates.len()),
+            (None, 1)
+        );
+        world.come_back(1, reregistration("S0", vec![]));
+        assert_eq!((&world.s0().pid, world.s0().connected), (&pid(1), true));
     }
 }
