@@ -90,7 +90,7 @@ fn stderr_of(client: &Client, problem: &Problem) -> anyhow::Result<Vec<String>> 
 
 /// Returns the last lines of a task's stderr, or none if its agent is known not to respond.
 pub(crate) fn stderr_tail(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<Vec<String>> {
-    let filter = format!("id:={} not:state:disconnected,unreachable,recovering", task.agent_id);
+    let filter = format!("id:={} not:state:disconnected,unreachable,recovering,removed", task.agent_id);
     let agents: Page<AgentRow<'static>> =
         client.get_json(&with_query("/views/agents", &[("filter", &filter)]))?;
     if agents.rows.is_empty() {

@@ -216,6 +216,26 @@ fn a_stopped_instance_is_replaced_when_its_agent_is_gone() {
 }
 
 #[test]
+fn a_machine_that_dies_during_maintenance_can_be_marked_gone() {
+    let mut it = Fixture::start();
+    it.run(&["maintenance", "start", "a1", "--yes"]);
+    assert!(it.agent.wait(SOON).success());
+    wait_for_problem(&it.masters(), "a1 is down for maintenance");
+    eventually_is(SOON, "the agent is listed", json!("removed"), || {
+        get_json(it.port, "/views/agents")["rows"][0]["state"].clone()
+    });
+    fs::rename(it.dir.path().join("agent"), it.dir.path().join("dead")).expect("renamed");
+    it.boot(2, 512);
+    it.run(&["agents", "gone", "a1", "--yes"]);
+    eventually(SOON, "the app has a new instance", || database_task(it.port)["host"] == "a2");
+    wait_for_database(it.port, it.dir.path(), 1);
+    wait_for_problem(&it.masters(), "/db lost its data on a1");
+    it.run(&["maintenance", "stop", "a1"]);
+    it.run(&["apps", "restart", "/db", "--yes"]);
+    wait_for_no_problems(&it.masters());
+}
+
+#[test]
 fn a_local_cluster_restarts_with_its_agents_apps_and_data() {
     let dir = tempfile::tempdir().expect("a directory");
     let work_dir = format!("--work_dir={}", dir.path().join("cluster").display());

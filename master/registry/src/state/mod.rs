@@ -10,6 +10,7 @@ mod maintenance;
 mod operation;
 mod owners;
 mod quotas;
+mod removed;
 mod restore;
 mod store;
 #[cfg(test)]
@@ -181,7 +182,7 @@ impl Registry {
         self.rest.minimum_capabilities.iter().map(|minimum| minimum.capability.as_str())
     }
 
-    /// A copy with the quotas, weights and maintenance state, but no agents.
+    /// A copy with the quotas, weights and maintenance state, but no agents except [`Registry::removed`].
     pub fn without_agents(&self) -> Registry {
         Registry {
             machines: self.machines.clone(),
@@ -246,7 +247,10 @@ impl Registry {
             }
             RegistryOperation::MarkGone(marked) => {
                 let id = &marked.agent_id;
-                self.forget_admin_state(self.admin_state(id)?);
+                match self.admin_state(id) {
+                    Err(Refused::Unknown(_)) if self.is_removed(id) => {}
+                    admin_state => self.forget_admin_state(admin_state?),
+                }
                 self.admitted.remove(id);
                 self.unreachable.remove(id);
                 self.gone.insert(id.clone(), marked.time);
@@ -272,6 +276,11 @@ impl Registry {
             RegistryOperation::ChangeStore(change) => self.change_store(change),
             RegistryOperation::AcceptRestore(()) => {
                 self.set_pending_restore(None);
+                Ok(())
+            }
+            RegistryOperation::RememberRemoved(info) => self.remember_removed(info),
+            RegistryOperation::ForgetRemoved(id) => {
+                self.forget_removed(id);
                 Ok(())
             }
             RegistryOperation::AddOwner(owner) => self.add_owner(owner),

@@ -26,7 +26,7 @@ pub struct Operation {
     /// `None` only if a newer master wrote an operation that this version does not know.
     #[prost(
         oneof = "RegistryOperation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
     )]
     pub kind: Option<RegistryOperation>,
 }
@@ -53,7 +53,7 @@ pub enum RegistryOperation {
     /// Removes an agent permanently. Rejected if it is not admitted.
     #[prost(message, tag = "6")]
     RemoveAgent(AgentId),
-    /// Marks an admitted or unreachable agent gone, at an operator's request.
+    /// Marks an admitted, unreachable or remembered agent gone, at an operator's request.
     #[prost(message, tag = "7")]
     MarkGone(Marked),
     /// Garbage-collects old unreachable and gone agents.
@@ -102,6 +102,12 @@ pub enum RegistryOperation {
     /// the machine is not scheduled.
     #[prost(message, tag = "21")]
     RenameMachine(MachineRename),
+    /// Adds an agent to [`Registry::removed`](super::Registry::removed). Idempotent.
+    #[prost(message, tag = "23")]
+    RememberRemoved(AgentInfo),
+    /// Deletes an agent from [`Registry::removed`](super::Registry::removed). Idempotent.
+    #[prost(message, tag = "24")]
+    ForgetRemoved(AgentId),
 }
 
 /// The argument of [`RegistryOperation::RenameMachine`].

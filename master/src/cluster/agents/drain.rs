@@ -23,7 +23,9 @@ impl Cluster {
         if self.agents.gone.contains_key(id) {
             return Ok(());
         }
-        self.check_known(id)?;
+        if !self.policy.is_removed(id) {
+            self.check_known(id)?;
+        }
         if self.agents.has_pending_write(id) {
             return Err(OperatorError::WritePending(id.to_string()));
         }
@@ -155,6 +157,7 @@ impl Cluster {
     pub(crate) fn agent_gone(&mut self, id: &AgentId, at: libprocess::Time) {
         self.cancel_removal(id);
         self.record_gone(id, at);
+        self.forget_removed(id);
         let running = self.agents.get(id).map(|agent| (agent.pid.clone(), agent.tasks.clone()));
         if let Some((pid, tasks)) = running {
             self.shut_down(&pid, GONE);

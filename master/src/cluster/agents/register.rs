@@ -130,6 +130,9 @@ impl Cluster {
         // Another agent may have reregistered at this address during the registry write.
         self.remove_other_agent_at(&pid, Some(&id));
         self.replace_recovered(&message.slave);
+        if let Some(last) = &message.last_registration {
+            self.forget_removed(&last.agent_id);
+        }
         let total = total(&message.slave, &message.checkpointed_resources);
         let agent = self.new_agent(
             pid.clone(),

@@ -127,6 +127,23 @@ impl Cluster {
         }
     }
 
+    /// Keeps an agent that is about to be removed in the registry, so that an operator can still mark it gone.
+    pub(crate) fn remember_if_it_has_volumes(&mut self, id: &AgentId) {
+        let Some(agent) = self.agents.get(id) else { return };
+        if agent.total.iter().chain(agent.shortfall.iter()).any(|entry| entry.is_persistent_volume()) {
+            let remember = RegistryOperation::RememberRemoved((*agent.info).clone());
+            self.write_registry(remember.clone(), Continuation::PolicyWritten(Box::new(remember)));
+        }
+    }
+
+    /// Forgets a removed agent, because its volumes have returned or are gone.
+    pub(super) fn forget_removed(&mut self, id: &AgentId) {
+        if self.policy.is_removed(id) {
+            let forget = RegistryOperation::ForgetRemoved(id.clone());
+            self.write_registry(forget.clone(), Continuation::PolicyWritten(Box::new(forget)));
+        }
+    }
+
     pub(crate) fn agent_removed(&mut self, id: &AgentId, cause: &str, counter: &'static str) {
         let Some(agent) = self.agents.get(id) else { return };
         let (agent_pid, tasks) = (agent.pid.clone(), agent.tasks.clone());

@@ -137,6 +137,7 @@ impl Cluster {
         tracing::info!(agent = %id, %pid, tasks = tasks.len(), "agent reregistered");
         self.remove_other_agent_at(&pid, Some(&id));
         self.cancel_removal(&id);
+        self.forget_removed(&id);
         let expected = self.take_recovered_agent(&id).is_some();
         for info in &message.frameworks {
             let Some(framework_id) = &info.id else { continue };

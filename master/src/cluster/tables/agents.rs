@@ -97,6 +97,7 @@ impl Cluster {
         if self.agents.has_pending_write(id) {
             return;
         }
+        self.remember_if_it_has_volumes(id);
         self.begin_transition(id, AgentTransition::Remove);
         self.write_registry(
             RegistryOperation::RemoveAgent(id.clone()),

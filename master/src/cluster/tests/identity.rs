@@ -23,6 +23,25 @@ fn last_registration() -> Option<LastRegistration> {
     Some(LastRegistration { agent_id: s0(), machine: machine("host", "10.0.0.1"), is_copy: None })
 }
 
+fn registration_with_volume(
+    hostname: &str,
+    last_registration: Option<LastRegistration>,
+) -> RegisterSlaveMessage {
+    let resources = mesos_api::resources::Resources::parse("disk(db):10", "*").unwrap().to_messages();
+    let mut volume = resources[0].clone();
+    let disk = volume.disk.get_or_insert_default();
+    disk.persistence.get_or_insert_default().id = "data".into();
+    let mount = disk.volume.get_or_insert_default();
+    (mount.container_path, mount.mode) = ("data".into(), mesos_api::v1::volume::Mode::Rw as i32);
+    RegisterSlaveMessage {
+        slave: AgentInfo { hostname: hostname.into(), resources, ..AgentInfo::default() },
+        checkpointed_resources: vec![volume],
+        version: Some("1.11.0".to_owned()),
+        last_registration,
+        ..Default::default()
+    }
+}
+
 impl ClusterFixture {
     fn with_s0() -> ClusterFixture {
         let mut world = ClusterFixture::new();
@@ -125,20 +144,7 @@ fn a_new_agent_replaces_its_predecessor_unless_the_predecessor_responds() {
 #[test]
 fn a_copy_with_volumes_is_refused_even_without_the_agent_id() {
     let mut world = ClusterFixture::with_s0();
-    let resources = mesos_api::resources::Resources::parse("disk(db):10", "*").unwrap().to_messages();
-    let mut volume = resources[0].clone();
-    let disk = volume.disk.get_or_insert_default();
-    disk.persistence.get_or_insert_default().id = "data".into();
-    let mount = disk.volume.get_or_insert_default();
-    (mount.container_path, mount.mode) = ("data".into(), mesos_api::v1::volume::Mode::Rw as i32);
-    let message = RegisterSlaveMessage {
-        slave: AgentInfo { hostname: "copy".into(), resources, ..AgentInfo::default() },
-        checkpointed_resources: vec![volume],
-        version: Some("1.11.0".to_owned()),
-        last_registration: last_registration(),
-        ..Default::default()
-    };
-    world.cluster.register_agent(&new_address(), message);
+    world.cluster.register_agent(&new_address(), registration_with_volume("copy", last_registration()));
     world.settle();
     assert_eq!((world.registry.admitted().len(), world.cluster.agents.duplicates.len()), (1, 1));
 }
@@ -211,5 +217,27 @@ fn a_known_copy_is_refused_while_the_original_is_down() {
         );
         world.come_back(1, reregistration("S0", vec![]));
         assert_eq!((&world.s0().pid, world.s0().connected), (&pid(1), true));
+    }
+}
+
+#[test]
+fn a_removed_agent_can_be_marked_gone_until_its_volumes_return() {
+    for has_returned in [false, true] {
+        let mut world = ClusterFixture::new();
+        world.cluster.register_agent(&pid(1), registration_with_volume("host", None));
+        world.settle();
+        world.cluster.unregister_agent(&pid(1), &s0());
+        world.settle();
+        if has_returned {
+            world
+                .cluster
+                .register_agent(&new_address(), registration_with_volume("renamed", last_registration()));
+            world.settle();
+        }
+        world = world.failover();
+        assert_eq!(world.cluster.mark_gone(&s0()).is_err(), has_returned);
+        world.settle();
+        assert_eq!(world.registry.gone().count(), usize::from(!has_returned));
+        assert_eq!(world.registry.removed().count(), 0);
     }
 }

@@ -86,7 +86,7 @@ export default function Agent({ path: [, id, tab = 'tasks'] }) {
   const may = usePermissions()
   const shown = useView({ view: 'agents', filter: `id:=${id}`, rows: 1 })
   const row = shown?.rows.get(0)
-  const isHere = row && !['unreachable', 'disconnected', 'recovering'].includes(row.state)
+  const isHere = row && !['unreachable', 'disconnected', 'recovering', 'removed'].includes(row.state)
   const { containers, line } = useContainers(isHere && id, {}, total)
   const flags = useDocument(isHere && may('view_flags') && `/relay/agents/${encodeURIComponent(id)}/flags`)
   const hasLog = flags?.flags?.external_log_file && may('access_mesos_logs')

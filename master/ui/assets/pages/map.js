@@ -19,7 +19,7 @@ const DRAG_THRESHOLD = 5
 
 const colours = { cpus: 'CPUs', mem: 'Mem', tasks: 'Tasks', state: 'State' }
 const states = ['unreachable', 'unhealthy', 'draining', 'deactivated', 'staging']
-const looks = { disconnected: 'unreachable', drained: 'deactivated', recovering: 'staging' }
+const looks = { disconnected: 'unreachable', drained: 'deactivated', recovering: 'staging', removed: 'deactivated' }
 
 /** Returns all agents, fetched in ranges of 1,000, and their total count. */
 function useAgents() {

@@ -1,5 +1,5 @@
-//! Agent rows: registered agents, unreachable agents, and recovered agents that have not reregistered since
-//! the last failover.
+//! Agent rows: registered agents, unreachable agents, recovered agents that have not reregistered since
+//! the last failover, and removed agents whose volumes have not returned.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -49,7 +49,16 @@ pub(crate) fn agents(snapshot: &Snapshot) -> impl Iterator<Item = AgentRow<'_>> 
             unreachable: Some(*since),
         }
     });
-    registered.chain(recovered).chain(unreachable)
+    // An agent is remembered one registry write before it is removed.
+    let removed = snapshot.policy.removed().filter(move |(id, _)| snapshot.agent_info(id).is_none());
+    let removed = removed.map(move |(id, info)| AgentRow {
+        snapshot,
+        id,
+        info: Some(info),
+        agent: None,
+        unreachable: None,
+    });
+    registered.chain(recovered).chain(unreachable).chain(removed)
 }
 
 impl<'a> AgentRow<'a> {
@@ -58,7 +67,8 @@ impl<'a> AgentRow<'a> {
         let drain = admin_state.drain.map(|drain| drain.state());
         match self.agent {
             _ if self.unreachable.is_some() => "unreachable",
-            None => "recovering",
+            None if self.snapshot.recovered.contains_key(self.id) => "recovering",
+            None => "removed",
             Some(agent) if agent.is_absent() => "disconnected",
             _ if drain == Some(DrainState::Drained) => "drained",
             _ if drain.is_some() => "draining",
@@ -141,6 +151,7 @@ impl<'a> Row<'a> for AgentRow<'a> {
         "disconnected",
         "unreachable",
         "recovering",
+        "removed",
     ];
     const HAS_ATTRIBUTES: bool = true;
 
