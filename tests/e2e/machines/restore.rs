@@ -118,7 +118,11 @@ fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
     drop(refusing);
 
     let new = master(new_port, &dir.join("new"), &[]);
-    wait_for_problem(&address_list(&[new_port]), "and is fenced");
+    wait_for_problem(&address_list(&[new_port]), &format!(":{old_port}"));
+    let problems = get_json(new_port, "/views/problems?filter=kind:old_lineage");
+    assert_eq!(problems["matching"], 1, "{problems}");
+    let is_fenced = || get_json(old_port, "/masters")["fenced"] == true;
+    eventually(SOON, "it is fenced", is_fenced);
     assert_ne!(get(old_port, "/state").map(|(status, _)| status), Some(200));
     eventually(SOON, "the fence is on disk", || dir.join("master/registry/fenced").exists());
     drop(old);
@@ -127,9 +131,7 @@ fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
 
     drop(new);
     let _old = master(old_port, dir, &[]);
-    eventually(SOON, "it stays fenced", || {
-        get_json(old_port, "/masters")["waits"].as_str().is_some_and(|why| why.contains("fenced"))
-    });
+    eventually(SOON, "it stays fenced", is_fenced);
 }
 
 #[test]

@@ -77,6 +77,11 @@ impl Registrar {
         size
     }
 
+    /// Whether this master has left its group for good, because the cluster was restored from a backup.
+    pub fn is_fenced(&self) -> bool {
+        matches!(self.state, State::Fenced(..))
+    }
+
     /// Why this master is not participating in a group.
     pub fn why_inactive(&self) -> Option<&str> {
         self.discovery.why_inactive.as_deref()

@@ -24,21 +24,22 @@ impl Master {
         }
         let term = self.leadership.as_ref().map_or(0, |leadership| leadership.term);
         let members = ctx.dispatch(&self.registrar, |registrar, ctx| {
-            (registrar.members(ctx), registrar.why_inactive().map(str::to_owned))
+            (registrar.members(ctx), registrar.why_inactive().map(str::to_owned), registrar.is_fenced())
         });
         if !request.query.contains_key("changes") {
             return members
-                .map(move |(members, waits)| request.json(document(term, &members, waits, None)))
+                .map(move |(members, waits, is_fenced)| {
+                    request.json(document(term, &members, waits, is_fenced, None))
+                })
                 .into();
         }
         let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
         ctx.then(members, move |_, members, _| {
             // If the registrar does not reply, the promise is dropped and the client gets an error.
-            let Ok((members, waits)) = members else { return };
-            promise
-                .follow(allowed.map(move |allowed| {
-                    request.json(document(term, &members, waits, Some(allowed.is_ok())))
-                }));
+            let Ok((members, waits, is_fenced)) = members else { return };
+            promise.follow(allowed.map(move |allowed| {
+                request.json(document(term, &members, waits, is_fenced, Some(allowed.is_ok())))
+            }));
         });
         answered.into()
     }
@@ -119,13 +120,20 @@ fn answer(request: &Request, changed: Result<(), ChangeError>) -> Response {
     }
 }
 
-fn document(term: u64, members: &[MemberStatus], waits: Option<String>, changes: Option<bool>) -> Vec<u8> {
+fn document(
+    term: u64,
+    members: &[MemberStatus],
+    waits: Option<String>,
+    is_fenced: bool,
+    changes: Option<bool>,
+) -> Vec<u8> {
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
     object.serialize("term", &term);
     object.optional("leader", members.iter().find(|it| it.leader).map(|it| &it.host_port));
     // Why this master has not joined a group yet.
     object.optional("waits", waits.as_ref());
+    object.optional("fenced", is_fenced.then_some(&true));
     object.optional("changes", changes.as_ref());
     let mut masters = object.array("masters");
     for member in members {
