@@ -13,6 +13,8 @@ use mesos_checkpoint::{Capacity, DiskSpace};
 pub(crate) const TICK: Duration = Duration::from_secs(2);
 /// Ticks after which an unfinished probe means a hung disk. Unlike time, ticks do not pass while the agent is stalled.
 const HUNG_TICKS: u32 = 4;
+/// Ticks after which an unfinished probe drops pending launches. A disk that is only busy should not cost a launch.
+const DROP_LAUNCHES_TICKS: u32 = 2 * HUNG_TICKS;
 /// A disk is full below this many available bytes, or below 5 % if that is less.
 const BYTES_MIN: u64 = 128 << 20;
 /// Like [`BYTES_MIN`], for inodes. A task needs about 25.
@@ -93,6 +95,11 @@ impl Health {
 
     pub(crate) fn is_disk_hung(&self) -> bool {
         self.is_hung
+    }
+
+    /// Returns whether the disk has been hung for so long that pending launches should move to other agents.
+    pub(crate) fn should_drop_launches(&self) -> bool {
+        self.probe_age.is_some_and(|age| age >= DROP_LAUNCHES_TICKS)
     }
 
     /// Records that an executor has registered.

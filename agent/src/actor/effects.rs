@@ -12,6 +12,7 @@ use mesos_checkpoint::journal;
 use mesos_containerizer::{Containerizer, Report, ReportKind};
 
 use super::full_disk::WriteFailed;
+use super::hung_disk::delivered_by;
 use super::{Agent, metrics, to_executor};
 use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, ExecutorNotification, Timeout};
 
@@ -38,8 +39,12 @@ impl Agent {
                 }
                 other => {
                     let write_failed = write_failed.clone();
+                    let tasks = delivered_by(&other);
+                    self.undelivered.extend(tasks.iter().cloned());
                     journal::then(self, move |agent, ctx| {
-                        if !write_failed.is_some_and(|failed| failed.load(Ordering::Relaxed)) {
+                        // The tasks of a group are dropped together.
+                        let is_wanted = tasks.iter().all(|task| agent.undelivered.remove(task));
+                        if is_wanted && !write_failed.is_some_and(|failed| failed.load(Ordering::Relaxed)) {
                             agent.execute_effect(other, ctx);
                         }
                     });

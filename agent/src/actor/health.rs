@@ -22,6 +22,9 @@ impl Agent {
     /// Checks the machine now, and then every [`TICK`].
     pub(super) fn check_health(&mut self, ctx: &mut Context<Self>) {
         self.update_health(ctx, Health::tick);
+        if self.state == AgentState::Running && self.health.should_drop_launches() {
+            self.drop_pending_launches(ctx);
+        }
         self.probe_disk(ctx);
         self.test_launch(ctx);
         ctx.delay(TICK, Self::check_health);

@@ -7,6 +7,7 @@ mod from_executor;
 mod from_master;
 mod full_disk;
 mod health;
+mod hung_disk;
 mod identity;
 mod leader;
 mod metrics;
@@ -20,7 +21,7 @@ pub(crate) mod session;
 mod to_executor;
 mod updates;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,7 +53,7 @@ use crate::flags::{Flags, Security};
 use crate::health::Health;
 use crate::recovery::{Fingerprint, RecoveredState};
 use crate::resources::Machine;
-use crate::status_updates::StatusUpdateManager;
+use crate::status_updates::{StatusUpdateManager, TaskKey};
 use crate::workload::{RunTask, Settings, Workload};
 
 /// The agent's lifecycle state.
@@ -170,6 +171,8 @@ pub struct Agent {
     helpers: Option<Helpers>,
     /// Tasks received from the master and not yet launched.
     incoming: VecDeque<RunTask>,
+    /// Tasks whose launch event waits in the journal. Removing a task cancels the event.
+    undelivered: BTreeSet<TaskKey>,
     /// Pending timers by container.
     timers: BTreeMap<ContainerId, Vec<Timer>>,
     pub(crate) nested: Nested,
@@ -225,6 +228,7 @@ impl Agent {
             containerizer: Some(setup.host.containerizer),
             helpers: None,
             incoming: VecDeque::new(),
+            undelivered: BTreeSet::new(),
             timers: BTreeMap::new(),
             nested: Nested::default(),
             operations: Operations::default(),

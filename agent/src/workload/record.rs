@@ -1,12 +1,16 @@
 //! Task checkpoints, and the handling of tasks whose checkpoint cannot be written.
 
+use std::collections::BTreeSet;
+
+use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{ContainerId, TaskId};
+use mesos_api::v1::{ContainerId, TaskId, executor_info};
 use mesos_checkpoint::{ExecutorPath, Write};
 use mesos_containerizer::Termination;
 
 use super::framework::dropped;
-use super::{Effect, ExecutorEvent, Workload};
+use super::{Effect, ExecutorEvent, FrameworkState, Workload};
+use crate::status_updates::TaskKey;
 
 /// The checkpoints that must be on disk before a task may run.
 #[derive(Debug, Clone, PartialEq)]
@@ -48,6 +52,41 @@ impl Workload {
             let update = self.agent_update(&framework_id, task_id, executor_id, state, reason, &message);
             self.store(update, None);
         }
+    }
+
+    /// Drops all queued tasks because the disk is hung, and the `undelivered` tasks, whose launch events the caller
+    /// has cancelled. Returns their terminal updates.
+    pub(crate) fn drop_pending_launches(&mut self, undelivered: &BTreeSet<TaskKey>) -> Vec<StatusUpdate> {
+        let (mut pending, mut unneeded) = (Vec::new(), Vec::new());
+        for (framework, executor) in self.executors() {
+            let key = |id: &TaskId| TaskKey { framework_id: framework.id.clone(), task_id: id.clone() };
+            let (mut tasks, delivered): (Vec<_>, Vec<_>) =
+                executor.launched.keys().map(key).partition(|task| undelivered.contains(task));
+            tasks.extend(executor.queued.keys().map(key));
+            // A custom executor may outlive its tasks.
+            let is_built_in =
+                executor.for_command_task || executor.info.r#type() == executor_info::Type::Default;
+            if !tasks.is_empty() && delivered.is_empty() && (is_built_in || !executor.was_sent) {
+                unneeded.push(executor.container_id.clone());
+            }
+            if framework.state == FrameworkState::Running {
+                pending.extend(
+                    tasks.into_iter().map(|task| (task, executor.id().clone(), dropped(&framework.info))),
+                );
+            }
+        }
+        let (reason, message) = (Some(Reason::ContainerLaunchFailed), "the agent's disk is hung");
+        let mut updates = Vec::new();
+        for (TaskKey { framework_id, task_id }, executor_id, state) in pending {
+            let update =
+                self.agent_update(&framework_id, &task_id, Some(executor_id), state, reason, message);
+            self.store(update.clone(), None);
+            updates.push(update);
+        }
+        for container_id in unneeded {
+            self.shut_down(&container_id);
+        }
+        updates
     }
 
     /// Rewrites the checkpoints of all launched tasks.

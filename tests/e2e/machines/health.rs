@@ -165,6 +165,24 @@ fn a_hung_disk_stops_new_tasks() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn a_launch_on_a_hung_disk_is_dropped_and_never_runs() {
+    let (cluster, disk) = cluster_on(EXT4);
+    let framework = Framework::start(cluster.port);
+    let ran = cluster.dir.path().join("ran");
+    framework.launch("first", &unique_sleep());
+    framework.until("first", "TASK_RUNNING");
+    shell(&disk.0, "fsfreeze --freeze .");
+    framework.launch("stuck", &format!("touch {}", ran.display()));
+    framework.until_it("stuck", "it is dropped", |status| status.state().is_terminal());
+    assert_unhealthy_until(&cluster, &framework, "its disk is hung", || {
+        shell(&disk.0, "fsfreeze --unfreeze .")
+    });
+    assert!(!ran.exists());
+    assert_eq!(framework.states("first"), ["TASK_STARTING", "TASK_RUNNING"]);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn a_sandbox_that_took_all_inodes_is_collected_when_its_task_terminates() {
     let (cluster, _disk) = cluster_on(TMPFS);
     let framework = Framework::start(cluster.port);

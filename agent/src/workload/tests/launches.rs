@@ -311,3 +311,21 @@ fn large_completed_tasks_are_evicted_oldest_first() {
     let kept: Vec<_> = framework.completed_executors.iter().map(|executor| executor.id().as_str()).collect();
     assert_eq!(kept, ["t13", "t14", "t15", "t16", "t17", "t18", "t19"]);
 }
+
+#[test]
+fn a_hung_disk_drops_only_tasks_that_have_not_reached_their_executor() {
+    let mut scenario = Scenario::new();
+    (scenario.aware, scenario.checkpoint) = (true, true);
+    scenario.run(executor_task("delivered", "e"), None);
+    scenario.register("e");
+    scenario.run(executor_task("undelivered", "e"), None);
+    scenario.run(command_task("queued"), None);
+    let undelivered =
+        [crate::status_updates::TaskKey { framework_id: fw(), task_id: "undelivered".into() }].into();
+    let updates = scenario.step("hung", |workload| workload.drop_pending_launches(&undelivered));
+    let states: Vec<_> = updates.iter().map(|it| (it.status.task_id.as_str(), it.status.state())).collect();
+    assert_eq!(states, [("undelivered", TaskState::TaskDropped), ("queued", TaskState::TaskDropped)]);
+    assert!(scenario.step("hung", |workload| workload.drop_pending_launches(&undelivered)).is_empty());
+    scenario.register("queued");
+    assert_eq!(scenario.effects.iter().map(shown).collect::<Vec<_>>(), ["tell queued shutdown"]);
+}
