@@ -396,13 +396,14 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     if let Some(old) = &recovered.info
         && let Some(what) = recovery::reconfigured(old, &info, flags.reconfiguration_policy)
     {
-        if !recovered.rebooted && !recovered.frameworks.is_empty() {
+        // Tasks do not survive a new IP address, and DHCP may change the hostname with it.
+        let last = recovered.last_registration.as_ref();
+        let has_moved = last.is_some_and(|last| last.machine.ip() != address.ip().to_string());
+        if !recovered.rebooted && !has_moved && !recovered.frameworks.is_empty() {
             let work_dir = flags.work_dir.display().to_string();
             return Err(StartError::Reconfigured { what, master: flags.master, work_dir });
         }
-        tracing::info!(
-            "{what} changed since the last start; no tasks are running, so the agent keeps its id"
-        );
+        tracing::info!("{what} changed since the last start; no task survives, so the agent keeps its id");
     }
     let failure = Arc::default();
     let (flags, ended) = (Arc::new(flags), Arc::clone(&failure));

@@ -1,10 +1,17 @@
-//! Chooses the IP address that a daemon advertises if no flag sets it.
+//! Chooses the IP address that a daemon advertises if no flag sets it, and notices when it is replaced.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
+use std::time::Duration;
 
 use libprocess::access::{AccessPolicy, Network, Senders};
 use libprocess::interfaces::{external_ips, hostname_ips, source_ip};
-use mesos_detector::HostPort;
+use libprocess::{Future, Promise};
+use mesos_detector::{HostPort, Masters};
+
+/// How often [`replaced`] checks the advertised address.
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the address by which this machine reaches `masters`. Blocks on DNS.
 ///
@@ -34,6 +41,39 @@ pub(crate) fn default_ip(masters: &[HostPort], access: &AccessPolicy) -> anyhow:
             Ok(localhost)
         }
     }
+}
+
+/// Resolves to the new default address once this machine has lost `advertised`, as happens with DHCP.
+///
+/// A master must accept a connection from the new address. Otherwise an outage of the cluster's network would
+/// move a multi-homed machine to its other network.
+#[expect(clippy::disallowed_methods, reason = "a thread of its own, not an actor")]
+pub(crate) fn replaced(advertised: IpAddr, masters: Masters) -> io::Result<Future<IpAddr>> {
+    let (promise, future) = Promise::new();
+    std::thread::Builder::new().name("address".to_owned()).spawn(move || {
+        loop {
+            std::thread::sleep(WATCH_INTERVAL);
+            if is_lost(advertised)
+                && let Some(ip) = working_ip(&masters).filter(|ip| *ip != advertised)
+            {
+                promise.set(ip);
+                return;
+            }
+        }
+    })?;
+    Ok(future)
+}
+
+fn is_lost(ip: IpAddr) -> bool {
+    UdpSocket::bind((ip, 0)).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+}
+
+/// Returns the source address of a connection to any master that is not at a loopback address. Blocks.
+fn working_ip(masters: &Masters) -> Option<IpAddr> {
+    let resolved = masters.hosts().ok()?.into_iter().flat_map(|master| master.resolve().unwrap_or_default());
+    let mut remote = resolved.filter(|master| master.is_ipv4() && !master.ip().is_loopback());
+    let stream = remote.find_map(|master| TcpStream::connect_timeout(&master, CONNECT_TIMEOUT).ok())?;
+    Some(stream.local_addr().ok()?.ip())
 }
 
 /// Whether `master` means this machine on every machine.

@@ -22,10 +22,15 @@ pub(crate) enum DaemonStatus {
     Starting(String),
 }
 
+/// Returns whether systemd supervises this process.
+pub(crate) fn is_enabled() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 /// Starts a thread that notifies systemd until the process exits. The daemon's actor answers `ask`, so the
 /// watchdog fires if the actor hangs.
 pub(crate) fn start(ask: impl Fn() -> Future<DaemonStatus> + Send + 'static) -> std::io::Result<()> {
-    if std::env::var_os("NOTIFY_SOCKET").is_none() {
+    if !is_enabled() {
         return Ok(());
     }
     let interval = sd_notify::watchdog_enabled().map_or(INTERVAL, |limit| INTERVAL.min(limit / 3));

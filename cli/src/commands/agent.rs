@@ -1,6 +1,8 @@
 //! `mesos agent`.
 
-use std::process::ExitCode;
+use std::net::IpAddr;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::Args;
@@ -12,7 +14,7 @@ use tokio::signal::unix::SignalKind;
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for, when_port_is_free};
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::Keys;
-use crate::{Mesos, notify};
+use crate::{Mesos, advertise, logging, notify};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -49,6 +51,8 @@ enum Stop {
     Retired,
     /// The agent actor terminated by itself.
     Terminated,
+    /// The machine has this address instead of the advertised address.
+    AddressChanged(IpAddr),
 }
 
 pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
@@ -72,8 +76,12 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let access = agent.access_policy();
     agent.security.http.access.log(agent.security.http.authenticates_operators());
     // The agent itself reports an invalid --master, and waits for a missing file.
-    let masters = agent.master.parse::<Masters>().ok().and_then(|masters| masters.hosts().ok());
-    let listen = listen.facing(&masters.unwrap_or_default(), &access)?;
+    let masters = agent.master.parse::<Masters>().ok();
+    let hosts = masters.as_ref().and_then(|masters| masters.hosts().ok());
+    let is_configured = listen.advertise_ip.is_some();
+    let listen = listen.facing(&hosts.unwrap_or_default(), &access)?;
+    let detected = listen.advertise_ip.filter(|ip| !is_configured && !ip.is_loopback());
+    let replaced = detected.zip(masters).map(|(ip, masters)| advertise::replaced(ip, masters)).transpose()?;
     let node = when_port_is_free(mesos_agent::RELEASE_TIMEOUT, || {
         node(&listen, port, "slave(1)", tls.clone(), &access)
     })?;
@@ -92,22 +100,37 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         })
     })?;
     // The agent also exits when the master shuts it down.
-    let stop = wait_for(first([
+    let stops = [
         interrupted.map(|()| Stop::Interrupted),
         retired.map(|()| Stop::Retired),
         agent.ended().map(|()| Stop::Terminated),
-    ]));
+    ];
+    let stop = wait_for(first(stops.into_iter().chain(replaced.map(|ip| ip.map(Stop::AddressChanged)))));
     notify::stopping();
     let mut has_crashed = false;
     match stop {
-        Some(Stop::Interrupted) => agent.leave(),
+        Some(Stop::Interrupted | Stop::AddressChanged(_)) => agent.leave(),
         Some(Stop::Retired) => agent.retire("the agent was told to unregister"),
         Some(Stop::Terminated) | None => has_crashed = !agent.has_shut_down(),
     }
     let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
     let _ = node.shutdown().wait(SHUTDOWN_TIMEOUT);
+    if let Some(Stop::AddressChanged(ip)) = stop {
+        return restart(ip);
+    }
     match agent.failure().or(has_crashed.then_some("its actor terminated unexpectedly")) {
         Some(reason) => Err(anyhow::anyhow!(reason.to_owned()).context("the agent failed")),
         None => Ok(ExitCode::SUCCESS),
     }
+}
+
+/// Restarts the daemon, because the address of a node is part of every actor's ID and cannot change.
+fn restart(ip: IpAddr) -> anyhow::Result<ExitCode> {
+    let reason = format!("the address of this machine changed to {ip}, so the agent must restart");
+    // systemd was told that the daemon is stopping, and restarts it after a failure.
+    anyhow::ensure!(!notify::is_enabled(), reason);
+    tracing::warn!("{reason}");
+    logging::finish("");
+    let error = Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec();
+    Err(anyhow::Error::new(error).context(reason))
 }
