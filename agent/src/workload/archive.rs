@@ -1,6 +1,7 @@
 //! Selects the completed frameworks and tasks that fit in a reregistration message.
 
 use mesos_api::internal::archive;
+use mesos_api::v1::Task;
 use prost::Message as _;
 use tracing::warn;
 
@@ -11,6 +12,16 @@ use super::Framework;
 pub(super) const ARCHIVE_BYTES_MAX: usize = 16 << 20;
 /// Protobuf overhead per entry: the tag and the length prefix.
 const ENTRY_BYTES: usize = 6;
+
+impl Framework {
+    /// Returns the tasks whose terminal update was acknowledged. The tasks of running executors come last.
+    pub(super) fn completed_tasks(&self) -> impl DoubleEndedIterator<Item = &Task> {
+        self.completed_executors
+            .iter()
+            .chain(self.executors.values())
+            .flat_map(|executor| &executor.completed)
+    }
+}
 
 /// Returns the newest `completed` frameworks and tasks that fit in `at_most` bytes, oldest first. An entry
 /// larger than `at_most` is skipped. Any other entry that does not fit is dropped along with all older
@@ -24,9 +35,7 @@ pub(super) fn of<'a>(
     let mut n_tasks_left_out = 0;
     let mut full = false;
     for framework in completed.rev() {
-        let tasks = || framework.completed_executors.iter().flat_map(|executor| &executor.completed);
-        let n_tasks: usize =
-            framework.completed_executors.iter().map(|executor| executor.completed.len()).sum();
+        let n_tasks = framework.completed_tasks().count();
         let mut archived = archive::Framework {
             framework_info: framework.info.clone(),
             pid: framework.pid.clone(),
@@ -36,7 +45,7 @@ pub(super) fn of<'a>(
             n_tasks_left_out += n_tasks;
             continue;
         }
-        for task in tasks().rev() {
+        for task in framework.completed_tasks().rev() {
             if full {
                 break;
             }
@@ -80,7 +89,7 @@ fn take(bytes: usize, at_most: usize, left: &mut usize, full: &mut bool) -> bool
 mod tests {
     use std::collections::VecDeque;
 
-    use mesos_api::v1::{ExecutorInfo, FrameworkInfo, Task};
+    use mesos_api::v1::{ExecutorInfo, FrameworkInfo};
 
     use super::*;
     use crate::workload::{Executor, ExecutorState, FrameworkState};

@@ -22,13 +22,16 @@ impl Workload {
                 info
             })
             .collect();
+        // Unlike Apache's agent, include active frameworks: a new leader has no other source for their completed tasks.
+        let active = self.frameworks.values().filter(|it| it.completed_tasks().next().is_some());
+        let archived: Vec<_> = self.completed.iter().chain(active).collect();
         ReregisterSlaveMessage {
             slave: self.info.clone(),
             checkpointed_resources: self.checkpointed_resources.clone(),
             executor_infos,
             tasks: self.tasks().collect(),
             frameworks: self.frameworks.values().map(|framework| framework.info.clone()).collect(),
-            completed_frameworks: archive::of(self.completed.iter(), archive::ARCHIVE_BYTES_MAX),
+            completed_frameworks: archive::of(archived.into_iter(), archive::ARCHIVE_BYTES_MAX),
             ..Default::default()
         }
     }

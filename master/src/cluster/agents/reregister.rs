@@ -187,13 +187,20 @@ impl Cluster {
         }
         for completed in message.completed_frameworks {
             let Some(framework_id) = completed.framework_info.id.clone() else { continue };
-            if self.frameworks.get(&framework_id).is_none() {
-                self.send(&pid, AgentMessage::ShutdownFramework(ShutdownFrameworkMessage { framework_id }));
-            } else if expected {
-                // The framework completed on that agent only. Import the tasks only for a recovered agent;
-                // otherwise this master already knows them.
-                self.remember_completed(&framework_id, &id, completed.tasks);
+            if self.frameworks.get(&framework_id).is_none() && self.owners.has_definitions(&framework_id) {
+                self.recover_framework(&framework_id, completed.framework_info);
             }
+            let Some(framework) = self.frameworks.get(&framework_id) else {
+                self.send(&pid, AgentMessage::ShutdownFramework(ShutdownFrameworkMessage { framework_id }));
+                continue;
+            };
+            let mut tasks = completed.tasks;
+            if !expected {
+                // This master may have known the agent before it became unreachable.
+                let known: BTreeSet<_> = framework.completed_tasks.iter().map(|it| &it.task_id).collect();
+                tasks.retain(|task| !known.contains(&task.task_id));
+            }
+            self.remember_completed(&framework_id, &id, tasks);
         }
         self.update_frameworks_on_agent(&pid, &message.frameworks);
         self.resend_drain(&id);
@@ -234,7 +241,7 @@ impl Cluster {
                 && task.agent_id == *id
                 && task.state().is_terminal()
             {
-                self.add_completed_task(framework_id, Arc::new(TaskRecord::from(task)));
+                self.import_completed_task(framework_id, Arc::new(TaskRecord::from(task)));
             }
         }
     }

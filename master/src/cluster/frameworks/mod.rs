@@ -1,6 +1,7 @@
 //! The framework table and the events that modify it.
 
 mod owners;
+pub(crate) mod stored;
 mod subscribe;
 
 use std::collections::BTreeMap;

@@ -1,11 +1,12 @@
 //! Persists a framework's owner in the registry before its subscription is confirmed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::v1::{FrameworkId, FrameworkInfo};
 use mesos_registry::{FrameworkOwner, Refused, Registry, RegistryOperation};
 
 use super::Subscription;
+use super::stored::stored_schedulers;
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Connection, Continuation};
 
@@ -29,12 +30,20 @@ pub(crate) struct Owners {
     stored: BTreeMap<FrameworkId, FrameworkOwner>,
     pending: BTreeMap<u64, (FrameworkId, Subscription)>,
     next_ticket: u64,
+    /// The frameworks that owned apps or jobs in the store when this master took over.
+    with_definitions: BTreeSet<FrameworkId>,
 }
 
 impl Owners {
     pub(crate) fn recover(registry: &Registry) -> Owners {
         let stored = registry.owners().map(|it| (it.id.clone(), it.clone())).collect();
-        Owners { stored, ..Owners::default() }
+        let schedulers = registry.stores().flat_map(|(_, store)| stored_schedulers(store));
+        Owners { stored, with_definitions: schedulers.map(|(id, _)| id).collect(), ..Owners::default() }
+    }
+
+    /// Returns true if the framework is expected to subscribe even if it has no running task.
+    pub(crate) fn has_definitions(&self, id: &FrameworkId) -> bool {
+        self.with_definitions.contains(id)
     }
 
     pub(super) fn get(&self, id: &FrameworkId) -> Option<&FrameworkOwner> {
@@ -129,6 +138,7 @@ impl Cluster {
     }
 
     pub(super) fn remove_owner(&mut self, id: &FrameworkId) {
+        self.owners.with_definitions.remove(id);
         if self.owners.stored.remove(id).is_some() {
             self.write_registry(RegistryOperation::RemoveOwner(id.clone()), Continuation::OwnerRemoved);
         }

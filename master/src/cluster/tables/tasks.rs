@@ -322,6 +322,19 @@ impl Cluster {
         }
     }
 
+    /// Inserts a task that completed under an earlier leader by its time, so that the old tasks of the agent that
+    /// reregisters last do not evict the recent tasks of other agents.
+    pub(crate) fn import_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
+        let Some(framework) = self.frameworks.inner.get_mut(framework_id) else { return };
+        let tasks = &mut framework.completed_tasks;
+        let time = |task: &TaskRecord| task.brief().since.unwrap_or_default();
+        let (Ok(at) | Err(at)) = tasks.binary_search_by(|it| time(it).total_cmp(&time(&task)));
+        tasks.insert(at, task);
+        if tasks.len() > self.config.max_completed_tasks {
+            tasks.pop_front();
+        }
+    }
+
     /// Appends a task to the completed tasks of a framework, evicting the oldest beyond the configured limit.
     pub(crate) fn add_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
         if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {

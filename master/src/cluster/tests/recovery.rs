@@ -211,6 +211,25 @@ fn completed_tasks_of_a_running_framework_are_recovered_from_agents() {
 }
 
 #[test]
+fn the_newest_completed_tasks_are_recovered_in_whatever_order_they_are_reported() {
+    let mut world = ClusterFixture::running(framework()).failover();
+    world.stream(known());
+    let tasks = [5, 3, 1, 4, 2].map(|secs: u8| Task {
+        statuses: vec![mesos_api::v1::TaskStatus {
+            state: TaskState::TaskFailed.into(),
+            timestamp: Some(secs.into()),
+            ..Default::default()
+        }],
+        ..task(&format!("t{secs}"), "S0", TaskState::TaskFailed)
+    });
+    let completed_frameworks =
+        vec![archive::Framework { framework_info: known(), tasks: tasks.into(), pid: None }];
+    world.come_back(1, ReregisterSlaveMessage { completed_frameworks, ..reregistration("S0", vec![]) });
+    let completed = &world.cluster.frameworks.get(&id("0000").into()).unwrap().completed_tasks;
+    assert_eq!(completed.iter().map(|task| task.task_id.as_str()).collect::<Vec<_>>(), ["t3", "t4", "t5"]);
+}
+
+#[test]
 fn a_task_with_a_used_id_is_killed_and_shared_resources_stay_used() {
     let mut world = ClusterFixture::running(framework()).failover();
     world.stream(known()).reregister(1, vec![reported(TaskState::TaskRunning)]);

@@ -3,18 +3,15 @@
 use std::cell::LazyCell;
 
 use mesos_api::problems::{Condition, PROBLEMS_MAX, Workload, WorkloadProblem, reported_workloads};
-use mesos_api::store::Version;
 use mesos_api::v1::FrameworkId;
 use mesos_auth::Action;
 
 use super::capacity::{capacities, shortage};
 use super::{Kind, Problem, ViewSnapshot, shell_word};
+use crate::cluster::frameworks::stored::stored_schedulers;
 
 /// Seconds after an election within which the schedulers are expected to subscribe.
 const SUBSCRIBE_SECS: f64 = 8.0;
-/// The built-in schedulers: their workloads, the store entry of their framework ID, and the prefix of their definitions.
-const STORED: [[&str; 3]; 2] =
-    [["services", "services:framework", "services:/"], ["jobs", "jobs:framework", "jobs:job/"]];
 
 /// Everything that the schedulers report and the client may view, even within its grace period.
 pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
@@ -115,12 +112,8 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
     // A new leader learns of frameworks from their tasks. Without tasks, only the store shows that a scheduler is expected.
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
     for store in seen.stores.iter().filter(|_| snapshot.permissions.allow(Action::ViewFramework, None)) {
-        for [workloads, id_entry, definitions] in STORED {
-            if let Some(entry) = store.list(id_entry).entries.get(id_entry)
-                && let Ok(id) = serde_json::from_str::<String>(&entry.value).map(FrameworkId::from)
-                && !known.contains_key(&id)
-                && store.version_below(definitions) != Version::NONE
-            {
+        for (id, workloads) in stored_schedulers(store) {
+            if !known.contains_key(&id) {
                 problems.push(Problem {
                     since: snapshot.leading_since.map(|at| seen.unix_secs(at)),
                     min_age_secs: SUBSCRIBE_SECS,
