@@ -1,10 +1,11 @@
 //! `/views/why`: following its advice must produce an offer.
 
 use libprocess::Node;
+use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::quota::QuotaConfig;
 use mesos_api::v1::scheduler::{Call, call, event};
 use mesos_api::v1::value::Scalar;
-use mesos_api::v1::{Filters, FrameworkInfo, framework_info};
+use mesos_api::v1::{CommandInfo, Filters, FrameworkInfo, TaskInfo, framework_info};
 use mesos_master::OperatorRequest;
 use mesos_testkit::eventually_ok;
 use serde_json::Value;
@@ -194,7 +195,23 @@ fn an_unused_agent_is_offered_after_each_advice() {
 fn a_waiting_demand_is_met_after_the_advice() {
     let cluster = WhyFixture::start();
     let mut first = cluster.subscribe("first", "*");
-    first.wait(event::Type::Offers);
+    let offer = first.wait(event::Type::Offers).offers.unwrap().offers.remove(0);
+    cluster.why("cpus:4", "1 agent has room for cpus:4.");
+    cluster.why("localhost", "cpus:4; mem:1024 are free on localhost.");
+    let task = TaskInfo {
+        task_id: "t".into(),
+        agent_id: offer.agent_id,
+        resources: offer.resources,
+        command: Some(CommandInfo { value: Some("true".into()), ..Default::default() }),
+        ..Default::default()
+    };
+    let launch = Operation {
+        r#type: Some(operation::Type::Launch.into()),
+        launch: Some(operation::Launch { task_infos: vec![task] }),
+        ..Default::default()
+    };
+    let accept = call::Accept { offer_ids: vec![offer.id], operations: vec![launch], filters: None };
+    first.call(Call { accept: Some(accept), ..of(call::Type::Accept) });
     let mut second = cluster.subscribe("second", "*");
     assert_eq!(helps(&cluster.why("cpus:64", "No agent has")), ["A smaller demand, or a larger agent"]);
     let why = cluster.why("cpus:4", "1 agent is large enough for cpus:4, but too much is already used");

@@ -17,6 +17,12 @@ fn status_and_why_name_a_framework_that_does_not_answer() {
         curl.arg(format!("http://{}/api/v1/scheduler", cluster.address())).stdout(Stdio::null()),
     );
     eventually(SOON, "the agent is offered", || get_json(cluster.port, "/views/offers")["total"] == 1);
+    for (words, expected) in
+        [(&["status"][..], "most free on one agent: cpus:4"), (&["why", "cpus:4"], "1 agent has room")]
+    {
+        let (_, text) = cluster.run(words).into_combined();
+        assert!(text.contains(expected), "offered resources are free: {text}");
+    }
 
     let mut waiting = cluster.execute("waiting", "true");
     wait_for_problem(&cluster.address(), "mute does not answer its offers");

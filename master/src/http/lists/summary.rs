@@ -34,8 +34,7 @@ fn usage(snapshot: &Snapshot) -> ClusterUsage {
             all[n].total += total;
             all[n].used += used;
             all[n].offered += offered;
-            // Mesos scalars have three decimal places.
-            let free = ((total - used - offered) * 1000.0).round() / 1000.0;
+            let free = agent.free(name);
             if agent.state() == "active" && free > largest[n].map_or(0.0, |(most, _)| most) {
                 largest[n] = Some((free, agent));
             }

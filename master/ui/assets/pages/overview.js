@@ -59,7 +59,7 @@ export function Overview({ summary }) {
           <th scope="col" class="n wide"><span class="key used"></span>Used</th>
           <th scope="col" class="n wide"><span class="key offered"></span>Offered</th>
           <th scope="col" class="n"><span class="key"></span>Free</th>
-          <th scope="col" class="n broad">Largest free</th>
+          <th scope="col" class="n broad" title="On one agent, including what is offered">Largest unused</th>
           <th scope="col" class="over wide"><${Ticks} until=${until} span=${span} /></th>
         </tr></thead>
         <tbody>${shown.map(name => html`<${Resource} name=${name} of=${resources[name]} line=${history[name]} points=${points} />`)}</tbody>

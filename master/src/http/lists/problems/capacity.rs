@@ -10,7 +10,6 @@ const UNITS: [[&str; 2]; 4] = [["CPU", "CPUs"], ["MB of memory"; 2], ["MB of dis
 /// The [`RESOURCES`] of an agent that accepts tasks.
 pub(super) struct Capacity {
     total: [f64; 4],
-    /// Includes offered resources, because offers come and go within milliseconds.
     free: [f64; 4],
 }
 
@@ -19,7 +18,7 @@ pub(super) fn capacities(snapshot: &Snapshot) -> Vec<Capacity> {
     active
         .map(|agent| Capacity {
             total: RESOURCES.map(|name| agent.total(name)),
-            free: RESOURCES.map(|name| rounded(agent.total(name) - agent.used(name))),
+            free: RESOURCES.map(|name| agent.free(name)),
         })
         .collect()
 }

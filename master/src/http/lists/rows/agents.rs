@@ -132,6 +132,14 @@ impl<'a> AgentRow<'a> {
         self.agent.map_or(0.0, used)
     }
 
+    /// The amount that no task or executor uses. Includes offered resources, because beside idle frameworks
+    /// nearly everything is on offer at any moment.
+    pub(crate) fn free(&self, name: &str) -> f64 {
+        let free = self.total(name) - self.used(name);
+        // Mesos scalars have three decimal places.
+        if free > 0.0 { (free * 1000.0).round() / 1000.0 } else { 0.0 }
+    }
+
     pub(crate) fn offered(&self, name: &str) -> f64 {
         let offers = self.agent.into_iter().flat_map(|agent| &agent.offers);
         let resources = offers.filter_map(|id| self.snapshot.offers.get(id)).map(|offer| &offer.resources);

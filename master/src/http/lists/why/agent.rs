@@ -57,13 +57,12 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnap
     let free: Vec<_> = RESOURCES
         .into_iter()
         .filter_map(|name| {
-            let agent = agent?;
-            let free = agent.total(name) - agent.used(name) - agent.offered(name);
+            let free = agent?.free(name);
             (free > 0.0).then(|| format!("{name}:{free}"))
         })
         .collect();
     let answer = match (state, &free[..]) {
-        ("active", []) => format!("Everything on {name} is offered or used."),
+        ("active", []) => format!("Everything on {name} is used."),
         ("active", free) if explanations.is_empty() => {
             format!("{} are free on {name}, but no framework is subscribed.", free.join("; "))
         }

@@ -5,20 +5,16 @@ use std::collections::BTreeSet;
 use mesos_api::resources::{Entry, Resources};
 
 use super::{About, Reason, Suggestion, WhyResponse};
-use crate::cluster::agents::{Agent, sum};
+use crate::cluster::agents::Agent;
 use crate::http::lists::ViewSnapshot;
 
 pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
     let agents: Vec<&Agent> = seen.snapshot.agents.values().map(|agent| &**agent).collect();
     let large_enough: Vec<&Agent> =
         agents.iter().copied().filter(|agent| plain(&agent.total).contains(demand)).collect();
-    let used = |agent: &Agent| {
-        let offers =
-            agent.offers.iter().filter_map(|id| seen.snapshot.offers.get(id)).map(|offer| &offer.resources);
-        agent.total_used() + &sum(offers)
-    };
+    // Offered resources count as free, as in `AgentRow::free`.
     let has_room = |agent: &Agent, counts: fn(&Entry) -> bool| {
-        let free = plain(&agent.total.filter(counts)).checked_sub(&plain(&used(agent).filter(counts)));
+        let free = plain(&agent.total.filter(counts)).checked_sub(&plain(&agent.total_used().filter(counts)));
         free.is_some_and(|free| free.contains(demand))
     };
     let active: Vec<&Agent> = large_enough.iter().copied().filter(|agent| agent.active).collect();
@@ -53,7 +49,7 @@ pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
                 ..Suggestion::default()
             });
             let large = are(active.len());
-            format!("{large} large enough for {demand}, but too much is already used or offered.")
+            format!("{large} large enough for {demand}, but too much is already used.")
         }
         (_, _, 1) => format!("1 agent has room for {demand}{reserved}."),
         (_, _, n) => format!("{n} agents have room for {demand}{reserved}."),
