@@ -419,14 +419,18 @@ fn show(client: &Client, name: &str) -> anyhow::Result<()> {
     let facts: Vec<_> = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     print(&Rows::new(vec![("", false); 2], false).lines(&facts));
 
-    let mut runs: Vec<(f64, Vec<String>)> = Vec::new();
+    let mut rows = Vec::new();
     let mut add = |state: &str, created_at: &str, finished_at: Option<&str>, task: Option<&String>| {
         let created = time(created_at).unwrap_or_default();
         let took = finished_at.and_then(time).unwrap_or_else(now) - created;
-        let started = format!("{} ago", span(now() - created));
-        runs.push((created, vec![started, state.to_owned(), span(took), task.cloned().unwrap_or_default()]));
+        let started = match now() - created {
+            // The scheduler had a wrong date.
+            age if age < -60.0 => format!("{} ahead", span(-age)),
+            age => format!("{} ago", span(age)),
+        };
+        rows.push(vec![started, state.to_owned(), span(took), task.cloned().unwrap_or_default()]);
     };
-    for run in &job.active_runs {
+    for run in job.active_runs.iter().rev() {
         let state = match run.status {
             RunStatus::Initial => "initial",
             _ if is_disconnected(&job, &absent) => "disconnected",
@@ -435,17 +439,11 @@ fn show(client: &Client, name: &str) -> anyhow::Result<()> {
         };
         add(state, &run.created_at, None, run.tasks.last().map(|task| &task.id));
     }
-    let history = &job.history;
-    for (state, finished) in
-        [("finished", &history.successful_finished_runs), ("failed", &history.failed_finished_runs)]
-    {
-        for run in finished.iter().flatten() {
-            add(state, &run.created_at, Some(run.finished_at.as_str()), run.tasks.last());
-        }
+    for (run, has_succeeded) in job.history.newest_first() {
+        let state = if has_succeeded { "finished" } else { "failed" };
+        add(state, &run.created_at, Some(run.finished_at.as_str()), run.tasks.last());
     }
-    runs.sort_by(|a, b| b.0.total_cmp(&a.0));
     let heads = vec![("STARTED", false), ("STATE", false), ("TOOK", true), ("TASK", false)];
-    let rows: Vec<_> = runs.into_iter().map(|(_, row)| row).collect();
     if !rows.is_empty() {
         print(&format!("\n{}", Rows::new(heads, true).lines(&rows)));
     }

@@ -140,4 +140,37 @@ pub struct FinishedRun {
     pub finished_at: String,
     /// Mesos task IDs, oldest first.
     pub tasks: Vec<String>,
+    /// Numbers the job's runs from 1 in the order in which they finished, or 0 if unknown. Not part of Metronome's API.
+    #[serde(default)]
+    pub sequence: u64,
+}
+
+impl History {
+    /// Returns the recent runs, each with whether it succeeded. The run that finished last comes first, even if a
+    /// scheduler had a wrong date.
+    pub fn newest_first(&self) -> Vec<(&FinishedRun, bool)> {
+        let successes = self.successful_finished_runs.iter().flatten().map(|run| (run, true));
+        let failures = self.failed_finished_runs.iter().flatten().map(|run| (run, false));
+        let mut runs: Vec<_> = successes.chain(failures).collect();
+        runs.sort_by_key(|&(run, _)| std::cmp::Reverse((run.sequence, &run.finished_at)));
+        runs
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dates_order_only_the_runs_without_a_sequence_number() {
+        let run =
+            |sequence, year: &str| FinishedRun { sequence, finished_at: year.into(), ..Default::default() };
+        let history = History {
+            successful_finished_runs: Some(vec![run(5, "2026"), run(3, "2027"), run(0, "2024")]),
+            failed_finished_runs: Some(vec![run(4, "1970"), run(0, "2025")]),
+            ..History::default()
+        };
+        let years: Vec<_> = history.newest_first().into_iter().map(|(run, _)| &*run.finished_at).collect();
+        assert_eq!(years, ["2026", "1970", "2027", "2025", "2024"]);
+    }
 }

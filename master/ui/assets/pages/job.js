@@ -10,10 +10,10 @@ import { embedded, nextRun, openJob, stateOf, stateOfRun, when } from './jobs.js
 function Runs({ job: { activeRuns, history }, conditions }) {
   const now = useNow()
   const runs = [
-    ...activeRuns.map(run => ({ ...run, state: stateOfRun(run, conditions), tasks: run.tasks.map(task => task.id) })),
+    ...activeRuns.map(run => ({ ...run, sequence: Number.MAX_SAFE_INTEGER, state: stateOfRun(run, conditions), tasks: run.tasks.map(task => task.id) })),
     ...history.successfulFinishedRuns.map(run => ({ ...run, state: 'succeeded' })),
     ...history.failedFinishedRuns.map(run => ({ ...run, state: 'failed' })),
-  ].sort((one, other) => at(other.createdAt) - at(one.createdAt))
+  ].sort((one, other) => other.sequence - one.sequence || at(other.createdAt) - at(one.createdAt))
   if (runs.length === 0) return html`<${Empty} title="This job has not run yet." />`
   return html`<div class="scroll"><table>
     <thead><tr><th scope="col">Started</th><th scope="col">State</th><th scope="col" class="n">Duration</th><th scope="col" class="n wide">Attempts</th><th scope="col" class="rest wide">Run</th><td></td></tr></thead>

@@ -294,6 +294,7 @@ fn history(history: &History, with_runs: bool) -> Value {
 
 fn finished(run: &FinishedRun) -> responses::FinishedRun {
     responses::FinishedRun {
+        sequence: run.sequence,
         id: run.id.clone(),
         created_at: time(run.created_at),
         finished_at: time(run.finished_at),

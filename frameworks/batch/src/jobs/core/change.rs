@@ -209,9 +209,11 @@ impl Jobs {
         let Some(run) = self.forget(id) else { return };
         let Some(record) = self.jobs.get_mut(&run.job) else { return };
         record.history.resolve_problems(has_succeeded);
+        let sequence = record.history.successes.count + record.history.failures.count + 1;
         let past = record.history.for_outcome(has_succeeded, now);
         past.add(FinishedRun {
             id: run.id,
+            sequence,
             created_at: run.created_at,
             started_at: run.tasks.iter().rev().find_map(|task| task.started_at),
             finished_at: now,

@@ -210,6 +210,9 @@ pub(crate) struct OutcomeHistory {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct FinishedRun {
     pub(crate) id: String,
+    /// Numbers the job's runs from 1 in the order in which they finished. 0 if an older release stored the run.
+    #[serde(default)]
+    pub(crate) sequence: u64,
     pub(crate) created_at: Timestamp,
     /// When the run's last task started running.
     pub(crate) started_at: Option<Timestamp>,

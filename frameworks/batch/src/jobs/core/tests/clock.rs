@@ -104,3 +104,17 @@ fn a_corrected_date_makes_no_job_overdue() {
         assert!(world.jobs.get("job").unwrap().history.skipped.is_none(), "{steps:?}");
     }
 }
+
+#[test]
+fn finished_runs_are_numbered_regardless_of_their_dates() {
+    for change in CHANGES {
+        let mut world = JobsFixture::new([job("job", &[])]);
+        for (secs, end) in [(YEAR, TaskState::TaskFinished), (-YEAR, TaskState::TaskFailed)] {
+            change(&mut world, secs);
+            world.jobs.start("job", Overrides::default(), world.now).unwrap();
+            world.run_all(end);
+        }
+        let history = &world.jobs.get("job").unwrap().history;
+        assert_eq!((history.successes.runs[0].sequence, history.failures.runs[0].sequence), (1, 2));
+    }
+}
