@@ -98,6 +98,54 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
 }
 
 #[test]
+fn the_outcomes_and_logs_of_jobs_survive_a_restore_and_a_restart() {
+    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let dir = temporary.path().to_owned();
+    let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
+    let mut cluster = Cluster { port, master: start(&dir), agent: agent(port, &dir), dir: temporary };
+    cluster.wait_for_agents(1);
+    let run_job = |name: &str, command: &str| {
+        run(port, &dir, &["jobs", "add", name, &format!("--command=cd {}; {command}", dir.display())], 0);
+        run(port, &dir, &["jobs", "run", name], 0);
+    };
+    let job = |name: &str| get_json(port, &format!("/jobs/v1/jobs/{name}?embed=activeRuns&embed=history"));
+    let wait_for_run =
+        |name| eventually(SOON, "it runs", || job(name)["activeRuns"][0]["status"] == "ACTIVE");
+    let wait_for_success =
+        || eventually(SOON, "it succeeded", || job("db.dump")["history"]["successCount"] == 1);
+
+    run_job("db.dump", "until [ -e go ]; do sleep 0.1; done");
+    wait_for_run("db.dump");
+    run(port, &dir, &["masters", "backup", "backup"], 0);
+    fs::write(dir.join("go"), "").expect("written");
+    wait_for_success();
+    restore(port, &dir);
+    crash(&mut cluster.master);
+    cluster.master = start(&dir.join("new"));
+    cluster.wait_for_agents(1);
+    wait_for_problem(&cluster.address(), "A restore awaits your review");
+    let accepted = run(port, &dir, &["masters", "accept", "--yes"], 0);
+    assert!(accepted.contains("keep     job db.dump"), "{accepted}");
+    wait_for_success();
+    wait_for_no_problems(&cluster.address());
+
+    // This time, the framework stays active on the agent.
+    run_job("long", &unique_sleep());
+    wait_for_run("long");
+    run_job("mail", "echo bounced >&2; exit 3");
+    wait_for_problem(&cluster.address(), "stderr: bounced");
+    eventually(SOON, "the update is acknowledged", || {
+        get_json(port, "/state")["frameworks"][0]["completed_tasks"].to_string().contains("mail_")
+    });
+    crash(&mut cluster.master);
+    cluster.master = start(&dir.join("new"));
+    wait_for_problem(&cluster.address(), "stderr: bounced");
+    assert!(run(port, &dir, &["logs", "job:mail"], 0).contains("bounced"));
+    run_job("mail", "true");
+    wait_for_no_problems(&cluster.address());
+}
+
+#[test]
 fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
     let temporary = tempfile::tempdir().expect("a directory");
     let (dir, [old_port, new_port, agent_port]) = (temporary.path(), [(); 3].map(|()| free_port()));

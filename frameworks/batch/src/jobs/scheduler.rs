@@ -54,7 +54,8 @@ impl Hosted for JobScheduler {
         entries: BTreeMap<String, String>,
         inventory: &Inventory<'_>,
     ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError> {
-        Ok((Jobs::load(entries)?.compare(inventory), Vec::new()))
+        let mut jobs = Jobs::load(entries)?;
+        Ok((jobs.compare(inventory), jobs.take_dirty()))
     }
 
     fn roles(&self) -> Vec<String> {

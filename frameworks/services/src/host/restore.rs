@@ -62,6 +62,8 @@ impl Consequence {
 pub struct Inventory<'a> {
     /// The scheduler's non-terminal tasks, by task ID.
     pub tasks: BTreeMap<&'a str, &'a Task>,
+    /// The scheduler's terminal tasks that the agents still remember, in no particular order.
+    pub terminated: Vec<&'a Task>,
     /// The registered agents, by agent ID.
     pub agents: BTreeMap<&'a str, &'a get_agents::Agent>,
     /// The scheduler's principal, which its reservations carry. Empty if it has none.
@@ -120,12 +122,14 @@ impl<S: Hosted> Host<S> {
         let newer = frameworks.filter(|it| !it.connected).map(|it| &it.framework_info).find(is_own);
         let framework_id = stored_id.or_else(|| newer?.id.clone());
 
-        let tasks = state.get_tasks.iter().flat_map(|it| &it.tasks);
-        let tasks =
-            tasks.filter(|it| Some(&it.framework_id) == framework_id.as_ref() && !it.state().is_terminal());
+        let tasks = state.get_tasks.iter().flat_map(|it| it.tasks.iter().chain(&it.completed_tasks));
+        let (terminated, tasks): (Vec<&Task>, Vec<&Task>) = tasks
+            .filter(|it| Some(&it.framework_id) == framework_id.as_ref())
+            .partition(|it| it.state().is_terminal());
         let agents = state.get_agents.iter().flat_map(|it| &it.agents);
         let inventory = Inventory {
-            tasks: tasks.map(|task| (task.task_id.as_str(), task)).collect(),
+            terminated,
+            tasks: tasks.into_iter().map(|task| (task.task_id.as_str(), task)).collect(),
             agents: agents.filter_map(|it| Some((it.agent_info.id.as_ref()?.as_str(), it))).collect(),
             principal: owner,
             now,

@@ -150,10 +150,14 @@ impl Jobs {
         record.ready_parents.clear();
         self.dirty_jobs.insert(job.to_owned());
         let id = self.next_id(now);
-        self.runs.insert(id.clone(), Run::new(id.clone(), job.to_owned(), overrides, now));
-        self.runs_by_job.entry(job.to_owned()).or_default().insert(id.clone());
-        self.dirty_runs.insert(id.clone());
+        self.insert(Run::new(id.clone(), job.to_owned(), overrides, now));
         Ok(id)
+    }
+
+    pub(super) fn insert(&mut self, run: Run) {
+        self.runs_by_job.entry(run.job.clone()).or_default().insert(run.id.clone());
+        self.dirty_runs.insert(run.id.clone());
+        self.runs.insert(run.id.clone(), run);
     }
 
     /// Generates a run ID such as `20160715130259A34HX`: the UTC time plus a unique suffix.

@@ -2,6 +2,7 @@
 
 mod clock;
 mod problems;
+mod restore;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::Resources;

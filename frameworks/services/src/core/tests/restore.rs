@@ -14,7 +14,13 @@ fn compare(world: &mut ServicesFixture) -> Vec<Consequence> {
     let task = |id: &String| v1::Task { task_id: id.as_str().into(), ..v1::Task::default() };
     let tasks: Vec<_> = world.tasks.keys().map(task).collect();
     let tasks = tasks.iter().map(|it| (it.task_id.as_str(), it)).collect();
-    let inventory = Inventory { tasks, agents: [("a", &agent)].into(), principal: "", now: world.now };
+    let inventory = Inventory {
+        terminated: Vec::new(),
+        tasks,
+        agents: [("a", &agent)].into(),
+        principal: "",
+        now: world.now,
+    };
     world.services = Services::load(world.stored.clone()).unwrap();
     let mut consequences: Vec<_> =
         world.services.compare(&inventory).iter().map(|it| it.consequence).collect();
