@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::mpsc::channel;
+use std::sync::{LazyLock, Mutex};
 
 use clap::Args;
 use libprocess::Node;
@@ -14,9 +15,10 @@ use mesos_driver::bind_node_with;
 use mesos_driver::run::{AuthFailure, Cancel, ExecutorCommand, RunError};
 use mesos_particles::ParticlesError;
 use mesos_pi::PiError;
+use tokio::signal::unix::SignalKind;
 
 use crate::client::{self, Client, NO_ACCOUNT};
-use crate::commands::{SHUTDOWN_TIMEOUT, interrupted};
+use crate::commands::{SHUTDOWN_TIMEOUT, signalled};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions, Security};
@@ -63,6 +65,26 @@ pub(crate) fn executor_command(argument: &str, masters: Option<&Masters>) -> any
     })
 }
 
+/// Cancels the framework of this process.
+static CANCEL: LazyLock<Cancel> = LazyLock::new(Cancel::new);
+/// Locked while [`run_framework`] runs.
+static RUNNING: Mutex<()> = Mutex::new(());
+
+/// Exits the process. If another thread runs a framework, tears the framework down first, because its tasks would keep
+/// running until the failover timeout.
+pub(crate) fn exit_after_teardown(code: i32) -> ! {
+    CANCEL.cancel();
+    let _stopped = RUNNING.lock();
+    std::process::exit(code)
+}
+
+/// Returns whether SIGHUP is ignored, as under nohup(1). See `SigIgn` in proc_pid_status(5).
+fn ignores_hangup() -> Option<bool> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"))?;
+    Some(u64::from_str_radix(mask.trim(), 16).ok()? & 1 != 0)
+}
+
 /// Calls `run` with a node for the framework, the masters, and a `Cancel` triggered by Ctrl-C. Without
 /// `masters`, starts an in-process cluster. Both are shut down before this returns. `shows_page` prints the
 /// web UI's URL if stderr is a terminal.
@@ -71,9 +93,10 @@ pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
     shows_page: bool,
     run: impl FnOnce(&Node, Masters, &Cancel) -> Result<T, E>,
 ) -> anyhow::Result<T> {
-    let cancel = Cancel::new();
-    let cancelled = cancel.clone();
-    interrupted()?.settled(move |_| cancelled.cancel());
+    let (_running, cancel) = (RUNNING.lock(), CANCEL.clone());
+    let mut signals = vec![SignalKind::interrupt(), SignalKind::terminate()];
+    signals.extend((ignores_hangup() == Some(false)).then(SignalKind::hangup));
+    signalled(signals)?.settled(|_| CANCEL.cancel());
     let mut cluster = None;
     let (refuse, refused) = channel();
     let masters = match masters {

@@ -122,6 +122,7 @@ fn killed_array_resumes_and_dependents_wait_for_it() {
     let (code, text) = run(&words);
     assert_eq!(code, 0, "{text}");
     assert!(text.contains("had succeeded before"), "{text}");
+    assert_eq!(get_json(cluster.port, "/views/frameworks?filter=state:disconnected")["matching"], 0);
     assert!(text.contains("1,000 succeeded, 0 failed"), "{text}");
     assert_eq!(std::fs::read_to_string(path.join("a.results/7.out")).expect("its output"), "seven\n");
     let n_runs = std::fs::read_to_string(path.join("ran")).expect("written").lines().count();

@@ -71,6 +71,7 @@ fn tasks_of_a_killed_driver_are_killed() {
     wait_for_sleeper(&command);
     execute.signal("-KILL");
     execute.wait(SOON);
+    mesos_testkit::wait_for_problem(&cluster.address(), "driver is disconnected");
     no_process_left(&command);
     eventually(SOON, "the framework is completed", || {
         get_json(cluster.port, "/state")["completed_frameworks"].as_array().is_some_and(|all| all.len() == 1)

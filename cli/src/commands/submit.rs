@@ -1,5 +1,6 @@
 //! `mesos submit`: runs a command as an array job and records the results.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::mpsc::{Sender, channel};
@@ -7,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
+use mesos_api::v1::Label;
+use mesos_api::v1::master::call;
 use mesos_batch::arrays;
 use mesos_batch::arrays::{ArrayError, ArrayIndices, ArrayTaskOutcome, Results, State, Summary};
 use mesos_detector::Masters;
@@ -80,6 +83,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let name =
         name.ok_or_else(|| CommandError::Usage("--name must not be empty or contain `/`".to_owned()))?;
     let directory = directory(&name);
+    let is_resumed = directory.exists();
     let results = Results::open(&directory, &flags.command, flags.chdir.as_deref(), &flags.array)?;
     let before = results.summary(&flags.array).n_succeeded;
     let n = flags.array.n();
@@ -93,6 +97,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let masters = flags.cluster.masters()?;
     let options = arrays::Options {
         name,
+        label: label(&directory)?,
         command: flags.command,
         is_shared: flags.chdir.is_none(),
         directory: match flags.chdir {
@@ -109,6 +114,9 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let mut started = Instant::now();
     let ran = run_framework(Some(masters), false, |node, masters, cancel| {
         wait_for(&flags.after, cancel)?;
+        if is_resumed && let Err(error) = tear_down_earlier_runs(&masters, &options.label) {
+            eprintln!("warning: array tasks of an earlier run may still be running: {error:#}");
+        }
         let options = arrays::Options { n_agents: n_agents(&masters), ..options };
         started = Instant::now();
         let (waits, starts) = channel();
@@ -149,6 +157,27 @@ struct RelativePath;
 
 fn absolute(path: &str) -> Result<String, RelativePath> {
     path.starts_with('/').then(|| path.to_owned()).ok_or(RelativePath)
+}
+
+/// Identifies an array by its results directory. The inode tells equal paths on different machines apart.
+fn label(results: &Path) -> std::io::Result<Label> {
+    let value = format!("{}:{}", results.canonicalize()?.display(), results.metadata()?.ino());
+    Ok(Label { key: "mesos.array_results".to_owned(), value: Some(value) })
+}
+
+/// Removes the frameworks that killed runs of this array have left. Until their failover timeout, their workers would
+/// hold resources and run the same array tasks as this run. The lock on the results proves that those runs are dead.
+fn tear_down_earlier_runs(masters: &Masters, label: &Label) -> anyhow::Result<()> {
+    let client = Client::of(masters)?;
+    let all = client.ask(call::Type::GetFrameworks)?.get_frameworks.ok_or_else(|| client.not_a_master())?;
+    for info in all.frameworks.into_iter().filter(|it| !it.connected).map(|it| it.framework_info) {
+        if info.labels.is_some_and(|it| it.labels.contains(label))
+            && let Some(framework_id) = info.id
+        {
+            client.call(call::Teardown { framework_id })?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns the number of agents, or `None` if no master responds right now.

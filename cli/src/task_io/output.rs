@@ -4,6 +4,7 @@ use std::io::Write;
 
 use super::sandbox::Sandbox;
 use crate::error::CLOSED_PIPE;
+use crate::framework::exit_after_teardown;
 
 /// How many bytes at the end of a file `--tail` searches.
 const TAIL_BYTES: u64 = 1 << 20;
@@ -252,11 +253,11 @@ impl Stream {
     /// Exits the process after a write has failed.
     fn exit(&self, error: &std::io::Error) -> ! {
         if error.kind() == std::io::ErrorKind::BrokenPipe {
-            std::process::exit(self.closed_pipe_code.into());
+            exit_after_teardown(self.closed_pipe_code.into());
         }
         // `eprintln!` would panic if stderr is the stream that failed.
         let _ = writeln!(std::io::stderr(), "mesos: could not write the output: {error}");
-        std::process::exit(1)
+        exit_after_teardown(1)
     }
 }
 

@@ -11,6 +11,9 @@ use mesos_api::v1::FrameworkId;
 pub use crate::command::ExecutorCommand;
 use crate::{QueueError, Scheduler, SchedulerDriver};
 
+/// The `failover_timeout` of a framework that lives as long as its program. A master cannot tell a reset connection from
+/// a killed program, so this is both the time to reconnect and the time for which a killed program's tasks keep running.
+pub const FAILOVER_TIMEOUT: Duration = Duration::from_secs(20);
 /// How often a run checks whether it was cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(20);
 /// How long to wait for a driver to stop.

@@ -23,7 +23,9 @@ use std::{fmt, io};
 
 use libprocess::{Node, Promise};
 use mesos_api::v1::FrameworkInfo;
-use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver, RunError, WaitErrors, wait_for_result};
+use mesos_driver::run::{
+    Cancel, ExecutorCommand, FAILOVER_TIMEOUT, ProgressObserver, RunError, WaitErrors, wait_for_result,
+};
 use mesos_driver::{
     Account, ExecutorDriver, ExecutorError, Masters, Outcome, SchedulerDriver, SchedulerOptions,
 };
@@ -140,8 +142,12 @@ pub fn run(
     let (promise, result) = Promise::new();
     let driver_options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let scheduler = scheduler::ParticlesScheduler::new(input, tasks, executor, Box::new(progress), promise);
-    let framework =
-        FrameworkInfo { user: mesos_driver::user(), name: "particles".to_owned(), ..Default::default() };
+    let framework = FrameworkInfo {
+        user: mesos_driver::user(),
+        name: "particles".to_owned(),
+        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        ..Default::default()
+    };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, driver_options)
         .map_err(RunError::from)?;
     let (mut parts, tasks_failed) = wait_for_result(driver, result, cancel, WaitErrors::default())?;

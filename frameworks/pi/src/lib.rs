@@ -19,7 +19,9 @@ use std::time::Duration;
 pub use estimate::Estimate;
 use libprocess::{Node, Promise};
 use mesos_api::v1::FrameworkInfo;
-use mesos_driver::run::{Cancel, ExecutorCommand, ProgressObserver, RunError, WaitErrors, wait_for_result};
+use mesos_driver::run::{
+    Cancel, ExecutorCommand, FAILOVER_TIMEOUT, ProgressObserver, RunError, WaitErrors, wait_for_result,
+};
 use mesos_driver::{
     Account, ExecutorDriver, ExecutorError, Masters, Outcome, SchedulerDriver, SchedulerOptions,
 };
@@ -103,7 +105,12 @@ pub fn run(
     let (promise, result) = Promise::new();
     let driver_options = SchedulerOptions { account: options.account.clone(), ..SchedulerOptions::default() };
     let scheduler = scheduler::PiScheduler::new(options, Box::new(progress), promise);
-    let framework = FrameworkInfo { user: mesos_driver::user(), name: "pi".to_owned(), ..Default::default() };
+    let framework = FrameworkInfo {
+        user: mesos_driver::user(),
+        name: "pi".to_owned(),
+        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        ..Default::default()
+    };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, driver_options)
         .map_err(RunError::from)?;
     let (mut batches, tasks_failed) = wait_for_result(driver, result, cancel, WaitErrors::default())?;

@@ -4,6 +4,7 @@ mod health;
 mod history;
 mod network;
 mod offers;
+mod resets;
 mod restore;
 mod waits;
 

@@ -23,10 +23,12 @@ mod worker;
 pub use indices::{ArrayIndices, ArrayIndicesError};
 use libprocess::{Node, Promise, SpawnError};
 use mesos_api::resources::{ParseError, Resources};
-use mesos_api::v1::FrameworkInfo;
+use mesos_api::v1::{FrameworkInfo, Label, Labels};
 use mesos_auth::Account;
 use mesos_detector::Masters;
-use mesos_driver::run::{Cancel, ExecutorCommand, NoMaster, ProgressObserver, WaitErrors, wait_for_result};
+use mesos_driver::run::{
+    Cancel, ExecutorCommand, FAILOVER_TIMEOUT, NoMaster, ProgressObserver, WaitErrors, wait_for_result,
+};
 use mesos_driver::{ExecutorDriver, ExecutorError, Outcome, SchedulerDriver, SchedulerOptions};
 pub use results::{Outcome as ArrayTaskOutcome, Results, ResultsError, State, Summary, state};
 
@@ -35,6 +37,8 @@ pub use results::{Outcome as ArrayTaskOutcome, Results, ResultsError, State, Sum
 pub struct Options {
     /// The name of the framework, and of its tasks.
     pub name: String,
+    /// A framework label, by which a later run of the same array can find this run.
+    pub label: Label,
     /// The program and its arguments. `{}` is replaced with the array task's index.
     pub command: Vec<String>,
     /// The working directory. Agents that lack it get no array tasks.
@@ -128,6 +132,8 @@ pub fn run(
         }],
         // Workers survive agent restarts. If this program exits, the master shuts them down.
         checkpoint: Some(true),
+        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
+        labels: Some(Labels { labels: vec![options.label.clone()] }),
         ..FrameworkInfo::default()
     };
     let needed = Resources::parse(&options.resources, "*")

@@ -12,7 +12,7 @@ use mesos_api::v1::{
 };
 use mesos_auth::Account;
 use mesos_detector::Masters;
-use mesos_driver::run::{Cancel, NoMaster, WaitErrors, wait_for_result};
+use mesos_driver::run::{Cancel, FAILOVER_TIMEOUT, NoMaster, WaitErrors, wait_for_result};
 use mesos_driver::{SchedulerDriver, SchedulerOptions};
 use scheduler::ExecuteScheduler;
 
@@ -143,6 +143,7 @@ pub fn run(
         capabilities: capabilities.into_iter().map(|it| Capability { r#type: Some(it as i32) }).collect(),
         // Tasks survive agent restarts.
         checkpoint: Some(true),
+        failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         ..Default::default()
     };
     let (promise, future) = Promise::new();
