@@ -168,7 +168,7 @@ fn label(results: &Path) -> std::io::Result<Label> {
 /// Removes the frameworks that killed runs of this array have left. Until their failover timeout, their workers would
 /// hold resources and run the same array tasks as this run. The lock on the results proves that those runs are dead.
 fn tear_down_earlier_runs(masters: &Masters, label: &Label) -> anyhow::Result<()> {
-    let client = Client::of(masters)?;
+    let client = Client::of(masters)?.without_leader_wait();
     let all = client.ask(call::Type::GetFrameworks)?.get_frameworks.ok_or_else(|| client.not_a_master())?;
     for info in all.frameworks.into_iter().filter(|it| !it.connected).map(|it| it.framework_info) {
         if info.labels.is_some_and(|it| it.labels.contains(label))
