@@ -12,8 +12,8 @@ use super::deployment::ActionKind;
 use super::instance::{LocalVolume, instance_of};
 use super::pool::owner_of;
 use super::volumes::is_member;
-use super::{Instance, ManagedService, Phase, Services, Task, Timestamp, constraints};
-use crate::definition::PathId;
+use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
+use crate::definition::{PathId, Service};
 use crate::host::{Consequence, Difference, Inventory};
 
 /// The running tasks, by instance ID.
@@ -24,6 +24,22 @@ struct Reservation<'a> {
     agent: &'a Agent,
     role: &'a str,
     volumes: Vec<LocalVolume>,
+}
+
+impl Reservation<'_> {
+    /// Assigns `instance` to the agent that has this reservation.
+    fn place(&self, instance: &mut Instance, service: &Service) {
+        let info = self.agent.agent_info.clone();
+        let offer = Offer {
+            agent_id: info.id.unwrap_or_default(),
+            hostname: info.hostname,
+            attributes: info.attributes,
+            domain: info.domain,
+            ..Offer::default()
+        };
+        instance.set_agent(&offer, service);
+        instance.agent_address = libprocess::Upid::parse_ip(self.agent.pid()).map(|pid| pid.address().ip());
+    }
 }
 
 impl Services {
@@ -112,27 +128,13 @@ impl Services {
         if volumes.is_empty() || service.role() != Some(reservation.role) {
             return None;
         }
-        let info = reservation.agent.agent_info.clone();
-        let domain = info.domain.clone().and_then(|it| it.fault_domain);
-        let offer = Offer {
-            hostname: info.hostname,
-            attributes: info.attributes,
-            domain: info.domain,
-            ..Offer::default()
-        };
-        let instance = Instance {
+        let mut instance = Instance {
             id: instance_id.to_owned(),
             launches: 1,
-            agent_id: info.id?.to_string(),
-            host: offer.hostname.clone(),
-            agent_address: libprocess::Upid::parse_ip(reservation.agent.pid()).map(|pid| pid.address().ip()),
-            region: domain.as_ref().map(|it| it.region.name.clone()),
-            zone: domain.map(|it| it.zone.name),
             role: reservation.role.to_owned(),
             version: managed.latest(),
             config: managed.latest_config(),
             staged_at: managed.latest(),
-            fields: constraints::fields(&service, &offer),
             tasks: service
                 .tasks()
                 .iter()
@@ -142,6 +144,7 @@ impl Services {
             phase: Phase::Waiting,
             ..Instance::default()
         };
+        reservation.place(&mut instance, &service);
         managed.instances.insert(instance.id.clone(), instance);
         self.owners.insert(instance_id.to_owned(), id);
         Some(())
@@ -182,6 +185,7 @@ impl Services {
         inventory: &Inventory<'_>,
     ) {
         for managed in self.all.values_mut() {
+            let service = managed.service().clone();
             managed.instances.retain(|id, instance| {
                 if is_current(instance, inventory) {
                     return true;
@@ -190,7 +194,9 @@ impl Services {
                 // `retire` destroys the volumes of an instance that never ran, but it may have run since the backup.
                 instance.tasks.iter_mut().for_each(|task| _ = task.started_at.get_or_insert(inventory.now));
                 if !inventory.agents.contains_key(instance.agent_id.as_str()) {
-                    return true;
+                    // The agent may have a new ID. The volumes must not be abandoned when the old ID is marked gone.
+                    let Some(reservation) = reservations.get(id.as_str()) else { return true };
+                    reservation.place(instance, &service);
                 }
                 if !reservations.contains_key(id.as_str()) {
                     self.owners.remove(id);

@@ -104,3 +104,18 @@ fn an_app_that_left_a_gone_agent_after_the_backup_stays_on_its_new_volume() {
     world.settle();
     assert_eq!((world.commands(), &world.agents), (vec!["a"], &resources));
 }
+
+#[test]
+fn an_instance_follows_its_volume_to_an_agent_id_that_is_newer_than_the_backup() {
+    let mut world = ServicesFixture::new(&["old"]);
+    deploy(&mut world, json!([database("a", 1)]));
+    world.agents = [("a".to_owned(), world.agents["old"].clone())].into();
+    world.tasks.clear();
+    let resources = world.agents.clone();
+    assert_eq!(compare(&mut world), [Start]);
+    let agents: Vec<_> = world.services.resident_tasks(|_| true).map(|(_, agent)| agent).collect();
+    assert_eq!(agents, ["a"]);
+    world.restart();
+    world.settle();
+    assert_eq!((world.commands(), &world.agents), (vec!["a"], &resources));
+}
