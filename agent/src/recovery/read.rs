@@ -1,5 +1,6 @@
 //! Reads the checkpoints.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use libprocess::Time;
@@ -63,7 +64,7 @@ type TerminatedExecutor = (Option<Time>, ExecutorId, ContainerId);
 
 impl Reader<'_> {
     fn read_agent(&mut self, boot_id: &str) -> Result<(), CheckpointError> {
-        let state = self.message::<ResourceState>(&self.layout.resource_state(), "ResourceState")?;
+        let state = self.read_resources()?;
         ResourceState { operations: self.recovered.operations, resources: self.recovered.resources } =
             state.unwrap_or_default();
         let then = self.text(&self.layout.boot_id())?;
@@ -135,6 +136,24 @@ impl Reader<'_> {
             self.recovered.completed.push(framework);
         }
         Ok(())
+    }
+
+    /// Reads the reservations and volumes. Their file is fsynced and replaced atomically, so no crash explains a
+    /// truncation, and treating it as missing would forget all volumes.
+    fn read_resources(&mut self) -> Result<Option<ResourceState>, CheckpointError> {
+        let path = self.layout.resource_state();
+        let Some(bytes) = self.disk.read(&path)? else { return Ok(None) };
+        let error =
+            match parse_records(&path, &bytes, "ResourceState").map(|it| it.records.into_iter().next()) {
+                Ok(Some(state)) => return Ok(Some(state)),
+                Ok(None) => CheckpointError::Read { path, source: ErrorKind::UnexpectedEof.into() },
+                Err(error) => error,
+            };
+        if self.strict {
+            return Err(error);
+        }
+        self.recovered.unreadable.push(with_causes(&error));
+        Ok(None)
     }
 
     /// Schedules the sandboxes of the frameworks that are not in the sorted list `checkpointed`. Their executors have
@@ -397,5 +416,27 @@ impl Reader<'_> {
         let mut names = self.disk.list(directory)?;
         names.retain(|name| name != LATEST);
         Ok(names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_checkpoint::FileSystem;
+
+    use super::*;
+
+    #[test]
+    fn truncated_resources_are_an_error_and_stay_on_disk() {
+        let work = tempfile::tempdir().unwrap();
+        let (disk, layout) = (FileSystem { directory: work.path().to_owned() }, Layout::new(work.path()));
+        let (path, recover) = (layout.resource_state(), |strict| read(&disk, &layout, "boot", strict, 1));
+        disk.write(&Write::message(path.clone(), &ResourceState::default())).unwrap();
+        assert!(recover(true).is_ok());
+        for truncated in [Vec::new(), 9_u32.to_ne_bytes().to_vec()] {
+            std::fs::write(&path, &truncated).unwrap();
+            assert!(matches!(recover(true), Err(CheckpointError::Read { .. })));
+            assert_eq!(recover(false).unwrap().unreadable.len(), 1);
+            assert_eq!(std::fs::read(&path).unwrap(), truncated);
+        }
     }
 }
