@@ -218,3 +218,16 @@ fn only_an_administrator_downloads_a_backup_or_accepts_a_restore() {
         }
     }
 }
+
+#[test]
+fn a_backup_to_a_dash_goes_to_stdout() {
+    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let dir = temporary.path();
+    let _master = master(port, dir, &[]);
+    wait_for_master(port);
+    let args = ["masters", "backup", "-", "--master", &address_list(&[port])];
+    let output = mesos().args(args).current_dir(dir).output().expect("it runs");
+    assert!(output.status.success(), "{output:?}");
+    fs::write(dir.join("backup"), output.stdout).expect("written");
+    restore(port, dir);
+}

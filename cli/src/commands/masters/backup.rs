@@ -29,6 +29,7 @@ pub(super) fn download(client: &Client) -> anyhow::Result<(Backup, Vec<u8>)> {
 }
 
 pub(super) fn save(client: &Client, path: &Path) -> anyhow::Result<ExitCode> {
+    let path = if path == Path::new("-") { Path::new("/dev/stdout") } else { path };
     reserve_stdout_for(Some(path));
     let mut file = OutputFile::create(path, 0o600)?;
     let (backup, bytes) = download(client)?;
