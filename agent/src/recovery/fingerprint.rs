@@ -9,7 +9,7 @@ use mesos_checkpoint::Layout;
 const SYSTEM_UUID: &str = "/sys/class/dmi/id/product_uuid";
 
 /// What survives a reboot but not a copy: an inode number, which changes when files are copied, and the system
-/// UUID, which changes when a disk image is cloned. Each has one line, which is empty if the value is unknown.
+/// UUID, which changes when a disk image is cloned. The format is `INODE,UUID`, and an unknown value is empty.
 ///
 /// machine-id(5) is of no use: images include it, and containers regenerate it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,12 +21,12 @@ impl Fingerprint {
         // The work directory itself is often the root of a file system, whose inode number is a constant.
         let meta = fs::create_dir_all(layout.meta()).and_then(|()| fs::metadata(layout.meta()));
         let inode = meta.map(|meta| meta.ino().to_string()).unwrap_or_default();
-        Fingerprint(format!("{inode}\n{}", fs::read_to_string(SYSTEM_UUID).unwrap_or_default()))
+        Fingerprint(format!("{inode},{}", fs::read_to_string(SYSTEM_UUID).unwrap_or_default().trim()))
     }
 
     /// Returns whether a value that both fingerprints have differs.
     pub(crate) fn contradicts(&self, other: &Fingerprint) -> bool {
-        let mut pairs = self.0.lines().zip(other.0.lines());
+        let mut pairs = self.0.split(',').zip(other.0.split(','));
         // Linux 4.17 changed the UUID to lowercase.
         pairs.any(|(a, b)| !a.is_empty() && !b.is_empty() && !a.eq_ignore_ascii_case(b))
     }
@@ -38,8 +38,8 @@ mod tests {
 
     #[test]
     fn only_known_values_are_compared() {
-        let contradicts = |text: &str| Fingerprint("7\nab\n".into()).contradicts(&Fingerprint(text.into()));
-        assert_eq!(["8\nab\n", "7\ncd\n", "8\n"].map(contradicts), [true; 3]);
-        assert_eq!(["7\nAB\n", "7\n", "\nab\n", ""].map(contradicts), [false; 4]);
+        let contradicts = |text: &str| Fingerprint("7,ab".into()).contradicts(&Fingerprint(text.into()));
+        assert_eq!(["8,ab", "7,cd", "8,"].map(contradicts), [true; 3]);
+        assert_eq!(["7,AB", "7,", ",ab", ""].map(contradicts), [false; 4]);
     }
 }
