@@ -90,10 +90,11 @@ fn stderr_of(client: &Client, problem: &Problem) -> anyhow::Result<Vec<String>> 
 
 /// Returns the last lines of a task's stderr, or none if its agent is known not to respond.
 pub(crate) fn stderr_tail(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<Vec<String>> {
-    let filter = format!("id:={} not:state:disconnected,unreachable,recovering,removed", task.agent_id);
+    let filter = format!("id:={} not:state:disconnected,unreachable,recovering", task.agent_id);
     let agents: Page<AgentRow<'static>> =
         client.get_json(&with_query("/views/agents", &[("filter", &filter)]))?;
-    if agents.rows.is_empty() {
+    // Older masters reject the state `removed` in a filter.
+    if agents.rows.iter().all(|agent| agent.state == "removed") {
         return Ok(Vec::new());
     }
     let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();

@@ -32,6 +32,9 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnap
         "disconnected" | "unreachable" => {
             advise(format!("{name} connects again"), "Check its agent and its network.")
         }
+        "removed" => {
+            advise(format!("{name} returns with its volumes"), "If it never will, run `mesos agents gone`.")
+        }
         "active" if explanations.is_empty() => advise("A framework that subscribes".to_owned(), ""),
         _ => {}
     }
