@@ -175,13 +175,13 @@ impl NodeInner {
         }
     }
 
-    fn take_asks_to(&self, receiver: &Upid, reason: &ExitReason) -> BTreeSet<u64> {
+    pub(crate) fn take_asks_to(&self, receiver: &Upid, reason: &ExitReason) -> BTreeSet<u64> {
         let tokens = self.asks.lock().by_receiver.remove(receiver);
         // A receiver that does not exist may be spawned before a request arrives. If not, its node rejects the request.
         tokens.filter(|_| *reason != ExitReason::NoProcess).unwrap_or_default()
     }
 
-    fn fail_asks(&self, tokens: BTreeSet<u64>, reason: &ExitReason) {
+    pub(crate) fn fail_asks(&self, tokens: BTreeSet<u64>, reason: &ExitReason) {
         for token in tokens {
             self.finish_ask(token, Err(FutureError::NoReply(reason.clone())));
         }

@@ -179,8 +179,11 @@ impl NodeInner {
     /// See [`Context::report_exit`].
     pub(crate) fn report_exit(&self, upid: &Upid, reason: &ExitReason) {
         let linkers = self.links.lock().take_linkers(upid);
-        self.fail_asks_to(upid, reason);
+        let asks = self.take_asks_to(upid, reason);
         self.notify_exit(upid, reason, linkers);
+        // After other nodes were told. An asker may prompt one of them to ask the next instance, and a late notice would
+        // fail that request.
+        self.fail_asks(asks, reason);
     }
 
     fn notify_exit(&self, upid: &Upid, reason: &ExitReason, linkers: Vec<Upid>) {
