@@ -14,6 +14,8 @@ MASTER_PORT, AGENT_PORT = 5050, 5051
 MASTERS, AGENTS, FRAMEWORKS = ["m1", "m2", "m3"], ["a1", "a2"], "f1"
 # The longest wait for a state, in seconds.
 SOON = 20
+# Before the first task, each agent downloads the executable through the user-space switch. A debug build has over 100 MB.
+DOWNLOAD = 240
 
 
 class Failed(Exception):
@@ -196,7 +198,7 @@ class Framework:
                 raise Failed("%s ended with %d before %d tasks had finished" % (self.kind, self.process.returncode, n_finished))
             return sum(master.n_finished() for master in self.cluster.masters) >= self.before + n_finished
 
-        eventually("%s has finished %d tasks" % (self.kind, n_finished), enough)
+        eventually("%s has finished %d tasks" % (self.kind, n_finished), enough, DOWNLOAD)
 
     def is_running(self):
         return self.process.poll() is None
