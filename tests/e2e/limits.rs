@@ -7,7 +7,7 @@ use std::sync::mpsc::{Sender, channel};
 use libprocess::{Context, Message, Node, Process, Upid};
 use mesos_api::internal::{RegisterSlaveMessage, ShutdownMessage};
 use mesos_api::v1::AgentInfo;
-use mesos_testkit::{Daemon, SOON, eventually, free_port, get_json, master, post};
+use mesos_testkit::{Daemon, SOON, eventually, free_port, get_json, master_command, post};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const SCHEDULER: &str = "/api/v1/scheduler";
@@ -21,7 +21,8 @@ struct Master {
 impl Master {
     fn start() -> Master {
         let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
-        let process = master(port, dir.path());
+        // By default, a timer releases freed memory, so the peak would depend on the time between two requests.
+        let process = Daemon::start(master_command(port, dir.path()).env("MIMALLOC_PURGE_DELAY", "0"));
         eventually(SOON, "the master serves", || get_json(port, "/state")["id"].is_string());
         Master { port, process, _dir: dir }
     }
