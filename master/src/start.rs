@@ -153,8 +153,10 @@ pub fn prepare_with(
             "with its registry in memory, a master that restarts has to be added to its group again"
         );
     }
+    let directory = security.managed.as_ref().map(|it| it.directory.clone()).unwrap_or_default();
     let registrar =
-        Registrar::new(storage, initial_group, *flags.registry_fetch_timeout, *flags.registry_store_timeout);
+        Registrar::new(storage, initial_group, *flags.registry_fetch_timeout, *flags.registry_store_timeout)
+            .publish_directory(directory);
     let guard = security.clone().guard();
     let may_read = flags::may_read(&security);
     // The defaults of the embedding program's flags are unknown here.

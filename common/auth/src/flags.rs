@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::access::AccessFlags;
 use crate::limits::Limits;
 use crate::token::Key;
-use crate::{Accounts, Acls, AuthPolicy, extend, gate};
+use crate::{Accounts, Acls, AuthPolicy, Managed, extend, gate};
 
 /// An HTTP authentication scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
@@ -63,6 +63,10 @@ pub struct HttpFlags {
     #[command(flatten)]
     #[serde(flatten)]
     pub access: AccessFlags,
+    /// The daemon's identity, if `--keys` names a directory from `mesos init` or `mesos join`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub managed: Option<Managed>,
     /// Custom authenticators installed by the embedding program.
     #[arg(skip)]
     #[serde(skip)]
@@ -160,6 +164,7 @@ impl HttpFlags {
             closed,
             own: self.own_authenticators.clone(),
             accounts: accounts.unwrap_or_default(),
+            managed: self.managed.clone(),
             key,
             sessions: None,
             has_executors: false,

@@ -16,7 +16,7 @@ use crate::flags::Authenticator;
 use crate::limits::Limits;
 use crate::session::{LOGIN, cookie_of};
 use crate::token::{InvalidToken, Key};
-use crate::{Accounts, Acls, Action, Permissions, extend};
+use crate::{Accounts, Acls, Action, Managed, Permissions, extend};
 
 /// A daemon's HTTP authentication and authorization policy.
 #[derive(Clone, Debug, Default)]
@@ -29,6 +29,8 @@ pub struct AuthPolicy {
     pub own: Extensions<dyn extend::Authenticator>,
     /// The accounts from the credentials file.
     pub accounts: Accounts,
+    /// Set in a cluster from `mesos init`.
+    pub managed: Option<Managed>,
     /// The key that verifies bearer tokens.
     pub key: Option<Key>,
     /// The key that signs web UI session cookies.

@@ -3,6 +3,7 @@
 //! | Item | Purpose |
 //! | --- | --- |
 //! | [`Accounts`] | principals and secrets, from `--credentials` |
+//! | [`directory`], [`Managed`] | the accounts, teams, nodes and secrets of a cluster from `mesos init` |
 //! | [`token`] | bearer tokens for users and executors |
 //! | [`gate`] | the guard that checks each HTTP request |
 //! | [`session`] | web UI login sessions |
@@ -23,6 +24,7 @@ pub mod access;
 mod accounts;
 mod acls;
 pub mod cram_md5;
+pub mod directory;
 pub mod extend;
 #[cfg(feature = "server")]
 pub mod flags;
@@ -31,6 +33,7 @@ pub mod fuzzing;
 #[cfg(feature = "server")]
 pub mod gate;
 pub mod limits;
+mod managed;
 mod permissions;
 #[cfg(feature = "server")]
 pub mod session;
@@ -41,4 +44,5 @@ pub use accounts::{Account, Accounts, CredentialError, InvalidAccounts};
 pub use acls::{AclEntryError, Acls, Action, InvalidAcls, Scope};
 #[cfg(feature = "server")]
 pub use gate::AuthPolicy;
+pub use managed::Managed;
 pub use permissions::Permissions;

@@ -2,6 +2,7 @@
 
 mod authentication;
 mod backups;
+pub(crate) mod directory;
 mod effects;
 mod leading;
 mod lease;
@@ -32,7 +33,7 @@ use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_auth::session::LOGIN;
 use mesos_http::files::PathResolver;
-use mesos_registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, RESTORE, Registrar, STORE};
+use mesos_registry::{AGENT_DRAINING, DIRECTORY, Leadership, Lease, QUOTA_V2, RESTORE, Registrar, STORE};
 use rate_limits::RateLimits;
 use streams::EventStreams;
 use uuid::Uuid;
@@ -52,7 +53,7 @@ use crate::metrics::{Gauges, PerFramework, counters};
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The capabilities that a registry may require of this master.
-const CAPABILITIES: [&str; 4] = [AGENT_DRAINING, QUOTA_V2, RESTORE, STORE];
+const CAPABILITIES: [&str; 5] = [AGENT_DRAINING, DIRECTORY, QUOTA_V2, RESTORE, STORE];
 
 /// The process ID of the master. Make it the node's delegate.
 pub const PROCESS_ID: &str = "master";
@@ -146,6 +147,7 @@ pub struct Master {
     requests: BTreeMap<RequestId, Promise<Result<(), OperatorError>>>,
     authenticating: cram_md5::Sessions,
     program_reads: shipping::PendingReads,
+    directory_edits: directory::DirectoryEdits,
     rate_limits: RateLimits,
     n_requests: RequestId,
 }
@@ -380,6 +382,7 @@ impl Master {
             whitelist: Whitelist::new(setup.whitelist.clone()),
             requests: BTreeMap::new(),
             authenticating: cram_md5::Sessions::new(MAX_AUTHENTICATING),
+            directory_edits: Default::default(),
             program_reads: shipping::PendingReads::new(),
             rate_limits: RateLimits::default(),
             n_requests: 0,

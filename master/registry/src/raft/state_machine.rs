@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use mesos_api::internal::Registry as RegistryProto;
+use mesos_auth::directory::Directory;
 use prost::Message as _;
 
 use super::Ancestry;
@@ -87,6 +88,8 @@ pub(crate) struct Image {
     pub(crate) ancestry: Ancestry,
     #[prost(message, optional, tag = "7")]
     pub(crate) pending_restore: Option<PendingRestore>,
+    #[prost(message, optional, boxed, tag = "8")]
+    pub(crate) directory: Option<Box<Directory>>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -127,6 +130,7 @@ impl StateMachine {
             owners: self.registry.owners().cloned().collect(),
             ancestry: self.ancestry.clone(),
             pending_restore: self.registry.pending_restore().cloned(),
+            directory: Some(&*self.registry.directory).filter(|it| it.version > 0).cloned().map(Box::new),
         }
     }
 
@@ -140,6 +144,7 @@ impl StateMachine {
             .with_owners(&image.owners)
             .with_store(&image.store)
             .map_err(|error| ReplayError::UndecodableStore { error })?;
+        registry.directory = image.directory.clone().unwrap_or_default().into();
         registry.set_pending_restore(image.pending_restore.clone());
         Ok(StateMachine {
             registry,

@@ -65,6 +65,7 @@ impl Registrar {
         };
         // Update the lease before sending any message that lets another member be elected.
         self.lease.set(open.member.term(), open.member.lease_until());
+        self.directory.set(open.member.registry().directory.clone());
         self.update_members(ctx);
         for message in messages {
             self.send(message, ctx);

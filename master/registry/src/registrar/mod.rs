@@ -43,6 +43,7 @@ use known_masters::KnownMasters;
 use libprocess::http::{Realm, Response, RouteOptions};
 use libprocess::{Context, Future, Process, Promise, Time, Upid};
 use mesos_api::v1::MasterInfo;
+use mesos_auth::directory::SharedDirectory;
 use mesos_detector::Lineage;
 use peers::Peers;
 pub use status::{Leadership, MemberStatus};
@@ -149,6 +150,7 @@ pub struct Registrar {
     fencing: Fencing,
     change: Option<PendingChange>,
     watchers: Watchers,
+    directory: SharedDirectory,
     /// The cached registry size in bytes, with the applied index at which it was computed.
     size: Cell<Option<(u64, usize)>>,
 }
@@ -189,6 +191,7 @@ impl Registrar {
             fencing: Fencing::default(),
             change: None,
             watchers: Watchers::default(),
+            directory: SharedDirectory::default(),
             size: Cell::new(None),
         }
     }
@@ -196,6 +199,11 @@ impl Registrar {
     /// Sets the minimum log size for a snapshot, in bytes. The default is 1 MiB.
     pub fn snapshot_after(self, bytes: usize) -> Self {
         Registrar { snapshot_after: bytes, ..self }
+    }
+
+    /// Publishes each committed version of the directory to `directory`, before its operation is confirmed.
+    pub fn publish_directory(self, directory: SharedDirectory) -> Self {
+        Registrar { directory, ..self }
     }
 
     /// A handle to the leader lease, which any thread can read.

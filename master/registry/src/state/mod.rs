@@ -28,6 +28,7 @@ use mesos_api::internal::registry::{
 };
 use mesos_api::store::Version;
 use mesos_api::v1::{AgentId, AgentInfo, DrainInfo, FrameworkId, TimeInfo};
+use mesos_auth::directory::{Directory, StalePatch};
 pub(crate) use operation::Batch;
 pub use operation::{
     Drain, MachineRename, Machines, Marked, Operation, Prune, Quotas, RegistryOperation, Weights,
@@ -49,6 +50,9 @@ pub const STORE: &str = "STORE";
 
 /// The master capability required while a restore is pending.
 pub const RESTORE: &str = "RESTORE";
+
+/// The master capability required by a cluster from `mesos init`.
+pub const DIRECTORY: &str = "DIRECTORY";
 
 /// Why the registry rejected an operation. The registry is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -102,6 +106,9 @@ pub enum Refused {
     /// The framework ID belongs to another principal.
     #[error("Changing framework's principal is not allowed.")]
     OtherOwner,
+    /// The directory has another version.
+    #[error(transparent)]
+    Directory(#[from] StalePatch),
     /// An invalid quota, weight, maintenance schedule or machine.
     #[error("{0}")]
     Invalid(String),
@@ -150,6 +157,7 @@ pub struct Registry {
     pub(super) machines: OrdMap<MachineKey, Arc<Machine>>,
     pub(super) store: store::Store,
     pub(super) owners: OrdMap<FrameworkId, FrameworkOwner>,
+    pub(crate) directory: Arc<Directory>,
     pending_restore: Option<Arc<PendingRestore>>,
     /// Everything else: master, quotas, weights, maintenance schedule, and fields that this master does not
     /// use.
@@ -283,6 +291,11 @@ impl Registry {
                 self.forget_removed(id);
                 Ok(())
             }
+            RegistryOperation::PatchDirectory(patch) => {
+                Arc::make_mut(&mut self.directory).apply(patch)?;
+                self.require(DIRECTORY, true);
+                Ok(())
+            }
             RegistryOperation::AddOwner(owner) => self.add_owner(owner),
             RegistryOperation::RemoveOwner(id) => {
                 self.owners.remove(id);
@@ -352,7 +365,8 @@ impl Registry {
         let gone: usize = self.gone.iter().map(|(id, at)| id.encoded_len() + at.encoded_len()).sum();
         let machines: usize = self.machines.values().map(|machine| machine.encoded_len()).sum();
         let owners: usize = self.owners.values().map(|owner| owner.encoded_len()).sum();
-        self.rest.encoded_len() + admitted + unreachable + gone + machines + owners + self.store_size()
+        let rest = self.rest.encoded_len() + self.directory.encoded_len();
+        rest + admitted + unreachable + gone + machines + owners + self.store_size()
     }
 
     /// Builds a registry from Apache's `Registry` message (`src/master/registry.proto`).
@@ -379,6 +393,7 @@ impl Registry {
             n_ordered,
             store: OrdMap::new(),
             owners: OrdMap::new(),
+            directory: Arc::default(),
             pending_restore: None,
             machines: machines.into_iter().map(|it| (MachineKey::of(&it.info.id), Arc::new(it))).collect(),
             rest: Arc::new(proto),

@@ -5,6 +5,7 @@ use mesos_api::v1::quota::QuotaConfig;
 use mesos_api::v1::{
     AgentId, AgentInfo, DrainConfig, FrameworkId, MachineId, MasterInfo, TimeInfo, WeightInfo,
 };
+use mesos_auth::directory::Patch;
 
 use super::owners::FrameworkOwner;
 use super::store::StoreChange;
@@ -26,7 +27,7 @@ pub struct Operation {
     /// `None` only if a newer master wrote an operation that this version does not know.
     #[prost(
         oneof = "RegistryOperation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
     )]
     pub kind: Option<RegistryOperation>,
 }
@@ -108,6 +109,9 @@ pub enum RegistryOperation {
     /// Deletes an agent from [`Registry::removed`](super::Registry::removed). Idempotent.
     #[prost(message, tag = "24")]
     ForgetRemoved(AgentId),
+    /// Changes accounts, teams, nodes or secrets. Rejected if the directory has another version.
+    #[prost(message, tag = "25")]
+    PatchDirectory(Box<Patch>),
 }
 
 /// The argument of [`RegistryOperation::RenameMachine`].

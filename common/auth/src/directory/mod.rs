@@ -1,0 +1,153 @@
+//! The directory of a cluster that `mesos init` created: its accounts, teams, nodes, tokens and secrets.
+//!
+//! The directory is part of the registry, so its protobuf tags must never change. The leader validates an edit
+//! against its own copy and replicates the result as a [`Patch`], so replicas need not agree on validation rules.
+
+pub mod accounts;
+pub mod nodes;
+pub mod secrets;
+pub mod teams;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::RwLock;
+
+/// One version of the directory.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Directory {
+    /// The number of patches applied so far.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// Accounts by name.
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub accounts: BTreeMap<String, accounts::AccountRecord>,
+    /// The accounts' tokens and login sessions, by ID.
+    #[prost(btree_map = "string, message", tag = "3")]
+    pub tokens: BTreeMap<String, accounts::TokenRecord>,
+    /// Teams by name, which is also their top-level role.
+    #[prost(btree_map = "string, message", tag = "4")]
+    pub teams: BTreeMap<String, teams::Team>,
+    /// Masters and agents, by the common name of their certificates.
+    #[prost(btree_map = "string, message", tag = "5")]
+    pub nodes: BTreeMap<String, nodes::NodeRecord>,
+    /// Join tokens by ID.
+    #[prost(btree_map = "string, message", tag = "6")]
+    pub join_tokens: BTreeMap<String, nodes::JoinTokenRecord>,
+    /// Encrypted secrets, by `TEAM/NAME`.
+    #[prost(btree_map = "string, message", tag = "7")]
+    pub secrets: BTreeMap<String, secrets::SecretRecord>,
+}
+
+/// The difference between two consecutive versions of the directory.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Patch {
+    /// The version that the patch applies to.
+    #[prost(uint64, tag = "1")]
+    base: u64,
+    /// The new and changed records.
+    #[prost(message, required, tag = "2")]
+    put: Directory,
+    /// The keys to remove, with empty records.
+    #[prost(message, required, tag = "3")]
+    remove: Directory,
+}
+
+/// The directory has changed since the patch was computed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the directory was changed concurrently; retry")]
+pub struct StalePatch;
+
+impl Directory {
+    /// Returns the patch that turns this directory into `new`, or `None` if they have the same records.
+    pub fn diff(&self, new: &Directory) -> Option<Patch> {
+        let (mut put, mut remove) = (Directory::default(), Directory::default());
+        (put.accounts, remove.accounts) = diff(&self.accounts, &new.accounts);
+        (put.tokens, remove.tokens) = diff(&self.tokens, &new.tokens);
+        (put.teams, remove.teams) = diff(&self.teams, &new.teams);
+        (put.nodes, remove.nodes) = diff(&self.nodes, &new.nodes);
+        (put.join_tokens, remove.join_tokens) = diff(&self.join_tokens, &new.join_tokens);
+        (put.secrets, remove.secrets) = diff(&self.secrets, &new.secrets);
+        let empty = Directory::default();
+        (put != empty || remove != empty).then_some(Patch { base: self.version, put, remove })
+    }
+
+    /// Applies a patch and increments the version.
+    ///
+    /// # Errors
+    ///
+    /// Fails, and changes nothing, if the patch was computed for another version.
+    pub fn apply(&mut self, Patch { base, put, remove }: &Patch) -> Result<(), StalePatch> {
+        if *base != self.version {
+            return Err(StalePatch);
+        }
+        self.version += 1;
+        patch(&mut self.accounts, &put.accounts, &remove.accounts);
+        patch(&mut self.tokens, &put.tokens, &remove.tokens);
+        patch(&mut self.teams, &put.teams, &remove.teams);
+        patch(&mut self.nodes, &put.nodes, &remove.nodes);
+        patch(&mut self.join_tokens, &put.join_tokens, &remove.join_tokens);
+        patch(&mut self.secrets, &put.secrets, &remove.secrets);
+        Ok(())
+    }
+}
+
+type Table<R> = BTreeMap<String, R>;
+
+/// Returns the records to put and the keys to remove.
+fn diff<R: Clone + Default + PartialEq>(old: &Table<R>, new: &Table<R>) -> (Table<R>, Table<R>) {
+    let put = new.iter().filter(|(key, record)| old.get(*key) != Some(*record));
+    let remove = old.keys().filter(|key| !new.contains_key(*key));
+    (
+        put.map(|(key, record)| (key.clone(), record.clone())).collect(),
+        remove.map(|key| (key.clone(), R::default())).collect(),
+    )
+}
+
+fn patch<R: Clone>(table: &mut Table<R>, put: &Table<R>, remove: &Table<R>) {
+    table.retain(|key, _| !remove.contains_key(key));
+    table.extend(put.clone());
+}
+
+/// A master's latest committed directory, readable from any thread. Its registrar updates it, on standbys too.
+/// It is empty until the registry is open.
+#[derive(Clone, Default)]
+pub struct SharedDirectory(Arc<RwLock<Arc<Directory>>>);
+
+impl SharedDirectory {
+    /// Returns the current version.
+    pub fn get(&self) -> Arc<Directory> {
+        self.0.read().clone()
+    }
+
+    /// Publishes a committed version.
+    pub fn set(&self, directory: Arc<Directory>) {
+        *self.0.write() = directory;
+    }
+}
+
+impl std::fmt::Debug for SharedDirectory {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SharedDirectory").field("version", &self.get().version).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_teams(names: &[&str]) -> Directory {
+        let teams = names.iter().map(|name| ((*name).to_owned(), teams::Team::default())).collect();
+        Directory { teams, ..Directory::default() }
+    }
+
+    #[test]
+    fn a_patch_applies_exactly_once() {
+        let (mut directory, new) = (with_teams(&["eng", "ops"]), with_teams(&["ml", "ops"]));
+        let patch = directory.diff(&new).unwrap();
+        assert_eq!(patch.put, with_teams(&["ml"]));
+        assert_eq!(directory.apply(&patch), Ok(()));
+        assert_eq!(directory.diff(&new), None);
+        assert_eq!(directory.apply(&patch), Err(StalePatch));
+    }
+}
