@@ -11,6 +11,7 @@ mod jobs;
 mod kill;
 mod limits;
 mod machines;
+mod managed;
 mod masters;
 mod operators;
 mod overload;

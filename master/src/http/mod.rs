@@ -6,6 +6,7 @@ pub(crate) mod page;
 mod reader;
 mod redirect;
 mod scheduler;
+mod security;
 mod store;
 pub(crate) mod subscribers;
 pub(crate) mod views;

@@ -1,0 +1,1 @@
+//! The endpoints of a managed cluster, which read and change its directory.

@@ -1,0 +1,1 @@
+//! Clusters created by `mesos init`.
