@@ -156,6 +156,10 @@ impl HttpFlags {
                 "--acls is set but principals are not authenticated: set the --authenticate_… flags"
             );
         }
+        let acls = match &self.managed {
+            Some(managed) => Some(acls.unwrap_or(Acls::OPEN).with_teams(managed.directory.clone())),
+            None => acls,
+        };
         let disabled = text("firewall_rules", self.firewall_rules.as_deref(), |rules| {
             gate::disabled(rules, daemon.delegate)
         })?;

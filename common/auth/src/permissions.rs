@@ -1,28 +1,30 @@
 //! The permissions of one client.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use libprocess::http::{Principal, Request, Response, StatusCode};
 use libprocess::quoted;
 use serde_json::json;
 
 use crate::acls::Scope;
+use crate::directory::Directory;
+use crate::directory::teams::Level;
 use crate::{Acls, Action, token};
 
 /// A client's permissions: its principal and the ACLs to evaluate. Without ACLs, every client except an
-/// executor is authorized for everything.
+/// executor is authorized for everything. In a managed cluster, every decision uses the current directory.
 #[derive(Clone, Debug, Default)]
 pub struct Permissions {
     acls: Option<Arc<Acls>>,
     principal: Option<Principal>,
-    /// Computed lazily.
-    limited: OnceLock<bool>,
+    /// See [`pinned`](Self::pinned).
+    pinned: Option<Arc<Acls>>,
 }
 
 impl Permissions {
     /// Creates the permissions of `principal`, which is `None` for an anonymous client.
     pub fn new(acls: Option<Arc<Acls>>, principal: Option<Principal>) -> Permissions {
-        Permissions { acls, principal, limited: OnceLock::new() }
+        Permissions { acls, principal, pinned: None }
     }
 
     /// Creates the permissions of the principal `name`, with no claims.
@@ -48,62 +50,97 @@ impl Permissions {
         self.executor().map(|it| it.claims.get(token::CONTAINER).map_or("", String::as_str))
     }
 
+    /// Returns a copy whose ACL entries no longer follow the directory. Use it to compute a result that is cached
+    /// under its [`scope`](Self::scope), so that the key and the result cannot disagree.
+    pub fn pinned(&self) -> Permissions {
+        let pinned = self.pinned.clone().or_else(|| self.acls.as_ref()?.compiled_for(self.name()));
+        Permissions { pinned, ..self.clone() }
+    }
+
+    /// Evaluates the ACLs that apply to the client.
+    fn evaluate<T>(&self, evaluate: impl FnOnce(&Acls) -> T) -> T {
+        match self.pinned.as_deref().or(self.acls.as_deref()) {
+            Some(acls) => evaluate(acls.compiled_for(self.name()).as_deref().unwrap_or(acls)),
+            None => evaluate(&Acls::OPEN),
+        }
+    }
+
+    /// Returns the current directory, or `None` if the cluster is not managed.
+    pub fn directory(&self) -> Option<Arc<Directory>> {
+        self.acls.as_ref()?.directory()
+    }
+
     /// Returns true if some request of this client might be denied.
     pub fn are_limited(&self) -> bool {
-        let forbid = |acls: &Arc<Acls>| !acls.allow_all(self.name());
-        *self.limited.get_or_init(|| self.executor().is_some() || self.acls.as_ref().is_some_and(forbid))
+        self.executor().is_some() || !self.evaluate(|acls| acls.allow_all(self.name()))
     }
 
     /// Returns the ACL entries that apply to the client. Clients with the same permissions have equal scopes.
     pub fn scope(&self) -> Scope {
-        match &self.acls {
-            _ if self.executor().is_some() => Scope::nothing(),
-            Some(acls) if self.are_limited() => acls.scope(self.name()),
-            _ => Scope::default(),
+        if self.executor().is_some() {
+            return Scope::nothing();
         }
+        self.evaluate(
+            |acls| if acls.allow_all(self.name()) { Scope::default() } else { acls.scope(self.name()) },
+        )
     }
 
     /// Returns the ACL names of the actions that the client may perform on at least one object.
     pub fn actions(&self) -> Vec<&'static str> {
-        let is_executor = self.principal.as_ref().is_some_and(|principal| principal.name.is_none());
-        match &self.acls {
-            Some(_) if is_executor => Vec::new(),
-            acls => acls.as_deref().unwrap_or(&Acls::OPEN).actions(self.name()),
+        if self.executor().is_some() {
+            return Vec::new();
         }
+        self.evaluate(|acls| acls.actions(self.name()))
     }
 
     /// Returns true if the client may perform `action` on `object`: a role, user or principal.
     pub fn allow(&self, action: Action, object: Option<&str>) -> bool {
-        // An agent runs a task with an empty user name as its own user, which is usually root.
-        let object = if action == Action::RunTask && object == Some("") { Some("root") } else { object };
-        let lists_allow = |acls: &Arc<Acls>| acls.allow(action, self.name(), object);
-        self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
+        self.allow_owned(action, object, None)
     }
 
-    /// Returns true if the client may see every task, change every service, destroy every volume and mark agents
+    /// Like [`allow`](Self::allow), for a task, framework, sandbox or volume. ACL files match its `object`, which is
+    /// a user or principal. Teams match its `role`.
+    pub fn allow_owned(&self, action: Action, object: Option<&str>, role: Option<&str>) -> bool {
+        // An agent runs a task with an empty user name as its own user, which is usually root.
+        let object = if action == Action::RunTask && object == Some("") { Some("root") } else { object };
+        self.executor().is_none() && self.evaluate(|acls| acls.allow_owned(action, self.name(), object, role))
+    }
+
+    /// Returns true if the client is a cluster admin. In a managed cluster, those are the admin accounts and the
+    /// masters.
+    ///
+    /// Elsewhere, an admin may see every task, change every service, destroy every volume and mark agents
     /// gone. Backups and restores imply all of these. They have no ACL of their own, because a permissive ACL file
     /// that does not mention it would grant it to every tenant.
     pub fn is_administrator(&self) -> bool {
+        if let Some(directory) = self.directory() {
+            return self.name().is_some_and(|name| directory.is_cluster_admin(name));
+        }
         let implied = [Action::ViewTask, Action::DestroyVolume, Action::MarkGone];
         implied.into_iter().all(|action| self.allow_all(action))
             && self.allow(Action::DeployService, Some("/"))
     }
 
+    /// Returns true if the client has at least `level` in `team`, or is a cluster admin.
+    pub fn has_level(&self, team: &str, level: Level) -> bool {
+        let own = self.directory().and_then(|directory| directory.level(self.name()?, team));
+        own >= Some(level) || self.is_administrator()
+    }
+
     /// Returns true if the client may perform `action` on every object.
     pub(crate) fn allow_all(&self, action: Action) -> bool {
-        let lists_allow = |acls: &Arc<Acls>| acls.allow_every(action, self.name());
-        self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
+        self.executor().is_none() && self.evaluate(|acls| acls.allow_every(action, self.name()))
     }
 
     /// Returns true if the client may perform `action` on at least one object. For requests whose object is
     /// not known yet.
     pub fn allow_some(&self, action: Action) -> bool {
-        let lists_allow = |acls: &Arc<Acls>| acls.allow_some(action, self.name());
-        self.executor().is_none() && self.acls.as_ref().is_none_or(lists_allow)
+        self.executor().is_none() && self.evaluate(|acls| acls.allow_some(action, self.name()))
     }
 
     /// Serves `/authorized?action=update_quotas&object=dev`, which reports whether the request would be
     /// authorized. Without `action`, lists the actions that the client may perform on at least one object.
+    /// `role` names the role that owns the object.
     pub fn answer(&self, request: &Request) -> Response {
         let Some(name) = request.query.get("action") else {
             let all = json!({ "principal": self.name(), "actions": self.actions() });
@@ -117,7 +154,7 @@ impl Permissions {
             return Response::text(StatusCode::BAD_REQUEST, why);
         };
         let object = request.query.get("object").map(String::as_str);
-        let allowed = self.allow(action, object);
+        let allowed = self.allow_owned(action, object, request.query.get("role").map(String::as_str));
         let told =
             json!({ "principal": self.name(), "action": name, "object": object, "authorized": allowed });
         request.json(told.to_string())

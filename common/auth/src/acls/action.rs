@@ -143,6 +143,11 @@ impl Action {
         LISTS.iter().map(|(action, ..)| *action)
     }
 
+    pub(super) fn kind(self) -> ObjectKind {
+        // The macro lists the actions in the order of their discriminants.
+        LISTS[self as usize].3
+    }
+
     /// Returns the name of the action's ACL, such as `drain_agents`.
     pub fn name(self) -> &'static str {
         LISTS.iter().find(|(action, ..)| *action == self).map_or("", |(_, name, ..)| name)

@@ -5,16 +5,20 @@
 //! matches, `permissive` decides.
 
 mod action;
+mod teams;
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use mesos_api::parts::Extensions;
 use serde_json::{Map, Value};
 
 pub use self::action::Action;
 use self::action::{LISTS, ObjectKind};
+use self::teams::TeamAcls;
+use crate::directory::{Directory, SharedDirectory};
 use crate::extend::Authorizer;
 
 /// The paths that `get_endpoints` can name.
@@ -33,12 +37,28 @@ enum Entity {
     Some(Vec<String>),
     Any,
     None,
+    /// Every object in one of the team's roles. Files cannot express this or the next variant.
+    OwnedBy {
+        team: String,
+    },
+    /// The team's Unix users, unless the request names a role outside the team.
+    UsersOf {
+        team: String,
+        users: Vec<String>,
+    },
 }
 
 impl Entity {
     /// Returns true if this entity matches `to`, where `None` means any object or an anonymous client.
-    fn applies(&self, to: Option<&str>, kind: ObjectKind) -> bool {
+    /// `role` is the role that owns the object, if known.
+    fn applies(&self, to: Option<&str>, role: Option<&str>, kind: ObjectKind) -> bool {
+        let owner = || role?.split('/').next();
         match (self, to) {
+            (Entity::OwnedBy { team }, _) => owner() == Some(team.as_str()),
+            (Entity::UsersOf { team, users }, _) => {
+                owner().is_none_or(|owner| owner == team)
+                    && users.iter().any(|user| Some(user.as_str()) == to)
+            }
             (Entity::Any | Entity::None, _) => true,
             (Entity::Some(_), None) => false,
             (Entity::Some(names), Some(to)) if kind == ObjectKind::Groups => names.iter().any(|group| {
@@ -76,12 +96,14 @@ pub enum InvalidAcls {
 /// The ACL entries that apply to one client. Usable as a cache key: clients with equal scopes may share a
 /// response.
 ///
-/// Without custom authorizers there is at most one scope per principal named in the ACLs, plus one for all
+/// Without custom authorizers there is at most one scope per principal named in the ACLs or a team, plus one for all
 /// other clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scope {
     /// The client is denied everything, regardless of the ACLs.
     nothing: bool,
+    /// Requests that match no entry are denied.
+    restrictive: bool,
     /// The client's principal, set only if custom authorizers are installed.
     client: Option<String>,
     lists: Vec<(Action, Vec<(Entity, bool)>)>,
@@ -102,11 +124,29 @@ pub struct Acls {
     permissive: bool,
     /// The `(principals, objects)` entries of each action, in evaluation order.
     lists: BTreeMap<Action, Vec<(Entity, Entity)>>,
+    /// Set in a managed cluster. [`Permissions`](crate::Permissions) then appends the teams' entries to `lists`.
+    teams: Option<Arc<TeamAcls>>,
 }
 
 impl Acls {
     /// Allows every request.
-    pub(crate) const OPEN: Acls = Acls { own: Extensions::NONE, permissive: true, lists: BTreeMap::new() };
+    pub(crate) const OPEN: Acls =
+        Acls { own: Extensions::NONE, permissive: true, lists: BTreeMap::new(), teams: None };
+
+    /// Adds the entries that the teams in `directory` grant, and denies whatever matches no entry.
+    pub fn with_teams(self, directory: SharedDirectory) -> Acls {
+        Acls { permissive: false, teams: Some(Arc::new(TeamAcls::new(directory))), ..self }
+    }
+
+    /// Returns the current directory of a managed cluster.
+    pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
+        self.teams.as_ref().map(|teams| teams.directory.get())
+    }
+
+    /// In a managed cluster, returns these ACLs together with the entries that `principal` has right now.
+    pub(crate) fn compiled_for(&self, principal: Option<&str>) -> Option<Arc<Acls>> {
+        Some(self.teams.as_ref()?.of(principal?, self))
+    }
 
     /// Installs custom authorizers, which are consulted before the ACLs.
     pub(crate) fn with_authorizers(self, own: Extensions<dyn Authorizer>) -> Acls {
@@ -148,6 +188,17 @@ impl Acls {
     /// Returns true if `principal` may perform `action` on `object`. A `None` principal is an anonymous
     /// client; a `None` object means any object.
     pub fn allow(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
+        self.allow_owned(action, principal, object, None)
+    }
+
+    /// Like [`allow`](Self::allow), for an object that belongs to `role`.
+    pub(crate) fn allow_owned(
+        &self,
+        action: Action,
+        principal: Option<&str>,
+        object: Option<&str>,
+        role: Option<&str>,
+    ) -> bool {
         for answer in self.own.ask(|own| own.allows(principal, action, object)) {
             match answer {
                 Some(None) => {}
@@ -155,8 +206,9 @@ impl Acls {
                 None => return false,
             }
         }
-        let kind = LISTS.iter().find(|(of, ..)| *of == action).map_or(ObjectKind::Names, |(.., kind)| *kind);
-        let applying = self.entries_for(action, principal).find(|(objects, _)| objects.applies(object, kind));
+        let kind = action.kind();
+        let applying =
+            self.entries_for(action, principal).find(|(objects, _)| objects.applies(object, role, kind));
         let by_default = || self.permissive && !self.run_tasks_forbids(action, principal, object);
         applying.map_or_else(by_default, |(_, allowed)| allowed)
     }
@@ -184,7 +236,7 @@ impl Acls {
         let mut entries = self.entries_for(RunTask, principal);
         controls_process
             && entries
-                .find(|(users, _)| users.applies(Some(user), ObjectKind::Names))
+                .find(|(users, _)| users.applies(Some(user), None, ObjectKind::Names))
                 .is_some_and(|(_, allowed)| !allowed)
     }
 
@@ -192,7 +244,7 @@ impl Acls {
     fn entries_for(&self, action: Action, principal: Option<&str>) -> impl Iterator<Item = (&Entity, bool)> {
         let entries = self.lists.get(&action).into_iter().flatten();
         entries
-            .filter(move |(principals, _)| principals.applies(principal, ObjectKind::Names))
+            .filter(move |(principals, _)| principals.applies(principal, None, ObjectKind::Names))
             .map(|(principals, objects)| (objects, *principals != Entity::None && *objects != Entity::None))
     }
 
@@ -204,7 +256,7 @@ impl Acls {
         // The first match decides, so an earlier entry may allow everything that an exception denies.
         let is_overridden = |objects: &Entity| match objects {
             Entity::Some(names) => names.iter().all(|name| self.allow(action, principal, Some(name))),
-            Entity::Any | Entity::None => false,
+            _ => false,
         };
         exceptions.all(|(objects, allowed)| allowed || is_overridden(objects))
             && self.allow(action, principal, None)
@@ -230,7 +282,12 @@ impl Acls {
             (*action, entries.map(|(objects, allowed)| (objects.clone(), allowed)).collect())
         };
         let client = principal.filter(|_| !self.own.is_empty()).map(str::to_owned);
-        Scope { nothing: false, client, lists: self.lists.keys().map(about).collect() }
+        Scope {
+            nothing: false,
+            restrictive: !self.permissive,
+            client,
+            lists: self.lists.keys().map(about).collect(),
+        }
     }
 }
 
@@ -329,8 +386,6 @@ fn parse_entity(value: &Value) -> Result<Entity, AclEntryError> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     /// Allows everyone to view public objects, and abstains on frameworks.

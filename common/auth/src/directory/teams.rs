@@ -2,10 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use super::Directory;
+use super::nodes::NodeRole;
+
+/// The principals of the built-in schedulers. No account or team may have these names.
+pub const SCHEDULERS: [&str; 2] = ["services", "jobs"];
 
 /// What an account may do in a team. Each level includes the levels below it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, prost::Enumeration)]
+#[cfg_attr(feature = "server", derive(clap::ValueEnum))]
+#[serde(rename_all = "lowercase")]
 #[repr(i32)]
 pub enum Level {
     /// Sees the team's workloads.
@@ -14,6 +22,16 @@ pub enum Level {
     Member = 1,
     /// Also manages the team's members.
     Admin = 2,
+}
+
+impl std::fmt::Display for Level {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Level::Viewer => "viewer",
+            Level::Member => "member",
+            Level::Admin => "admin",
+        })
+    }
 }
 
 /// A team. It owns everything in its role and the roles below it.
@@ -30,7 +48,31 @@ pub struct Team {
     pub privileges: Vec<String>,
 }
 
+/// A team as `GET /teams` lists it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TeamRow {
+    /// Also the team's top-level role.
+    pub name: String,
+    /// The client's own level. `None` for a cluster admin who is not in the team.
+    pub level: Option<Level>,
+    /// The level of each account in the team.
+    pub members: BTreeMap<String, Level>,
+    /// See [`Team::users`].
+    pub users: Vec<String>,
+    /// See [`Team::privileges`].
+    pub privileges: Vec<String>,
+}
+
 impl Directory {
+    /// Returns true if `principal` is an admin account, or a master that has not been removed.
+    pub fn is_cluster_admin(&self, principal: &str) -> bool {
+        match NodeRole::of(principal) {
+            Some(NodeRole::Master) => !self.nodes.get(principal).is_some_and(|node| node.revoked),
+            Some(NodeRole::Agent) => false,
+            None => self.accounts.get(principal).is_some_and(|account| account.admin),
+        }
+    }
+
     /// Returns the name and record of the team that owns `role`: `eng` owns `eng` and `eng/ml`.
     pub fn team_of_role(&self, role: &str) -> Option<(&String, &Team)> {
         self.teams.get_key_value(role.split('/').next()?)
