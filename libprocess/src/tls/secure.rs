@@ -25,7 +25,8 @@ use crate::upid::Address;
 
 /// Interval for polling the certificate files.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// A warning is logged daily once the certificate expires within this many seconds.
+/// A warning is logged daily once the certificate expires within this many seconds, and is in the last quarter of
+/// its lifetime.
 const EXPIRES_SOON: i64 = 30 * 24 * 3600;
 const REPORT_EVERY: u32 = 24 * 3600 / RELOAD_INTERVAL.as_secs() as u32;
 /// Timeout for an outgoing handshake. A plaintext peer may just wait for the rest of an HTTP request.
@@ -202,12 +203,13 @@ impl TlsContext {
     #[expect(clippy::disallowed_methods, reason = "certificates expire by wall-clock time")]
     fn report_expiry(&self) {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let expires_at = self.loaded.read().own.as_ref().map_or(i64::MAX, |own| own.expires_at);
+        let (valid_from, expires_at) =
+            self.loaded.read().own.as_ref().map_or((0, i64::MAX), |own| (own.valid_from, own.expires_at));
         let left = expires_at.saturating_sub_unsigned(now.as_secs());
         let certificate = self.settings.certificate.display();
         if left <= 0 {
             tracing::error!(%certificate, "the certificate of this node has expired; peers will reject it");
-        } else if left < EXPIRES_SOON {
+        } else if left < EXPIRES_SOON.min((expires_at - valid_from) / 4) {
             tracing::warn!(%certificate, days = left / 86_400, "the certificate of this node expires soon");
         }
     }

@@ -49,6 +49,8 @@ pub(crate) struct CertificateSubject {
     addresses: Vec<IpAddr>,
     /// The `notAfter` time, in seconds since the Unix epoch.
     pub(super) expires_at: i64,
+    /// The `notBefore` time, in seconds since the Unix epoch.
+    pub(super) valid_from: i64,
 }
 
 impl CertificateSubject {
@@ -59,6 +61,7 @@ impl CertificateSubject {
         let common_name = common_name.and_then(|name| name.as_str().ok()).filter(|name| !name.is_empty());
         let mut owner = CertificateSubject {
             expires_at: certificate.validity().not_after.timestamp(),
+            valid_from: certificate.validity().not_before.timestamp(),
             ..CertificateSubject::default()
         };
         let names = certificate.subject_alternative_name().ok()?;
