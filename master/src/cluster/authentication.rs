@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use libprocess::{Upid, quoted};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentInfo, FrameworkInfo};
+use mesos_auth::directory::nodes::NodeRole;
 use mesos_auth::{Action, Permissions};
 
 use crate::cluster::Cluster;
@@ -81,8 +82,10 @@ impl Cluster {
         let principal = self.authenticated.0.get(pid).map(String::as_str);
         let permissions = Permissions::named(self.config.acls.clone(), principal);
         let reserved = Resources::try_from(&info.resources).unwrap_or_default().reservations();
+        // A node may reserve its own resources. `reserve_resources` would let it reserve other agents' too.
+        let has_joined = permissions.directory().is_some() && principal.and_then(NodeRole::of).is_some();
         let allowed = permissions.allow(Action::RegisterAgent, None)
-            && reserved.keys().all(|role| permissions.allow(Action::Reserve, Some(role)));
+            && (has_joined || reserved.keys().all(|role| permissions.allow(Action::Reserve, Some(role))));
         if !allowed {
             let principal = quoted(principal.unwrap_or_default()).to_string();
             tracing::warn!(agent = %quoted(pid), principal, "ignoring an agent that is not authorized to register: it needs `register_agents`, and `reserve_resources` for the roles in its --resources");

@@ -6,6 +6,7 @@ use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{
     AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskId, TaskInfo, container_info,
 };
+use mesos_auth::directory::teams::SCHEDULERS;
 use mesos_auth::{Action, Permissions};
 
 use crate::cluster::capabilities::FrameworkCapabilities;
@@ -44,14 +45,23 @@ const ROOT: &str = "root";
 const SERVICES: &str = "services";
 
 impl Cluster {
-    fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
+    pub(super) fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
         Permissions::named(self.config.acls.clone(), info.principal.as_deref())
     }
 
     /// Authorizes a framework to subscribe with its roles.
     pub(crate) fn authorize_roles(&self, info: &FrameworkInfo) -> Result<(), AuthorizationError> {
         let permissions = self.permissions_of(info);
-        let roles = roles_of(info, FrameworkCapabilities::of(&info.capabilities));
+        let mut roles = roles_of(info, FrameworkCapabilities::of(&info.capabilities));
+        // Someone who has left a team must not control its tasks by resubscribing in another team's role.
+        if permissions.directory().is_some()
+            && !permissions.allow(Action::RegisterFramework, None)
+            && let Some(framework) = info.id.as_ref().and_then(|id| self.frameworks.get(id))
+        {
+            roles.extend(framework.roles_in_use().into_iter().map(str::to_owned));
+            roles.sort();
+            roles.dedup();
+        }
         let allowed = match &*roles {
             [] => permissions.allow(Action::RegisterFramework, None),
             roles => roles.iter().all(|role| permissions.allow(Action::RegisterFramework, Some(role))),
@@ -163,9 +173,23 @@ impl Cluster {
                 // An unknown framework is rejected later, with a specific error.
                 let principal = self.frameworks.get(id).and_then(|it| it.info.principal.as_deref());
                 permissions.allow(Action::Teardown, principal)
+                    || self.frameworks.get(id).is_some_and(|it| may_tear_down_as_member(permissions, it))
             }
         }
     }
+}
+
+/// Returns true if the client is a member of every team that the framework serves. The built-in schedulers serve
+/// the whole cluster, even while only one team uses them.
+fn may_tear_down_as_member(permissions: &Permissions, framework: &Framework) -> bool {
+    let (principal, subscribed) = (framework.info.principal(), framework.roles());
+    let mut roles = framework.roles_in_use();
+    roles.extend(subscribed.iter().map(String::as_str));
+    !SCHEDULERS.contains(&principal)
+        && !roles.is_empty()
+        && roles.into_iter().all(|role| {
+            permissions.allow_owned(Action::Teardown, framework.info.principal.as_deref(), Some(role))
+        })
 }
 
 /// Checks that an authenticated operator creates reservations and volumes only under its own principal.
@@ -205,7 +229,8 @@ fn may_convert(
     let all = |resources: &[Resource], action, object: &dyn Fn(&Entry) -> Option<String>| {
         // Invalid resources are rejected later, with a specific error.
         let mut entries = resources.iter().filter_map(read);
-        entries.all(|entry| permissions.allow(action, object(&entry).as_deref()))
+        entries
+            .all(|entry| permissions.allow_owned(action, object(&entry).as_deref(), entry.reservation_role()))
     };
     // The resized volume is copied from the request, so it must name the actual creator.
     let may_resize = |volume: &Resource| {
@@ -214,7 +239,7 @@ fn may_convert(
         // volume.
         let is_permitted = |it: Entry| {
             creator(&it).as_deref() != Some(SERVICES)
-                || permissions.allow(Action::DestroyVolume, Some(SERVICES))
+                || permissions.allow_owned(Action::DestroyVolume, Some(SERVICES), it.reservation_role())
         };
         read(volume).is_none_or(is_true)
             && read(volume).is_none_or(is_permitted)

@@ -5,12 +5,12 @@
 
 mod events;
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use events::{event_of, of, sees};
+use events::{event_of, of, visible};
 use libprocess::http::{Response, StatusCode};
 use libprocess::{Context, Deferred, Id, Pid, Process, Time};
 use mesos_api::v1::master::event::Type;
@@ -19,7 +19,7 @@ use mesos_http::{EventStream, Media};
 use mesos_registry::AgentAdminState;
 
 use super::operator::state;
-use super::views::{Snapshot, limited_agent};
+use super::views::Snapshot;
 use crate::actor::Master;
 use crate::cluster::ClusterChange;
 
@@ -69,7 +69,7 @@ struct Subscriber {
 impl Subscriber {
     /// Whether this subscriber can share a snapshot encoded for `media` and `permissions`.
     fn shares(&self, media: Media, permissions: &Permissions) -> bool {
-        self.media == media && (!permissions.are_limited() || self.permissions.name() == permissions.name())
+        self.media == media && self.permissions.name() == permissions.name()
     }
 
     fn waits(&self) -> bool {
@@ -160,11 +160,24 @@ impl Subscribers {
         });
         if self.all.len() > self.max {
             tracing::info!(max = self.max, "too many event subscribers; disconnecting the oldest");
-            self.all.pop_front();
+            self.evict();
         }
         self.count();
         self.encode_snapshot(ctx);
         response
+    }
+
+    /// Disconnects the oldest subscriber of the principal that has the most, so that one tenant cannot displace
+    /// the others.
+    fn evict(&mut self) {
+        let mut counts: BTreeMap<_, usize> = BTreeMap::new();
+        for subscriber in &self.all {
+            *counts.entry(subscriber.permissions.name()).or_default() += 1;
+        }
+        let most = counts.values().max();
+        if let Some(at) = self.all.iter().position(|it| counts.get(&it.permissions.name()) == most) {
+            self.all.remove(at);
+        }
     }
 
     /// Encodes the snapshot for all waiting subscribers.
@@ -233,17 +246,15 @@ impl Subscribers {
         let Some(event) = event_of(change, admin_state) else { return };
         let mut encoded: [Option<Bytes>; 2] = [None, None];
         let mut slow = Vec::new();
-        for subscriber in self.all.iter_mut().filter(|it| sees(&it.permissions, change, user)) {
+        for subscriber in &mut self.all {
             let media = subscriber.media;
-            let record = match change {
-                ClusterChange::AgentAdded(agent) if subscriber.permissions.are_limited() => {
-                    let seen = Arc::new(limited_agent(agent, &subscriber.permissions));
-                    let Some(event) = event_of(&ClusterChange::AgentAdded(seen), admin_state) else {
-                        continue;
-                    };
+            let record = match visible(&subscriber.permissions, change, user) {
+                None => continue,
+                Some(Cow::Owned(part)) => {
+                    let Some(event) = event_of(&part, admin_state) else { continue };
                     EventStream::record(media, &event)
                 }
-                _ => encoded[usize::from(media == Media::Json)]
+                Some(Cow::Borrowed(_)) => encoded[usize::from(media == Media::Json)]
                     .get_or_insert_with(|| EventStream::record(media, &event))
                     .clone(),
             };

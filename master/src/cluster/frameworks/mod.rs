@@ -4,7 +4,7 @@ mod owners;
 pub(crate) mod stored;
 mod subscribe;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
@@ -162,6 +162,17 @@ impl Framework {
 
     pub(crate) fn roles(&self) -> Vec<String> {
         roles_of(&self.info, self.capabilities)
+    }
+
+    /// Returns the roles of its tasks and executors, including roles that it has left.
+    pub(crate) fn roles_in_use(&self) -> BTreeSet<&str> {
+        let unreachable = self.unreachable_tasks.iter().map(|task| task.resources());
+        self.used
+            .values()
+            .chain(unreachable)
+            .flat_map(|it| it.iter())
+            .filter_map(|it| it.allocated_to())
+            .collect()
     }
 
     /// Returns the driver's PID, if the framework is connected through a driver.

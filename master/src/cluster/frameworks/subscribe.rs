@@ -8,6 +8,7 @@ use mesos_api::internal::{
 };
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, TaskState};
+use mesos_auth::Action;
 use uuid::Uuid;
 
 use crate::cluster::authentication::AuthenticationError;
@@ -25,6 +26,8 @@ use crate::cluster::{Cluster, ClusterChange, validation};
 enum SubscribeError {
     #[error("Framework has been removed")]
     Removed,
+    #[error("Framework has been removed, or its ID is unknown; subscribe without an ID")]
+    UnknownId,
     #[error(transparent)]
     Unauthenticated(#[from] AuthenticationError),
     #[error(transparent)]
@@ -96,6 +99,12 @@ impl Cluster {
         }
         if let Some(framework) = self.frameworks.get(id) {
             validation::framework::unchanged_principal(&framework.info, info)?;
+        } else if self.owners.get(id).is_none() {
+            // The ID may be that of another team's former framework, whose sandboxes are still on the agents.
+            let permissions = self.permissions_of(info);
+            if permissions.directory().is_some() && !permissions.allow(Action::RegisterFramework, None) {
+                return Err(SubscribeError::UnknownId);
+            }
         }
         Ok(())
     }

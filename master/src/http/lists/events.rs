@@ -68,17 +68,25 @@ impl Events {
 
     /// Returns the events that `permissions` permits viewing.
     pub(super) fn limited_to(&self, permissions: &Permissions) -> Events {
-        let seen = |event: &&Arc<Event>| {
-            let sees_framework = || permissions.allow(Action::ViewFramework, event.framework_user.as_deref());
-            match event.kind {
-                "agent" | "master" => true,
-                "framework" => sees_framework(),
-                _ => sees_framework() && permissions.allow(Action::ViewTask, event.task_user.as_deref()),
+        let seen = |event: &Arc<Event>| {
+            let sees = |role: Option<&str>| {
+                permissions.allow_owned(Action::ViewFramework, event.framework_user.as_deref(), role)
+                    && (event.kind == "framework"
+                        || permissions.allow_owned(Action::ViewTask, event.task_user.as_deref(), role))
+            };
+            if matches!(event.kind, "agent" | "master") || sees(None) {
+                return Some(event.clone());
+            }
+            let roles: Vec<_> = event.roles.iter().filter(|role| sees(Some(role))).cloned().collect();
+            match roles.len() {
+                0 => None,
+                n if n == event.roles.len() => Some(event.clone()),
+                _ => Some(Arc::new(Event { roles, ..Event::clone(event) })),
             }
         };
         Events {
-            tasks: self.tasks.iter().filter(seen).cloned().collect(),
-            others: self.others.iter().filter(seen).cloned().collect(),
+            tasks: self.tasks.iter().filter_map(seen).collect(),
+            others: self.others.iter().filter_map(seen).collect(),
             ..*self
         }
     }

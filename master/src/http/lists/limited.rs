@@ -35,10 +35,10 @@ impl Viewer {
         permissions: &Permissions,
         ctx: &mut Context<Self>,
     ) -> Future<ViewSnapshot> {
+        let permissions = permissions.pinned();
         if !permissions.are_limited() {
             return Future::ready(whole);
         }
-        let permissions = permissions.clone();
         self.limited_snapshot(whole.snapshot.clone(), &permissions, ctx).map(move |snapshot| {
             // The history exposes the same data as the metrics endpoint.
             let sees_history = permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot"));

@@ -146,9 +146,16 @@ impl Tabs {
     }
 
     /// The permissions of all tabs with open windows, per ACL scope.
-    pub(super) fn readers(&self) -> BTreeMap<Scope, Permissions> {
-        let looking = self.open.values().filter(|tab| !tab.windows.is_empty());
-        looking.map(|tab| (tab.scope.clone(), tab.permissions.clone())).collect()
+    pub(super) fn readers(&mut self) -> BTreeMap<Scope, Permissions> {
+        let mut readers = BTreeMap::new();
+        for tab in self.open.values_mut().filter(|tab| !tab.windows.is_empty()) {
+            // The client's teams may have changed since the tab was opened.
+            let permissions = tab.permissions.pinned();
+            tab.scope = permissions.scope();
+            readers.insert(tab.scope.clone(), permissions);
+        }
+        self.sent_at.retain(|scope, _| readers.contains_key(scope));
+        readers
     }
 
     /// Newly opened or changed windows, which are rendered without waiting for the next tick.

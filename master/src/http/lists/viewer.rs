@@ -234,7 +234,7 @@ impl Viewer {
             let explained = ctx.dispatch(&viewer.allocator, move |allocator, ctx| {
                 asked.ask(allocator.state(), &frameworks, ctx.now())
             });
-            promise.follow(explained.map(move |explained| match subject.answer(&explained, &seen) {
+            promise.follow(explained.map(move |explained| match subject.answer(explained, &seen) {
                 Ok(answer) => request.json(mesos_api::json::to_vec(&answer)),
                 Err(error) => Response::text(error.status(), error.to_string()),
             }));

@@ -106,6 +106,10 @@ fn may_ask(permissions: &Permissions, asked: &calls::CommonCall) -> bool {
     match asked {
         CommonCall::Flags => permissions.allow(Action::ViewFlags, None),
         CommonCall::SetLoggingLevel { .. } => permissions.allow(Action::SetLogLevel, None),
+        // Metrics name the roles and frameworks of all teams. Apache Mesos does not authorize this call.
+        CommonCall::Metrics(_) if permissions.directory().is_some() => {
+            permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot"))
+        }
         _ => true,
     }
 }

@@ -2,6 +2,7 @@
 
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise, Upid, quoted};
+use mesos_auth::gate::forbidden;
 use mesos_detector::HostPort;
 use mesos_http::json::Object;
 use mesos_registry::{ChangeError, MemberStatus, Registrar};
@@ -33,15 +34,27 @@ impl Master {
                 })
                 .into();
         }
+        let is_authorized = self.may_change_masters(&request);
         let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
         ctx.then(members, move |_, members, _| {
             // If the registrar does not reply, the promise is dropped and the client gets an error.
             let Ok((members, waits, is_fenced)) = members else { return };
             promise.follow(allowed.map(move |allowed| {
-                request.json(document(term, &members, waits, is_fenced, Some(allowed.is_ok())))
+                request.json(document(
+                    term,
+                    &members,
+                    waits,
+                    is_fenced,
+                    Some(is_authorized && allowed.is_ok()),
+                ))
             }));
         });
         answered.into()
+    }
+
+    /// Membership has no ACL. Outside a managed cluster, only the client's address restricts it.
+    fn may_change_masters(&self, request: &Request) -> bool {
+        self.setup.security.managed.is_none() || self.permissions(request).is_administrator()
     }
 
     /// `POST /masters/add?master=HOST:PORT`.
@@ -73,6 +86,9 @@ impl Master {
         }
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
+        }
+        if !self.may_change_masters(&request) {
+            return forbidden().into();
         }
         let named = request.query.get("master").map_or("", String::as_str);
         let master: HostPort = match named.parse() {

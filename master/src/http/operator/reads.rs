@@ -277,7 +277,13 @@ pub(crate) fn maintenance(seen: &Snapshot, answers: &InverseOfferStatuses) -> Cl
         }
         let here = seen.agents.values().filter(|agent| machine_of(&agent.info, &agent.pid) == *key);
         let answers = here.filter_map(|agent| answers.get(&agent.id)).flat_map(BTreeMap::values);
-        let statuses = answers.cloned().collect();
+        let statuses = answers
+            .filter(|it| {
+                let framework = seen.frameworks.get(&it.framework_id);
+                framework.is_some_and(|it| sees_framework(it, &seen.permissions))
+            })
+            .cloned()
+            .collect();
         status.draining_machines.push(DrainingMachine { id: machine.id.clone(), statuses });
     }
     status

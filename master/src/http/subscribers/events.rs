@@ -1,5 +1,8 @@
 //! Maps cluster changes to operator API events, and authorizes subscribers to view them.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use libprocess::Time;
 use mesos_api::v1::TaskState;
 use mesos_api::v1::master::event::Type;
@@ -11,20 +14,33 @@ use mesos_registry::AgentAdminState;
 use crate::cluster::frameworks::Framework;
 use crate::cluster::{ClusterChange, time_info};
 use crate::http::operator::reads;
+use crate::http::views::{limited_agent, sees_framework, with_visible_roles};
 
-/// Whether a subscriber is authorized to view a change. `user` is the framework's user.
-pub(super) fn sees(permissions: &Permissions, change: &ClusterChange, user: Option<&str>) -> bool {
-    let sees_framework = || permissions.allow(Action::ViewFramework, user);
+/// Returns the part of a change that a subscriber is authorized to view. `user` is the framework's user.
+pub(super) fn visible<'a>(
+    permissions: &Permissions,
+    change: &'a ClusterChange,
+    user: Option<&str>,
+) -> Option<Cow<'a, ClusterChange>> {
+    let framework = |it: &Framework, change: fn(Arc<Framework>) -> ClusterChange| {
+        sees_framework(it, permissions)
+            .then(|| Cow::Owned(change(Arc::new(with_visible_roles(it, permissions)))))
+    };
     match change {
-        _ if !permissions.are_limited() => true,
-        ClusterChange::AgentAdded(_) | ClusterChange::AgentRemoved(_) | ClusterChange::AgentLost(_) => true,
-        ClusterChange::FrameworkAdded(_)
-        | ClusterChange::FrameworkUpdated(_)
-        | ClusterChange::FrameworkDisconnected(_)
-        | ClusterChange::FrameworkRemoved(_) => sees_framework(),
+        _ if !permissions.are_limited() => Some(Cow::Borrowed(change)),
+        ClusterChange::AgentAdded(it) => {
+            Some(Cow::Owned(ClusterChange::AgentAdded(Arc::new(limited_agent(it, permissions)))))
+        }
+        ClusterChange::AgentRemoved(_) | ClusterChange::AgentLost(_) => Some(Cow::Borrowed(change)),
+        ClusterChange::FrameworkAdded(it) => framework(it, ClusterChange::FrameworkAdded),
+        ClusterChange::FrameworkUpdated(it) => framework(it, ClusterChange::FrameworkUpdated),
+        ClusterChange::FrameworkDisconnected(it) => framework(it, ClusterChange::FrameworkDisconnected),
+        ClusterChange::FrameworkRemoved(it) => framework(it, ClusterChange::FrameworkRemoved),
         ClusterChange::TaskAdded(task) | ClusterChange::TaskUpdated { task, .. } => {
-            let own = task.to_task().user;
-            sees_framework() && permissions.allow(Action::ViewTask, own.as_deref().or(user))
+            let role = task.resources().allocation_role();
+            let sees = permissions.allow_owned(Action::ViewFramework, user, role)
+                && permissions.allow_owned(Action::ViewTask, task.brief().user.as_deref().or(user), role);
+            sees.then_some(Cow::Borrowed(change))
         }
     }
 }

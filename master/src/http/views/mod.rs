@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libprocess::http::{Answer, Request, Response};
 use libprocess::{Context, Promise};
-pub(crate) use limited::limited_agent;
+pub(crate) use limited::{limited_agent, sees_framework, with_visible_roles};
 use mesos_auth::{Permissions, Scope};
 pub(crate) use snapshot::Snapshot;
 
@@ -119,7 +119,7 @@ impl Master {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let (version, permissions) = (self.version, self.permissions(&request));
+        let (version, permissions) = (self.version, self.permissions(&request).pinned());
         let key = (document.name, permissions.scope());
         let made = self.reads.0.entry(key.clone()).or_default();
         if let Some((of, body)) = &made.ready

@@ -23,7 +23,7 @@ pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
         let Some(framework) = snapshot.frameworks.get(id).filter(|it| it.is_connected()) else { continue };
         for (reported, since) in report.problems.iter() {
             let user = reported.user.as_deref().unwrap_or(&framework.info.user);
-            if snapshot.permissions.allow(Action::ViewTask, Some(user)) {
+            if snapshot.permissions.allow_owned(Action::ViewTask, Some(user), team_of(&reported.workload)) {
                 let mut problem = describe(reported, id, seen.unix_secs(*since));
                 if let Some(needs) = reported.needs {
                     problem.detail = format!("{}; {}", problem.detail, shortage(needs, &agents));
@@ -45,6 +45,15 @@ pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// Returns `eng` for the app `/eng/web` and the job `eng.nightly`.
+fn team_of(workload: &Workload) -> Option<&str> {
+    let parts = match workload {
+        Workload::App(id) | Workload::Pod(id) => id.strip_prefix('/')?.split_once('/'),
+        Workload::Job(name) => name.split_once('.'),
+    };
+    parts.map(|(team, _)| team)
 }
 
 fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> Problem {

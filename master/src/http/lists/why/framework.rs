@@ -136,6 +136,8 @@ fn reason(name: &str, group: &Group, seen: &ViewSnapshot) -> Reason {
                 (None, None) => (group.text.clone(), String::new()),
             }
         }
+        // The available resources may include the reservations and volumes of hidden roles.
+        _ if !seen.snapshot.permissions.allow(Action::ViewRole, None) => (group.text.clone(), String::new()),
         _ => (
             group.text.clone(),
             first.map(|it| format!("{} on {}", it.available, it.hostname)).unwrap_or_default(),

@@ -17,6 +17,7 @@ use mesos_allocator::explain::{ExplainQuery, Explanation, Page};
 use mesos_api::resources::{ParseError, Resources};
 use mesos_api::v1::{AgentId, FrameworkId};
 use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
+use mesos_auth::Action;
 
 use super::ViewSnapshot;
 use super::rows::agents;
@@ -139,9 +140,21 @@ impl Subject {
 
     pub(crate) fn answer(
         &self,
-        explanations: &[Explanation],
+        mut explanations: Vec<Explanation>,
         seen: &ViewSnapshot,
     ) -> Result<WhyResponse, WhyError> {
+        // A framework may also serve other teams.
+        explanations.retain_mut(|explanation| {
+            let framework =
+                seen.snapshot.frameworks.get(&FrameworkId::from(explanation.framework_id.as_str()));
+            let user = framework.map(|it| it.info.user.as_str());
+            let had_roles = !explanation.roles.is_empty();
+            explanation.roles.retain(|it| {
+                seen.snapshot.permissions.allow_owned(Action::ViewFramework, user, Some(&it.role))
+            });
+            !had_roles || !explanation.roles.is_empty()
+        });
+        let explanations = &explanations[..];
         match self {
             Subject::Framework { id, .. } => match explanations {
                 [explanation] => Ok(framework::answer(id, explanation, seen)),
