@@ -8,6 +8,8 @@ use crate::Action;
 ///
 /// Called for each request that requires authentication, before the body arrives. It must not block: do slow
 /// lookups on a separate thread and cache the results. A panic is treated as `None`.
+///
+/// An open stream is [rechecked](RequestInfo::recheck) every second, and closed unless its principal is the same.
 pub trait Authenticator: Send + Sync + 'static {
     /// Returns the client's principal. `None` defers to the next authenticator, and finally to the built-in
     /// accounts and tokens.

@@ -107,7 +107,7 @@ impl AuthPolicy {
                 }),
             },
         };
-        if let Some(limits) = &self.limits {
+        if let Some(limits) = self.limits.as_ref().filter(|_| !request.recheck) {
             // Failed logins count against the rate limit shared by anonymous clients.
             let name = identified.as_ref().ok().and_then(|client| client.as_ref()?.name.as_deref());
             limits.admit(name, request.now).map_err(|wait| too_many("requests", wait))?;
@@ -177,7 +177,7 @@ impl AuthPolicy {
         let account = decoded.as_deref().and_then(|it| it.split_once(':'));
         let (name, secret) = account.ok_or(Unauthenticated::BadCredentials)?;
         let known = || self.accounts.verify(name, secret).then(|| name.to_owned());
-        let client = request.peer.map(|peer| peer.ip());
+        let client = request.peer.filter(|_| !request.recheck).map(|peer| peer.ip());
         match self.accounts.admit(client, (name, secret.as_bytes()), request.now, known) {
             Ok(Some(name)) => Ok(Principal { name: Some(name), ..Principal::default() }),
             Ok(None) => Err(Unauthenticated::BadCredentials),
@@ -330,6 +330,7 @@ mod tests {
             wall_time: Time::from_secs_f64(1e9),
             certificate,
             untrusted: None,
+            recheck: false,
         };
         gate.check(&request).map(|it| it.and_then(|it| it.name)).map_err(|refused| refused.status.as_u16())
     }
@@ -385,6 +386,7 @@ mod tests {
                     wall_time: Time::from_secs_f64(1e9),
                     certificate: None,
                     untrusted: Some("another machine"),
+                    recheck: false,
                 };
                 gate.check(&request).is_ok()
             });
@@ -448,6 +450,7 @@ mod tests {
                 wall_time: Time::EPOCH,
                 certificate: None,
                 untrusted: None,
+                recheck: false,
             };
             gate.check(&request).map(drop).map_err(|refused| refused.status.as_u16())
         };

@@ -196,6 +196,7 @@ mod tests {
             wall_time: now,
             certificate: None,
             untrusted: None,
+            recheck: false,
         };
         let guard = gate.clone().guard().unwrap();
         guard(&request).map(|client| client.and_then(|client| client.name))

@@ -12,6 +12,7 @@ pub(super) use socket::Connection;
 
 use super::connection_limit::ConnectionPermit;
 use super::framing::Framing;
+use super::guard::AdmittedRequest;
 use super::request_body::BodyMemory;
 use super::response_stream::Watch;
 use crate::access::Denied;
@@ -42,14 +43,14 @@ pub(crate) struct Ticker {
 }
 
 impl Ticker {
-    /// Advances the clock by one second, and aborts connections that have timed out.
+    /// Advances the clock by one second, and aborts connections that have timed out or lost their credential.
     pub(crate) fn tick(&self) {
         let now = self.now.get().saturating_add(1);
         self.now.set(now);
         let mut expired = Vec::new();
         self.connections.borrow_mut().retain(|connection| {
             let Some(connection) = connection.upgrade() else { return false };
-            if now >= connection.read_by.get().min(connection.write_by.get()) {
+            if now >= connection.read_by.get().min(connection.write_by.get()) || connection.is_revoked() {
                 expired.push(connection);
             }
             true
@@ -82,6 +83,8 @@ pub(crate) struct State {
     pub(crate) is_plain: bool,
     /// The name in the client's certificate.
     pub(crate) certificate: Option<String>,
+    /// The current request, if it is authenticated.
+    pub(crate) admitted: RefCell<Option<AdmittedRequest>>,
     ticker: Rc<Ticker>,
     framing: Cell<Framing>,
     /// Whether bytes of a pipelined request, or EOF, have already been read.
@@ -124,6 +127,7 @@ impl State {
             trust,
             is_plain: socket.is_plain(),
             certificate: owner.and_then(|owner| owner.name),
+            admitted: RefCell::new(None),
             framing: Cell::new(Framing::START),
             waiting: Cell::new(false),
             serving: Cell::new(false),
@@ -144,6 +148,13 @@ impl State {
         });
         ticker.connections.borrow_mut().push(Rc::downgrade(&state));
         state
+    }
+
+    /// A request that only waits for its handler is not rechecked: it may be the one that revokes the credential.
+    fn is_revoked(&self) -> bool {
+        let is_open = !self.is_read() || self.stream.borrow().is_some();
+        is_open
+            && self.admitted.borrow().as_ref().is_some_and(|it| it.is_revoked(self.certificate.as_deref()))
     }
 
     fn wake(&self) {
@@ -241,6 +252,7 @@ impl State {
     /// discards the rest of an unread body.
     pub(crate) fn finish(&self, last: bool) {
         self.serving.set(last);
+        self.admitted.take();
         self.stream.borrow_mut().take();
         let read_all = self.framing.get() == Framing::Done;
         self.discard.set((!read_all).then_some(MAX_DISCARDED));

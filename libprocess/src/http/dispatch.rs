@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::connection::State;
 use super::encoding::{percent_decoded, query};
 use super::framing::Framing;
+use super::guard::AdmittedRequest;
 use super::incoming::incoming;
 use super::request_body::{drain, too_large, whole_body};
 use super::{Answer, HeaderMap, Method, Request, RequestInfo, Response, Route, StatusCode, header};
@@ -179,7 +180,7 @@ async fn answer_with_body(
         (Err(_), Some(why)) if !node.has_guard() => return Err(crate::access::refusal(why)),
         (target, _) => target?,
     };
-    let principal = node.identify(&RequestInfo {
+    let info = RequestInfo {
         realm: target.route.options.realm,
         method: &head.method,
         path: &target.endpoint(),
@@ -189,7 +190,10 @@ async fn answer_with_body(
         wall_time: node.environment().wall_time(),
         certificate: state.certificate.as_deref(),
         untrusted: untrusted.as_deref(),
-    })?;
+        recheck: false,
+    };
+    let principal = node.identify(&info)?;
+    state.admitted.replace(principal.clone().map(|principal| AdmittedRequest::new(&node, &info, principal)));
     check_method(&target.route, &head.method)?;
     if !access.jsonp && head.uri.query().is_some_and(|it| query(it).contains_key("jsonp")) {
         return Err(access.refuse(&Denied::Jsonp));
@@ -241,6 +245,7 @@ pub(crate) async fn answer_simulated(
             wall_time: node.environment().wall_time(),
             certificate: None,
             untrusted: None,
+            recheck: false,
         })?;
         check_method(&target.route, &method)?;
         let Target { upid, name, route, path, rest } = target;

@@ -1,9 +1,11 @@
 //! The authentication hook, called for each request before its body is read.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use super::{HeaderMap, Method, Principal, Realm, Response};
+use crate::node::NodeInner;
+use crate::panic::catch_panic;
 use crate::time::Time;
 
 /// The request metadata passed to a [`Guard`].
@@ -21,7 +23,7 @@ pub struct RequestInfo<'a> {
     pub peer: Option<SocketAddr>,
     /// The time on the node's monotonic clock, for rate limits.
     pub now: Time,
-    /// The time on the node's wall clock, for the expiry of credentials.
+    /// When the request arrived by the node's wall clock, for the expiry of credentials.
     pub wall_time: Time,
     /// The name in the client's certificate, if it presented a valid one.
     pub certificate: Option<&'a str>,
@@ -29,8 +31,68 @@ pub struct RequestInfo<'a> {
     /// if any. The guard must then authenticate the client, or return a [`refusal`](crate::access::refusal)
     /// with this text.
     pub untrusted: Option<&'a str>,
+    /// Whether the guard has admitted this request before. A recheck should not count against rate limits.
+    pub recheck: bool,
 }
 
 /// Authenticates a request. Returns the client's principal, `None` for an anonymous client, or an error
 /// response that rejects the request.
+///
+/// While an authenticated client sends a request body, reads a streaming response or holds a WebSocket, the guard
+/// [rechecks](RequestInfo::recheck) the request every second. The connection is reset unless the guard returns the same
+/// principal, so revoking a credential also closes its streams.
 pub type Guard = Arc<dyn Fn(&RequestInfo<'_>) -> Result<Option<Principal>, Response> + Send + Sync>;
+
+/// A request that the guard has authenticated, kept for rechecks.
+pub(crate) struct AdmittedRequest {
+    /// Weak, because a connection must not keep its node alive.
+    node: Weak<NodeInner>,
+    principal: Principal,
+    realm: Option<Realm>,
+    method: Method,
+    path: String,
+    headers: HeaderMap,
+    peer: Option<SocketAddr>,
+    wall_time: Time,
+    untrusted: Option<String>,
+}
+
+impl AdmittedRequest {
+    pub(super) fn new(
+        node: &Arc<NodeInner>,
+        request: &RequestInfo<'_>,
+        principal: Principal,
+    ) -> AdmittedRequest {
+        AdmittedRequest {
+            node: Arc::downgrade(node),
+            principal,
+            realm: request.realm,
+            method: request.method.clone(),
+            path: request.path.to_owned(),
+            headers: request.headers.clone(),
+            peer: request.peer,
+            wall_time: request.wall_time,
+            untrusted: request.untrusted.map(str::to_owned),
+        }
+    }
+
+    /// Asks the guard again. `certificate` is the name in the connection's client certificate.
+    pub(super) fn is_revoked(&self, certificate: Option<&str>) -> bool {
+        let Some(node) = self.node.upgrade() else { return false };
+        let request = RequestInfo {
+            realm: self.realm,
+            method: &self.method,
+            path: &self.path,
+            headers: &self.headers,
+            peer: self.peer,
+            now: node.environment().now(),
+            wall_time: self.wall_time,
+            certificate,
+            untrusted: self.untrusted.as_deref(),
+            recheck: true,
+        };
+        // A panic must not stop the timer that all connections of this thread share.
+        let identified = catch_panic(|| node.identify(&request).ok().flatten());
+        !matches!(identified, Ok(Some(principal)) if principal == self.principal)
+    }
+}

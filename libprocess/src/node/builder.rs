@@ -138,7 +138,7 @@ impl NodeBuilder {
 
     fn start_listening(self, address: String, runtime: Runtime) -> Result<Node, StartError> {
         let listener = listen(&address).map_err(|source| StartError::Listen { address, source })?;
-        let secure = self.tls.map(|tls| TlsContext::start(tls, &runtime)).transpose()?;
+        let secure = self.tls.map(|tls| TlsContext::start(tls, self.is_client, &runtime)).transpose()?;
         let address = match (self.advertise_ip, self.advertise_port) {
             (Some(ip), Some(port)) => SocketAddr::new(ip, port),
             (ip, port) => advertised_address(&listener, ip, port).map_err(StartError::NoAddress)?,

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::verifier::PeerVerifier;
-use super::{CertificateSubject, Tls};
+use super::{CertificateSubject, Identity, Tls};
 
 /// An error in the TLS configuration.
 #[derive(Debug, thiserror::Error)]
@@ -36,24 +36,43 @@ pub enum TlsError {
     Ciphers(String),
     #[error("client certificates require your own CA: specify its certificate (LIBPROCESS_SSL_CA_FILE)")]
     MissingCa,
+    #[error(
+        "a node that accepts connections needs a certificate (LIBPROCESS_SSL_CERT_FILE and LIBPROCESS_SSL_KEY_FILE)"
+    )]
+    MissingIdentity,
     #[error("TLS 1.2 and TLS 1.3 are both disabled, and older versions are not secure")]
     Versions,
 }
 
 /// The rustls configurations built from the certificate files.
 pub(super) struct TlsConfigs {
-    pub(super) server: Arc<ServerConfig>,
+    /// `None` without a certificate.
+    pub(super) server: Option<Arc<ServerConfig>>,
     /// For connections to other nodes. Skips hostname verification, which
     /// `CertificateSubject::matches_address` does separately.
     pub(super) client: Arc<ClientConfig>,
     pub(super) own: Option<CertificateSubject>,
 }
 
+impl Identity {
+    fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
+        PrivateKeyDer::from_pem_file(&self.key).map_err(|error| unreadable(&self.key, "key", error))
+    }
+
+    fn unusable(&self, source: Error) -> TlsError {
+        TlsError::Unusable { certificate: self.certificate.clone(), key: self.key.clone(), source }
+    }
+}
+
 impl Tls {
     /// Loads the certificate, key and CA files.
     pub(super) fn load(&self) -> Result<TlsConfigs, TlsError> {
         let provider = self.provider()?;
-        let chain = certificates(&self.certificate)?;
+        let Some(identity) = &self.identity else {
+            let client = self.client(provider, self.root_store()?, false)?;
+            return Ok(TlsConfigs { server: None, client: Arc::new(client), own: None });
+        };
+        let chain = certificates(&identity.certificate)?;
         let own = chain.first().and_then(|own| CertificateSubject::of(own));
         let roots = self.root_store()?;
         let server = ServerConfig::builder_with_provider(provider.clone())
@@ -75,10 +94,11 @@ impl Tls {
             }
             _ => server.with_no_client_auth(),
         };
-        let server =
-            server.with_single_cert(chain, self.private_key()?).map_err(|error| self.unusable(error))?;
+        let server = server
+            .with_single_cert(chain, identity.private_key()?)
+            .map_err(|error| identity.unusable(error))?;
         let client = self.client(provider, roots, false)?;
-        Ok(TlsConfigs { server: Arc::new(server), client: Arc::new(client), own })
+        Ok(TlsConfigs { server: Some(Arc::new(server)), client: Arc::new(client), own })
     }
 
     /// Builds a rustls configuration for HTTP clients. If verification is enabled, it includes hostname
@@ -102,25 +122,19 @@ impl Tls {
             .transpose()
             .map_err(|error| self.invalid_ca(error))?;
         let algorithms = provider.signature_verification_algorithms;
-        ClientConfig::builder_with_provider(provider)
+        let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&self.versions())
             .map_err(|_| TlsError::Versions)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PeerVerifier { webpki, algorithms, checks_names }))
-            .with_client_auth_cert(certificates(&self.certificate)?, self.private_key()?)
-            .map_err(|error| self.unusable(error))
-    }
-
-    fn unusable(&self, source: Error) -> TlsError {
-        TlsError::Unusable { certificate: self.certificate.clone(), key: self.key.clone(), source }
+            .with_custom_certificate_verifier(Arc::new(PeerVerifier { webpki, algorithms, checks_names }));
+        let Some(identity) = &self.identity else { return Ok(client.with_no_client_auth()) };
+        client
+            .with_client_auth_cert(certificates(&identity.certificate)?, identity.private_key()?)
+            .map_err(|error| identity.unusable(error))
     }
 
     fn invalid_ca(&self, source: VerifierBuilderError) -> TlsError {
         TlsError::InvalidCa { path: self.ca.clone().unwrap_or_default(), source }
-    }
-
-    fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        PrivateKeyDer::from_pem_file(&self.key).map_err(|error| unreadable(&self.key, "key", error))
     }
 
     /// Loads the trusted CA certificates. Returns `None` if verification is disabled.

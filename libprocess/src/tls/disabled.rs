@@ -61,7 +61,7 @@ impl Variables {
 pub(crate) struct TlsContext(Infallible);
 
 impl TlsContext {
-    pub(crate) fn start(settings: Tls, _: &Runtime) -> Result<Arc<TlsContext>, TlsError> {
+    pub(crate) fn start(settings: Tls, _: bool, _: &Runtime) -> Result<Arc<TlsContext>, TlsError> {
         match settings.0 {}
     }
 

@@ -89,6 +89,12 @@ impl Variables {
         if self.switch(&["ENABLED"])? != Some(true) {
             return Ok(None);
         }
+        // A client needs only the CA. The legacy `SSL_CERT_FILE` does not count, since OpenSSL also reads it.
+        if let (None, Some(ca)) = (self.text("KEY_FILE"), self.text("CA_FILE"))
+            && self.0.get("CERT_FILE").is_none_or(|it| it.is_old)
+        {
+            return self.change(Tls::anonymous(Some(ca.into()))).map(Some);
+        }
         self.change(Tls::unverified(self.path("CERT_FILE")?, self.path("KEY_FILE")?)).map(Some)
     }
 
@@ -165,8 +171,16 @@ mod tests {
         let mut enabled = files.to_vec();
         enabled.extend([("LIBPROCESS_SSL_ENABLED", "1"), ("LIBPROCESS_SSL_REQUIRE_CERT", "true")]);
         let found = tls(&enabled).unwrap().unwrap();
-        assert_eq!((found.certificate, found.key), (PathBuf::from("/new"), PathBuf::from("/key")));
+        let identity = found.identity.unwrap();
+        assert_eq!((identity.certificate, identity.key), (PathBuf::from("/new"), PathBuf::from("/key")));
         assert!(found.require_client_certificate && !found.verify && !found.support_downgrade);
+    }
+
+    #[test]
+    fn a_ca_alone_configures_a_client_that_verifies_servers() {
+        let found =
+            tls(&[("LIBPROCESS_SSL_ENABLED", "1"), ("LIBPROCESS_SSL_CA_FILE", "/ca")]).unwrap().unwrap();
+        assert_eq!((found.identity, found.verify), (None, true));
     }
 
     #[test]

@@ -24,10 +24,8 @@ pub(crate) use subject::CertificateSubject;
 /// The same certificate is used as both server and client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tls {
-    /// The certificate chain: the node's certificate, followed by any intermediates.
-    pub certificate: PathBuf,
-    /// The certificate's private key.
-    pub key: PathBuf,
+    /// The node's own certificate. Only a [client](crate::NodeBuilder::client) can do without one.
+    pub identity: Option<Identity>,
     /// The trusted CA certificates, as a file or a directory. Defaults to the system's trust store.
     pub ca: Option<PathBuf>,
     /// Verify that a peer's certificate is signed by a trusted CA and that its subject alternative names
@@ -48,6 +46,15 @@ pub struct Tls {
     pub tls_1_3: bool,
 }
 
+/// A certificate and its private key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Identity {
+    /// The certificate chain: the node's certificate, followed by any intermediates.
+    pub certificate: PathBuf,
+    /// The certificate's private key.
+    pub key: PathBuf,
+}
+
 impl Tls {
     /// Creates settings that present `certificate` and verify peer certificates against the CAs in `ca`.
     pub fn new(certificate: impl Into<PathBuf>, key: impl Into<PathBuf>, ca: impl Into<PathBuf>) -> Tls {
@@ -56,11 +63,16 @@ impl Tls {
 
     /// Creates settings without certificate verification, which is Apache Mesos's default.
     fn unverified(certificate: PathBuf, key: PathBuf) -> Tls {
+        Tls { identity: Some(Identity { certificate, key }), ..Tls::anonymous(None) }
+    }
+
+    /// Creates the settings of a client that has no certificate. It verifies servers against the CAs in `ca`. With
+    /// `None` it accepts any server, and must not send credentials.
+    pub fn anonymous(ca: Option<PathBuf>) -> Tls {
         Tls {
-            certificate,
-            key,
-            ca: None,
-            verify: false,
+            identity: None,
+            verify: ca.is_some(),
+            ca,
             require_client_certificate: false,
             support_downgrade: false,
             allow_local_plaintext: false,

@@ -80,7 +80,14 @@ struct AddressMismatch {
 
 impl TlsContext {
     /// Loads the certificate files, and starts watching them for changes.
-    pub(crate) fn start(settings: Tls, runtime: &Runtime) -> Result<Arc<TlsContext>, TlsError> {
+    pub(crate) fn start(
+        settings: Tls,
+        is_client: bool,
+        runtime: &Runtime,
+    ) -> Result<Arc<TlsContext>, TlsError> {
+        if settings.identity.is_none() && !is_client {
+            return Err(TlsError::MissingIdentity);
+        }
         let seen = stamps(&settings);
         let loaded = Arc::new(settings.load()?);
         let secure = Arc::new(TlsContext {
@@ -102,7 +109,9 @@ impl TlsContext {
         }
         let peer = stream.peer_addr()?;
         if first[0] == HANDSHAKE {
-            let acceptor = TlsAcceptor::from(self.loaded.read().server.clone());
+            let server = self.loaded.read().server.clone();
+            let acceptor =
+                TlsAcceptor::from(server.ok_or_else(|| io::Error::other(TlsError::MissingIdentity))?);
             return match acceptor.accept(stream).await {
                 Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
                 Err(error) => {
@@ -190,8 +199,9 @@ impl TlsContext {
         match self.settings.load() {
             Ok(loaded) => {
                 *self.loaded.write() = Arc::new(loaded);
-                let certificate = self.settings.certificate.display();
-                tracing::info!(%certificate, "reloaded the certificates for new connections");
+                let certificate =
+                    self.settings.identity.as_ref().map(|it| it.certificate.display().to_string());
+                tracing::info!(certificate, "reloaded the certificates for new connections");
             }
             Err(error) => {
                 let why = std::error::Error::source(&error).map(ToString::to_string);
@@ -202,11 +212,12 @@ impl TlsContext {
 
     #[expect(clippy::disallowed_methods, reason = "certificates expire by wall-clock time")]
     fn report_expiry(&self) {
+        let Some(identity) = &self.settings.identity else { return };
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let (valid_from, expires_at) =
             self.loaded.read().own.as_ref().map_or((0, i64::MAX), |own| (own.valid_from, own.expires_at));
         let left = expires_at.saturating_sub_unsigned(now.as_secs());
-        let certificate = self.settings.certificate.display();
+        let certificate = identity.certificate.display();
         if left <= 0 {
             tracing::error!(%certificate, "the certificate of this node has expired; peers will reject it");
         } else if left < EXPIRES_SOON.min((expires_at - valid_from) / 4) {
@@ -216,7 +227,8 @@ impl TlsContext {
 }
 
 fn stamps(settings: &Tls) -> Vec<Option<FileStamp>> {
-    let mut files = vec![settings.certificate.clone(), settings.key.clone()];
+    let mut files: Vec<_> =
+        settings.identity.iter().flat_map(|it| [it.certificate.clone(), it.key.clone()]).collect();
     files.extend(settings.ca.clone());
     // Overwriting a file in place does not change its directory's mtime.
     let ca_dirs = settings.ca.iter().filter_map(|path| std::fs::read_dir(path).ok());

@@ -104,6 +104,11 @@ fn node(tls: impl Into<Option<Tls>>) -> Node {
     Node::builder().listen("127.0.0.1:0").tls(tls).start().unwrap()
 }
 
+fn with_key(mut tls: Tls, key: PathBuf) -> Tls {
+    tls.identity.as_mut().unwrap().key = key;
+    tls
+}
+
 fn sum(counter: &Pid<Counter>) -> u64 {
     counter.dispatch(|counter, _| counter.sum).wait(SOON).unwrap()
 }
@@ -159,12 +164,21 @@ fn plaintext_node_or_unknown_ca_is_rejected_immediately() {
         assert_eq!(exits.recv_timeout(Duration::from_secs(10)).unwrap().to_string(), to.to_string());
     }
     assert_eq!(sum(&to), 0);
-    let without_key = Tls { key: ca.path("none"), ..tls() };
+    let without_key = with_key(tls(), ca.path("none"));
     let error = Node::builder().listen("127.0.0.1:0").tls(without_key).start().unwrap_err();
     assert!(error.to_string().contains("none`"), "{error}");
-    let of_another = Tls { key: other.path("node.key"), ..tls() };
+    let of_another = with_key(tls(), other.path("node.key"));
     let error = Node::builder().listen("127.0.0.1:0").tls(of_another).start().unwrap_err();
     assert!(error.to_string().contains("cannot be used with the key"), "{error}");
+}
+
+#[test]
+fn only_a_client_can_do_without_a_certificate() {
+    let ca = TestCa::new();
+    let builder = || Node::builder().listen("127.0.0.1:0").tls(Tls::anonymous(Some(ca.path("ca.crt"))));
+    assert!(builder().client().start().is_ok());
+    let error = builder().start().unwrap_err();
+    assert!(error.to_string().contains("needs a certificate"), "{error}");
 }
 
 #[test]
