@@ -3,10 +3,13 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+
+use crate::tls::CertificateSubject;
 
 /// A connection to another node or a client.
 ///
@@ -29,6 +32,11 @@ impl Socket {
 
     pub(crate) fn is_plain(&self) -> bool {
         matches!(self, Socket::Plain(_))
+    }
+
+    /// Returns the name in the peer's certificate.
+    pub(crate) fn peer_name(&self) -> Option<Arc<str>> {
+        CertificateSubject::of(self.certificate()?)?.name.map(Arc::from)
     }
 
     /// Returns the peer's certificate. A node requests client certificates only if it verifies them.

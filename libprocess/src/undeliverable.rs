@@ -35,7 +35,7 @@ pub enum Undeliverable {
     #[error("the receiver's mailbox is full")]
     MailboxFull,
     /// The receiver accepts messages [only from another sender](crate::Context::accept_only_from), or the peer sent
-    /// on behalf of a process that is not its own.
+    /// on behalf of a process that is not its own, or the access policy rejects the peer's certificate for the message.
     #[error("the sender is not accepted")]
     SenderRefused,
     /// [`Message::encode`](crate::Message::encode) failed, or the result exceeds 64 MiB.
@@ -53,6 +53,9 @@ pub enum Undeliverable {
     /// A later message arrived first, over a new connection.
     #[error("a later message arrived first")]
     Overtaken,
+    /// The node at the receiver's address has a certificate that this node's access policy rejects for the message.
+    #[error("the receiver's node has the wrong certificate")]
+    ReceiverRefused,
 }
 
 impl Undeliverable {
@@ -67,6 +70,7 @@ impl Undeliverable {
             Undeliverable::Unreachable => "libprocess/undeliverable/unreachable",
             Undeliverable::SendQueueFull => "libprocess/undeliverable/send_queue_full",
             Undeliverable::Overtaken => "libprocess/undeliverable/overtaken",
+            Undeliverable::ReceiverRefused => "libprocess/undeliverable/receiver_refused",
         }
     }
 

@@ -64,6 +64,7 @@ struct Inner {
     local: Option<Local>,
     /// The local process that this reference was resolved to.
     resolved: OnceLock<Weak<Inner>>,
+    certificate: Option<Arc<str>>,
 }
 
 /// The queue location and lifecycle state of a local process.
@@ -142,7 +143,29 @@ impl Upid {
         let mut hasher = DefaultHasher::new();
         (&id, address, claimed_from).hash(&mut hasher);
         let hash = hasher.finish();
-        Upid(Arc::new(Inner { id, address, claimed_from, hash, local, resolved: OnceLock::new() }))
+        Upid(Arc::new(Inner {
+            id,
+            address,
+            claimed_from,
+            hash,
+            local,
+            resolved: OnceLock::new(),
+            certificate: None,
+        }))
+    }
+
+    /// Returns this PID with another [`certificate`](Self::certificate), for example to test a handler.
+    #[must_use]
+    pub fn with_certificate(&self, certificate: Option<Arc<str>>) -> Upid {
+        let Inner { address, claimed_from, hash, .. } = *self.0;
+        let (id, resolved) = (self.0.id.clone(), OnceLock::new());
+        Upid(Arc::new(Inner { id, address, claimed_from, hash, local: None, resolved, certificate }))
+    }
+
+    /// If this is the sender of a message that arrived over a link, returns the name in the peer's TLS certificate.
+    /// The name is authentic only if this node verifies certificates. It is neither compared nor serialized.
+    pub fn certificate(&self) -> Option<&str> {
+        self.0.certificate.as_deref()
     }
 
     /// Returns the sender of messages sent from outside any process. It refers to no process.

@@ -15,11 +15,14 @@
 mod browser;
 mod network;
 mod peer_uid;
+mod peers;
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 pub use network::{InvalidNetwork, Network};
 pub use peer_uid::peer_inode;
+pub use peers::PeerPolicy;
 
 use crate::http::{Response, StatusCode};
 
@@ -39,6 +42,8 @@ pub struct AccessPolicy {
     pub senders: Senders,
     /// How an admitted peer gets the address under which its messages arrive.
     pub peer_identity: PeerIdentity,
+    /// Restricts the messages of admitted peers by their certificates, also in trusted networks.
+    pub peers: Option<Arc<dyn PeerPolicy>>,
     /// DNS names allowed in the `Host` header, to prevent DNS rebinding. `None` allows every name. IP
     /// addresses and names that cannot exist in public DNS are always allowed.
     pub hosts: Option<Vec<String>>,
@@ -119,6 +124,7 @@ impl AccessPolicy {
             only_uid: None,
             senders: Senders::Trusted,
             peer_identity: PeerIdentity::Callback,
+            peers: None,
             hosts: Some(Vec::new()),
             origins: Vec::new(),
             group_origins: Vec::new(),

@@ -18,6 +18,8 @@ pub struct Outgoing {
     /// Responses up to this many bytes are buffered as [`Body::Bytes`](super::Body::Bytes). Larger responses
     /// are streamed.
     pub whole_max: usize,
+    /// If set, the request is sent only if the server's certificate has this name. Otherwise the response is a 502.
+    pub server: Option<String>,
 }
 
 /// Default for `whole_max`. Buffered responses can be compressed.
@@ -32,6 +34,7 @@ impl Outgoing {
             headers: HeaderMap::new(),
             body: Bytes::new(),
             whole_max: DEFAULT_BUFFERED_MAX,
+            server: None,
         }
     }
 }

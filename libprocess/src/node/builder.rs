@@ -123,6 +123,16 @@ impl NodeBuilder {
         self
     }
 
+    /// Sets `Tls::rejected_servers` in the TLS settings given so far, if there are any.
+    #[cfg_attr(not(feature = "tls"), allow(unused_mut, unused_variables))]
+    pub fn reject_servers(mut self, prefix: &'static str) -> NodeBuilder {
+        #[cfg(feature = "tls")]
+        if let Some(tls) = &mut self.tls {
+            tls.rejected_servers = Some(prefix);
+        }
+        self
+    }
+
     /// Sets the access policy, which applies from the first connection. By default every peer is served.
     pub fn access(mut self, policy: AccessPolicy) -> NodeBuilder {
         self.access = policy;

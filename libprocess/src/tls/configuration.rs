@@ -126,7 +126,12 @@ impl Tls {
             .with_protocol_versions(&self.versions())
             .map_err(|_| TlsError::Versions)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(PeerVerifier { webpki, algorithms, checks_names }));
+            .with_custom_certificate_verifier(Arc::new(PeerVerifier {
+                webpki,
+                algorithms,
+                checks_names,
+                rejected: self.rejected_servers,
+            }));
         let Some(identity) = &self.identity else { return Ok(client.with_no_client_auth()) };
         client
             .with_client_auth_cert(certificates(&identity.certificate)?, identity.private_key()?)

@@ -53,6 +53,9 @@ pub fn explain(error: &io::Error) -> String {
         Error::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
             "the peer's certificate has expired"
         }
+        Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure) => {
+            "the peer's certificate is for another kind of node"
+        }
         other => return other.to_string(),
     };
     text.to_owned()

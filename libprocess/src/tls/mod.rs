@@ -32,6 +32,8 @@ pub struct Tls {
     /// match the peer's address. A certificate with no DNS or IP names is accepted from any address, because
     /// a driver may run anywhere.
     pub verify: bool,
+    /// Reject servers whose certificate's name starts with this prefix, even if a trusted CA has signed it.
+    pub rejected_servers: Option<&'static str>,
     /// Require a client certificate (mutual TLS). Implies `verify`.
     pub require_client_certificate: bool,
     /// Also accept plaintext connections on the same port, and fall back to plaintext for nodes without TLS.
@@ -73,6 +75,7 @@ impl Tls {
             identity: None,
             verify: ca.is_some(),
             ca,
+            rejected_servers: None,
             require_client_certificate: false,
             support_downgrade: false,
             allow_local_plaintext: false,

@@ -10,6 +10,8 @@ use tokio_rustls::rustls::crypto::{
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 
+use super::CertificateSubject;
+
 #[derive(Debug)]
 pub(super) struct PeerVerifier {
     /// `None` if every certificate is accepted.
@@ -18,6 +20,8 @@ pub(super) struct PeerVerifier {
     /// Whether to verify the server name. Nodes connect by IP address and verify it after the handshake
     /// instead.
     pub(super) checks_names: bool,
+    /// See [`Tls::rejected_servers`](super::Tls::rejected_servers).
+    pub(super) rejected: Option<&'static str>,
 }
 
 impl ServerCertVerifier for PeerVerifier {
@@ -29,6 +33,13 @@ impl ServerCertVerifier for PeerVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(prefix) = self.rejected
+            && CertificateSubject::of(certificate)
+                .and_then(|it| it.name)
+                .is_some_and(|name| name.starts_with(prefix))
+        {
+            return Err(CertificateError::ApplicationVerificationFailure.into());
+        }
         let Some(webpki) = &self.webpki else { return Ok(ServerCertVerified::assertion()) };
         match webpki.verify_server_cert(certificate, intermediates, name, ocsp, now) {
             // The name is checked last, so all other checks have passed.

@@ -12,6 +12,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::connection::CloseReason;
 use super::outbox::Outbox;
 use super::write_all;
+use crate::access::PeerPolicy;
 use crate::socket::Socket;
 use crate::tcp_options::tolerate_outages;
 use crate::undeliverable::{Header, Undeliverable};
@@ -31,6 +32,9 @@ pub(crate) struct ApacheConnection {
     outbox: Outbox<()>,
     /// Whether a link keeps it open.
     persistent: AtomicBool,
+    policy: Option<Arc<dyn PeerPolicy>>,
+    /// Set once the policy has refused a message. The next connection then tries a link again.
+    needs_link: AtomicBool,
 }
 
 /// Appends a message as an HTTP request.
@@ -59,9 +63,19 @@ fn is_safe(text: &str) -> bool {
 }
 
 impl ApacheConnection {
-    pub(crate) fn new(ip: IpAddr, persistent: bool) -> Arc<ApacheConnection> {
+    pub(crate) fn new(
+        ip: IpAddr,
+        persistent: bool,
+        policy: Option<Arc<dyn PeerPolicy>>,
+    ) -> Arc<ApacheConnection> {
         let persistent = AtomicBool::new(persistent);
-        Arc::new(ApacheConnection { ip, outbox: Outbox::new(()), persistent })
+        Arc::new(ApacheConnection {
+            ip,
+            outbox: Outbox::new(()),
+            persistent,
+            policy,
+            needs_link: AtomicBool::new(false),
+        })
     }
 
     /// Queues a message. Fails with `Unreachable` if the connection is closing and a new one is needed.
@@ -70,6 +84,11 @@ impl ApacheConnection {
         Header { from, to, name }: Header<'_>,
         body: &[u8],
     ) -> Result<(), Undeliverable> {
+        if self.policy.as_ref().is_some_and(|policy| !policy.may_receive(None, to, name)) {
+            self.needs_link.store(true, Ordering::Release);
+            self.finish();
+            return Err(Undeliverable::ReceiverRefused);
+        }
         if !is_safe(to.id()) || !is_safe(from.id()) || !is_safe(name) {
             return Err(Undeliverable::Unencodable);
         }
@@ -139,7 +158,7 @@ impl ApacheConnection {
             why = ticker => why,
         };
         self.outbox.close();
-        why
+        if self.needs_link.load(Ordering::Acquire) { CloseReason::MakesLinks } else { why }
     }
 }
 

@@ -69,7 +69,7 @@ impl TcpTransport {
             match handshake::connect(address, &self).await {
                 Ok((stream, opened)) => {
                     drop(permit);
-                    let connection = Connection::new(address, &opened, false);
+                    let connection = Connection::new(address, &opened, false, self.peer_policy());
                     if self.register(&connection) && peer.connected(attempt, &connection, self.own) {
                         tracing::debug!(peer = %address, "linked");
                         self.serve(peer, &connection, stream, opened.arrived).await;
@@ -125,7 +125,7 @@ impl TcpTransport {
 
     async fn serve_apache(&self, peer: &Arc<Peer>, attempt: u64, stream: Socket) {
         let ip = client_ip(stream.tcp()).unwrap_or(peer.address.ip());
-        let Some(connection) = peer.connected_apache(attempt, ip) else { return };
+        let Some(connection) = peer.connected_apache(attempt, ip, self.peer_policy()) else { return };
         tracing::debug!(peer = %peer.address, "connected with Apache's wire protocol");
         let why = connection.run(stream).await;
         tracing::debug!(peer = %peer.address, %why, "the connection closed");

@@ -22,6 +22,7 @@ use super::outbox::Outbox;
 use super::peer::Peer;
 use super::reading::{ReadOutcome, read_more};
 use super::{TcpTransport, write_all, yield_to_worker};
+use crate::access::PeerPolicy;
 use crate::budget::{BODIES, Holder, STEP, Share};
 use crate::event::{Event, WireMessage};
 use crate::exit::ExitReason;
@@ -55,6 +56,9 @@ pub(crate) struct Connection {
     pub(crate) accepted: bool,
     /// Whether the peer knows this node by an alias.
     pub(crate) has_alias: bool,
+    /// The name in the peer's certificate.
+    certificate: Option<Arc<str>>,
+    policy: Option<Arc<dyn PeerPolicy>>,
     pace: KeepaliveConfig,
     outbox: Outbox<SentNames>,
     ended: Notify,
@@ -91,13 +95,20 @@ pub(crate) enum CloseReason {
 }
 
 impl Connection {
-    pub(crate) fn new(address: Address, opened: &Handshake, accepted: bool) -> Arc<Connection> {
+    pub(crate) fn new(
+        address: Address,
+        opened: &Handshake,
+        accepted: bool,
+        policy: Option<Arc<dyn PeerPolicy>>,
+    ) -> Arc<Connection> {
         Arc::new(Connection {
             address,
             advertised: opened.greeting.address,
             incarnation: opened.greeting.incarnation,
             accepted,
             has_alias: opened.has_alias,
+            certificate: opened.certificate.clone(),
+            policy,
             pace: opened.pace,
             outbox: Outbox::new(SentNames::default()),
             ended: Notify::new(),
@@ -121,6 +132,10 @@ impl Connection {
         body: &[u8],
         trace: Option<TraceContext>,
     ) -> Result<(), Undeliverable> {
+        if self.policy.as_ref().is_some_and(|it| !it.may_receive(self.certificate.as_deref(), to, name)) {
+            self.close();
+            return Err(Undeliverable::ReceiverRefused);
+        }
         let address = (from.address() != own).then(|| from.address());
         let sent = self.outbox.append(body.len() + 64, |out, sent_names| {
             let start = out.len();
@@ -491,10 +506,13 @@ impl Receiver {
                 (Upid::claimed(self.text(from, envelope.from), address, peer_ip), true)
             }
         };
-        let name = match name {
+        let name: Arc<str> = match name {
             Some(number) => self.names.get_mut(number).text.clone(),
             None => self.text(None, envelope.name).into(),
         };
+        let Connection { policy, certificate, .. } = &*self.connection;
+        let is_refused =
+            is_refused || policy.as_ref().is_some_and(|it| !it.may_send(certificate.as_deref(), &name));
         let body = match envelope.body.len() {
             0 => Bytes::new(),
             length if length <= COPIED || chunk.len() <= SHORT_READ => Bytes::copy_from_slice(envelope.body),
@@ -527,13 +545,14 @@ impl Receiver {
     }
 
     fn remote(&mut self, number: Option<usize>, name: Name<'_>) -> Upid {
-        let address = self.connection.address;
+        let Connection { address, certificate, .. } = &*self.connection;
+        let sender = |id: &str| Upid::new(id, *address).with_certificate(certificate.clone());
         match number {
             Some(number) => {
                 let known = self.names.get_mut(number);
-                known.remote.get_or_insert_with(|| Upid::new(&*known.text, address)).clone()
+                known.remote.get_or_insert_with(|| sender(&known.text)).clone()
             }
-            None => Upid::new(self.text(None, name), address),
+            None => sender(text(&mut self.names, None, name)),
         }
     }
 

@@ -17,6 +17,7 @@ use tokio_util::codec::{Decoder, Encoder};
 use super::dial::dial;
 use super::handshake::ConnectError;
 use super::write_all;
+use crate::access::PeerPolicy;
 use crate::http::{Body, BodyWriter, HeaderValue, Outgoing, Response, StatusCode, header};
 use crate::socket::Socket;
 use crate::tcp_options::{fail_fast, tolerate_outages};
@@ -38,6 +39,8 @@ enum ForwardError {
     Io(#[from] io::Error),
     #[error("it closed the connection unexpectedly")]
     Closed,
+    #[error("its certificate belongs to another node")]
+    WrongServer,
     #[error("the response is not HTTP: {0}")]
     Head(#[from] ParseError),
     #[error("the response is not HTTP: {0}")]
@@ -52,8 +55,11 @@ pub(super) async fn forward(
     request: Outgoing,
     permit: OwnedSemaphorePermit,
     secure: Option<Arc<TlsContext>>,
+    policy: Option<Arc<dyn PeerPolicy>>,
 ) -> Response {
-    match timeout(RESPONSE_TIMEOUT, send_request(to, request, permit, secure.as_deref())).await {
+    match timeout(RESPONSE_TIMEOUT, send_request(to, request, permit, secure.as_deref(), policy.as_deref()))
+        .await
+    {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => Response::text(StatusCode::BAD_GATEWAY, format!("No answer from {to}: {error}")),
         Err(_) => {
@@ -68,8 +74,16 @@ async fn send_request(
     request: Outgoing,
     permit: OwnedSemaphorePermit,
     secure: Option<&TlsContext>,
+    policy: Option<&dyn PeerPolicy>,
 ) -> Result<Response, ForwardError> {
     let mut stream = dial(to, secure).await?;
+    let is_expected = match &request.server {
+        Some(server) => stream.peer_name().as_deref() == Some(server.as_str()),
+        None => policy.is_none_or(|policy| policy.may_serve(stream.peer_name().as_deref())),
+    };
+    if !is_expected {
+        return Err(ForwardError::WrongServer);
+    }
     fail_fast(stream.tcp());
     let mut codec = ClientCodec::default();
     let mut bytes = BytesMut::new();

@@ -5,6 +5,7 @@
 //! alias instead; see `alias`.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -49,6 +50,8 @@ pub(crate) struct Handshake {
     /// Whether the peer gave this node an alias.
     pub(crate) has_alias: bool,
     pub(crate) pace: KeepaliveConfig,
+    /// The name in the peer's certificate.
+    pub(crate) certificate: Option<Arc<str>>,
     /// The bytes that arrived after the greeting.
     pub(crate) arrived: BytesMut,
 }
@@ -178,7 +181,17 @@ pub(crate) async fn connect(
     write_all(&mut stream, &out).await.map_err(ConnectError::broken)?;
     let greeting = read_greeting(&mut stream, &mut bytes).await?;
     let has_alias = header(&head, ALIAS).is_some();
-    Ok((stream, Handshake { greeting, has_alias, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+    let certificate = stream.peer_name();
+    Ok((
+        stream,
+        Handshake {
+            greeting,
+            has_alias,
+            certificate,
+            pace: pace.agreed(header(&head, PACE)),
+            arrived: bytes,
+        },
+    ))
 }
 
 /// Why an incoming link was refused.
@@ -238,7 +251,14 @@ pub(crate) async fn accept(
         )));
     }
     let greeting = Greeting { address: known_as, ..greeting };
-    Ok(Some(Handshake { greeting, has_alias: false, pace: pace.agreed(header(&head, PACE)), arrived: bytes }))
+    let certificate = stream.peer_name();
+    Ok(Some(Handshake {
+        greeting,
+        has_alias: false,
+        certificate,
+        pace: pace.agreed(header(&head, PACE)),
+        arrived: bytes,
+    }))
 }
 
 fn optional_header(name: &str, value: Option<impl std::fmt::Display>) -> String {
@@ -269,6 +289,11 @@ async fn identify_peer(
     let is_contacted = || key.is_none() && transport.knows(announced);
     let admitted = access.check_sender(&access.check_socket(stream.tcp()), is_contacted);
     admitted.map_err(|denied| refuse(access.explain(&denied)))?;
+    if let Some(policy) = &access.peers
+        && let Some(name) = stream.peer_name().filter(|name| policy.is_revoked(name))
+    {
+        return Err(refuse(format!("the certificate of {} is revoked\n", quoted(&name))));
+    }
     if access.peer_identity == PeerIdentity::Certificate
         && stream.certificate().is_some()
         && announced != transport.own

@@ -42,6 +42,7 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Semaphore;
 pub(crate) use wire::{admit_wire_sender, deliver_wire_message, is_wire_message, wire_sender};
 
+use crate::access::PeerPolicy;
 use crate::entropy::os_rng;
 use crate::exit::ExitReason;
 use crate::future::{Future, Promise};
@@ -211,6 +212,10 @@ impl TcpTransport {
         self.node.upgrade()
     }
 
+    fn peer_policy(&self) -> Option<Arc<dyn PeerPolicy>> {
+        self.node()?.access().peers.clone()
+    }
+
     fn greeting(&self) -> Greeting {
         Greeting { address: self.own, incarnation: self.incarnation }
     }
@@ -240,7 +245,7 @@ impl TcpTransport {
     async fn accepted(self: &Arc<Self>, opened: Handshake, stream: Socket) {
         let greeting = opened.greeting;
         let peer = self.peer(greeting.address);
-        let connection = Connection::new(greeting.address, &opened, true);
+        let connection = Connection::new(greeting.address, &opened, true, self.peer_policy());
         if !self.register(&connection) {
             return;
         }
@@ -427,8 +432,11 @@ impl Transport for TcpTransport {
             return answer.set(Response::text(StatusCode::SERVICE_UNAVAILABLE, why));
         };
         let (next, secure) = (self.next_arbiter.fetch_add(1, Ordering::Relaxed), self.secure.clone());
+        let policy = self.peer_policy();
         self.runtime.arbiter(self.runtime.responsive_worker(next)).spawn_fn(move || {
-            actix_rt::spawn(async move { answer.set(forward::forward(to, request, permit, secure).await) });
+            actix_rt::spawn(async move {
+                answer.set(forward::forward(to, request, permit, secure, policy).await)
+            });
         });
     }
 

@@ -13,6 +13,7 @@ use super::apache::ApacheConnection;
 use super::connection::Connection;
 use super::order::InboundStreams;
 use super::outbox::MAX_QUEUED;
+use crate::access::PeerPolicy;
 use crate::entropy::os_rng;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
@@ -292,14 +293,19 @@ impl Peer {
 
     /// Handles an attempt that connected with Apache's wire protocol. Returns the connection, unless the
     /// attempt was superseded.
-    pub(super) fn connected_apache(&self, attempt: u64, ip: IpAddr) -> Option<Arc<ApacheConnection>> {
+    pub(super) fn connected_apache(
+        &self,
+        attempt: u64,
+        ip: IpAddr,
+        policy: Option<Arc<dyn PeerPolicy>>,
+    ) -> Option<Arc<ApacheConnection>> {
         let mut state = self.state.lock();
         if state.attempt != attempt {
             return None;
         }
         state.failures = 0;
         state.not_before = None;
-        let connection = ApacheConnection::new(ip, !state.linked.is_empty());
+        let connection = ApacheConnection::new(ip, !state.linked.is_empty(), policy);
         if let Mode::Connecting(queue) = std::mem::replace(&mut state.mode, Mode::Apache(connection.clone()))
         {
             queue.flush(|message| connection.send(message.header(), &message.body));
