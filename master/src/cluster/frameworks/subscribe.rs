@@ -26,7 +26,7 @@ use crate::cluster::{Cluster, ClusterChange, validation};
 enum SubscribeError {
     #[error("Framework has been removed")]
     Removed,
-    #[error("Framework has been removed, or its ID is unknown; subscribe without an ID")]
+    #[error("Framework ID is not known yet; retry when all agents have reregistered")]
     UnknownId,
     #[error(transparent)]
     Unauthenticated(#[from] AuthenticationError),
@@ -103,7 +103,8 @@ impl Cluster {
             // The ID may be that of another team's former framework, whose sandboxes are still on the agents.
             let permissions = self.permissions_of(info);
             if permissions.directory().is_some() && !permissions.allow(Action::RegisterFramework, None) {
-                return Err(SubscribeError::UnknownId);
+                let is_final = self.agents.recovered.is_empty();
+                return Err(if is_final { SubscribeError::Removed } else { SubscribeError::UnknownId });
             }
         }
         Ok(())

@@ -19,7 +19,7 @@ use crate::cluster::agents::{Agent, machine_of, sum};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::time_info;
-use crate::http::views::{Snapshot, roles};
+use crate::http::views::{Snapshot, roles, sees_framework};
 
 /// The frameworks' responses to inverse offers, by agent.
 pub(crate) type InverseOfferStatuses = BTreeMap<AgentId, BTreeMap<FrameworkId, InverseOfferStatus>>;
