@@ -10,6 +10,7 @@
 //! | [`limits`] | per-principal rate limits |
 //! | [`cram_md5`] | authentication of agents and drivers over Apache's protocol |
 //! | [`Acls`] | access control lists, from `--acls` |
+//! | [`admission`] | the users and host privileges that a workload may have |
 //! | [`extend`] | custom authenticators and authorizers |
 //! | [`flags`] | the related master and agent flags |
 //!
@@ -23,6 +24,7 @@
 pub mod access;
 mod accounts;
 mod acls;
+pub mod admission;
 pub mod cram_md5;
 pub mod directory;
 pub mod extend;

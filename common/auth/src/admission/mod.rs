@@ -1,0 +1,102 @@
+//! The admission check of a managed cluster: which Unix users and host [privileges](Privilege) a workload may have.
+//!
+//! The master calls [`admit`] for every launch. The built-in schedulers also call it on submission, to fail early. An
+//! agent knows no teams, so it limits nested containers to the [`Needs`] that the master admitted for their executor.
+
+mod needs;
+mod privilege;
+#[cfg(test)]
+mod tests;
+
+use libprocess::quoted;
+use mesos_api::v1::FrameworkInfo;
+
+pub use self::needs::{Needs, Nesting};
+pub use self::privilege::{InvalidPrivilege, Privilege};
+use crate::directory::Directory;
+use crate::directory::teams::{SCHEDULERS, Team};
+use crate::{Action, Permissions};
+
+/// The label with which the master tells an agent that a task belongs to a team, and thus needs its own user.
+pub const TEAM_LABEL: &str = "mesos.team";
+
+/// The default user of tasks outside teams.
+pub const NOBODY: &str = "nobody";
+
+/// Why a workload is not admitted.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The workload names a user that its team does not have.
+    #[error("team {team} may not run tasks as user `{}`; omit the user, or use one of: {}", quoted(user), allowed.join(", "))]
+    User {
+        /// The workload's team.
+        team: String,
+        /// The rejected user.
+        user: String,
+        /// The team's users.
+        allowed: Vec<String>,
+    },
+    /// The workload needs a privilege that its team does not have.
+    #[error("team {team} lacks the privilege `{}`; a cluster admin can grant it with `mesos teams allow {team} PRIVILEGE`", quoted(&privilege.to_string()))]
+    Privilege {
+        /// The workload's team.
+        team: String,
+        /// The first missing privilege.
+        privilege: Privilege,
+    },
+    /// The workload needs this privilege, and is in no team that could have it.
+    #[error("outside a team, the privilege `{}` requires permission to run tasks as root", quoted(&.0.to_string()))]
+    NoTeam(Privilege),
+}
+
+/// Checks a workload that the principal of `permissions` launches in `role`. Admits everything if the cluster is not
+/// managed, or if the principal is a cluster admin. The `run_tasks` ACL applies in addition.
+///
+/// # Errors
+///
+/// Returns the first user or privilege that is not allowed.
+pub fn admit(permissions: &Permissions, role: &str, needs: &Needs) -> Result<(), Refusal> {
+    let Some(directory) = permissions.directory().filter(|_| !permissions.is_administrator()) else {
+        return Ok(());
+    };
+    match (directory.team_of_role(role), needs.privileges.first()) {
+        (Some((name, team)), _) => admit_to_team(name, team, needs),
+        (None, Some(privilege)) if !permissions.allow_owned(Action::RunTask, Some("root"), Some(role)) => {
+            Err(Refusal::NoTeam(privilege.clone()))
+        }
+        (None, _) => Ok(()),
+    }
+}
+
+/// Checks a workload against the users and privileges of the team `name`. This applies to a team's apps and jobs
+/// even if a cluster admin submits them, because members can change them.
+///
+/// # Errors
+///
+/// Returns the first user or privilege that the team does not have.
+pub fn admit_to_team(name: &str, team: &Team, needs: &Needs) -> Result<(), Refusal> {
+    if let Some(user) = needs.users.iter().find(|user| !team.users.contains(user)) {
+        return Err(Refusal::User { team: name.to_owned(), user: user.clone(), allowed: team.users.clone() });
+    }
+    // A privilege that only a newer master knows grants nothing.
+    let granted = team.privileges.iter().filter_map(|it| it.parse().ok()).collect();
+    match needs.missing(&granted) {
+        Some(privilege) => Err(Refusal::Privilege { team: name.to_owned(), privilege: privilege.clone() }),
+        None => Ok(()),
+    }
+}
+
+/// Returns the user of a command in `role` that names none.
+///
+/// Drivers set `FrameworkInfo.user` to the user that the scheduler happens to run as. That user is therefore ignored
+/// if it is root, the user of a built-in scheduler, or not one of the team's users.
+pub fn default_user<'a>(directory: &'a Directory, role: &str, framework: &'a FrameworkInfo) -> &'a str {
+    let is_ignored =
+        matches!(framework.user.as_str(), "" | "root") || SCHEDULERS.contains(&framework.principal());
+    let named = (!is_ignored).then_some(&framework.user);
+    let user = match directory.team_of_role(role) {
+        Some((_, team)) => named.filter(|user| team.users.contains(user)).or(team.users.first()),
+        None => named,
+    };
+    user.map_or(NOBODY, String::as_str)
+}
