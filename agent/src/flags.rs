@@ -313,7 +313,7 @@ impl Flags {
             self.docker().is_some() || self.isolation.split(',').any(|it| it.trim() == "network/cni");
         let is_open = has_networks || self.security.credential.is_some();
         let senders = if is_open { Senders::Anyone } else { Senders::Related };
-        self.security.http.access.policy(senders, self.hostname.clone())
+        self.security.http.access_policy(senders, self.hostname.clone())
     }
 
     /// Returns the isolator settings.

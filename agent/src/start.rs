@@ -71,6 +71,17 @@ pub enum StartError {
         "cannot recover the previous agent's tasks. Repair or remove the file, or start once with --strict=false"
     )]
     Damaged(#[from] CheckpointError),
+    /// The previous agent's ID does not belong to this node's certificate, and its tasks may still be running.
+    #[error(
+        "the previous agent in {work_dir} ran without these --keys, and its tasks may still be running. Start the \
+        agent as before, or kill those tasks: mesos agent --master={master} --work_dir={work_dir} --recover=cleanup"
+    )]
+    OtherNode {
+        /// The value of `--master`.
+        master: String,
+        /// The value of `--work_dir`.
+        work_dir: String,
+    },
     /// The configuration differs from the previous agent's, whose tasks may still be running.
     #[error(
         "{what} changed since the last start, and the previous agent's tasks may still be running; they are listed in \
@@ -392,7 +403,20 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     resources::apply_hooks(&mut info, &flags.hooks, &flags.default_role)?;
     let layout = Layout::new(&flags.work_dir);
     let completed_max = flags.max_completed_executors_per_framework;
-    let recovered = recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max)?;
+    let read = || recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max);
+    let mut recovered = read()?;
+    if let Some(node) = &security.gate.managed
+        && let Some(id) = recovered.info.as_ref().and_then(|info| info.id.as_ref())
+        && !mesos_auth::peers::owns_agent_id(&node.name, id.as_str())
+    {
+        if !recovered.rebooted && !recovered.frameworks.is_empty() {
+            let work_dir = flags.work_dir.display().to_string();
+            return Err(StartError::OtherNode { master: flags.master, work_dir });
+        }
+        tracing::info!(previous = %id, "this machine has joined as a new node, so the agent gets a new id");
+        host.disk.write(&Write::Remove { path: layout.latest_agent() }.durable())?;
+        recovered = read()?;
+    }
     if let Some(old) = &recovered.info
         && let Some(what) = recovery::reconfigured(old, &info, flags.reconfiguration_policy)
     {

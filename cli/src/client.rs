@@ -89,6 +89,11 @@ pub(crate) fn named(master: Option<&Masters>, context: Option<&str>) -> anyhow::
 pub(crate) struct Client(mesos_client::Client);
 
 impl Client {
+    /// Returns whether agents are reached only through the leader's relay, as in a cluster from `mesos init`.
+    pub(crate) fn needs_relay(&self) -> bool {
+        http::tls().is_some() && self.get("/authority").is_ok()
+    }
+
     pub(crate) fn of(masters: &Masters) -> anyhow::Result<Client> {
         mesos_client::Client::new(masters, http::client()).map(Client).map_err(classify)
     }

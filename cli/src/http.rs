@@ -25,6 +25,7 @@ static TLS: OnceLock<(Tls, HttpClient)> = OnceLock::new();
 
 /// Enables TLS for all subsequent requests.
 pub(crate) fn use_tls(tls: Tls) -> Result<(), TlsError> {
+    let tls = Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..tls };
     let client = HttpClient::new().with_tls(&tls)?;
     let _ = TLS.set((tls, client));
     Ok(())

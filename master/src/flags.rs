@@ -298,7 +298,7 @@ impl Flags {
         let senders = if authenticates { Senders::Anyone } else { Senders::Trusted };
         AccessPolicy {
             peer_identity: PeerIdentity::AliasForClients,
-            ..security.http.access.policy(senders, names)
+            ..security.http.access_policy(senders, names)
         }
     }
 
@@ -385,6 +385,7 @@ impl Flags {
             acls: None,
             hooks: self.hooks.clone(),
             authenticate_agents: self.security.authenticate_agents,
+            node_certificates: self.security.http.managed.is_some(),
             authenticate_drivers: self.security.authenticate_frameworks,
             roles: (!self.roles.is_empty()).then(|| self.roles.clone()),
             root_submissions: self.root_submissions,

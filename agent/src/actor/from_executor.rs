@@ -108,7 +108,12 @@ impl Agent {
         let (AgentState::Running, Some(framework)) = (self.state, framework) else {
             return self.count("invalid_framework_messages", ctx);
         };
-        let driver = framework.pid.as_deref().and_then(Upid::parse_ip);
+        // The drivers of a managed cluster talk only to masters.
+        let driver = framework
+            .pid
+            .as_deref()
+            .and_then(Upid::parse_ip)
+            .filter(|_| self.security.gate.managed.is_none());
         if let Some(to) = driver.as_ref().or(self.registration.registered_with()) {
             ctx.send(to, message);
         }

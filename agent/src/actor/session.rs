@@ -160,6 +160,12 @@ impl Session {
         ctx.spawn(Id::prefix("session"), session)
     }
 
+    /// Closes a session whose token has expired. The agent cannot tell whether the client still has its account.
+    pub(crate) fn expire(&mut self, ctx: &mut Context<Self>) {
+        let why = "the token has expired; longer sessions must go through the master";
+        self.close_with(&ServerMessage::Refused(why.to_owned()), ctx);
+    }
+
     /// Adds a client, which receives all further output.
     pub(crate) fn add_client(&mut self, client: Client, ctx: &mut Context<Self>) {
         let number = self.n_clients;

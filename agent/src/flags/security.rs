@@ -61,6 +61,10 @@ impl Security {
 impl SecurityFlags {
     /// Loads the credential, key and ACL files.
     pub(crate) fn read(&self) -> Result<Security, StartError> {
+        if self.credential.is_some() && self.http.managed.is_some() {
+            let reason = "an agent that has joined a cluster authenticates with its certificate".to_owned();
+            return Err(StartError::Flag { flag: "credential", reason });
+        }
         let account = self.credential.as_deref().map(Account::read).transpose();
         let account =
             account.map_err(|error| StartError::Flag { flag: "credential", reason: with_causes(&error) })?;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesos_auth::Action;
+use mesos_auth::grant::Grant;
 use mesos_checkpoint::Layout;
 use mesos_containerizer::launch::volume_at;
 use mesos_http::files;
@@ -46,7 +47,11 @@ impl Agent {
     /// the user who owns it.
     pub(crate) fn may_read(&self) -> MayRead {
         let (security, log) = (self.security.clone(), self.flags.external_log_file.clone());
-        Arc::new(move |client, place| {
+        let layout = self.workload.settings.layout.clone();
+        Arc::new(move |client, path, place| {
+            if let Some(grant) = Grant::of(client) {
+                return is_granted(&layout, &grant, path);
+            }
             let permissions = security.permissions(client.cloned());
             if !permissions.are_limited() {
                 return true;
@@ -58,6 +63,20 @@ impl Agent {
             let user = owner.and_then(|uid| User::from_uid(uid).ok().flatten()).map(|user| user.name);
             permissions.allow(Action::AccessSandbox, user.as_deref())
         })
+    }
+}
+
+/// Returns whether `grant` covers a virtual path. The resolver has already rejected `..`.
+fn is_granted(layout: &Layout, grant: &Grant, path: &str) -> bool {
+    let path = Path::new(path);
+    match grant {
+        Grant::Log => path == Path::new(LOG),
+        Grant::Sandbox { framework_id, executor_id } => {
+            // The first component is the agent ID of a real path, or else the root.
+            let parts = path.strip_prefix(layout.work_dir().join("slaves")).unwrap_or(path).iter().skip(1);
+            parts.take(4).eq(["frameworks", framework_id.as_str(), "executors", executor_id.as_str()])
+        }
+        Grant::Exec { .. } => false,
     }
 }
 
@@ -110,6 +129,24 @@ fn volume(layout: &Layout, sandbox: &Path, path: &Path) -> Option<ConfinedPath> 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_grant_covers_one_executor() {
+        let grant = Grant::Sandbox { framework_id: "F".into(), executor_id: "e".into() };
+        for (path, expected) in [
+            ("/frameworks/F/executors/e/runs/latest/stdout", true),
+            ("/var/lib/mesos/slaves/S0/frameworks/F/executors/e/runs/c", true),
+            ("/frameworks/F/executors/e2/runs/latest", false),
+            ("/frameworks/G/executors/e/runs/latest/frameworks/F/executors/e", false),
+            (LOG, false),
+        ] {
+            assert_eq!(
+                is_granted(&Layout::new(Path::new("/var/lib/mesos")), &grant, path),
+                expected,
+                "{path}"
+            );
+        }
+    }
 
     #[test]
     fn only_sandboxes_may_be_read() {

@@ -12,7 +12,7 @@ use mesos_client::HttpClient;
 use mesos_detector::HostPort;
 use serde::Deserialize;
 
-use crate::client::{Client, ClusterFlags, classify, with_query};
+use crate::client::{Client, ClusterFlags, classify, percent_encode, with_query};
 use crate::error::CommandError;
 use crate::output::{Rows, number, outln, print};
 use crate::{flags, http};
@@ -21,6 +21,7 @@ use crate::{flags, http};
 const MAX_DURATION: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
+const ACTIVITY: &str = "/__processes__/activity";
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -58,11 +59,11 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
 
 pub(crate) fn run(flags: ActorsFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
-    let (http, address) = match flags.node.as_deref() {
-        None => (http::client(), client.leader()?),
+    let (http, address, path) = match flags.node.as_deref() {
+        None => (http::client(), client.leader()?, ACTIVITY.to_owned()),
         Some(node) => find_node(&client, node)?,
     };
-    let activity = record(&http, &address, flags.duration)?;
+    let activity = record(&http, &address, &path, flags.duration)?;
     if activity.omitted > 0 {
         eprintln!(
             "mesos: warning: {} events are not shown, because they had too many senders",
@@ -77,8 +78,8 @@ pub(crate) fn run(flags: ActorsFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the address of a node, and a client with the credentials for it.
-fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPort)> {
+/// Returns the client, address and path with which to request a node's activity.
+fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPort, String)> {
     #[derive(Deserialize)]
     struct Agents {
         rows: Vec<Agent>,
@@ -93,11 +94,22 @@ fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPor
     let list = |filter| {
         client.get_json::<Agents>(&with_query("/views/agents", &[("filter", filter), ("rows", "1000")]))
     };
+    let of_agent = |id: &str, address: HostPort| {
+        anyhow::Ok(if client.needs_relay() {
+            (http::client(), client.leader()?, format!("/relay/agents/{}/activity", percent_encode(id)))
+        } else {
+            (http::client().for_agents(), address, ACTIVITY.to_owned())
+        })
+    };
     if node.contains(':') {
         // A daemon can be inspected by its address even if no master leads.
         let (address, agents) = (node.parse()?, list(""));
-        let is_agent = agents.is_ok_and(|it| it.rows.iter().any(|it| it.address.as_deref() == Some(node)));
-        return Ok((if is_agent { http::client().for_agents() } else { http::client() }, address));
+        let agent =
+            agents.ok().and_then(|it| it.rows.into_iter().find(|it| it.address.as_deref() == Some(node)));
+        return match agent {
+            Some(agent) => of_agent(&agent.id, address),
+            None => Ok((http::client(), address, ACTIVITY.to_owned())),
+        };
     }
     let mut agents = list(node)?.rows;
     if agents.iter().any(|agent| agent.id == node || agent.host == node) {
@@ -108,7 +120,7 @@ fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPor
         [agent] => {
             let address =
                 agent.address.as_deref().with_context(|| format!("agent {} is not connected", agent.id))?;
-            Ok((http::client().for_agents(), address.parse()?))
+            of_agent(&agent.id, address.parse()?)
         }
         [first, ..] => {
             Err(anyhow!("{} agents match `{node}`; give an ID, such as {}", agents.len(), first.id))
@@ -116,8 +128,8 @@ fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPor
     }
 }
 
-fn record(http: &HttpClient, node: &HostPort, duration: Duration) -> anyhow::Result<Activity> {
-    let path = format!("/__processes__/activity?duration={}ns", duration.as_nanos());
+fn record(http: &HttpClient, node: &HostPort, path: &str, duration: Duration) -> anyhow::Result<Activity> {
+    let path = format!("{path}?duration={}ns", duration.as_nanos());
     let failed = || format!("could not record the actors of {node}");
     let body = http.open(node, &path).map_err(classify).with_context(failed)?;
     body.set_read_timeout(Some(READ_TIMEOUT))?;

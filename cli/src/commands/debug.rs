@@ -100,7 +100,15 @@ struct Daemon {
     /// The daemon's directory in the archive.
     folder: String,
     address: HostPort,
+    /// The start of each path, if `address` is a master that relays the requests.
+    prefix: String,
     http: HttpClient,
+}
+
+impl Daemon {
+    fn location(&self) -> String {
+        format!("{}{}", self.address, self.prefix)
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; sleeps while recording")]
@@ -122,6 +130,7 @@ pub(crate) fn run(flags: DebugFlags) -> anyhow::Result<ExitCode> {
     let of_master = |address: &HostPort| Daemon {
         folder: format!("master-{address}").replace(':', "-"),
         address: address.clone(),
+        prefix: String::new(),
         http: http::client(),
     };
     let masters: Vec<_> = client.masters().iter().map(of_master).collect();
@@ -184,10 +193,17 @@ fn agents(client: &Client, filter: &str, n: usize) -> anyhow::Result<Vec<Daemon>
         return Err(crate::error::CommandError::NotFound(format!("no agents match `{filter}`")).into());
     }
     found.sort_by_key(|agent| agent.state == "active");
+    let relay = client.needs_relay().then(|| client.leader()).transpose()?;
     let daemon = |agent: Agent| {
         let address = agent.address?.parse().ok()?;
         let folder = format!("agent-{}", agent.id);
-        Some(Daemon { folder, address, http: http::client().for_agents() })
+        Some(match relay.clone() {
+            Some(address) => {
+                let prefix = format!("/relay/agents/{}", percent_encode(&agent.id));
+                Daemon { folder, address, prefix, http: http::client() }
+            }
+            None => Daemon { folder, address, prefix: String::new(), http: http::client().for_agents() },
+        })
     };
     Ok(found.into_iter().filter_map(daemon).take(n).collect())
 }
@@ -240,7 +256,9 @@ impl Archive {
     /// Checks that a daemon responds at all.
     fn probe(&mut self, daemon: &Daemon) {
         let connection = daemon.http.connect(&daemon.address, PROBE_TIMEOUT);
-        if let Err(error) = connection.and_then(|mut it| it.request("GET", "/version", &[], b"").map(drop)) {
+        if let Err(error) = connection
+            .and_then(|mut it| it.request("GET", &format!("{}/version", daemon.prefix), &[], b"").map(drop))
+        {
             self.note_failure(daemon, &daemon.folder, &anyhow::Error::from(error));
         }
     }
@@ -253,16 +271,17 @@ impl Archive {
                 error.downcast_ref::<Error>(),
                 Some(Error::Connect { .. } | Error::NoResponse { .. })
             );
-        if is_unresponsive && self.unresponsive.insert(daemon.address.to_string()) {
+        if is_unresponsive && self.unresponsive.insert(daemon.location()) {
             eprintln!("mesos: warning: skipping {}: {error:#}", daemon.folder);
         }
     }
 
     /// Returns whether the daemon is unresponsive. If so, lists `name` in `missing.txt`.
     fn skips(&mut self, daemon: &Daemon, name: &str) -> bool {
-        let is_unresponsive = self.unresponsive.contains(&daemon.address.to_string());
+        let is_unresponsive = self.unresponsive.contains(&daemon.location());
         if is_unresponsive {
-            self.missing.push_str(&format!("{name}: skipped, because {} does not respond\n", daemon.address));
+            self.missing
+                .push_str(&format!("{name}: skipped, because {} does not respond\n", daemon.location()));
         }
         is_unresponsive
     }
@@ -309,7 +328,7 @@ impl Archive {
 
 /// Fetches a JSON document from a daemon and redacts its secrets.
 fn document(from: &Daemon, path: &str) -> anyhow::Result<Vec<u8>> {
-    let body = match from.http.open(&from.address, path) {
+    let body = match from.http.open(&from.address, &format!("{}{path}", from.prefix)) {
         Err(Error::Api { status, message, .. }) => bail!("status {status}: {message}"),
         opened => opened?,
     };

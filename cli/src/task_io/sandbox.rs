@@ -238,11 +238,15 @@ impl Task {
 
     /// Returns the endpoints for reaching the container, in order: the leader's relay, then the agent
     /// directly.
-    pub(crate) fn endpoints(&self, client: &Client) -> anyhow::Result<[Endpoint; 2]> {
+    pub(crate) fn endpoints(&self, client: &Client) -> anyhow::Result<Vec<Endpoint>> {
         let relay = format!("/relay/exec/{}", percent_encode(&self.agent_id));
         let relay = with_query(&relay, &[("framework_id", &self.framework_id), ("task_id", &self.id)]);
-        Ok([
-            Endpoint { to: client.leader()?, path: relay, http: http::client() },
+        let relay = Endpoint { to: client.leader()?, path: relay, http: http::client() };
+        if client.needs_relay() {
+            return Ok(vec![relay]);
+        }
+        Ok(vec![
+            relay,
             Endpoint { to: self.agent(client)?, path: "/exec".to_owned(), http: http::client().for_agents() },
         ])
     }

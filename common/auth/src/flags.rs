@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::{ArgAction, Args, ValueEnum};
+use libprocess::access::{AccessPolicy, PeerPolicy, Senders};
 use libprocess::http::Realm;
 use libprocess::quoted;
 use mesos_api::parts::Extensions;
@@ -12,6 +13,7 @@ use serde::Serialize;
 
 use crate::access::AccessFlags;
 use crate::limits::Limits;
+use crate::peers::is_master;
 use crate::token::Key;
 use crate::{Accounts, Acls, AuthPolicy, Managed, extend, gate};
 
@@ -112,6 +114,13 @@ impl HttpFlags {
         self.authenticate_http_readonly && self.authenticate_http_readwrite
     }
 
+    /// Like [`AccessFlags::policy`]. In a managed cluster, certificates instead of addresses decide who sends what.
+    pub fn access_policy(&self, senders: Senders, names: impl IntoIterator<Item = String>) -> AccessPolicy {
+        let peers = self.managed.clone().map(|it| Arc::new(it) as Arc<dyn PeerPolicy>);
+        let senders = if peers.is_some() { Senders::Anyone } else { senders };
+        AccessPolicy { peers, ..self.access.policy(senders, names) }
+    }
+
     /// Loads the credentials, key and ACLs, and builds the daemon's policy.
     ///
     /// # Errors
@@ -124,7 +133,12 @@ impl HttpFlags {
             daemon.accounts.map(|path| file(daemon.credentials, path, Accounts::read)).transpose()?;
         let key =
             self.jwt_secret_key.as_deref().map(|path| file("jwt_secret_key", path, Key::read)).transpose()?;
-        let available = [(Authenticator::Basic, accounts.is_some()), (Authenticator::Jwt, key.is_some())];
+        let managed_agent = self.managed.as_ref().filter(|it| !is_master(Some(&it.name)));
+        let key = key.or_else(|| managed_agent.map(|it| it.key.for_purpose("executors")));
+        let has_directory = self.managed.is_some() && managed_agent.is_none();
+        let (has_accounts, has_tokens) =
+            (accounts.is_some() || has_directory, key.is_some() || has_directory);
+        let available = [(Authenticator::Basic, has_accounts), (Authenticator::Jwt, has_tokens)];
         let available: Vec<_> =
             available.into_iter().filter_map(|(authenticator, is)| is.then_some(authenticator)).collect();
         let schemes = |own: Vec<Authenticator>| {
@@ -140,10 +154,10 @@ impl HttpFlags {
             own.chain(daemon.closed).map(|(realm, own)| (realm, schemes(own))).collect();
         let wants = |authenticator| closed.values().any(|schemes| schemes.contains(&authenticator));
         let nothing = closed.values().any(Vec::is_empty) && self.own_authenticators.is_empty();
-        if accounts.is_none() && (daemon.needs_accounts || nothing || wants(Authenticator::Basic)) {
+        if !has_accounts && (daemon.needs_accounts || nothing || wants(Authenticator::Basic)) {
             return missing(daemon.credentials, "the flags `--authenticate_…` need a credentials file");
         }
-        if key.is_none() && wants(Authenticator::Jwt) {
+        if !has_tokens && wants(Authenticator::Jwt) {
             return missing("jwt_secret_key", "token authentication requires a key file");
         }
         let acls = text("acls", self.acls.as_deref(), Acls::read)?;

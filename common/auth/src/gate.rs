@@ -1,5 +1,7 @@
 //! Authenticates, rate-limits and authorizes HTTP requests, as the guard of a libprocess node.
 
+mod nodes;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +88,11 @@ impl AuthPolicy {
             return Err(Response::text(StatusCode::FORBIDDEN, why));
         }
         let Some(realm) = request.realm else { return Ok(None) };
+        if let Some(managed) = &self.managed
+            && let Some(client) = nodes::authenticate(managed, request)?
+        {
+            return Ok(Some(client));
+        }
         let own = || {
             let by_connection =
                 self.by_custom_authenticator(request).or_else(|| self.by_certificate(request));

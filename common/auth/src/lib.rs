@@ -5,6 +5,7 @@
 //! | [`Accounts`] | principals and secrets, from `--credentials` |
 //! | [`directory`], [`Managed`] | the accounts, teams, nodes and secrets of a cluster from `mesos init` |
 //! | [`token`] | bearer tokens for users and executors |
+//! | [`peers`], [`grant`] | what a node's certificate allows, and narrow tokens for agents |
 //! | [`gate`] | the guard that checks each HTTP request |
 //! | [`session`] | web UI login sessions |
 //! | [`limits`] | per-principal rate limits |
@@ -34,8 +35,10 @@ pub mod flags;
 pub mod fuzzing;
 #[cfg(feature = "server")]
 pub mod gate;
+pub mod grant;
 pub mod limits;
 mod managed;
+pub mod peers;
 mod permissions;
 #[cfg(feature = "server")]
 pub mod session;

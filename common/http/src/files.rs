@@ -41,8 +41,8 @@ pub struct ConfinedPath {
 /// Resolves a virtual path, or returns `None` if it is unknown.
 pub type PathResolver = Arc<dyn Fn(&str) -> Option<ConfinedPath> + Send + Sync>;
 
-/// Decides whether a principal is authorized to read a path.
-pub type MayRead = Arc<dyn Fn(Option<&Principal>, &ConfinedPath) -> bool + Send + Sync>;
+/// Decides whether a principal is authorized to read a virtual path, which has resolved to the `ConfinedPath`.
+pub type MayRead = Arc<dyn Fn(Option<&Principal>, &str, &ConfinedPath) -> bool + Send + Sync>;
 
 /// Returns a resolver that maps only the virtual path `name` to `file`, if there is a file.
 pub fn one(name: &'static str, file: Option<PathBuf>) -> PathResolver {
@@ -99,7 +99,7 @@ pub struct Readable {
 fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
     let shown = || quoted(path).to_string();
     let place = (files.places)(path.trim_end_matches('/')).ok_or_else(|| FileError::NotFound(shown()))?;
-    if !(files.may_read)(files.client.as_ref(), &place) {
+    if !(files.may_read)(files.client.as_ref(), path, &place) {
         return Err(FileError::Forbidden);
     }
     let resolve = |path: &Path| match path.canonicalize() {
@@ -418,7 +418,7 @@ mod tests {
         let places: PathResolver = Arc::new(move |path: &str| {
             Some(ConfinedPath { root: at.clone(), path: at.join(path.trim_start_matches('/')) })
         });
-        let files = Readable { places, may_read: Arc::new(|_, _| true), client: None };
+        let files = Readable { places, may_read: Arc::new(|_, _, _| true), client: None };
         assert_eq!(read(&files, "/stdout", 1, Some(3)).unwrap(), (5, b"ell".to_vec()));
         assert_eq!(read(&files, "/stdout", u64::MAX, None).unwrap(), (5, Vec::new()));
         for outside in ["/link", "/../secret"] {

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use libprocess::interfaces::source_ip;
 use libprocess::{Address, EnvironmentError, Node, NodeBuilder, Tls};
+use mesos_auth::peers::AGENT_PREFIX;
 use mesos_detector::{Masters, UnresolvedMasters};
 
 /// An error from [`bind_node_for`] and related functions.
@@ -47,7 +48,11 @@ pub fn bind_node_for(masters: &Masters) -> Result<Node, BindError> {
 ///
 /// Fails if no master resolves or is routable, or the node cannot start.
 pub fn bind_node_with(masters: &Masters, node: NodeBuilder) -> Result<Node, BindError> {
-    Ok(node.client().listen(Address::new(address_for(masters)?, 0).to_string()).start()?)
+    Ok(node
+        .client()
+        .reject_servers(AGENT_PREFIX)
+        .listen(Address::new(address_for(masters)?, 0).to_string())
+        .start()?)
 }
 
 /// Returns the local IP address that the masters can reach: `LIBPROCESS_IP`, or else the address of the
@@ -72,7 +77,7 @@ pub fn address_for(masters: &Masters) -> Result<IpAddr, BindError> {
 ///
 /// See [`bind_node_for`].
 pub fn node_from_env(masters: &Masters) -> Result<Node, BindError> {
-    let node = NodeBuilder::from_env()?;
+    let node = NodeBuilder::from_env()?.reject_servers(AGENT_PREFIX);
     if std::env::var_os("LIBPROCESS_IP").is_some() {
         return Ok(node.start()?);
     }

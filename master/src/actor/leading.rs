@@ -108,6 +108,17 @@ impl Master {
         self.collect_garbage_later(ctx);
         self.watch_guarantees(ctx);
         self.back_up(ctx);
+        self.watch_revoked_nodes(ctx);
+    }
+
+    fn watch_revoked_nodes(&mut self, ctx: &mut Context<Self>) {
+        let Some(directory) = self.setup.security.managed.as_ref().map(|it| it.directory.get()) else {
+            return;
+        };
+        if directory.nodes.values().any(|node| node.revoked) {
+            self.act(ctx, |cluster| cluster.remove_revoked_agents(&directory));
+        }
+        ctx.delay(Duration::from_secs(1), Self::watch_revoked_nodes);
     }
 
     /// With `--preemption`, polls the allocator once per allocation interval for unsatisfied quota

@@ -69,6 +69,9 @@ impl Cluster {
 
     /// Returns true if the agent is authenticated or authentication is not required.
     pub(crate) fn is_agent_authenticated(&self, pid: &Upid) -> bool {
+        if self.config.node_certificates {
+            return self.node_of(pid).is_some();
+        }
         let has = !self.config.authenticate_agents || self.authenticated.0.contains_key(pid);
         if !has {
             // The agent retries, and may have authenticated by then.
@@ -79,7 +82,7 @@ impl Cluster {
 
     /// Returns true if the agent is authorized to register and to make its static reservations.
     pub(crate) fn may_agent_register(&self, pid: &Upid, info: &AgentInfo) -> bool {
-        let principal = self.authenticated.0.get(pid).map(String::as_str);
+        let principal = self.node_of(pid).or_else(|| self.authenticated.0.get(pid).map(String::as_str));
         let permissions = Permissions::named(self.config.acls.clone(), principal);
         let reserved = Resources::try_from(&info.resources).unwrap_or_default().reservations();
         // A node may reserve its own resources. `reserve_resources` would let it reserve other agents' too.

@@ -3,6 +3,7 @@
 //! Each ID is derived from the master's ID, so IDs are unique across masters.
 
 use mesos_api::v1::{AgentId, FrameworkId, OfferId};
+use mesos_auth::peers::agent_id_prefix;
 use uuid::Uuid;
 
 #[derive(Debug, Clone)]
@@ -32,9 +33,10 @@ impl Ids {
         FrameworkId::from(value)
     }
 
-    /// `<master id>-S<n>`.
-    pub(crate) fn next_agent(&mut self) -> AgentId {
-        let value = format!("{}-S{}", self.master, self.next_agent);
+    /// `<master id>-S<n>`. In a managed cluster, a prefix that belongs to `node` replaces the start of the master ID.
+    pub(crate) fn next_agent(&mut self, node: Option<&str>) -> AgentId {
+        let prefix = node.map(agent_id_prefix).unwrap_or_default();
+        let value = format!("{prefix}{}-S{}", &self.master[prefix.len()..], self.next_agent);
         self.next_agent += 1;
         AgentId::from(value)
     }
@@ -63,7 +65,7 @@ mod tests {
         let nil = Uuid::nil();
         assert_eq!(ids.next_framework().value, format!("{nil}-0000"));
         assert_eq!(ids.next_framework().value, format!("{nil}-0001"));
-        assert_eq!(ids.next_agent().value, format!("{nil}-S0"));
+        assert_eq!(ids.next_agent(None).value, format!("{nil}-S0"));
         assert_eq!(ids.next_offer().value, format!("{nil}-O0"));
         assert_eq!(ids.next_offer().value, format!("{nil}-O1"));
     }

@@ -60,6 +60,8 @@ pub(crate) struct ClusterConfig {
     pub hooks: Hooks,
     /// Whether agents must authenticate.
     pub authenticate_agents: bool,
+    /// Whether each agent is identified by its own certificate, as in a managed cluster.
+    pub node_certificates: bool,
     /// Whether scheduler drivers must authenticate.
     pub authenticate_drivers: bool,
     /// Roles that frameworks may use. `None` allows all.
@@ -361,6 +363,7 @@ impl Cluster {
         self.agents
             .get(id)
             .filter(|agent| agent.pid == *from && (agent.connected || self.is_agent_authenticated(from)))
+            .filter(|agent| self.node_of(&agent.pid) == self.node_of(from))
     }
 }
 

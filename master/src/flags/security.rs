@@ -57,7 +57,9 @@ pub struct SecurityFlags {
 /// Builds the authorization check for the master's log, the only file it serves.
 pub(crate) fn may_read(gate: &AuthPolicy) -> MayRead {
     let acls = gate.acls.clone();
-    Arc::new(move |client, _| Permissions::new(acls.clone(), client.cloned()).allow(Action::AccessLog, None))
+    Arc::new(move |client, _, _| {
+        Permissions::new(acls.clone(), client.cloned()).allow(Action::AccessLog, None)
+    })
 }
 
 impl SecurityFlags {

@@ -11,6 +11,7 @@ use libprocess::{Context, Future, Upid};
 use mesos_api::v1::ContainerId;
 use mesos_api::v1::agent::{Call, Response as Said, call};
 use mesos_auth::gate::forbidden;
+use mesos_auth::grant::Grant;
 use mesos_auth::{Action, Permissions};
 use mesos_executors::{AgentCall, AgentCallResponse};
 use mesos_http::files::Readable;
@@ -49,7 +50,12 @@ pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Ag
         Err(refused) => return refused.into(),
     };
     let client = request.principal.clone();
-    if !authorize_call(agent, &agent.security.permissions(client.clone()), &call) {
+    let is_authorized = match Grant::of(client.as_ref()) {
+        // `may_read` checks the path.
+        Some(_) => matches!(call.r#type(), call::Type::ReadFile | call::Type::ListFiles),
+        None => authorize_call(agent, &agent.security.permissions(client.clone()), &call),
+    };
+    if !is_authorized {
         return forbidden().into();
     }
     match (call.r#type(), &call.launch_nested_container_session, &call.attach_container_output) {

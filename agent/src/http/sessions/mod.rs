@@ -14,6 +14,7 @@ use libprocess::{Context, Future};
 use mesos_api::v1::agent::call;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo};
 use mesos_auth::gate::forbidden;
+use mesos_auth::grant::Grant;
 use mesos_auth::{Action, Permissions};
 use mesos_containerizer::terminal;
 use mesos_http::EventStream;
@@ -30,7 +31,16 @@ fn unavailable() -> Response {
 
 pub(super) fn exec(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>) -> Answer {
     // The container is named in a later message, and access to it is authorized then.
-    let permissions = agent.security.permissions(request.principal.clone());
+    let client = request.principal.as_ref();
+    let (permissions, task, time_left) = match Grant::of(client) {
+        Some(Grant::Exec { framework_id, task_id }) => {
+            (Permissions::default(), Some((framework_id, task_id)), Grant::time_left(client, ctx.wall_time()))
+        }
+        _ => {
+            let task = request.query.get("framework_id").cloned().zip(request.query.get("task_id").cloned());
+            (agent.security.permissions(client.cloned()), task, None)
+        }
+    };
     if ![Action::LaunchSession, Action::AttachOutput].into_iter().any(|it| permissions.allow_some(it)) {
         return forbidden().into();
     }
@@ -42,7 +52,11 @@ pub(super) fn exec(agent: &mut Agent, request: Request, ctx: &mut Context<Agent>
     let Ok(session) = Session::start(format!("exec-{}", ctx.uuid()), permissions, ctx) else {
         return unavailable().into();
     };
-    let task = request.query.get("framework_id").zip(request.query.get("task_id"));
+    if let Some(time_left) = time_left {
+        session.call(move |_, ctx| {
+            ctx.delay(time_left, Session::expire);
+        });
+    }
     if let Some((framework, task)) = task {
         let only = (framework.as_str().into(), task.as_str().into());
         session.call(|it, _| it.only = Some(only));

@@ -193,9 +193,11 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         else {
             return;
         };
-        // Agents do not recognize a driver that has an alias.
-        let has_alias = self.session.master().is_some_and(|master| self.ctx.has_alias_at(master));
-        match self.session.agent(&agent_id).filter(|_| !has_alias) {
+        // Agents do not recognize a driver that has an alias. In a managed cluster, they obey only masters.
+        let needs_relay = self.session.master().is_some_and(|master| {
+            self.ctx.has_alias_at(master) || mesos_auth::peers::is_master(master.certificate())
+        });
+        match self.session.agent(&agent_id).filter(|_| !needs_relay) {
             Some(agent) => {
                 let message =
                     FrameworkToExecutorMessage { slave_id: agent_id, framework_id, executor_id, data };

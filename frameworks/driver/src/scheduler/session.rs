@@ -106,7 +106,7 @@ impl Session {
 
     /// Records the address that the master responded from. Its later messages come from there too.
     pub(super) fn answered_by(&mut self, from: &Upid) {
-        if self.state == State::Disconnected && self.master() != Some(from) {
+        if self.state == State::Disconnected {
             self.master = Some(from.clone());
         }
     }

@@ -3,6 +3,7 @@
 mod drain;
 mod health;
 mod identity;
+mod nodes;
 mod register;
 mod remove;
 mod reregister;

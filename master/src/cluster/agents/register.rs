@@ -30,10 +30,16 @@ impl Cluster {
         if let Err(why) = checked {
             return self.refuse_agent(from, &message.slave, &message.checkpointed_resources, &why);
         }
-        if !self.may_agent_register(from, &message.slave) {
+        if !self.may_agent_register(from, &message.slave) || self.is_second_agent_of_node(from) {
             return;
         }
         message.slave.id = None;
+        // An agent must not displace another node's agent by posing as its successor.
+        message.last_registration.take_if(|last| {
+            !last.is_copy()
+                && self.agents.get(&last.agent_id).is_some()
+                && !self.may_use_id(from, &last.agent_id)
+        });
         let mut disks = message.checkpointed_resources.iter().filter_map(|it| it.disk.as_ref());
         let has_volumes = disks.any(|disk| disk.persistence.is_some());
         // A copy without an ID and without volumes is an unrelated agent.
@@ -49,7 +55,7 @@ impl Cluster {
                 let versions = agent.resource_version.as_ref().zip(message.resource_version_uuid.as_ref());
                 agent.connected && versions.is_none_or(|(known, sent)| known == sent)
             };
-            if self.agents.get(&id).is_some_and(repeats) {
+            if self.agents.get(&id).is_some_and(repeats) && self.may_use_id(from, &id) {
                 let message = self.registered_message(&id);
                 return self.send(from, message);
             }
@@ -68,7 +74,7 @@ impl Cluster {
         }
         // Reply only after the registry write. If this master replied first and then failed, the next leader
         // would not know the agent, and its tasks would be orphaned.
-        let id = self.ids.next_agent();
+        let id = self.ids.next_agent(self.node_of(from));
         message.slave.id = Some(id.clone());
         self.begin_registration(from);
         let admission = RegistryOperation::AdmitAgent(message.slave.clone());
@@ -129,7 +135,7 @@ impl Cluster {
         self.count("master/slave_registrations");
         // Another agent may have reregistered at this address during the registry write.
         self.remove_other_agent_at(&pid, Some(&id));
-        self.replace_recovered(&message.slave);
+        self.replace_recovered(&message.slave, &pid);
         if let Some(last) = &message.last_registration {
             self.forget_removed(&last.agent_id);
         }
@@ -147,6 +153,7 @@ impl Cluster {
         self.update_conditions(&id, &message.conditions);
         let message = self.registered_message(&id);
         self.send(&pid, message);
+        self.supersede_agents_of_node(&id);
         self.shut_down_if_machine_is_down(&id);
     }
 

@@ -57,6 +57,9 @@ impl Cluster {
         if !self.is_agent_authenticated(from) {
             return;
         }
+        if !self.may_use_id(from, &id) {
+            return tracing::warn!(from = %quoted(from), node = from.certificate(), agent = %quoted(&id), "ignoring the reregistration of an agent: its id belongs to another node");
+        }
         // While this message was queued, its sender exited and another agent registered at the same address.
         // If that agent is in fact the older one, a retry will succeed.
         let here = self.agents.at(from).filter(|it| **it != id).and_then(|it| self.agents.get(it));
@@ -75,7 +78,9 @@ impl Cluster {
         if !self.may_agent_register(from, info) {
             return;
         }
-        if !self.claim_id(&id, info, from, message.last_registration.as_ref()) {
+        if !self.claim_id(&id, info, from, message.last_registration.as_ref())
+            || self.is_second_agent_of_node(from)
+        {
             return;
         }
         let previous = self.previous_machine(info, from, message.last_registration.as_ref());
@@ -124,6 +129,7 @@ impl Cluster {
         } else {
             self.add_returned_agent(pending);
         }
+        self.supersede_agents_of_node(&id);
         self.shut_down_if_machine_is_down(&id);
     }
 

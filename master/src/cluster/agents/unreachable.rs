@@ -102,11 +102,12 @@ impl Cluster {
     /// Schedules the removal of recovered agents with the same host and port as `new`. An agent that
     /// restarted without its ID during a failover never reregisters, so its frameworks need not wait for the
     /// timeout.
-    pub(super) fn replace_recovered(&mut self, new: &AgentInfo) {
+    pub(super) fn replace_recovered(&mut self, new: &AgentInfo, from: &libprocess::Upid) {
         let same_address = |it: &AgentInfo| it.port == new.port && it.hostname == new.hostname;
         let recovered =
             self.agents.recovered.iter().filter(|(_, info)| new.port.is_some() && same_address(info));
-        let replaced: Vec<_> = recovered.map(|(id, _)| id.clone()).collect();
+        let replaced: Vec<_> =
+            recovered.map(|(id, _)| id.clone()).filter(|id| self.may_use_id(from, id)).collect();
         for id in replaced {
             self.schedule_removal(&id, Cause::Replaced);
         }

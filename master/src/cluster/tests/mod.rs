@@ -33,6 +33,7 @@ mod frameworks;
 mod health;
 mod identity;
 mod large;
+mod nodes;
 mod offers;
 mod operator;
 mod preemption;
@@ -60,6 +61,7 @@ pub(super) fn cluster_config() -> ClusterConfig {
         acls: None,
         hooks: Default::default(),
         authenticate_agents: false,
+        node_certificates: false,
         authenticate_drivers: false,
         roles: None,
         root_submissions: true,

@@ -6,12 +6,16 @@
 //! | `/relay/files/AGENT/read?path=…&offset=…&length=…` | a byte range of a file, as from `READ_FILE` |
 //! | `/relay/files/AGENT/download?path=…` | a whole file |
 //! | `/relay/exec/AGENT?framework_id=…&task_id=…` | a WebSocket for an exec session, or for the task's terminal |
-//! | `/relay/agents/AGENT/containers?…`, `…/flags` | the same endpoint of the agent |
+//! | `/relay/agents/AGENT/containers?…`, `…/flags`, `…/metrics`, `…/state` | the same endpoint of the agent |
 //! | `/relay/masters/HOST:PORT/flags` | the flags of another master |
 //! | `/relay/agents/AGENT/activity`, `/relay/masters/HOST:PORT/activity` | one second of that daemon's `/__processes__/activity` |
 //!
-//! The agent authorizes the request as if it came from the client. The master checks its own ACLs first,
-//! because an agent may have none.
+//! In a managed cluster, the master authorizes the client, and the agent gets a [`Grant`] instead of the client's
+//! credentials. `/relay/files/AGENT/token?…` and `/relay/exec/AGENT/token?…` return that grant, for clients that
+//! connect to the agent themselves.
+//!
+//! In other clusters, the agent authorizes the request as if it came from the client. The master checks its own
+//! ACLs first, because an agent may have none.
 
 use libprocess::http::{
     Answer, Body, HeaderMap, HeaderValue, Method, Outgoing, Request, Response, StatusCode, WebSocket, header,
@@ -19,12 +23,16 @@ use libprocess::http::{
 use libprocess::{Context, Future, Promise, quoted};
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
 use mesos_auth::Action;
+use mesos_auth::directory::teams::Level;
 use mesos_auth::gate::forbidden;
+use mesos_auth::grant::{Grant, LIFETIME};
 use mesos_detector::HostPort;
 use serde_json::json;
 
 use crate::actor::Master;
 use crate::cluster::agents::Agent;
+use crate::cluster::frameworks::Framework;
+use crate::cluster::tasks::TaskRecord;
 
 /// Why the query string of a file read is malformed.
 #[derive(Debug, thiserror::Error)]
@@ -61,21 +69,31 @@ impl Master {
         let path = request.query.get("path").map_or("", String::as_str);
         let permissions = self.permissions(&request);
         // The agent also strips trailing slashes.
-        let may_read = match path.trim_end_matches('/') {
-            LOG => permissions.allow(Action::AccessLog, None),
-            _ => {
-                !permissions.are_limited()
-                    || permissions.allow(Action::AccessSandbox, self.owner(&id, path).as_deref())
+        let grant = if path.trim_end_matches('/') == LOG { Some(Grant::Log) } else { sandbox_of(path) };
+        let may_read = match &grant {
+            Some(Grant::Log) => permissions.allow(Action::AccessLog, None),
+            _ if !permissions.are_limited() => true,
+            Some(Grant::Sandbox { framework_id, executor_id }) => {
+                let user = self.owner_of_executor(&id, framework_id, executor_id);
+                let role = self.role_of_executor(&id, framework_id, executor_id);
+                permissions.allow_owned(Action::AccessSandbox, user.as_deref(), role)
             }
+            _ => permissions.allow(Action::AccessSandbox, None),
         };
         if !may_read {
             return forbidden().into();
         }
-        let to = match self.reachable(&id) {
-            Ok(agent) => agent.pid.address(),
+        let agent = match self.reachable(&id) {
+            Ok(agent) => agent,
             Err(refused) => return refused.into(),
         };
+        if grant.is_none() && self.setup.security.managed.is_some() {
+            let why = format!("`{}` is neither in a sandbox nor the agent's log", quoted(path));
+            return Response::text(StatusCode::NOT_FOUND, why).into();
+        }
+        let (to, token) = (agent.pid.address(), self.sign(grant, agent, ctx));
         let mut outgoing = match what.as_str() {
+            "token" => return token_response(token, agent, &request).into(),
             "browse" | "download" => Outgoing::get(format!("/files/{what}?{}", request.query_string)),
             "read" => match read_file(&request, path) {
                 Ok(outgoing) => outgoing,
@@ -83,7 +101,10 @@ impl Master {
             },
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
-        self.add_authorization(&request, &mut outgoing.headers, ctx);
+        match token {
+            Some(token) => token.add_to(&mut outgoing),
+            None => self.add_authorization(&request, &mut outgoing.headers, ctx),
+        }
         ctx.forward(to, outgoing).map(sanitize_response).into()
     }
 
@@ -92,29 +113,46 @@ impl Master {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let [id, what] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
+        let [id, what @ ..] = &request.rest[..] else { return Response::new(StatusCode::NOT_FOUND).into() };
+        let id = AgentId::from(id.clone());
         let permissions = self.permissions(&request);
-        let may_see = match what.as_str() {
+        let may_inspect = permissions.allow(Action::ViewFlags, None);
+        let may_scrape = may_inspect && permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot"));
+        let (path, may_see) = match what.join("/").as_str() {
             "containers" => {
-                permissions.allow(Action::GetEndpoint, Some("/containers"))
-                    && permissions.allow(Action::ViewContainer, None)
+                let executor = request.query.get("framework_id").zip(request.query.get("executor_id"));
+                let role = executor
+                    .and_then(|(framework, executor)| self.role_of_executor(&id, framework, executor));
+                let is_in_team = role.is_some_and(|role| {
+                    permissions.has_level(role.split('/').next().unwrap_or(role), Level::Viewer)
+                });
+                let may_list = permissions.allow(Action::GetEndpoint, Some("/containers"))
+                    || is_in_team && self.setup.security.managed.is_some();
+                ("/containers", may_list && permissions.allow_owned(Action::ViewContainer, None, role))
             }
-            "flags" | "activity" => permissions.allow(Action::ViewFlags, None),
+            "flags" => ("/flags", may_inspect),
+            "version" => ("/version", may_inspect),
+            "activity" => (ACTIVITY, may_inspect),
+            "__processes__" => ("/__processes__", may_inspect),
+            "metrics" => ("/metrics", may_scrape),
+            "metrics/snapshot" => ("/metrics/snapshot", may_scrape),
+            "state" => ("/state", permissions.is_administrator()),
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
         if !may_see || request.query.contains_key("jsonp") {
             return forbidden().into();
         }
-        let to = match self.reachable(&AgentId::from(id.clone())) {
-            Ok(agent) => agent.pid.address(),
+        let agent = match self.reachable(&id) {
+            Ok(agent) => agent,
             Err(refused) => return refused.into(),
         };
-        let mut outgoing = Outgoing::get(if what == "activity" {
-            ACTIVITY.to_owned()
-        } else {
-            format!("/{what}?{}", request.query_string)
-        });
-        self.add_authorization(&request, &mut outgoing.headers, ctx);
+        let (to, mut outgoing) =
+            (agent.pid.address(), Outgoing::get(format!("{path}?{}", request.query_string)));
+        match self.cluster.node_of(&agent.pid) {
+            // This master's certificate authenticates the request.
+            Some(node) => outgoing.server = Some(node.to_owned()),
+            None => self.add_authorization(&request, &mut outgoing.headers, ctx),
+        }
         ctx.forward(to, outgoing).map(sanitize_response).into()
     }
 
@@ -134,7 +172,10 @@ impl Master {
             return forbidden().into();
         }
         let mut outgoing = Outgoing::get(if what == "activity" { ACTIVITY } else { "/flags" });
-        outgoing.headers.insert(header::AUTHORIZATION, self.account(&request, ctx));
+        // In a managed cluster, this master's certificate authenticates the request.
+        if self.setup.security.managed.is_none() {
+            outgoing.headers.insert(header::AUTHORIZATION, self.account(&request, ctx));
+        }
         let (promise, answered) = Promise::new();
         let resolved = ctx.blocking(move || master.resolve());
         ctx.then(resolved, move |_, resolved, ctx| match resolved {
@@ -152,27 +193,51 @@ impl Master {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let (permissions, id) = (self.permissions(&request), AgentId::from(request.rest.join("/")));
+        let (id, wants_token) = match &request.rest[..] {
+            [id, what] if what == "token" => (AgentId::from(id.clone()), true),
+            rest => (AgentId::from(rest.join("/")), false),
+        };
+        let permissions = self.permissions(&request);
         // Without a task, the client must be authorized for all users. With one, the agent confines the
         // session to that task.
-        let user = request.query.get("framework_id").zip(request.query.get("task_id"));
-        let user = user.and_then(|(framework, task)| self.owner_of_task(&id, framework, task));
+        let task = request.query.get("framework_id").zip(request.query.get("task_id"));
+        let (user, role) =
+            task.and_then(|(framework, task)| self.owner_of_task(&id, framework, task)).unwrap_or_default();
         let actions = [Action::LaunchSession, Action::LaunchSessionUnder];
-        if !actions.into_iter().all(|action| permissions.allow(action, user.as_deref())) {
+        if !actions.into_iter().all(|action| permissions.allow_owned(action, user.as_deref(), role)) {
             return reject_websocket(&request, forbidden()).into();
         }
-        let to = match self.reachable(&id) {
-            Ok(agent) => agent.pid.address(),
+        let agent = match self.reachable(&id) {
+            Ok(agent) => agent,
             Err(refused) => return reject_websocket(&request, refused).into(),
         };
+        let grant = task
+            .map(|(framework, task)| Grant::Exec { framework_id: framework.clone(), task_id: task.clone() });
+        if grant.is_none() && self.setup.security.managed.is_some() {
+            let why = "Expecting `framework_id` and `task_id` in the query";
+            return reject_websocket(&request, Response::text(StatusCode::BAD_REQUEST, why)).into();
+        }
+        let (to, token) = (agent.pid.address(), self.sign(grant, agent, ctx));
+        if wants_token {
+            return token_response(token, agent, &request).into();
+        }
         let mut outgoing = Outgoing::get(format!("/exec?{}", request.query_string));
         for name in [header::UPGRADE, header::SEC_WEBSOCKET_KEY, header::SEC_WEBSOCKET_VERSION] {
             if let Some(value) = request.headers.get(&name) {
                 outgoing.headers.insert(name, value.clone());
             }
         }
-        self.add_authorization(&request, &mut outgoing.headers, ctx);
-        let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
+        let allowed = match token {
+            Some(token) => {
+                token.add_to(&mut outgoing);
+                Future::ready(Ok(()))
+            }
+            None => {
+                self.add_authorization(&request, &mut outgoing.headers, ctx);
+                self.check_admin_address(&request, ctx)
+            }
+        };
+        let (promise, answered) = Promise::new();
         ctx.then(allowed, move |_, allowed, ctx| {
             if let Ok(Err(why)) = allowed {
                 return promise
@@ -195,9 +260,9 @@ impl Master {
         }
     }
 
-    /// Forwards the client's credentials, but only if agents are authenticated.
+    /// Forwards the client's credentials, but only if agents are authenticated, and never in a managed cluster.
     fn add_authorization(&self, request: &Request, headers: &mut HeaderMap, ctx: &Context<Self>) {
-        let is_known = self.cluster.config.authenticate_agents;
+        let is_known = self.cluster.config.authenticate_agents && self.setup.security.managed.is_none();
         let account = if is_known { self.account(request, ctx) } else { anonymous_authorization() };
         headers.insert(header::AUTHORIZATION, account);
     }
@@ -217,30 +282,45 @@ impl Master {
             .unwrap_or_else(anonymous_authorization)
     }
 
-    /// The user of the executor that owns a sandbox path: `/frameworks/F/executors/E/…`, optionally after
-    /// `…/slaves/AGENT`. Empty and `.` components are ignored, as on the agent.
-    fn owner(&self, agent: &AgentId, path: &str) -> Option<String> {
-        let parts: Vec<_> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-        let from = match parts.first() {
-            Some(&"frameworks") => 0,
-            _ => parts.iter().position(|part| *part == "slaves")? + 2,
-        };
-        let &["frameworks", framework, "executors", executor, ..] = parts.get(from..)? else { return None };
-        self.owner_of_executor(agent, framework, executor)
+    /// Signs a grant for an agent of a managed cluster.
+    fn sign(&self, grant: Option<Grant>, agent: &Agent, ctx: &Context<Self>) -> Option<AgentToken> {
+        let node = self.cluster.node_of(&agent.pid)?;
+        let key = self.setup.security.managed.as_ref()?.agent_key(node);
+        Some(AgentToken { node: node.to_owned(), token: grant?.sign(&key, ctx.wall_time()) })
     }
 
-    /// The user of an active task's executor.
-    fn owner_of_task(&self, agent: &AgentId, framework: &str, task: &str) -> Option<String> {
+    /// The user of an active task's executor, and the task's role.
+    fn owner_of_task(
+        &self,
+        agent: &AgentId,
+        framework: &str,
+        task: &str,
+    ) -> Option<(Option<String>, Option<&str>)> {
         let task = self.cluster.task(&framework.into(), &task.into()).filter(|it| it.agent_id == *agent)?;
-        let executor = task.executor_id.as_ref().map_or(task.task_id.as_str(), ExecutorId::as_str);
-        self.owner_of_executor(agent, framework, executor)
+        Some((
+            self.owner_of_executor(agent, framework, executor_of(task)),
+            task.resources().allocation_role(),
+        ))
+    }
+
+    fn active_or_completed(&self, framework: &str) -> Option<&Framework> {
+        let (frameworks, id) = (&self.cluster.frameworks, FrameworkId::from(framework));
+        frameworks.get(&id).or_else(|| frameworks.completed.iter().find(|it| it.id == id).map(AsRef::as_ref))
+    }
+
+    /// The role of an executor's tasks. `None` if its ID was reused in another role, because a grant covers all runs.
+    fn role_of_executor(&self, agent: &AgentId, framework: &str, executor: &str) -> Option<&str> {
+        let framework = self.active_or_completed(framework)?;
+        let tasks = framework.tasks.values().chain(&framework.completed_tasks);
+        let mut roles = tasks
+            .filter(|task| task.agent_id == *agent && executor_of(task) == executor)
+            .map(|task| task.resources().allocation_role());
+        let role = roles.next()??;
+        roles.all(|other| other == Some(role)).then_some(role)
     }
 
     fn owner_of_executor(&self, agent: &AgentId, framework: &str, executor: &str) -> Option<String> {
-        let frameworks = &self.cluster.frameworks;
-        let id = FrameworkId::from(framework);
-        let completed = || frameworks.completed.iter().find(|it| it.id == id).map(AsRef::as_ref);
-        let framework = frameworks.get(&id).or_else(completed)?;
+        let framework = self.active_or_completed(framework)?;
         let (executor_id, task_id) = (ExecutorId::from(executor), TaskId::from(executor));
         let running = framework.executors.get(&(agent.clone(), executor_id.clone()));
         let user = match running {
@@ -255,6 +335,48 @@ impl Master {
         };
         Some(user.unwrap_or_else(|| framework.info.user.clone()))
     }
+}
+
+/// A signed grant, and the node that accepts it.
+struct AgentToken {
+    node: String,
+    token: String,
+}
+
+impl AgentToken {
+    fn add_to(self, outgoing: &mut Outgoing) {
+        let value = HeaderValue::try_from(format!("Bearer {}", self.token));
+        outgoing.headers.insert(header::AUTHORIZATION, value.unwrap_or_else(|_| anonymous_authorization()));
+        outgoing.server = Some(self.node);
+    }
+}
+
+fn token_response(token: Option<AgentToken>, agent: &Agent, request: &Request) -> Response {
+    let Some(AgentToken { token, .. }) = token else {
+        return Response::text(
+            StatusCode::CONFLICT,
+            "Only a cluster from `mesos init` issues tokens for agents",
+        );
+    };
+    let body = json!({ "token": token, "address": agent.pid.address(), "expires_in": LIFETIME.as_secs() });
+    request.json(body.to_string()).header("Cache-Control", "no-store")
+}
+
+/// A command executor has the same ID as its task.
+fn executor_of(task: &TaskRecord) -> &str {
+    task.executor_id.as_ref().map_or(task.task_id.as_str(), ExecutorId::as_str)
+}
+
+/// The grant that covers a sandbox path: `/frameworks/F/executors/E/…`, optionally after `…/slaves/AGENT`. Empty and
+/// `.` components are ignored, as on the agent.
+fn sandbox_of(path: &str) -> Option<Grant> {
+    let parts: Vec<_> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
+    let from = match parts.first() {
+        Some(&"frameworks") => 0,
+        _ => parts.iter().position(|part| *part == "slaves")? + 2,
+    };
+    let &["frameworks", framework, "executors", executor, ..] = parts.get(from..)? else { return None };
+    Some(Grant::Sandbox { framework_id: framework.to_owned(), executor_id: executor.to_owned() })
 }
 
 /// Builds a `READ_FILE` call, which unlike `/files/read` is binary-safe.

@@ -1,0 +1,195 @@
+//! What a node's certificate allows on the links of a managed cluster.
+//!
+//! Masters may send any message. Everyone else may send only the messages that are listed here, so a new message is
+//! refused until it is listed. Handlers still check which agent, framework or executor has sent it.
+
+use libprocess::Upid;
+use libprocess::access::PeerPolicy;
+use sha2::{Digest, Sha256};
+
+use crate::Managed;
+use crate::directory::nodes::NodeRole;
+
+/// The start of an agent certificate's name. Clients reject such servers, so that no agent sees their credentials.
+pub const AGENT_PREFIX: &str = "agent:";
+
+const AGENT_TO_MASTER: &[&str] = &[
+    "mesos.internal.StatusUpdateMessage",
+    "mesos.internal.PongSlaveMessage",
+    "mesos.internal.ExitedExecutorMessage",
+    "mesos.internal.ExecutorToFrameworkMessage",
+    "mesos.internal.UpdateOperationStatusMessage",
+    "mesos.internal.RegisterSlaveMessage",
+    "mesos.internal.ReregisterSlaveMessage",
+    "mesos.internal.UnregisterSlaveMessage",
+    "mesos.internal.UpdateSlaveMessage",
+    "mesos.internal.AgentHealthMessage",
+    "mesos.internal.ClockReadingMessage",
+    "mesos.internal.ReadProgramMessage",
+    "mesos.WatchLeader",
+    "mesos.LineageRefused",
+];
+
+const SCHEDULER_TO_MASTER: &[&str] = &[
+    "mesos.scheduler.Call",
+    "mesos.internal.StatusUpdateAcknowledgementMessage",
+    "mesos.internal.LaunchTasksMessage",
+    "mesos.internal.KillTaskMessage",
+    "mesos.internal.ReviveOffersMessage",
+    "mesos.internal.ReconcileTasksMessage",
+    "mesos.internal.ResourceRequestMessage",
+    "mesos.internal.FrameworkToExecutorMessage",
+    "mesos.internal.RegisterFrameworkMessage",
+    "mesos.internal.ReregisterFrameworkMessage",
+    "mesos.internal.UnregisterFrameworkMessage",
+    "mesos.internal.DeactivateFrameworkMessage",
+    "mesos.internal.AuthenticateMessage",
+    "mesos.internal.AuthenticationStartMessage",
+    "mesos.internal.AuthenticationStepMessage",
+    "mesos.internal.ProgramChunkMessage",
+    "mesos.ProblemReport",
+    "libprocess.AskRejected",
+    "mesos.WatchLeader",
+    "mesos.LineageRefused",
+];
+
+const EXECUTOR_TO_AGENT: &[&str] = &[
+    "mesos.internal.StatusUpdateMessage",
+    "mesos.internal.ExecutorToFrameworkMessage",
+    "mesos.internal.RegisterExecutorMessage",
+    "mesos.internal.ReregisterExecutorMessage",
+    "mesos.internal.ReconnectExecutorMessage",
+    "mesos.agent.Ask",
+];
+
+/// A revoked agent is still told to shut down. Refusing one of the periodic messages would close its link first.
+const TO_REVOKED: &[&str] = &[
+    "mesos.internal.ShutdownMessage",
+    "mesos.internal.PingSlaveMessage",
+    "mesos.internal.ReadClockMessage",
+    "mesos.LeaderIs",
+];
+
+/// The processes that only masters run.
+const MASTER_PROCESSES: &[&str] = &["master", "contender", "registrar(1)"];
+
+/// Returns whether a certificate's name is the name of a master.
+pub fn is_master(name: Option<&str>) -> bool {
+    name.and_then(NodeRole::of) == Some(NodeRole::Master)
+}
+
+impl PeerPolicy for Managed {
+    fn is_revoked(&self, peer: &str) -> bool {
+        self.directory.get().nodes.get(peer).is_some_and(|node| node.revoked)
+    }
+
+    fn may_send(&self, peer: Option<&str>, message: &str) -> bool {
+        if peer.is_some_and(|peer| self.is_revoked(peer)) {
+            return false;
+        }
+        match (peer.and_then(NodeRole::of), is_master(Some(&self.name))) {
+            (Some(NodeRole::Master), _) => true,
+            (Some(NodeRole::Agent), true) => AGENT_TO_MASTER.contains(&message),
+            (Some(NodeRole::Agent), false) => false,
+            (None, true) => SCHEDULER_TO_MASTER.contains(&message),
+            (None, false) => EXECUTOR_TO_AGENT.contains(&message),
+        }
+    }
+
+    fn may_receive(&self, peer: Option<&str>, to: &Upid, message: &str) -> bool {
+        if peer.is_some_and(|peer| self.is_revoked(peer)) && !TO_REVOKED.contains(&message) {
+            return false;
+        }
+        if is_master(to.certificate()) || MASTER_PROCESSES.contains(&to.id()) {
+            return is_master(peer);
+        }
+        // Whoever takes over an agent's address must not get that agent's tasks and secrets.
+        to.certificate().is_none_or(|expected| peer == Some(expected))
+    }
+
+    fn may_serve(&self, peer: Option<&str>) -> bool {
+        is_master(peer) && peer.is_some_and(|peer| !self.is_revoked(peer))
+    }
+}
+
+/// Returns the start of every agent ID of the node `name`: a hash of the name, formatted like the first four groups
+/// of a UUID. The binding needs no state, so it also holds for agents that the registry has forgotten.
+pub fn agent_id_prefix(name: &str) -> String {
+    let hex: String = Sha256::digest(name).iter().take(10).map(|byte| format!("{byte:02x}")).collect();
+    format!("{}-{}-{}-{}-", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..])
+}
+
+/// Returns whether the node `name` may use the agent ID `id`.
+pub fn owns_agent_id(name: &str, id: &str) -> bool {
+    id.starts_with(&agent_id_prefix(name))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::directory::{Directory, SharedDirectory};
+    use crate::token::Key;
+
+    const PEERS: [Option<&str>; 6] = [
+        Some("master:2"),
+        Some("agent:1"),
+        Some("agent:2"),
+        Some("master:revoked"),
+        Some("agent:revoked"),
+        None,
+    ];
+
+    pub(crate) fn node(name: &str) -> Managed {
+        let (mut records, directory) = (Directory::default(), SharedDirectory::default());
+        for name in ["master:revoked", "agent:revoked"] {
+            records.nodes.entry(name.to_owned()).or_default().revoked = true;
+        }
+        directory.set(records.into());
+        Managed { name: name.to_owned(), key: Key::new(name), directory }
+    }
+
+    fn allowed(is_allowed: impl Fn(Option<&str>) -> bool) -> String {
+        let peers = PEERS.into_iter().filter(|peer| is_allowed(*peer));
+        peers.map(|peer| peer.unwrap_or("anonymous")).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn each_kind_of_peer_sends_only_its_own_messages() {
+        for (receiver, message, senders) in [
+            ("master:1", "mesos.raft.Message", "master:2"),
+            ("master:1", "mesos.Unlisted", "master:2"),
+            ("master:1", "mesos.internal.RegisterSlaveMessage", "master:2 agent:1 agent:2"),
+            ("master:1", "mesos.scheduler.Call", "master:2 anonymous"),
+            ("agent:3", "mesos.internal.RunTaskMessage", "master:2"),
+            ("agent:3", "mesos.LeaderIs", "master:2"),
+            ("agent:3", "mesos.internal.RegisterExecutorMessage", "master:2 anonymous"),
+        ] {
+            assert_eq!(allowed(|peer| node(receiver).may_send(peer, message)), senders, "{message}");
+        }
+    }
+
+    #[test]
+    fn taking_over_an_address_does_not_redirect_messages() {
+        let at = |id| Upid::new(id, ([10, 0, 0, 1], 5050).into());
+        let agent = |name: &str| at("slave(1)").with_certificate(Some(name.into()));
+        for (to, message, receivers) in [
+            (at("registrar(1)"), "mesos.raft.Message", "master:2"),
+            (agent("agent:1"), "mesos.internal.RunTaskMessage", "agent:1"),
+            (agent("agent:revoked"), "mesos.internal.RunTaskMessage", ""),
+            (agent("agent:revoked"), "mesos.internal.ShutdownMessage", "agent:revoked"),
+        ] {
+            assert_eq!(
+                allowed(|peer| node("master:1").may_receive(peer, &to, message)),
+                receivers,
+                "{message}"
+            );
+        }
+        assert_eq!(allowed(|peer| node("master:1").may_serve(peer)), "master:2");
+    }
+
+    /// Agents checkpoint their IDs.
+    #[test]
+    fn the_prefix_of_agent_ids_never_changes() {
+        assert_eq!(agent_id_prefix("abc"), "ba7816bf-8f01-cfea-4141-");
+    }
+}
