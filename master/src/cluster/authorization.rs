@@ -6,6 +6,7 @@ use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{
     AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskId, TaskInfo, container_info,
 };
+use mesos_auth::admission::{Needs, Refusal, admit};
 use mesos_auth::directory::teams::SCHEDULERS;
 use mesos_auth::{Action, Permissions};
 
@@ -20,6 +21,8 @@ pub(crate) enum AuthorizationError {
     Roles { id: String, roles: String },
     #[error("Task {task_id} may not run as user 'root' without --root_submissions")]
     RootNotAllowed { task_id: TaskId },
+    #[error("Task {task_id} is not admitted: {refusal}")]
+    NotAdmitted { task_id: TaskId, refusal: Box<Refusal> },
     #[error("Task {task_id} may not use the volume '{}', which belongs to a service", quoted(volume_id))]
     ServiceVolume { task_id: TaskId, volume_id: String },
     #[error(
@@ -73,10 +76,11 @@ impl Cluster {
         Err(AuthorizationError::Roles { id: id.to_string(), roles: roles.join(", ") })
     }
 
-    /// Authorizes the users that a task and its executor run as, and the persistent volumes they use.
+    /// Authorizes the users that a task and its executor run as in `role`, their privileges and their persistent volumes.
     pub(crate) fn authorize_task(
         &self,
         framework: &Framework,
+        role: &str,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), AuthorizationError> {
@@ -98,11 +102,20 @@ impl Cluster {
                 volume_id: id.to_string(),
             });
         }
-        // The Docker daemon runs as root regardless of the task's user, and can mount any host path.
+        let permissions = self.permissions_of(&framework.info);
+        let directory = permissions.directory();
+        if directory.is_some() {
+            admit(&permissions, role, &Needs::of_task(task, executor)).map_err(|refusal| {
+                AuthorizationError::NotAdmitted { task_id: task.task_id.clone(), refusal: Box::new(refusal) }
+            })?;
+        }
+        // The Docker daemon runs as root regardless of the task's user, and can mount any host path. In a managed
+        // cluster, it is a privilege instead.
         let mut containers = task.container.iter().chain(executor.and_then(|it| it.container.as_ref()));
         let engine = containers.any(|it| it.r#type() == container_info::Type::Docker).then_some(ROOT);
-        let permissions = self.permissions_of(&framework.info);
-        let Some(user) = users().chain(engine).find(|it| !permissions.allow(Action::RunTask, Some(it)))
+        let engine = engine.filter(|_| directory.is_none());
+        let Some(user) =
+            users().chain(engine).find(|it| !permissions.allow_owned(Action::RunTask, Some(it), Some(role)))
         else {
             return Ok(());
         };

@@ -24,6 +24,7 @@ mod recovery;
 mod registry_results;
 mod reservations;
 mod tables;
+mod task_users;
 pub(crate) mod tasks;
 #[cfg(test)]
 mod tests;

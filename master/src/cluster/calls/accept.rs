@@ -131,14 +131,15 @@ impl Cluster {
         self.share(framework_id, agent_id, role, launch.chain(group), accepted);
         let remaining = &mut accepted.remaining;
         match (kind, operation.launch, operation.launch_group) {
-            (kind @ Type::Launch, Some(launch), _) => {
+            (kind @ Type::Launch, Some(mut launch), _) => {
                 self.count_operation(framework_id, kind);
+                self.assign_users(framework_id, role, &mut launch.task_infos, None);
                 let mut refused = RejectedTasks::default();
                 for mut task in launch.task_infos {
                     let result = if has_id {
                         Err(LaunchError::OperationId { kind: kind.as_str_name() })
                     } else {
-                        let allowed = self.authorize(framework_id, &task, task.executor.as_ref());
+                        let allowed = self.authorize(framework_id, role, &task, task.executor.as_ref());
                         allowed
                             .map_err(LaunchError::from)
                             .and_then(|()| self.launch(framework_id, agent_id, role, &mut task, remaining))
@@ -165,13 +166,14 @@ impl Cluster {
             (kind @ Type::LaunchGroup, _, Some(launch)) => {
                 self.count_operation(framework_id, kind);
                 let operation::LaunchGroup { mut executor, task_group: mut group } = launch;
+                self.assign_users(framework_id, role, &mut group.tasks, Some(&mut executor));
                 let result = if has_id {
                     Err(LaunchError::OperationId { kind: kind.as_str_name() })
                 } else {
                     let allowed = group
                         .tasks
                         .iter()
-                        .try_for_each(|task| self.authorize(framework_id, task, Some(&executor)));
+                        .try_for_each(|task| self.authorize(framework_id, role, task, Some(&executor)));
                     allowed.map_err(LaunchError::from).and_then(|()| {
                         self.launch_group(
                             framework_id,
@@ -247,10 +249,11 @@ impl Cluster {
     fn authorize(
         &self,
         framework_id: &FrameworkId,
+        role: &str,
         task: &TaskInfo,
         executor: Option<&ExecutorInfo>,
     ) -> Result<(), AuthorizationError> {
-        self.frameworks.get(framework_id).map_or(Ok(()), |it| self.authorize_task(it, task, executor))
+        self.frameworks.get(framework_id).map_or(Ok(()), |it| self.authorize_task(it, role, task, executor))
     }
 
     fn launch(
@@ -269,6 +272,7 @@ impl Cluster {
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         validation::task::single(task, LaunchTarget { framework, agent, available: remaining })?;
         self.config.hooks.label(task, &framework.info, &agent.info);
+        self.label_team(framework, role, task);
 
         let launch_executor = match &task.executor {
             Some(executor) => !agent.has_executor(framework_id, &executor.executor_id),
@@ -317,6 +321,7 @@ impl Cluster {
         let mut executor_for_agent = executor.clone();
         for (task, for_agent) in tasks.iter_mut().zip(&mut for_agent.tasks) {
             self.config.hooks.label(task, &framework.info, &agent.info);
+            self.label_team(framework, role, task);
             for_agent.labels.clone_from(&task.labels);
             adapt(for_agent, agent);
         }

@@ -206,7 +206,7 @@ fn every_user_that_a_task_needs_is_authorized() {
             task.container = is_docker.then(|| mesos_api::v1::ContainerInfo { r#type, ..Default::default() });
             let executor = in_group.then(mesos_api::v1::ExecutorInfo::default);
             let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
-            world.cluster.authorize_task(framework, &task, executor.as_ref()).is_ok()
+            world.cluster.authorize_task(framework, "*", &task, executor.as_ref()).is_ok()
         };
     assert!(is_allowed(&limited, "root", "nobody", false, false));
     assert!(is_allowed(&limited, "nobody", "nobody", true, false));

@@ -364,7 +364,7 @@ fn a_volume_is_authorized_by_its_recorded_creator() {
         let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
         // Each request claims that the framework created the volume.
         let task = TaskInfo { resources: vec![volume("dba")], ..command("t", "cpus:1") };
-        assert_eq!(world.cluster.authorize_task(framework, &task, None).is_ok(), allowed, "{recorded}");
+        assert_eq!(world.cluster.authorize_task(framework, "*", &task, None).is_ok(), allowed, "{recorded}");
         let destroy = format!(r#"{{"type": "DESTROY", "destroy": {{"volumes": [{}]}}}}"#, self::volume("v"));
         let shrink = format!(
             r#"{{"type": "SHRINK_VOLUME", "shrink_volume": {{"volume": {}, "subtract": {{"value": 1}}}}}}"#,

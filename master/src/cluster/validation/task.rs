@@ -6,8 +6,8 @@ use libprocess::quoted;
 use mesos_api::ids::IdError;
 use mesos_api::resources::{Name, ResourceError, Resources, Scalar, Value};
 use mesos_api::v1::{
-    AgentId, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, Resource, TaskGroupInfo, TaskId, TaskInfo,
-    container_info, executor_info, health_check,
+    AgentId, CommandInfo, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, Resource, TaskGroupInfo,
+    TaskId, TaskInfo, container_info, executor_info, health_check,
 };
 
 use super::container::ContainerError;
@@ -369,7 +369,10 @@ fn executor(info: &ExecutorInfo, target: LaunchTarget<'_>) -> Result<(), TaskErr
         container::container(own).map_err(|error| TaskError::InvalidExecutorContainer { error })?;
     }
     if info.r#type() == executor_info::Type::Default {
-        if info.command.is_some() {
+        // The master of a managed cluster sets the user.
+        let has_only_user =
+            |it: &CommandInfo| *it == CommandInfo { user: Some(it.user().to_owned()), ..Default::default() };
+        if !info.command.as_ref().is_none_or(has_only_user) {
             return Err(TaskError::DefaultExecutorCommand);
         }
         if let Some(own) = &info.container {
