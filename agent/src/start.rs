@@ -284,6 +284,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Star
     let fetcher = FetcherSettings {
         frameworks_home: flags.frameworks_home.clone(),
         hadoop_home: flags.hadoop_home.clone(),
+        environment: flags.executor_environment_variables.clone(),
         stall: *flags.fetcher_stall_timeout,
         // The cache is cleared on every start, so use a subdirectory of the operator's directory.
         cache: flags
@@ -304,6 +305,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Star
         isolators: isolators.clone(),
         docker: docker.clone(),
         runs_processes: flags.containerizers.names("mesos"),
+        separates_teams: flags.security.http.managed.is_some(),
         default_container: flags.containers.default_container_info.clone(),
         fetcher: fetcher.clone(),
         images: flags.images(),

@@ -37,7 +37,7 @@ use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
 use super::images::{Images, PullResult, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
-use super::launch::{self, AttachMethod, Launcher, SandboxError};
+use super::launch::{self, AttachMethod, Confinement, Launcher, SandboxError};
 use super::measurement::Measurement;
 use super::{
     ContainerConfig, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination, metrics,
@@ -72,6 +72,8 @@ enum State {
 /// A container whose launcher has been spawned and waits for the signal to continue.
 struct Launched {
     launcher: Launcher,
+    /// `None` if the command has no URIs.
+    fetcher: Option<Confinement>,
     /// One future per isolator that enforces a limit. Resolves when the container exceeds that limit.
     limits: Vec<Future<Limitation>>,
     networks: Vec<NetworkInfo>,
@@ -239,9 +241,10 @@ impl Container {
         self.state = State::Preparing;
         let launched = self.spawn_blocking(ctx, |settings, config, isolation| -> Result<_, LaunchFailure> {
             let preparation = isolation.prepare(config)?;
+            let fetcher = (!config.command.uris.is_empty()).then(|| Confinement::of(&preparation));
             let launcher = launch::start(settings, config, preparation)?;
             isolation.isolate(launcher.pid)?;
-            Ok(Launched { launcher, limits: isolation.watch(), networks: isolation.networks() })
+            Ok(Launched { launcher, fetcher, limits: isolation.watch(), networks: isolation.networks() })
         });
         ctx.then(launched, Self::launched);
     }
@@ -251,7 +254,7 @@ impl Container {
         launched: Result<Result<Launched, LaunchFailure>, FutureError>,
         ctx: &mut Context<Self>,
     ) {
-        let Launched { launcher, limits, networks } = match launched {
+        let Launched { launcher, fetcher, limits, networks } = match launched {
             Ok(Ok(launched)) => launched,
             Ok(Err(error)) => return self.fail(&error, ctx),
             Err(_) => return ctx.terminate_self(),
@@ -270,7 +273,11 @@ impl Container {
         self.apply_pending_update(ctx);
         if self.destroying {
             self.kill(ctx);
-        } else if self.config.command.uris.is_empty() {
+        } else if let Some(confinement) = fetcher {
+            // Release the permit, because downloads may be slow.
+            self.permit = None;
+            self.fetch_uris(confinement, ctx);
+        } else {
             self.start_program(ctx);
             if self.config.id.parent.is_some() {
                 // A nested container is not an executor and never registers.
@@ -278,10 +285,6 @@ impl Container {
             } else {
                 ctx.delay(START_TIME, |container, _| container.permit = None);
             }
-        } else {
-            // Release the permit, because downloads may be slow.
-            self.permit = None;
-            self.fetch_uris(ctx);
         }
     }
 
@@ -311,7 +314,7 @@ impl Container {
     }
 
     /// Waits for the URIs that go through the fetcher cache, then starts the fetcher.
-    fn fetch_uris(&mut self, ctx: &mut Context<Self>) {
+    fn fetch_uris(&mut self, confinement: Confinement, ctx: &mut Context<Self>) {
         let cached = self.config.command.uris.iter().map(|uri| match &self.helpers.cache {
             Some(cache) if uri.cache.unwrap_or(false) => {
                 let (config, uri) = (self.config.clone(), uri.value.clone());
@@ -320,7 +323,7 @@ impl Container {
             _ => Future::ready(None),
         });
         let cached = Future::all(cached);
-        ctx.then(cached, |container, cached, ctx| {
+        ctx.then(cached, move |container, cached, ctx| {
             if !matches!(container.state, State::Waiting(_)) || container.destroying {
                 return;
             }
@@ -329,7 +332,7 @@ impl Container {
                 container.cached.iter().map(|file| file.as_ref().map(|it| it.path.clone())).collect();
             container.starts_fetcher = true;
             let started = container.spawn_blocking(ctx, move |settings, config, _| {
-                launch::fetch(settings, config, &paths, None)
+                launch::fetch(settings, config, confinement, &paths, None)
             });
             ctx.then(started, Self::fetching);
         });

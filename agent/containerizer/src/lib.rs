@@ -127,6 +127,8 @@ pub struct ContainerizerSettings {
     pub docker: Option<Isolators>,
     /// Whether the Mesos containerizer is enabled.
     pub runs_processes: bool,
+    /// Whether the cluster is managed. Sandboxes and volumes are then closed to their owner's group too.
+    pub separates_teams: bool,
     /// `--default_container_info`
     pub default_container: Option<ContainerInfo>,
     /// How the URIs of commands are downloaded and cached.

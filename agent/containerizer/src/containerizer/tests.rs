@@ -54,10 +54,12 @@ impl Fixture {
             isolators: isolators.into(),
             docker: None,
             runs_processes: true,
+            separates_teams: false,
             default_container: None,
             fetcher: FetcherSettings {
                 frameworks_home: None,
                 hadoop_home: None,
+                environment: Default::default(),
                 stall: Duration::from_secs(60),
                 cache: directory.path().join("fetch"),
                 cache_bytes: 1 << 20,

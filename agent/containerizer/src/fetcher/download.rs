@@ -206,7 +206,8 @@ fn megabytes(bytes: u64) -> String {
 fn ftp(uri: &str, to: &Path, stall: Duration) -> Result<(), DownloadError> {
     let stall = stall.as_secs().max(1).to_string();
     let mut curl = Command::new("curl");
-    curl.args(["--silent", "--show-error", "--fail", "--location", "--globoff"]);
+    // `--disable` skips `.curlrc`, which a task of the same user can write.
+    curl.args(["--disable", "--silent", "--show-error", "--fail", "--location", "--globoff"]);
     curl.args(["--connect-timeout", "60", "--speed-limit", "1", "--speed-time", &stall, "--output"]);
     run(curl.arg(to).arg("--").arg(uri))
 }

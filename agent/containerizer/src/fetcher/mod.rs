@@ -7,6 +7,7 @@ pub mod cache;
 pub mod download;
 mod extract;
 
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
@@ -33,6 +34,8 @@ pub struct FetcherSettings {
     pub cache: PathBuf,
     /// The maximum size of the cache.
     pub cache_bytes: u64,
+    /// `--executor_environment_variables`
+    pub environment: BTreeMap<String, String>,
 }
 
 /// The fetcher's input.

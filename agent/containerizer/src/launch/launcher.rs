@@ -28,6 +28,9 @@ use crate::environment::{DEFAULT_PATH, is_variable};
 use crate::fetcher;
 use crate::tracker::process_tree::adopt_orphans;
 
+/// The UIDs that masters allocate to teams. They need no entry in the user database.
+const TEAM_UIDS: std::ops::Range<u32> = 1_900_000_000..1 << 31;
+
 /// The entry point of a program that is built into this binary.
 pub type BuiltIn = fn() -> ExitCode;
 
@@ -115,7 +118,10 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     dup2_stdin(&input).map_err(step("replace the standard input"))?;
     drop(input);
     let program = match plan.run {
-        Run::Fetch(request) => return Ok(fetcher::main(&request)),
+        Run::Fetch(request) => {
+            filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
+            return Ok(fetcher::main(&request));
+        }
         Run::Program(program) => program,
     };
     if let Some(run) = built_in(&program) {
@@ -223,8 +229,22 @@ pub(crate) fn look_up(name: &str) -> Result<User, LaunchError> {
         && uid != 0
     {
         found = User::from_uid(Uid::from_raw(uid)).map_err(step(format!("look up user `{name}`")))?;
+        found = found.or_else(|| TEAM_UIDS.contains(&uid).then(|| team_user(uid)));
     }
     found.ok_or_else(|| LaunchError::UnknownUser(name.to_owned()))
+}
+
+/// Returns a user without a passwd(5) entry, whose group has the same number.
+fn team_user(uid: u32) -> User {
+    User {
+        name: uid.to_string(),
+        passwd: CString::default(),
+        uid: Uid::from_raw(uid),
+        gid: Gid::from_raw(uid),
+        gecos: CString::default(),
+        dir: "/".into(),
+        shell: "/bin/sh".into(),
+    }
 }
 
 #[cfg(test)]
@@ -240,7 +260,8 @@ mod tests {
     #[test]
     fn a_user_is_found_by_name_or_number_and_root_by_name_only() {
         assert!(look_up("root").unwrap().uid.is_root());
-        for name in ["0", "00", "+0", "no-such-user"] {
+        assert_eq!(look_up("1900000007").unwrap().gid.as_raw(), 1_900_000_007);
+        for name in ["0", "4294967295", "00", "+0", "no-such-user"] {
             assert!(matches!(look_up(name), Err(LaunchError::UnknownUser(_))), "{name}");
         }
     }

@@ -4,6 +4,7 @@
 mod early;
 mod error;
 mod features;
+mod fetch;
 pub mod fork_server;
 mod init;
 pub mod launcher;
@@ -24,6 +25,7 @@ use std::path::Path;
 use mesos_checkpoint::Layout;
 
 pub(super) use self::early::open_stderr;
+pub(super) use self::fetch::{Confinement, fetch, fetch_to_cache};
 pub use self::fork_server::ForkServer;
 pub(super) use self::mounts::open_path;
 pub use self::own_program::read_only;
@@ -34,7 +36,7 @@ pub use self::plan::{
 pub(super) use self::sandbox::{SandboxError, make_sandbox, owner_of};
 pub(super) use self::seccomp::Profile;
 pub(super) use self::secret::Secret;
-pub(super) use self::start::{Launcher, fetch, fetch_to_cache, start};
+pub(super) use self::start::{Launcher, start};
 pub(super) use self::users::{has_sys_admin, has_user_namespaces};
 pub use self::volumes::volume_at;
 pub(super) use self::volumes::{AttachMethod, attach_volumes, detach_volumes};

@@ -77,6 +77,12 @@ pub(crate) fn chown_to(path: &Path, owner: Option<&User>) -> Result<(), SandboxE
     )))
 }
 
+/// Closes a directory to all users but its owner.
+pub(super) fn make_private(directory: &Path) -> Result<(), SandboxError> {
+    fs::set_permissions(directory, fs::Permissions::from_mode(0o700))
+        .map_err(failed(format!("`{}`", directory.display())))
+}
+
 /// Creates a nested container's sandbox. Never follows symlinks, because the parent container's user controls
 /// every directory on the path.
 fn create_nested_sandbox(config: &ContainerConfig) -> io::Result<File> {
@@ -115,8 +121,12 @@ pub(crate) fn make_sandbox(config: &ContainerConfig, owner: Option<&User>) -> Re
         let Some(owner) = owner else { return Ok(()) };
         return fchown(&directory, Some(owner.uid.as_raw()), Some(owner.gid.as_raw())).map_err(making());
     }
-    fs::create_dir_all(sandbox).map_err(making())?;
-    fs::set_permissions(sandbox, fs::Permissions::from_mode(0o750)).map_err(making())?;
+    // Keep the mode from `make_private`.
+    let is_private = fs::metadata(sandbox).is_ok_and(|it| it.mode() & 0o777 == 0o700);
+    if !is_private {
+        fs::create_dir_all(sandbox).map_err(making())?;
+        fs::set_permissions(sandbox, fs::Permissions::from_mode(0o750)).map_err(making())?;
+    }
     chown_to(sandbox, owner)?;
     if let (Some(runs), Some(name)) = (sandbox.parent(), sandbox.file_name())
         && runs.ends_with("runs")

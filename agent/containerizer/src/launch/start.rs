@@ -1,13 +1,11 @@
-//! The agent's side of a launch: builds the plan, spawns a launcher or the fetcher, and sends it the plan.
+//! The agent's side of a launch: builds the plan, spawns a launcher, and sends it the plan.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use mesos_checkpoint::Layout;
@@ -17,10 +15,9 @@ use rustix::net::{RecvFlags, recv};
 
 use super::features::refuse_unsupported;
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
-use super::sandbox::{SandboxError, chown_to, failed, make_sandbox, open_sandbox, outputs, owner_of};
-use super::volumes::{AttachMethod, attach_volumes};
+use super::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
+use super::volumes::{AttachMethod, attach_volumes, shares_mounts_with_agent};
 use super::{LaunchPlan, Namespace, Preparation, Program, Run};
-use crate::fetcher::{FetchRequest, Item};
 use crate::logger::LoggerConfig;
 use crate::rotation::{Limits, limits_of};
 use crate::terminal::Terminal;
@@ -86,7 +83,12 @@ pub(crate) fn start(
     if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
         // With a PID namespace, the first process is outside the namespace.
         let processes = settings.tracker.processes(parent);
-        plan.enter = Some(*processes.get(1).or(processes.first()).ok_or(SandboxError::ParentNotRunning)?);
+        let pid = *processes.get(1).or(processes.first()).ok_or(SandboxError::ParentNotRunning)?;
+        // A parent that is still fetching or starting is in the host's namespaces.
+        if settings.separates_teams && settings.has("filesystem/linux") && shares_mounts_with_agent(pid) {
+            return Err(SandboxError::ParentNotRunning);
+        }
+        plan.enter = Some(pid);
     }
     plan.directory = preparation.directory.unwrap_or(plan.directory);
     plan.cgroups = preparation.cgroups;
@@ -104,6 +106,10 @@ pub(crate) fn start(
     plan.commands = preparation.commands;
     plan.status = config.forked_pid.as_deref().map(Layout::status);
     make_sandbox(config, owner.as_ref())?;
+    if settings.separates_teams && config.id.parent.is_none() {
+        // The users of two teams may have the same primary group.
+        make_private(&config.sandbox)?;
+    }
     if !preparation.runs_as_agent {
         let method = if has_mounts { AttachMethod::Plan } else { AttachMethod::Links };
         attach_volumes(settings, config, &config.resources, &method, false)?;
@@ -150,51 +156,7 @@ fn start_logger(
     Ok(pipes)
 }
 
-/// Spawns the fetcher for the command's URIs and returns its pid. Blocks until it has started. `cached` holds
-/// the cache path, if any, for each URI. The fetcher's stderr is `errors`, or else the sandbox's `stderr`.
-pub(crate) fn fetch(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    cached: &[Option<PathBuf>],
-    errors: Option<File>,
-) -> Result<u32, SandboxError> {
-    let owner = owner_of(config)?;
-    let cached = cached.iter().cloned().chain(std::iter::repeat(None));
-    let items = config.command.uris.iter().zip(cached);
-    let request = FetchRequest {
-        items: items.map(|(uri, cached)| Item { cached, ..Item::from(uri) }).collect(),
-        // The fetcher's working directory is the sandbox. Its user may be unable to traverse the absolute
-        // path.
-        sandbox: ".".into(),
-        frameworks_home: settings.fetcher.frameworks_home.clone(),
-        hadoop_home: settings.fetcher.hadoop_home.clone(),
-        stall_seconds: settings.fetcher.stall.as_secs().max(1),
-    };
-    let plan = plan(settings, config, owner.as_ref(), Run::Fetch(request));
-    let outputs = outputs(config, errors.into_iter().map(|file| (2, file.into())).collect(), owner.as_ref())?;
-    let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
-    let pid = fetcher.pid;
-    fetcher
-        .start_program()
-        .map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
-    Ok(pid)
-}
-
-/// Spawns the fetcher for a download into the cache.
-pub(crate) fn fetch_to_cache(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    errors: Option<File>,
-) -> Result<u32, SandboxError> {
-    let owner = owner_of(config)?;
-    let making = || failed(format!("`{}`", config.sandbox.display()));
-    fs::create_dir_all(&config.sandbox).map_err(making())?;
-    fs::set_permissions(&config.sandbox, fs::Permissions::from_mode(0o700)).map_err(making())?;
-    chown_to(&config.sandbox, owner.as_ref())?;
-    fetch(settings, config, &[], errors)
-}
-
-fn plan(
+pub(super) fn plan(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     owner: Option<&User>,
@@ -261,7 +223,7 @@ fn spawn(
 }
 
 /// Starts a launcher and sends it the plan.
-fn launch(
+pub(super) fn launch(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     word: &str,

@@ -22,7 +22,7 @@ use rustix::fs::{
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
 
 use super::mounts::{create_in_sandbox, path_of};
-use super::sandbox::{chown_to, failed, open_sandbox, owner_of};
+use super::sandbox::{chown_to, failed, make_private, open_sandbox, owner_of};
 use super::{FileId, SandboxError, own_program};
 use crate::isolators::gids;
 use crate::{ContainerConfig, ContainerizerSettings};
@@ -45,15 +45,16 @@ pub(crate) enum AttachMethod {
 impl AttachMethod {
     /// Returns the method for a running container, given one of its processes that is inside its namespaces.
     pub(crate) fn of_running(pid: u32) -> AttachMethod {
-        let mounts = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
         // A shared mount namespace means that an agent without `filesystem/linux` launched the container. A
         // mount on the host would persist, and removing the sandbox would delete the volume's data.
-        if mounts(pid) == mounts(std::process::id()) {
-            AttachMethod::Links
-        } else {
-            AttachMethod::MountsOf(pid)
-        }
+        if shares_mounts_with_agent(pid) { AttachMethod::Links } else { AttachMethod::MountsOf(pid) }
     }
+}
+
+/// Returns whether a process is in the agent's mount namespace.
+pub(super) fn shares_mounts_with_agent(pid: u32) -> bool {
+    let mounts = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
+    mounts(pid) == mounts(std::process::id())
 }
 
 /// Attaches the volumes in `resources` to a container and chowns them to its user. If `runs` is true, the
@@ -84,10 +85,20 @@ pub(crate) fn attach_volumes(
         chown_to(&target, owner.as_ref())?;
         // Close the volume to other tenants, like a sandbox. Root's volumes stay open, because programs in
         // images switch to their own users.
-        if owner.is_some_and(|it| !it.uid.is_root()) && !volume.is_shared() && found.mode() & 0o007 != 0 {
-            let private = fs::Permissions::from_mode(found.mode() & !0o007);
+        let closed = match (settings.separates_teams, volume.is_shared()) {
+            (true, false) => 0o077,
+            (true, true) | (false, false) => 0o007,
+            (false, true) => 0,
+        };
+        if owner.is_some_and(|it| !it.uid.is_root()) && found.mode() & closed != 0 {
+            let private = fs::Permissions::from_mode(found.mode() & !closed);
             fs::set_permissions(&target, private)
                 .map_err(failed(format!("the volume `{}`", target.display())))?;
+        }
+        // A bind mount needs no access to the volume's host path, so that path can be closed whatever the volume's mode.
+        let volumes = settings.layout.volumes();
+        if settings.separates_teams && settings.has("filesystem/linux") && target.starts_with(&volumes) {
+            make_private(&volumes)?;
         }
         let name = Path::new(&mounted.container_path);
         if matches!(method, AttachMethod::Plan) {
