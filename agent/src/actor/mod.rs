@@ -202,6 +202,7 @@ impl Agent {
             ip: String::new(),
             libprocess_ip: (setup.flags.ip.map(|ip| ip.to_string()))
                 .or_else(|| std::env::var("LIBPROCESS_IP").ok().filter(|ip| !ip.is_empty())),
+            own_user: crate::workload::own_user(),
             java_library: crate::workload::java_library(&setup.flags.launcher),
             key: setup.security.executor_key(),
             resource_version: Vec::new(),

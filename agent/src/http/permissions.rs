@@ -45,7 +45,7 @@ pub(super) fn authorize_call(agent: &Agent, permissions: &Permissions, call: &Ca
         return true;
     }
     if let Some(own) = permissions.own_container() {
-        return is_for_executors(call) && is_own(agent, own, call);
+        return is_own(agent, own, call);
     }
     let about = |id: &ContainerId, nested: Action, standalone: Action| match owner(agent, id) {
         Some(user) => permissions.allow(nested, Some(&user)),
@@ -103,8 +103,13 @@ pub(super) fn is_own(agent: &Agent, own: &str, call: &Call) -> bool {
         call.launch_nested_container_session.as_ref().and_then(|it| it.command.as_ref()),
     ];
     let mut users = commands.into_iter().flatten().filter_map(|command| command.user.as_deref());
-    let executor = agent.workload.executor_of(&ContainerId::from(own));
-    are_inside(own, call) && users.all(|user| executor.is_none_or(|it| it.may_run_as(user)))
+    // A token outlives its executor, and a standalone container would run as the agent's user.
+    let Some(executor) = agent.workload.executor_of(&ContainerId::from(own)) else { return false };
+    let is_standalone = call.launch_container.as_ref().is_some_and(|it| it.container_id.parent.is_none());
+    is_for_executors(call)
+        && !is_standalone
+        && are_inside(own, call)
+        && users.all(|user| executor.may_run_as(user))
 }
 
 /// Returns whether a call names only the container `own` and its nested containers.
@@ -113,7 +118,7 @@ fn are_inside(own: &str, call: &Call) -> bool {
     named.peek().is_some() && named.all(|id| id.root().value == own)
 }
 
-/// Returns whether an executor token is valid for this call type. As in Apache Mesos, executors cannot attach
+/// Returns whether an executor may make a call of this type. As in Apache Mesos, executors cannot attach
 /// to container input.
 fn is_for_executors(call: &Call) -> bool {
     use call::Type;

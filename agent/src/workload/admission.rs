@@ -3,9 +3,17 @@
 use mesos_api::internal::ResourceVersionUuid;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskInfo, resource};
+use mesos_auth::admission::{Needs, TEAM_LABEL};
+use nix::unistd::{User, geteuid};
 use tracing::warn;
 
 use super::{ExecutorState, FrameworkState, Workload};
+
+/// Returns the UID and the name of the agent's user.
+pub(crate) fn own_user() -> Vec<String> {
+    let name = User::from_uid(geteuid()).ok().flatten().map(|user| user.name);
+    name.into_iter().chain([geteuid().to_string()]).collect()
+}
 
 impl Workload {
     /// Returns the framework's ID if the tasks have valid IDs and are addressed to this agent.
@@ -93,6 +101,19 @@ impl Workload {
             }
             _ => None,
         }
+    }
+
+    /// Returns a user of a team's task that this agent cannot switch to. As the agent's own user, the task could read
+    /// the agent's keys and the sandboxes of other teams.
+    pub(super) fn unavailable_team_user(&self, tasks: &[TaskInfo]) -> Option<String> {
+        let flags = &self.settings.flags;
+        if flags.switch_user || flags.security.http.managed.is_none() {
+            return None;
+        }
+        let has_team =
+            |task: &&TaskInfo| task.labels.iter().flat_map(|it| &it.labels).any(|it| it.key == TEAM_LABEL);
+        let mut users = tasks.iter().filter(has_team).flat_map(|task| Needs::of_task(task, None).users);
+        users.find(|user| !self.settings.own_user.contains(user))
     }
 
     /// Returns whether an enabled isolator can enforce a limit on `resource` above the task's request.

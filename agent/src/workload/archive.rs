@@ -121,6 +121,7 @@ mod tests {
             sent_before_reconnect: Vec::new(),
             early_updates: Vec::new(),
             pending_termination: None,
+            privileges: Default::default(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! An executor and its tasks. Tasks are tracked until their terminal updates are acknowledged.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use mesos_api::v1::{
     ContainerId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, NetworkInfo, Resource, Task, TaskId,
     TaskInfo, TaskState, TaskStatus,
 };
+use mesos_auth::admission::{Needs, Nesting, Privilege};
 use mesos_containerizer::machine::scalar_amount;
 use mesos_containerizer::{ResourceLimits, Termination};
 
@@ -71,6 +72,8 @@ pub(crate) struct Executor {
     pub early_updates: Vec<StatusUpdate>,
     /// Why the agent is terminating the executor. A reason from the containerizer takes precedence.
     pub pending_termination: Option<Termination>,
+    /// The privileges that the master has admitted for the executor and its tasks since the agent started.
+    pub privileges: BTreeSet<Privilege>,
 }
 
 impl Executor {
@@ -94,6 +97,18 @@ impl Executor {
     pub(crate) fn may_run_as(&self, user: &str) -> bool {
         let mut of_tasks = self.launched.values().filter_map(|task| task.user.as_deref());
         self.user.as_deref().is_none_or(|own| own == user) || of_tasks.any(|it| it == user)
+    }
+
+    /// Returns the privileges that the executor's nested containers may have. Checkpoints lack the tasks' commands, so
+    /// the privileges for their URIs do not survive a restart of the agent.
+    pub(crate) fn admitted(&self) -> BTreeSet<Privilege> {
+        let mut admitted = Needs { privileges: self.privileges.clone(), ..Needs::default() };
+        admitted.add(self.info.command.as_ref(), self.info.container.as_ref(), Nesting::TopLevel);
+        for task in self.launched.values() {
+            let check = task.health_check.as_ref().and_then(|it| it.command.as_ref());
+            admitted.add(check, task.container.as_deref(), Nesting::Nested);
+        }
+        admitted.privileges
     }
 
     /// Returns whether the executor has no queued, launched or unacknowledged tasks.

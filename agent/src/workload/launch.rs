@@ -11,6 +11,7 @@ use mesos_api::v1::{
     CommandInfo, ContainerId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, Task, TaskInfo,
     TaskState, executor_info, resource,
 };
+use mesos_auth::admission::Needs;
 use mesos_checkpoint::{ExecutorPath, Write};
 use mesos_containerizer::ContainerConfig;
 use tracing::{info, warn};
@@ -101,6 +102,13 @@ impl Workload {
         if let Err(error) = executor_info.executor_id.validate() {
             let reason = format!("the executor's id is invalid: {error}");
             return self.refuse(&run, TaskState::TaskError, Reason::TaskInvalid, &reason);
+        }
+        if let Some(user) = self.unavailable_team_user(&run.tasks) {
+            let reason = format!(
+                "this agent cannot run a team's task as user `{user}`: that requires root and --switch_user. Start the \
+                 agent as root, or give the team the agent's user"
+            );
+            return self.refuse(&run, TaskState::TaskError, Reason::TaskUnauthorized, &reason);
         }
         if let Some((reason, message)) = self.rejection_reason(
             &framework_id,
@@ -271,6 +279,7 @@ impl Workload {
                 sent_before_reconnect: Vec::new(),
                 early_updates: Vec::new(),
                 pending_termination: None,
+                privileges: Default::default(),
             },
         );
         self.containers.insert(container_id.clone(), (framework_id.clone(), info.executor_id.clone()));
@@ -348,6 +357,7 @@ impl Workload {
             let (container_id, tasks) = (executor.container_id.clone(), ids.clone());
             self.effects.push(Effect::Record(Box::new(Record { writes, container_id, tasks, starts })));
         }
+        executor.privileges.extend(tasks.iter().flat_map(|task| Needs::of_task(task, None).privileges));
         executor.queued.extend(tasks.into_iter().map(|task| (task.task_id.clone(), task)));
         if is_group {
             executor.queued_groups.push(ids);

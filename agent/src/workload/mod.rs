@@ -38,6 +38,7 @@ use mesos_checkpoint::{ExecutorPath, Layout, Write};
 use mesos_containerizer::{ContainerConfig, ResourceLimits};
 use uuid::Uuid;
 
+pub(crate) use self::admission::own_user;
 pub(crate) use self::command_task::EXECUTOR_ARGUMENTS;
 pub(crate) use self::environment::java_library;
 pub(crate) use self::executor::{Executor, ExecutorState};
@@ -183,6 +184,8 @@ pub(crate) struct Settings {
     pub libprocess_ip: Option<String>,
     /// The path of `libmesos.so`, for Java executors.
     pub java_library: Option<PathBuf>,
+    /// See [`own_user`].
+    pub own_user: Vec<String>,
     /// The key that signs executor tokens, if executor authentication is enabled.
     pub key: Option<mesos_auth::token::Key>,
     /// The version of the agent's resources. Tasks launched against another version are rejected.

@@ -123,6 +123,7 @@ impl Workload {
             sent_before_reconnect: Vec::new(),
             early_updates: Vec::new(),
             pending_termination: None,
+            privileges: Default::default(),
         }
     }
 

@@ -177,6 +177,13 @@ fn executor_token_authorizes_only_its_own_containers() {
     both["kill_nested_container"] = wait(&container)["wait_nested_container"].clone();
     assert_eq!((may(both), may(json!({ "type": "GET_STATE" }))), (403, 403));
 
+    // A token cannot launch a standalone container, even after its executor is gone.
+    for (token, id) in [(&token, container.as_str()), (&other, "another")] {
+        let launch = json!({ "container_id": { "value": id }, "command": { "value": "true" } });
+        let launch = json!({ "type": "LAUNCH_CONTAINER", "launch_container": launch });
+        assert_eq!(post(token, "/api/v1", launch.to_string().as_bytes()).status, 403);
+    }
+
     // This volume would expose a host directory.
     let volume = json!({ "name": "disk", "type": "SCALAR", "scalar": { "value": 1 },
         "reservations": [{ "type": "DYNAMIC", "role": "r" }],

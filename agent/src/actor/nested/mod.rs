@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use libprocess::http::StatusCode;
-use libprocess::{Context, Future, Pid, Promise, Time};
+use libprocess::{Context, Future, Pid, Promise, Time, quoted};
 use mesos_api::resources::{Entry, Range, Resources};
 use mesos_api::secrets::HideSecrets;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
+use mesos_auth::admission::{Needs, Nesting};
 use mesos_checkpoint::{FORKED_PID, Layout, Write, journal};
 use mesos_containerizer::docker::is_for_docker;
 use mesos_containerizer::environment::{DEFAULT_PATH, variables};
@@ -154,6 +155,7 @@ impl Agent {
             if !inside {
                 return bad(format!("Container '{parent}' is not running"));
             }
+            self.admit_nested(parent, launch.command.as_ref(), launch.container.as_ref())?;
             if let Some(foreign) = self.foreign_resource(id.root(), &launch.resources) {
                 return bad(format!("The container requests {foreign}, which its executor does not have"));
             }
@@ -189,6 +191,34 @@ impl Agent {
             volume_images: Vec::new(),
             forked_pid: outlives_agent.then(|| meta.join(FORKED_PID)),
         }))
+    }
+
+    /// In a managed cluster, limits a container under an executor to the users and privileges that the master has
+    /// admitted for that executor and its tasks.
+    fn admit_nested(
+        &self,
+        parent: &ContainerId,
+        command: Option<&CommandInfo>,
+        container: Option<&ContainerInfo>,
+    ) -> Result<(), Refused> {
+        let is_managed = self.flags.security.http.managed.is_some();
+        let Some(executor) = self.workload.executor_of(parent.root()).filter(|_| is_managed) else {
+            return Ok(());
+        };
+        let mut needs = Needs::default();
+        needs.add(command, container, Nesting::Nested);
+        let user = needs.users.iter().find(|user| !executor.may_run_as(user));
+        let lacking = match (user, needs.missing(&executor.admitted())) {
+            (Some(user), _) => format!("the user `{}`", quoted(user)),
+            (None, Some(privilege)) => format!("the privilege `{}`", quoted(privilege)),
+            (None, None) => return Ok(()),
+        };
+        Err((
+            StatusCode::FORBIDDEN,
+            format!(
+                "The container requests {lacking}, which neither its executor nor the executor's tasks have"
+            ),
+        ))
     }
 
     /// Describes the first requested volume or port range that the root container's executor does not hold.

@@ -87,6 +87,9 @@ impl Agent {
         if !authorize_container(self, &launch.permissions, Action::LaunchSessionUnder, &outer) {
             return Future::ready(Err(forbidden(&outer)));
         }
+        if let Err(refused) = self.admit_nested(&outer, Some(&launch.command), None) {
+            return Future::ready(Err(refused));
+        }
         let user = launch.command.user.clone().filter(|_| self.flags.switch_user);
         let user = user.or_else(|| self.effective_user(&outer));
         if !launch.permissions.allow(Action::LaunchSession, user.as_deref()) {

@@ -55,6 +55,7 @@ impl Scenario {
             ip: "127.0.0.1".into(),
             libprocess_ip: None,
             java_library: None,
+            own_user: vec!["mesos".into()],
             key: None,
             resource_version: vec![7; 16],
         };
