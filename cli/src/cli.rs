@@ -35,6 +35,7 @@ use crate::commands::service::ServiceFlags;
 use crate::commands::simulate::SimulateFlags;
 use crate::commands::status::StatusFlags;
 use crate::commands::submit::SubmitFlags;
+use crate::commands::teams::TeamsFlags;
 use crate::commands::top::TopFlags;
 use crate::commands::ui::UiFlags;
 use crate::commands::volumes::VolumesFlags;
@@ -124,6 +125,8 @@ pub(crate) enum Command {
     Tasks(ListFlags),
     /// List roles and set their weights.
     Roles(Box<RolesFlags>),
+    /// Manage teams, their members and their privileges.
+    Teams(Box<TeamsFlags>),
     /// Show and set quota guarantees and limits.
     Quota(QuotaFlags),
     /// List, add and remove resource reservations.
@@ -179,7 +182,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ),
     ("Tasks", &["execute", "submit", "logs", "exec", "attach", "files", "cp"]),
     ("Services", &["run", "apps", "deploy", "jobs"]),
-    ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "api"]),
+    ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
     ("Set up", &["master", "agent", "service", "local", "keys"]),
     ("Demos", &["pi", "particles", "simulate"]),
     ("Other", &["contexts", "actors", "debug", "completion", "help"]),

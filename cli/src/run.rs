@@ -136,6 +136,7 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Tasks(flags) => lists::run(&lists::TASKS, flags),
         Command::Roles(flags) => commands::roles::run(*flags),
         Command::Offers(flags) => lists::run(&lists::OFFERS, flags),
+        Command::Teams(flags) => commands::teams::run(*flags),
         Command::Quota(flags) => commands::quota::run(flags),
         Command::Reservations(flags) => commands::reservations::run(flags),
         Command::Volumes(flags) => commands::volumes::run(flags),

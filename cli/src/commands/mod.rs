@@ -35,6 +35,7 @@ pub(crate) mod service;
 pub(crate) mod simulate;
 pub(crate) mod status;
 pub(crate) mod submit;
+pub(crate) mod teams;
 pub(crate) mod top;
 pub(crate) mod ui;
 pub(crate) mod volumes;

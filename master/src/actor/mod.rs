@@ -208,6 +208,9 @@ impl Process for Master {
         let both = |summary| help(summary).realm(Realm::ReadWrite);
         ctx.route_with("/weights", both("The weights of roles; PUT sets them."), Self::weights);
         ctx.route_with("/quota", both("The quotas of roles; POST sets one, DELETE removes it."), Self::quota);
+        let teams =
+            RouteOptions { max_body: 8 << 10, ..both("The client's teams; POST /teams/NAME changes one.") };
+        ctx.route_with("/teams", teams, Self::teams);
         let schedule = both("The maintenance schedule; POST replaces it.");
         ctx.route_with("/maintenance/schedule", schedule, Self::maintenance_schedule);
         let states = shown("Machines that are draining or down.").only(Method::GET);

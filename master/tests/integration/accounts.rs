@@ -242,6 +242,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/master/live", 426),
         ("GET", "/master/login", 200),
         ("GET", "/master/store", 200),
+        ("GET", "/master/teams", 409),
         ("GET", "/master/relay/masters/none:1/flags", 404),
         ("POST", "/master/masters/add", 400),
         ("POST", "/master/masters/remove", 400),

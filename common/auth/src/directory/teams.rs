@@ -1,9 +1,12 @@
 //! Teams: top-level roles with their members and Unix users.
 
+mod change;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::change::{TeamChange, TeamError, check_name};
 use super::Directory;
 use super::nodes::NodeRole;
 

@@ -1,1 +1,3 @@
 //! The endpoints of a managed cluster, which read and change its directory.
+
+mod teams;

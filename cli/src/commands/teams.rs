@@ -1,0 +1,189 @@
+//! `mesos teams`: manages teams, their members and their privileges.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use mesos_auth::directory::teams::{Level, TeamChange, TeamError, TeamRow, check_name};
+
+use crate::change::ChangeFlags;
+use crate::client::{Client, ClusterFlags};
+use crate::error::CommandError;
+use crate::lists::{List, OutputFlags, column, print_all};
+use crate::output::outln;
+
+static TEAMS: List<TeamRow> = List {
+    view: "teams",
+    name: "name",
+    key: &["name"],
+    name_fields: &["name"],
+    columns: &[
+        column("TEAM", |team| team.name.clone()),
+        column("MEMBERS", |team| team.members.len().to_string()),
+        column("USERS", |team| joined(&team.users)),
+        column("PRIVILEGES", |team| joined(&team.privileges)),
+    ],
+};
+
+#[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "Examples:
+  mesos teams add eng                        owns the role eng, the apps /eng/… and the jobs eng.…
+  mesos teams set-member eng alice
+  mesos teams set-member eng bob --level=viewer
+  mesos teams allow eng host-path=/data      let the team's tasks mount /data
+  mesos teams allow eng user=postgres        let the team's tasks run as postgres")]
+pub(crate) struct TeamsFlags {
+    #[command(subcommand)]
+    command: Option<TeamsCommand>,
+    #[command(flatten)]
+    read: ReadFlags,
+}
+
+#[derive(Args, Debug, Clone)]
+struct ReadFlags {
+    #[command(flatten)]
+    form: OutputFlags,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+#[derive(Subcommand, Debug, Clone)]
+enum TeamsCommand {
+    /// List your teams. A cluster admin sees all teams.
+    #[command(alias = "ls")]
+    List(ReadFlags),
+    /// Show a team's members, Unix users and privileges.
+    Show {
+        team: String,
+        #[command(flatten)]
+        read: ReadFlags,
+    },
+    /// Create a team.
+    Add {
+        team: String,
+        /// Unix user or UID for the team's tasks. Repeat it for more users; the first is the default. Without it,
+        /// the team gets a UID that needs no account on the agents.
+        #[arg(long = "user", value_name = "USER")]
+        users: Vec<String>,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Remove a team that has no workloads, volumes or secrets.
+    Remove {
+        team: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Add an account to a team, or change its level.
+    SetMember {
+        team: String,
+        account: String,
+        /// What the account may do in the team.
+        #[arg(long = "level", value_enum, default_value = "member")]
+        level: Level,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Remove an account from a team.
+    RemoveMember {
+        team: String,
+        account: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Grant a privilege, or another Unix user, to a team's tasks.
+    Allow {
+        team: String,
+        /// For example host-path=/data or user=postgres. The error of a refused task names what it needs.
+        privilege: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Revoke a privilege or a Unix user. Running tasks keep it.
+    Disallow {
+        team: String,
+        privilege: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+}
+
+pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
+    match flags.command.unwrap_or(TeamsCommand::List(flags.read)) {
+        TeamsCommand::List(read) => print_all(&TEAMS, &teams(&read.cluster.client()?)?, &read.form),
+        TeamsCommand::Show { team, read } => show(find(&read.cluster.client()?, &team)?, &read.form),
+        TeamsCommand::Add { team, users, flags } => {
+            apply(&team, &TeamChange::Add { users }, &flags, "will be created")?;
+            let user = find(&flags.client()?, &team)?.users.into_iter().next().unwrap_or_default();
+            outln!("Created team {team}. Its tasks run as user {user}.");
+        }
+        TeamsCommand::Remove { team, flags } => {
+            apply(&team, &TeamChange::Remove, &flags, "will be removed")?;
+            outln!("Removed team {team}.");
+        }
+        TeamsCommand::SetMember { team, account, level, flags } => {
+            let change = TeamChange::SetMember { account: account.clone(), level };
+            apply(&team, &change, &flags, &format!("will have {account} as {level}"))?;
+            outln!("Team {team} has {account} as {level}.");
+        }
+        TeamsCommand::RemoveMember { team, account, flags } => {
+            let change = TeamChange::RemoveMember { account: account.clone() };
+            apply(&team, &change, &flags, &format!("will lose {account}"))?;
+            outln!("Removed {account} from team {team}.");
+        }
+        TeamsCommand::Allow { team, privilege, flags } => {
+            let change = TeamChange::Allow { privilege: privilege.clone() };
+            apply(&team, &change, &flags, &format!("will be allowed {privilege}"))?;
+            outln!("Team {team} is allowed {privilege}.");
+        }
+        TeamsCommand::Disallow { team, privilege, flags } => {
+            let change = TeamChange::Disallow { privilege: privilege.clone() };
+            apply(&team, &change, &flags, &format!("will lose {privilege}"))?;
+            outln!(
+                "Team {team} is no longer allowed {privilege}. Running tasks keep it until they are restarted."
+            );
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Asks for confirmation if necessary, and sends the change. `plan` continues the sentence "Team NAME …".
+fn apply(team: &str, change: &TeamChange, flags: &ChangeFlags, plan: &str) -> anyhow::Result<()> {
+    check_name(team).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let (client, asks) = (flags.client()?, *change == TeamChange::Remove);
+    if flags.dry_run {
+        post(&client, &format!("/teams/{team}?dry_run"), change)?;
+    }
+    flags.confirm(&format!("Team {team} {plan}"), asks)?;
+    post(&client, &format!("/teams/{team}"), change)
+}
+
+fn post(client: &Client, path: &str, change: &TeamChange) -> anyhow::Result<()> {
+    let response = crate::http::send(&client.leader()?, "POST", path, &serde_json::to_string(change)?)?;
+    response.into_ok_body().map(drop).map_err(crate::client::classify)
+}
+
+fn teams(client: &Client) -> anyhow::Result<Vec<TeamRow>> {
+    client.get_json("/teams")
+}
+
+fn find(client: &Client, name: &str) -> anyhow::Result<TeamRow> {
+    let team = teams(client)?.into_iter().find(|team| team.name == name);
+    team.ok_or_else(|| CommandError::NotFound(TeamError::Unknown(name.to_owned()).to_string()).into())
+}
+
+fn show(team: TeamRow, form: &OutputFlags) {
+    if form.output().is_some() {
+        return print_all(&TEAMS, &[team], form);
+    }
+    let members: Vec<_> =
+        team.members.iter().map(|(account, level)| format!("{account} ({level})")).collect();
+    outln!("team        {}", team.name);
+    outln!("members     {}", joined(&members));
+    outln!("users       {}", joined(&team.users));
+    outln!("privileges  {}", joined(&team.privileges));
+}
+
+fn joined(items: &[String]) -> String {
+    if items.is_empty() { "–".to_owned() } else { items.join(", ") }
+}

@@ -1,0 +1,270 @@
+//! Validates and applies changes to teams.
+
+use libprocess::quoted;
+use serde::{Deserialize, Serialize};
+
+use super::{Level, SCHEDULERS, Team};
+use crate::admission::Privilege;
+use crate::directory::Directory;
+
+const TEAMS_MAX: usize = 1000;
+const MEMBERS_MAX: usize = 10_000;
+/// The maximum number of users and privileges of one team.
+const GRANTS_MAX: usize = 256;
+const NAME_MAX: usize = 32;
+
+/// Allocated UIDs start above the ranges that systemd and `useradd` give to containers, and below 2^31, which
+/// some programs read as negative. See <https://systemd.io/UIDS-GIDS/>.
+const FIRST_UID: u64 = 1_900_000_000;
+
+/// The role in which the services scheduler keeps the volumes of apps that are in no team.
+const ROLE_OF_VOLUMES: &str = "marathon";
+
+/// The body of `POST /teams/NAME`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "type", rename_all = "snake_case", deny_unknown_fields)]
+pub enum TeamChange {
+    /// Creates the team.
+    Add {
+        /// The team's Unix users. If empty, a UID is allocated.
+        #[serde(default)]
+        users: Vec<String>,
+    },
+    /// Removes the team.
+    Remove,
+    /// Adds an account to the team, or changes its level.
+    SetMember {
+        /// The caller checks that the account exists, because it may come from a credentials file.
+        account: String,
+        /// The account's new level.
+        level: Level,
+    },
+    /// Removes an account from the team.
+    RemoveMember {
+        /// The account's name.
+        account: String,
+    },
+    /// Grants a privilege or another Unix user.
+    Allow {
+        /// A [`Privilege`], or `user=NAME`.
+        privilege: String,
+    },
+    /// Reverses [`Allow`](Self::Allow). Running tasks are not affected.
+    Disallow {
+        /// A [`Privilege`], or `user=NAME`.
+        privilege: String,
+    },
+}
+
+/// Why a [`TeamChange`] is rejected.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum TeamError {
+    #[error("`{}` is not a team name; use up to {NAME_MAX} lowercase letters, digits and inner dashes", quoted(.0))]
+    InvalidName(String),
+    #[error("the name `{0}` is reserved for the built-in schedulers")]
+    ReservedName(String),
+    #[error("`{}` is neither a Unix user name nor a UID", quoted(.0))]
+    InvalidUser(String),
+    #[error(transparent)]
+    InvalidPrivilege(<Privilege as std::str::FromStr>::Err),
+    #[error("team {0} already exists")]
+    Exists(String),
+    #[error("there is no team `{}`; `mesos teams` lists them", quoted(.0))]
+    Unknown(String),
+    #[error("team {team} does not have `{}`; see `mesos teams show {team}`", quoted(item))]
+    Lacks { team: String, item: String },
+    #[error("the user {user} belongs to team {team}; tasks of one user can read each other's files")]
+    SharedUser { user: String, team: String },
+    #[error("{0} is the team's default user, which owns its sandboxes and volumes, and cannot be removed")]
+    DefaultUser(String),
+    #[error("team {team} still has {what}; remove them first")]
+    InUse { team: String, what: &'static str },
+    #[error("the limit of {max} {what} is reached")]
+    TooMany { what: &'static str, max: usize },
+}
+
+impl Directory {
+    /// Applies `change` to the team `name`. The caller authorizes it, and checks that a team to be removed has no
+    /// workloads.
+    ///
+    /// # Errors
+    ///
+    /// Fails, and changes nothing, if the change is invalid or conflicts with the directory.
+    pub fn change_team(&mut self, name: &str, change: &TeamChange) -> Result<(), TeamError> {
+        let mut team = match (self.teams.get(name), change) {
+            (Some(_), TeamChange::Add { .. }) => return Err(TeamError::Exists(name.to_owned())),
+            (Some(team), _) => team.clone(),
+            (None, TeamChange::Add { .. }) => Team::default(),
+            (None, _) => return Err(TeamError::Unknown(name.to_owned())),
+        };
+        let lacks = |item: &str| TeamError::Lacks { team: name.to_owned(), item: item.to_owned() };
+        match change {
+            TeamChange::Add { users } => {
+                check_name(name)?;
+                check_limit(self.teams.len() + 1, TEAMS_MAX, "teams")?;
+                check_limit(users.len(), GRANTS_MAX, "users")?;
+                for user in users {
+                    self.check_user(name, user)?;
+                    insert(&mut team.users, user.clone());
+                }
+                if users.is_empty() {
+                    team.users.push(self.allocate_uid());
+                }
+            }
+            TeamChange::Remove => {
+                if self.secrets.keys().any(|key| key.split('/').next() == Some(name)) {
+                    return Err(TeamError::InUse { team: name.to_owned(), what: "secrets" });
+                }
+                self.teams.remove(name);
+                return Ok(());
+            }
+            TeamChange::SetMember { account, level } => {
+                team.insert_members(account.clone(), *level);
+            }
+            TeamChange::RemoveMember { account } => {
+                team.members.remove(account).ok_or_else(|| lacks(account))?;
+            }
+            TeamChange::Allow { privilege } => match privilege.strip_prefix("user=") {
+                Some(user) => {
+                    self.check_user(name, user)?;
+                    insert(&mut team.users, user.to_owned());
+                }
+                None => insert(&mut team.privileges, canonical(privilege)?),
+            },
+            TeamChange::Disallow { privilege } => {
+                let (list, item) = match privilege.strip_prefix("user=") {
+                    // The next user would become the default, and it may be root.
+                    Some(user) if team.users.first().is_some_and(|first| first == user) => {
+                        return Err(TeamError::DefaultUser(user.to_owned()));
+                    }
+                    Some(user) => (&mut team.users, user.to_owned()),
+                    None => (&mut team.privileges, canonical(privilege)?),
+                };
+                let at = list.iter().position(|it| *it == item).ok_or_else(|| lacks(privilege))?;
+                list.remove(at);
+            }
+        }
+        check_limit(team.members.len(), MEMBERS_MAX, "members")?;
+        check_limit(team.users.len() + team.privileges.len(), GRANTS_MAX, "users and privileges")?;
+        self.teams.insert(name.to_owned(), team);
+        Ok(())
+    }
+
+    fn team_of_user(&self, user: &str) -> Option<&String> {
+        self.teams.iter().find(|(_, team)| team.users.iter().any(|it| it == user)).map(|(name, _)| name)
+    }
+
+    /// The version only grows, so a new team does not inherit the files of a removed team.
+    fn allocate_uid(&self) -> String {
+        let mut uid = FIRST_UID + self.version;
+        while self.team_of_user(&uid.to_string()).is_some() {
+            uid += 1;
+        }
+        uid.to_string()
+    }
+
+    fn check_user(&self, team: &str, user: &str) -> Result<(), TeamError> {
+        // A UID has one spelling, so that users can be compared. To setresuid(2), -1 means "unchanged".
+        let is_uid = user.parse::<u32>().is_ok_and(|uid| uid != u32::MAX && uid.to_string() == user);
+        let is_name = user.len() <= NAME_MAX
+            && user.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+            && user.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c));
+        if !is_uid && !is_name {
+            return Err(TeamError::InvalidUser(user.to_owned()));
+        }
+        // Root can read every user's files anyway.
+        match self.team_of_user(user).filter(|owner| *owner != team && !matches!(user, "root" | "0")) {
+            Some(owner) => Err(TeamError::SharedUser { user: user.to_owned(), team: owner.clone() }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Validates a team's name, which is also a role, a DNS label, and the first part of app IDs and job names.
+///
+/// # Errors
+///
+/// [`TeamError::InvalidName`] or [`TeamError::ReservedName`].
+pub fn check_name(name: &str) -> Result<(), TeamError> {
+    let is_valid = (1..=NAME_MAX).contains(&name.len())
+        && name.trim_matches('-') == name
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    if !is_valid {
+        return Err(TeamError::InvalidName(name.to_owned()));
+    }
+    if SCHEDULERS.contains(&name) || name == ROLE_OF_VOLUMES {
+        return Err(TeamError::ReservedName(name.to_owned()));
+    }
+    Ok(())
+}
+
+fn check_limit(count: usize, max: usize, what: &'static str) -> Result<(), TeamError> {
+    if count > max { Err(TeamError::TooMany { what, max }) } else { Ok(()) }
+}
+
+fn canonical(privilege: &str) -> Result<String, TeamError> {
+    privilege.parse::<Privilege>().map(|it| it.to_string()).map_err(TeamError::InvalidPrivilege)
+}
+
+fn insert(list: &mut Vec<String>, item: String) {
+    if !list.contains(&item) {
+        list.push(item);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn add(users: &[&str]) -> TeamChange {
+        TeamChange::Add { users: users.iter().map(|user| (*user).to_owned()).collect() }
+    }
+
+    #[test]
+    fn a_uid_is_not_reused_after_its_team_is_removed() {
+        let mut directory = Directory::default();
+        let mut commit = |change| {
+            let mut new = directory.clone();
+            new.change_team("eng", &change).unwrap();
+            let patch = directory.diff(&new).unwrap();
+            directory.apply(&patch).unwrap();
+            new.teams.remove("eng").map(|team| team.users)
+        };
+        let first = commit(add(&[]));
+        assert_eq!(commit(TeamChange::Remove), None);
+        assert_ne!(commit(add(&[])), first);
+    }
+
+    #[test]
+    fn invalid_changes_are_explained_and_change_nothing() {
+        let mut directory = Directory::default();
+        directory.change_team("eng", &add(&["1234", "root"])).unwrap();
+        directory.change_team("ops", &add(&["ops", "root"])).unwrap();
+        directory.secrets.entry("eng/db".to_owned()).or_default();
+        let before = directory.clone();
+        let allow = |it: &str| TeamChange::Allow { privilege: it.to_owned() };
+        let disallow = |it: &str| TeamChange::Disallow { privilege: it.to_owned() };
+        for (team, change, expected) in [
+            ("eng", add(&[]), "already exists"),
+            ("*", add(&[]), "not a team name"),
+            ("eng/ml", add(&[]), "not a team name"),
+            ("eng.ml", add(&[]), "not a team name"),
+            ("marathon", add(&[]), "reserved"),
+            ("ml", add(&["1234"]), "belongs to team eng"),
+            ("ml", add(&["01234"]), "nor a UID"),
+            ("ml", add(&["4294967295"]), "nor a UID"),
+            ("ml", TeamChange::Remove, "there is no team"),
+            ("eng", TeamChange::Remove, "still has secrets"),
+            ("eng", allow("user="), "nor a UID"),
+            ("eng", allow("user=ops"), "belongs to team ops"),
+            ("eng", allow("everything"), "everything"),
+            ("eng", disallow("user=1234"), "default user"),
+            ("eng", disallow("host-path=/data"), "does not have"),
+        ] {
+            let error = directory.change_team(team, &change).unwrap_err().to_string();
+            assert!(error.contains(expected), "{team} {change:?}: {error}");
+            assert_eq!(directory, before);
+        }
+    }
+}
