@@ -246,11 +246,14 @@ fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
 /// Returns a `StartError` if a flag is invalid, the work directory is unusable or recovery fails. The node is
 /// left unchanged.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
+    let work_dir = flags.work_dir.clone();
     let Prepared { agent, failure } = prepare_local(node.address(), flags)?;
     let files = Files::new(agent.path_resolver(), agent.may_read(), agent.virtual_paths());
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
     }
+    // Fails if an earlier agent on this node has started the log.
+    let _ = agent.security.gate.start_audit_log(node, Some(&work_dir));
     let has_shut_down = agent.has_shut_down.clone();
     let pid = node.spawn(Id::prefix("slave"), agent)?;
     // A separate actor, so that sandboxes stay readable. Spawning fails if another agent on this node has

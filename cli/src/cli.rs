@@ -9,6 +9,7 @@ use crate::commands::agents::AgentsFlags;
 use crate::commands::api::ApiFlags;
 use crate::commands::apps::AppsFlags;
 use crate::commands::attach::AttachFlags;
+use crate::commands::audit::AuditFlags;
 use crate::commands::contexts::ContextsFlags;
 use crate::commands::cp::CpFlags;
 use crate::commands::debug::DebugFlags;
@@ -97,6 +98,8 @@ pub(crate) enum Command {
     Why(WhyFlags),
     /// Show past and new cluster events.
     Events(EventsFlags),
+    /// Show who changed what, who signed in, and who was refused.
+    Audit(AuditFlags),
     /// Print the URL of the web UI.
     Ui(UiFlags),
     /// Run a command or shell in a task's container.
@@ -171,6 +174,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "top",
             "why",
             "events",
+            "audit",
             "ui",
             "agents",
             "frameworks",

@@ -130,6 +130,7 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Actors(flags) => commands::actors::run(flags),
         Command::Debug(flags) => commands::debug::run(flags),
         Command::Man { dir } => man(&dir),
+        Command::Audit(flags) => commands::audit::run(flags),
         Command::Events(flags) => commands::events::run(flags),
         Command::Agents(flags) => commands::agents::run(*flags),
         Command::Frameworks(flags) => commands::frameworks::run(*flags),

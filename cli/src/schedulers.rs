@@ -114,9 +114,7 @@ pub(crate) fn start(
         node.spawn(services::ID, services::Host::new(options(services::ID), names).with_role(role))?;
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()))?;
     if let Some((port, _)) = port {
-        if let Some(guard) = master.guard.clone() {
-            port.set_guard(guard);
-        }
+        master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;
         serve_versions(&jobs, &port)?;
         node.wait(&services).settled(move |_| drop(port.shutdown()));

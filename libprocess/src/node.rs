@@ -91,6 +91,7 @@ struct HttpState {
     routes: RwLock<BTreeMap<Box<str>, BTreeMap<String, http::Route>>>,
     serving: Mutex<Option<http::ServerHandle>>,
     guard: OnceLock<http::Guard>,
+    observer: OnceLock<http::Observer>,
     /// True while requests must wait. See `NodeBuilder::hold_requests`.
     is_held: tokio::sync::watch::Sender<bool>,
     access: RwLock<Arc<AccessPolicy>>,
@@ -297,6 +298,10 @@ impl NodeInner {
             // Cannot fail, because `self` owns the sender.
             let _ = self.http.is_held.subscribe().wait_for(|is_held| !is_held).await;
         }
+    }
+
+    pub(crate) fn observer(&self) -> Option<http::Observer> {
+        self.http.observer.get().cloned()
     }
 
     pub(crate) fn has_guard(&self) -> bool {

@@ -388,6 +388,7 @@ impl Flags {
             node_certificates: self.security.http.managed.is_some(),
             authenticate_drivers: self.security.authenticate_frameworks,
             roles: (!self.roles.is_empty()).then(|| self.roles.clone()),
+            has_audit_log: false,
             root_submissions: self.root_submissions,
             offer_timeout: self.offer_timeout.map(|it| *it),
             agent_reregister_timeout: self.reregister_timeout(MIN_RESTART_TIMEOUT),

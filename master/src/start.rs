@@ -7,6 +7,8 @@ use libprocess::http::Guard;
 use libprocess::{Future, Node, Pid, Promise, SpawnError};
 use mesos_api::flag;
 use mesos_api::v1::MasterInfo;
+use mesos_auth::AuthPolicy;
+use mesos_auth::audit::AuditLog;
 use mesos_http::files;
 use mesos_http::files::{Files, MayRead};
 use mesos_registry::{Registrar, Storage};
@@ -48,11 +50,20 @@ pub struct Handle {
     /// Resolves with the reason if the master fails, for example on an unreadable registry. The program
     /// should then exit with an error.
     pub fatal: Future<String>,
-    /// The HTTP request guard, if any route is restricted. Install it on the program's other nodes.
-    pub guard: Option<Guard>,
+    /// The HTTP request guard, if any route is restricted.
+    guard: Option<Guard>,
+    audit: AuditLog,
 }
 
 impl Handle {
+    /// Authenticates and audits the requests of another node of this program, as for the master's own node.
+    pub fn protect(&self, node: &Node) {
+        if let Some(guard) = self.guard.clone() {
+            node.set_guard(guard);
+        }
+        self.audit.observe(node);
+    }
+
     /// Returns whether this master leads and has recovered the registry. The future is abandoned if the master has
     /// terminated.
     pub fn serves(&self) -> Future<bool> {
@@ -81,6 +92,8 @@ pub struct Prepared {
     pub guard: Option<Guard>,
     /// Authorizes reads of the master's log.
     pub may_read: MayRead,
+    /// The authentication policy, for [`AuthPolicy::start_audit_log`].
+    pub security: AuthPolicy,
 }
 
 /// Starts a master on `node`, whose delegate should be [`PROCESS_ID`](crate::PROCESS_ID). The master serves
@@ -97,16 +110,18 @@ pub struct Prepared {
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     // Agent, framework and offer IDs are prefixed with the master ID, so each start needs a new one.
     let log = flags.external_log_file.clone();
-    let Prepared { contender, info, fatal, guard, may_read } =
+    let work_dir = flags.work_dir.clone();
+    let Prepared { contender, info, fatal, guard, may_read, security } =
         prepare(node.address(), Uuid::new_v4(), flags)?;
     if let Some(guard) = guard.clone() {
         node.set_guard(guard);
     }
+    security.start_audit_log(node, work_dir.as_deref())?;
     node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
     let contender = node.spawn(mesos_detector::CONTENDER, contender)?;
     let pid = contender.dispatch(|contender, _| contender.master()).wait(START_TIMEOUT);
     let pid = pid.ok().flatten().ok_or(StartError::Ended)?;
-    Ok(Handle { pid, contender, info, fatal, guard })
+    Ok(Handle { pid, contender, info, fatal, guard, audit: security.audit })
 }
 
 /// Prepares a master for the node at `address`. The caller spawns it on a real or simulated node. `id` must
@@ -144,7 +159,11 @@ pub fn prepare_with(
     storage: Storage,
 ) -> Result<Prepared, StartError> {
     let security = flags.security.read()?;
-    let config = ClusterConfig { acls: security.acls.clone(), ..flags.cluster_config()? };
+    let config = ClusterConfig {
+        acls: security.acls.clone(),
+        has_audit_log: !security.closed.is_empty(),
+        ..flags.cluster_config()?
+    };
     let initial_group = flags.initial_group(address)?;
     if matches!(storage, Storage::Memory) && flags.masters.len() > 1 {
         // A restarted master joins as a new member, so it cannot vote twice. But if a quorum restarts, the
@@ -177,7 +196,7 @@ pub fn prepare_with(
             has_lists: flags.has_lists,
             webui_dir: flags.webui_dir.clone(),
             bounds: Bounds::default(),
-            security,
+            security: security.clone(),
             trusts_apache_wire: flags.security.trust_apache_wire,
             trusted_networks: flags.security.http.access.trusted_networks.as_slice().into(),
             max_subscribers: flags.max_operator_event_stream_subscribers,
@@ -192,5 +211,5 @@ pub fn prepare_with(
     let (fatal, failed) = Promise::new();
     let info = template.announce(id);
     let contender = Contender::new(template, registrar, id, fatal);
-    Ok(Prepared { contender, info, fatal: failed, guard, may_read })
+    Ok(Prepared { contender, info, fatal: failed, guard, may_read, security })
 }

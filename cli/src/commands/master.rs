@@ -75,7 +75,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
             services::start(&own_node, &master, Some((api, url)), dns_address, services.services_role)?;
         let guarded = |port| {
             let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
-            master.guard.iter().for_each(|guard| node.set_guard(guard.clone()));
+            master.protect(&node);
             Ok(node)
         };
         for node in services.jobs.serve(&jobs, guarded)? {

@@ -7,6 +7,7 @@ pub(crate) mod agents;
 pub(crate) mod api;
 pub(crate) mod apps;
 pub(crate) mod attach;
+pub(crate) mod audit;
 pub(crate) mod contexts;
 pub(crate) mod cp;
 pub(crate) mod debug;

@@ -121,9 +121,11 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         if let Some(guard) = gate.clone().guard() {
             node.set_guard(guard);
         }
+        gate.audit.observe(&node);
         anyhow::Ok(node)
     };
     let node = listen(flags.port, services::ID)?;
+    gate.start_audit_log(&node, None)?;
     let url = format!("{}://{}", http::scheme(), node.address());
     let (tell, told) = channel();
     let interrupt = tell.clone();

@@ -188,6 +188,7 @@ impl HttpFlags {
             has_executors: false,
             limits: None,
             acls: acls.map(Arc::new),
+            audit: Default::default(),
             disabled: disabled.unwrap_or_default(),
         })
     }

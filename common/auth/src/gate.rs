@@ -43,6 +43,8 @@ pub struct AuthPolicy {
     pub limits: Option<Arc<Limits>>,
     /// The ACLs. `None` authorizes everything.
     pub acls: Option<Arc<Acls>>,
+    /// The daemon's audit log.
+    pub audit: crate::audit::AuditLog,
     /// Disabled paths, including the process ID prefix.
     pub disabled: BTreeSet<String>,
 }

@@ -12,6 +12,7 @@
 //! | [`cram_md5`] | authentication of agents and drivers over Apache's protocol |
 //! | [`Acls`] | access control lists, from `--acls` |
 //! | [`admission`] | the users and host privileges that a workload may have |
+//! | [`audit`] | the audit log |
 //! | [`extend`] | custom authenticators and authorizers |
 //! | [`flags`] | the related master and agent flags |
 //!
@@ -26,6 +27,8 @@ pub mod access;
 mod accounts;
 mod acls;
 pub mod admission;
+#[cfg(feature = "server")]
+pub mod audit;
 pub mod cram_md5;
 pub mod directory;
 pub mod extend;

@@ -10,6 +10,7 @@ use super::encoding::{percent_decoded, query};
 use super::framing::Framing;
 use super::guard::AdmittedRequest;
 use super::incoming::incoming;
+use super::observer::Observation;
 use super::request_body::{drain, too_large, whole_body};
 use super::{Answer, HeaderMap, Method, Request, RequestInfo, Response, Route, StatusCode, header};
 use crate::access::Denied;
@@ -125,7 +126,11 @@ pub(crate) async fn answer(
         _ => Framing::Done,
     };
     state.begin(framing);
-    let response = match answer_with_body(node, state, head, &mut payload, length).await {
+    let mut observation = Observation::begin(node.observer(), head, state.certificate.as_deref());
+    let answered = answer_with_body(node, state, head, &mut payload, length, &mut observation).await;
+    let (Ok(response) | Err(response)) = &answered;
+    let recorded = observation.end(Some(response));
+    let response = match answered {
         Ok(response) => response,
         Err(response) => {
             drain(state, &mut payload, length).await;
@@ -133,6 +138,9 @@ pub(crate) async fn answer(
         }
     };
     state.body_done();
+    if let Some(recorded) = recorded {
+        let _ = recorded.await;
+    }
     #[cfg(feature = "websocket")]
     if let super::Body::Socket(socket) = response.body {
         state.upgrade_to_websocket();
@@ -147,6 +155,7 @@ async fn answer_with_body(
     head: &mut RequestHead,
     payload: &mut Payload,
     length: Option<u64>,
+    observation: &mut Observation,
 ) -> Result<Response, Response> {
     let raw = head.uri.path();
     let access = node.access();
@@ -192,7 +201,9 @@ async fn answer_with_body(
         untrusted: untrusted.as_deref(),
         recheck: false,
     };
+    observation.update(|it| it.route = Some(info.path.to_owned()));
     let principal = node.identify(&info)?;
+    observation.update(|it| it.principal.clone_from(&principal));
     state.admitted.replace(principal.clone().map(|principal| AdmittedRequest::new(&node, &info, principal)));
     check_method(&target.route, &head.method)?;
     if !access.jsonp && head.uri.query().is_some_and(|it| query(it).contains_key("jsonp")) {
@@ -219,6 +230,7 @@ async fn answer_with_body(
         None | Some(0) if !head.headers.contains_key(header::TRANSFER_ENCODING) => Bytes::new(),
         _ => whole_body(state, head, payload, length, target.route.options.max_body).await?,
     };
+    observation.update(|it| it.body = body.clone());
     let request = Request { principal, ..request(head, target.path, target.rest, body) };
     Ok(call(target.upid, target.name, target.route, request).await)
 }

@@ -76,6 +76,12 @@ impl Node {
         self.inner.set_guard(guard);
     }
 
+    /// Installs the observer that sees each HTTP request with its outcome. Only the first call has an effect.
+    #[cfg(feature = "http")]
+    pub fn set_observer(&self, observer: http::Observer) {
+        let _ = self.inner.http.observer.set(observer);
+    }
+
     /// Starts serving the HTTP requests that [`NodeBuilder::hold_requests`] delays. Idempotent.
     #[cfg(feature = "http")]
     pub fn release_requests(&self) {

@@ -25,6 +25,13 @@ impl Master {
                     }
                 }
             }
+            Effect::Audit { from, mut entry } => {
+                entry.address = from.and_then(|from| match from {
+                    Connection::Driver(pid) => Some(pid.source_ip()),
+                    Connection::Stream(id) => self.streams.address(&id),
+                });
+                self.setup.security.audit.record_call(*entry);
+            }
             Effect::CloseStream(id) => self.streams.close(&id),
             Effect::Heartbeat(id) => self.heartbeat(id, ctx),
             Effect::Send { to, message } => send_agent(&to, message, ctx),

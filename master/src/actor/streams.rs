@@ -1,6 +1,7 @@
 //! Event streams of HTTP schedulers, and the conversion to v1 events.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use libprocess::http::WriteError;
 use mesos_api::v1::scheduler::{Event, event};
@@ -12,11 +13,16 @@ use crate::cluster::tasks::complete_status;
 
 /// The open streams, by stream ID.
 #[derive(Default)]
-pub(crate) struct EventStreams(BTreeMap<Uuid, EventStream>);
+pub(crate) struct EventStreams(BTreeMap<Uuid, (EventStream, Option<IpAddr>)>);
 
 impl EventStreams {
-    pub(crate) fn open(&mut self, id: Uuid, stream: EventStream) {
-        self.0.insert(id, stream);
+    pub(crate) fn open(&mut self, id: Uuid, stream: EventStream, address: Option<IpAddr>) {
+        self.0.insert(id, (stream, address));
+    }
+
+    /// The address of a stream's client.
+    pub(crate) fn address(&self, id: &Uuid) -> Option<IpAddr> {
+        self.0.get(id)?.1
     }
 
     /// Closes a stream. Events already written are still delivered.
@@ -30,7 +36,7 @@ impl EventStreams {
 
     /// Writes one event. Fails and closes the stream if the client has disconnected or is too slow.
     pub(crate) fn write(&mut self, id: &Uuid, event: &Event) -> Result<(), WriteError> {
-        let Some(stream) = self.0.get(id) else { return Ok(()) };
+        let Some((stream, _)) = self.0.get(id) else { return Ok(()) };
         stream.write(event).inspect_err(|_| {
             self.0.remove(id);
         })

@@ -281,6 +281,8 @@ pub(crate) enum Effect {
     /// Send an event to a framework. `framework_id` selects the metrics to update, if the framework is
     /// registered.
     SendToFramework { to: Connection, framework_id: Option<FrameworkId>, event: FrameworkEvent },
+    /// Record a call in the audit log, with the address of its connection.
+    Audit { from: Option<Connection>, entry: Box<mesos_auth::audit::Entry> },
     /// Close a stream after flushing it.
     CloseStream(Uuid),
     /// Start the heartbeats of a stream.

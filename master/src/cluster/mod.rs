@@ -5,6 +5,7 @@
 //! the time.
 
 pub(crate) mod agents;
+mod audit;
 mod authentication;
 pub(crate) mod authorization;
 mod calls;
@@ -59,6 +60,7 @@ pub(crate) struct ClusterConfig {
     /// The ACLs. `None` authorizes everything.
     pub acls: Option<Arc<mesos_auth::Acls>>,
     pub hooks: Hooks,
+    pub has_audit_log: bool,
     /// Whether agents must authenticate.
     pub authenticate_agents: bool,
     /// Whether each agent is identified by its own certificate, as in a managed cluster.

@@ -110,11 +110,17 @@ impl Master {
 
     /// Opens the event stream before validating the subscription, so a rejection arrives as the stream's only
     /// event.
-    fn subscribe(&mut self, subscribe: call::Subscribe, media: Media, ctx: &mut Context<Self>) -> Response {
+    fn subscribe(
+        &mut self,
+        subscribe: call::Subscribe,
+        media: Media,
+        request: &Request,
+        ctx: &mut Context<Self>,
+    ) -> Response {
         let stream = ctx.uuid();
         let (response, events) = EventStream::open(media);
         let closed = events.closed();
-        self.streams.open(stream, events);
+        self.streams.open(stream, events, request.peer.map(|it| it.ip().to_canonical()));
         ctx.then(closed, move |master, result, ctx| {
             // If the master closed the stream itself, the future is abandoned.
             if result.is_ok() {

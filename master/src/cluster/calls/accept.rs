@@ -1,6 +1,7 @@
 //! ACCEPT: launches tasks on offered resources, and applies reservation and volume operations. Unused
 //! resources return to the allocator with an offer filter.
 
+use libprocess::quoted;
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use mesos_api::resources::{Resources, downgrade_all, upgrade_all};
 use mesos_api::v1::offer::{Operation, operation};
@@ -20,7 +21,7 @@ use crate::cluster::reservations::{AcceptedResources, OperationError};
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::validation::health::infer_health_check_type;
 use crate::cluster::validation::task::{LaunchTarget, TaskError};
-use crate::cluster::{Cluster, validation};
+use crate::cluster::{Cluster, audit, validation};
 
 /// Why a task or a task group is not launched.
 #[derive(Debug, thiserror::Error)]
@@ -120,7 +121,15 @@ impl Cluster {
         let has_id = operation.id.is_some();
         let kind = operation.r#type();
         if !matches!(kind, Type::Launch | Type::LaunchGroup) {
-            match self.convert_offered(framework_id, agent_id, role, &mut operation, accepted) {
+            let result = self.convert_offered(framework_id, agent_id, role, &mut operation, accepted);
+            let outcome = audit::outcome(&result, |it| matches!(it, OperationError::Unauthorized(_)));
+            self.audit(
+                framework_id,
+                kind.as_str_name(),
+                format_args!("role={role} agent_id={agent_id} "),
+                outcome,
+            );
+            match result {
                 Ok(()) => self.count_operation(framework_id, kind),
                 Err(why) => self.fail_operation(framework_id, operation.id, kind, &why.to_string()),
             }
@@ -144,6 +153,7 @@ impl Cluster {
                             .map_err(LaunchError::from)
                             .and_then(|()| self.launch(framework_id, agent_id, role, &mut task, remaining))
                     };
+                    self.audit_launch(framework_id, &task, &result);
                     if let Err(error) = result {
                         let reason = match error {
                             LaunchError::Unauthorized(_) => Reason::TaskUnauthorized,
@@ -185,6 +195,7 @@ impl Cluster {
                         )
                     })
                 };
+                group.tasks.iter().for_each(|task| self.audit_launch(framework_id, task, &result));
                 if let Err(error) = result {
                     let reason = match error {
                         LaunchError::Unauthorized(_) => Reason::TaskGroupUnauthorized,
@@ -211,6 +222,17 @@ impl Cluster {
                 self.fail_operation(framework_id, operation.id, kind, &why);
             }
         }
+    }
+
+    fn audit_launch(
+        &mut self,
+        framework_id: &FrameworkId,
+        task: &TaskInfo,
+        result: &Result<(), LaunchError>,
+    ) {
+        let outcome = audit::outcome(result, |it| matches!(it, LaunchError::Unauthorized(_)));
+        let (task, agent) = (quoted(&task.task_id), quoted(&task.agent_id));
+        self.audit(framework_id, "LAUNCH", format_args!("task_id={task} agent_id={agent} "), outcome);
     }
 
     /// Adds copies of shared volumes, so that several tasks can use a volume that was offered once.

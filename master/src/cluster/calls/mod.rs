@@ -14,9 +14,11 @@ mod shutdown;
 mod update_framework;
 
 pub(crate) use accept::{NotRegistered, adapt_resources, prepare_resources};
+use libprocess::quoted;
 use mesos_api::v1::FrameworkId;
 use mesos_api::v1::scheduler::Call;
 use mesos_api::v1::scheduler::call::Type;
+use mesos_auth::audit::Outcome;
 pub(super) use reconcile::Reconciliation;
 pub(crate) use update_framework::UpdateRefused;
 
@@ -28,6 +30,7 @@ impl Cluster {
     pub(crate) fn call(&mut self, framework_id: &FrameworkId, call: Call) -> bool {
         let kind = call.r#type();
         self.count_call(framework_id, kind);
+        self.audit_termination(framework_id, &call);
         match kind {
             Type::Teardown => self.teardown(framework_id),
             Type::Accept => self.accept(framework_id, call.accept.unwrap_or_default()),
@@ -63,6 +66,17 @@ impl Cluster {
             Type::Subscribe | Type::UpdateFramework | Type::Unknown => return false,
         }
         true
+    }
+
+    /// Records the calls that terminate tasks. A framework is always authorized for them.
+    fn audit_termination(&mut self, id: &FrameworkId, call: &Call) {
+        let object = match (call.r#type(), &call.kill, &call.shutdown) {
+            (Type::Teardown, ..) => String::new(),
+            (Type::Kill, Some(kill), _) => format!("task_id={} ", quoted(&kill.task_id)),
+            (Type::Shutdown, _, Some(shutdown)) => format!("executor_id={} ", quoted(&shutdown.executor_id)),
+            _ => return,
+        };
+        self.audit(id, call.r#type().as_str_name(), format_args!("{object}"), Outcome::Ok);
     }
 
     fn teardown(&mut self, framework_id: &FrameworkId) {

@@ -5,7 +5,7 @@ use mesos_api::v1::{FrameworkId, FrameworkInfo};
 use crate::cluster::authorization::AuthorizationError;
 use crate::cluster::effect::OfferOptions;
 use crate::cluster::validation::framework::FrameworkError;
-use crate::cluster::{Cluster, ClusterChange, validation};
+use crate::cluster::{Cluster, ClusterChange, audit, validation};
 
 /// Why an update was refused.
 #[derive(Debug, thiserror::Error)]
@@ -27,6 +27,18 @@ impl Cluster {
         options: OfferOptions,
     ) -> Result<(), UpdateRefused> {
         self.count_call(id, mesos_api::v1::scheduler::call::Type::UpdateFramework);
+        let result = self.try_update_framework(id, info, options);
+        let outcome = audit::outcome(&result, |it| matches!(it, UpdateRefused::Unauthorized(_)));
+        self.audit(id, "UPDATE_FRAMEWORK", format_args!(""), outcome);
+        result
+    }
+
+    fn try_update_framework(
+        &mut self,
+        id: &FrameworkId,
+        info: FrameworkInfo,
+        options: OfferOptions,
+    ) -> Result<(), UpdateRefused> {
         let old = &self.frameworks.get(id).ok_or(UpdateRefused::UnknownFramework)?.info;
         validation::framework::info(&info, &self.config)?;
         validation::framework::update(old, &info)?;

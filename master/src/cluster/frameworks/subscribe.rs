@@ -9,6 +9,7 @@ use mesos_api::internal::{
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, TaskState};
 use mesos_auth::Action;
+use mesos_auth::audit::{Entry, Outcome};
 use uuid::Uuid;
 
 use crate::cluster::authentication::AuthenticationError;
@@ -60,7 +61,9 @@ impl Cluster {
         } else {
             "master/messages_register_framework"
         });
-        if let Err(why) = self.check_subscription(&mut subscription) {
+        let checked = self.check_subscription(&mut subscription);
+        self.audit_subscription(&subscription, &checked);
+        if let Err(why) = checked {
             return self.refuse(subscription.connection, why);
         }
         // Drivers retry until they get a reply, so ignore duplicates.
@@ -80,6 +83,22 @@ impl Cluster {
         } else {
             self.admit_framework(id, subscription);
         }
+    }
+
+    fn audit_subscription(&mut self, subscription: &Subscription, result: &Result<(), SubscribeError>) {
+        if !self.config.has_audit_log {
+            return;
+        }
+        let outcome = match result {
+            Ok(()) => Outcome::Ok,
+            Err(SubscribeError::Unauthenticated(_)) => Outcome::Unauthenticated,
+            Err(SubscribeError::Unauthorized(_)) => Outcome::Denied,
+            Err(_) => Outcome::Failed,
+        };
+        let Subscription { connection, info, .. } = subscription;
+        let object = format!("name={}", quoted(&info.name));
+        let entry = Box::new(Entry::new(info.principal.as_deref(), "SUBSCRIBE", object, outcome));
+        self.effects.push(Effect::Audit { from: Some(connection.clone()), entry });
     }
 
     /// Validates and authorizes a subscription, and fills in the principal of an authenticated driver.

@@ -64,6 +64,7 @@ pub(super) fn cluster_config() -> ClusterConfig {
         node_certificates: false,
         authenticate_drivers: false,
         roles: None,
+        has_audit_log: false,
         root_submissions: true,
         offer_timeout: None,
         agent_reregister_timeout: Duration::from_secs(600),

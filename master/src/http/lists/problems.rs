@@ -152,6 +152,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(masters_behind(seen));
     all.extend(clock_skew(seen).take(PER_KIND_MAX));
     all.extend(machines_down(seen));
+    all.extend(failing_audit_log(seen));
     all
 }
 
@@ -486,6 +487,18 @@ fn backups_and_restores(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         }
     });
     conflicts.chain(pending).chain(failure)
+}
+
+fn failing_audit_log(seen: &ViewSnapshot) -> Option<Problem> {
+    Some(Problem {
+        detail: seen.snapshot.audit.failure()?,
+        key: "audit".to_owned(),
+        what: "The audit log is failing".to_owned(),
+        link: "#/masters".to_owned(),
+        see: "Masters",
+        command: "mesos audit".to_owned(),
+        ..Problem::new(Kind::AuditFailing)
+    })
 }
 
 /// Reports machines in DOWN mode. Their agents appear in no list, and cannot reregister until an operator

@@ -21,6 +21,7 @@ use libprocess::http::{
     Answer, Body, HeaderMap, HeaderValue, Method, Outgoing, Request, Response, StatusCode, WebSocket, header,
 };
 use libprocess::{Context, Future, Promise, quoted};
+use mesos_api::error::ErrorCode;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
 use mesos_auth::Action;
 use mesos_auth::directory::teams::Level;
@@ -428,7 +429,8 @@ fn reject_websocket(request: &Request, refused: Response) -> Response {
         Ok((response, socket)) => {
             // The socket is dropped afterwards, which closes it.
             let _ = socket.send(json!({ "refused": why }).to_string());
-            response
+            let code = ErrorCode::from_response(refused.status.as_u16(), None, &why);
+            response.header(ErrorCode::HEADER, &code.name())
         }
         Err(refused) => refused,
     }

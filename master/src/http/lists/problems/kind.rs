@@ -47,6 +47,7 @@ kinds! {
         MasterSilent: "master_silent", "a-master-is-not-responding";
         MasterBehind: "master_behind", "a-master-is-behind";
         RestorePending: "restore_pending", "a-restore-awaits-your-review";
+        AuditFailing: "audit_failing", "the-audit-log-is-failing";
         BackupFailing: "backup_failing", "scheduled-backups-are-failing";
         OldLineage: "old_lineage", "a-master-has-an-older-lineage";
         LineageRefused: "lineage_refused", "agents-refuse-these-masters";

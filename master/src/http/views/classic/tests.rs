@@ -91,6 +91,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         lost: OrdMap::new(),
         reports: Default::default(),
         backup_failure: None,
+        audit: Default::default(),
         lineage_conflicts: Vec::new(),
         policy: Default::default(),
         tasks: Default::default(),

@@ -1,0 +1,227 @@
+//! Turns an HTTP request into an audit entry. Everything is recorded that is not known to be a harmless read, and
+//! only the fields on an allowlist are copied, because any other field may hold a secret.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use libprocess::http::{Body, ObservedRequest, Response};
+use libprocess::quoted;
+use mesos_api::error::ErrorCode;
+use mesos_api::schema::Described;
+use mesos_api::v1::{agent, master};
+use mesos_api::{json, wire};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::files::Stream;
+use super::{Entry, Outcome};
+use crate::token;
+
+/// The fields and parameters that identify an object.
+const IDENTIFIERS: &str = "account address admin agent_id container_id frameworkId framework_id hostname id ids instances \
+                           level master name node path privilege role slaveId task_id team user users";
+/// The fields that are searched for more identifiers.
+const CONTAINERS: &str = "apps disk groups machine_ids machines persistence pods quota_configs quota_request \
+                          reservations resources schedule volume volumes weight_infos windows";
+/// Reads that hand out the whole registry, or that change something.
+const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];
+/// Larger bodies are not parsed.
+const BODY_MAX: usize = 1 << 20;
+const IDENTIFIERS_MAX: usize = 12;
+/// A longer unverified name is more likely a token in the wrong field.
+const CLAIMED_NAME_MAX: usize = 40;
+
+/// Returns the entry for a request, or `None` if the request is not audited.
+pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> Option<(Stream, Entry)> {
+    let mut outcome = response.map_or(Some(Outcome::Unknown), outcome)?;
+    let route = request.route.as_deref().unwrap_or_default();
+    let is_refusal = matches!(outcome, Outcome::Unauthenticated | Outcome::Denied);
+    let is_exec = route.ends_with("/exec");
+    let is_read = request.method.is_safe() && !is_exec && !AUDITED_READS.iter().any(|it| route.ends_with(it));
+    // The master records the calls of schedulers. Executors only report.
+    let is_protocol =
+        route.is_empty() || route.ends_with("/api/v1/scheduler") || route.ends_with("/api/v1/executor");
+    if !is_refusal && (is_read || is_protocol) {
+        return None;
+    }
+    let body = body(request, route).unwrap_or_default();
+    let call = body["type"].as_str().filter(|_| route.ends_with("/api/v1"));
+    if !is_refusal && call.is_some_and(is_read_call) {
+        return None;
+    }
+    let is_login = route == "/master/login";
+    let action = match request.method.as_str() {
+        "POST" if is_login => "LOGIN",
+        "DELETE" if is_login => "LOGOUT",
+        _ if is_exec => "EXEC",
+        method => call.unwrap_or(method),
+    };
+    let account = match (action, outcome) {
+        ("LOGIN", Outcome::Ok) => response.and_then(signed_in_account),
+        ("LOGIN", _) => {
+            outcome = if is_refusal { Outcome::Unauthenticated } else { outcome };
+            body["principal"].as_str().filter(|it| it.len() <= CLAIMED_NAME_MAX).map(str::to_owned)
+        }
+        _ if is_refusal => account(request).or_else(|| claimed_account(request)),
+        _ => account(request),
+    };
+    let stream = match route {
+        "/master/store" => Stream::Schedulers,
+        // Anyone can provoke these.
+        _ if request.principal.is_none() && (outcome == Outcome::Unknown || action == "LOGOUT") => {
+            Stream::Refusals
+        }
+        _ => Stream::Changes,
+    };
+    let mut object = if call.is_some() { Vec::new() } else { vec![quoted(&request.path()).to_string()] };
+    collect("", call.map_or(&body, |call| &body[call.to_ascii_lowercase()]), &mut object);
+    collect("", &json!(request.query()), &mut object);
+    let address = request.peer.map(|it| it.ip().to_canonical());
+    Some((stream, Entry { address, ..Entry::new(account.as_deref(), action, object.join(" "), outcome) }))
+}
+
+/// Returns `None` if the client is told to ask the leader, which records the request.
+fn outcome(response: &Response) -> Option<Outcome> {
+    let status = response.status.as_u16();
+    // A WebSocket is refused after the upgrade, so only this header shows it.
+    let code = response.headers.get(ErrorCode::HEADER).and_then(|it| it.to_str().ok());
+    Some(match (status, ErrorCode::from_response(status, code, "")) {
+        (307, _) | (_, ErrorCode::NoLeader | ErrorCode::Recovering) => return None,
+        (_, ErrorCode::Unauthenticated) => Outcome::Unauthenticated,
+        (429, _) | (_, ErrorCode::PermissionDenied) => Outcome::Denied,
+        (..400, _) if code.is_none() => Outcome::Ok,
+        (500.., _) => Outcome::Unknown,
+        _ => Outcome::Failed,
+    })
+}
+
+fn is_read_call(call: &str) -> bool {
+    call.starts_with("GET_")
+        || call.starts_with("WAIT_")
+        || matches!(call, "LIST_FILES" | "READ_FILE" | "SUBSCRIBE")
+}
+
+fn body(request: &ObservedRequest, route: &str) -> Option<Value> {
+    match route {
+        _ if request.body.len() > BODY_MAX || route.starts_with("/master/secrets") => None,
+        "/master/api/v1" => call::<master::Call>(request),
+        _ if route.ends_with("/api/v1") => call::<agent::Call>(request),
+        _ if matches!(request.body.trim_ascii_start().first(), Some(b'{' | b'[')) => {
+            serde_json::from_slice(&request.body).ok()
+        }
+        _ => Some(json!(request.form())),
+    }
+}
+
+/// Uses the same decoders as the handlers, so that a change cannot be disguised as a read.
+fn call<M: Described + Serialize>(request: &ObservedRequest) -> Option<Value> {
+    let media = request.content_type.as_ref()?.to_str().ok()?.split(';').next()?;
+    let call: M = match media.trim().to_ascii_lowercase().as_str() {
+        "application/json" => json::from_slice(&request.body).ok()?,
+        "application/x-protobuf" => wire::decode(&request.body).ok()?,
+        _ => return None,
+    };
+    Some(json::to_value(&call))
+}
+
+/// Appends `NAME=VALUE` for each identifier in `value`, which is the field `name` of its parent.
+fn collect(name: &str, value: &Value, found: &mut Vec<String>) {
+    let is_in = |list: &str| list.split(' ').any(|it| it == name);
+    match value {
+        _ if found.len() >= IDENTIFIERS_MAX => {}
+        Value::Array(items) => items.iter().for_each(|item| collect(name, item, found)),
+        Value::Object(fields) if name.is_empty() || is_in(CONTAINERS) => {
+            fields.iter().for_each(|(name, field)| collect(name, field, found));
+        }
+        Value::Null => {}
+        _ if !is_in(IDENTIFIERS) => {}
+        // Mesos wraps its IDs: `{"value": "…"}`.
+        Value::Object(_) => collect(name, &value["value"], found),
+        Value::String(text) => found.push(format!("{name}={}", quoted(text))),
+        _ => found.push(format!("{name}={value}")),
+    }
+}
+
+fn account(request: &ObservedRequest) -> Option<String> {
+    let principal = request.principal.as_ref()?;
+    principal.name.clone().or_else(|| Some(format!("container:{}", principal.claims.get(token::CONTAINER)?)))
+}
+
+fn signed_in_account(response: &Response) -> Option<String> {
+    let Body::Bytes(body) = &response.body else { return None };
+    Some(serde_json::from_slice::<Value>(body).ok()?["principal"].as_str()?.to_owned())
+}
+
+/// The name in the credentials of a request that the guard rejected.
+fn claimed_account(request: &ObservedRequest) -> Option<String> {
+    let Some(authorization) = &request.authorization else { return request.certificate.clone() };
+    let (scheme, proof) = authorization.to_str().ok()?.split_once(' ')?;
+    let name = if scheme.eq_ignore_ascii_case("Basic") {
+        String::from_utf8(STANDARD.decode(proof.trim()).ok()?).ok()?.split_once(':')?.0.to_owned()
+    } else {
+        token::unverified_subject(proof.trim())?
+    };
+    (name.len() <= CLAIMED_NAME_MAX).then_some(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use libprocess::http::{HeaderValue, Principal, StatusCode};
+
+    use super::*;
+
+    fn request(method: &str, path: &str, body: &str) -> ObservedRequest {
+        ObservedRequest {
+            method: method.parse().unwrap(),
+            uri: path.parse().unwrap(),
+            peer: None,
+            certificate: None,
+            authorization: None,
+            content_type: Some(HeaderValue::from_static("application/json")),
+            route: Some(format!("/master{}", path.split('?').next().unwrap())),
+            principal: Some(Principal { name: Some("alice".to_owned()), ..Principal::default() }),
+            body: body.to_owned().into(),
+        }
+    }
+
+    /// Status 0 stands for a client that has disconnected.
+    fn line(request: &ObservedRequest, status: u16) -> String {
+        let response = StatusCode::from_u16(status).ok().map(Response::new);
+        let Some((_, it)) = entry(request, response.as_ref()) else { return String::new() };
+        format!("{} {} {} {}", it.account.unwrap_or_default(), it.action, it.object, it.outcome.name())
+    }
+
+    #[test]
+    fn changes_and_refusals_are_recorded_without_secrets() {
+        let drain = r#"{"type":"DRAIN_AGENT","drain_agent":{"agent_id":{"value":"S1"}}}"#;
+        let app = r#"{"id":"/web","cmd":"s3cret","env":{"name":"s3cret"}}"#;
+        for (method, path, body, status, expected) in [
+            ("GET", "/state", "", 200, ""),
+            ("GET", "/state?token=s3cret", "", 403, "alice GET /state denied"),
+            ("GET", "/masters/backup", "", 200, "alice GET /masters/backup ok"),
+            ("GET", "/relay/exec?task_id=t", "", 101, "alice EXEC /relay/exec task_id=t ok"),
+            ("POST", "/api/v1", r#"{"type":"GET_STATE"}"#, 200, ""),
+            ("POST", "/api/v1", drain, 307, ""),
+            ("POST", "/api/v1", drain, 0, "alice DRAIN_AGENT agent_id=S1 unknown"),
+            ("POST", "/teardown", "frameworkId=F", 400, "alice POST /teardown frameworkId=F failed"),
+            ("POST", "/v2/apps", app, 201, "alice POST /v2/apps id=/web ok"),
+            ("POST", "/new", r#"{"type":"GET_STATE"}"#, 200, "alice POST /new ok"),
+            ("PUT", "/secrets/a/b", r#"{"name":"s3cret"}"#, 200, "alice PUT /secrets/a/b ok"),
+            (
+                "POST",
+                "/login",
+                r#"{"principal":"bob","secret":"s3cret"}"#,
+                403,
+                "bob LOGIN /login unauthenticated",
+            ),
+        ] {
+            assert_eq!(line(&request(method, path, body), status), expected);
+        }
+    }
+
+    #[test]
+    fn a_wrong_password_names_the_claimed_account() {
+        let authorization = HeaderValue::try_from(crate::Account::new("bob", "s3cret").basic()).ok();
+        let request = ObservedRequest { principal: None, authorization, ..request("GET", "/state", "") };
+        assert_eq!(line(&request, 401), "bob GET /state unauthenticated");
+    }
+}
