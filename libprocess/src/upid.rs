@@ -65,6 +65,8 @@ struct Inner {
     /// The local process that this reference was resolved to.
     resolved: OnceLock<Weak<Inner>>,
     certificate: Option<Arc<str>>,
+    /// The remote IP address of the link that this sender's message arrived on.
+    link_ip: Option<IpAddr>,
 }
 
 /// The queue location and lifecycle state of a local process.
@@ -151,15 +153,26 @@ impl Upid {
             local,
             resolved: OnceLock::new(),
             certificate: None,
+            link_ip: None,
         }))
     }
 
     /// Returns this PID with another [`certificate`](Self::certificate), for example to test a handler.
     #[must_use]
     pub fn with_certificate(&self, certificate: Option<Arc<str>>) -> Upid {
+        self.with_link(certificate, self.0.link_ip)
+    }
+
+    pub(crate) fn with_link(&self, certificate: Option<Arc<str>>, link_ip: Option<IpAddr>) -> Upid {
         let Inner { address, claimed_from, hash, .. } = *self.0;
         let (id, resolved) = (self.0.id.clone(), OnceLock::new());
-        Upid(Arc::new(Inner { id, address, claimed_from, hash, local: None, resolved, certificate }))
+        Upid(Arc::new(Inner { id, address, claimed_from, hash, local: None, resolved, certificate, link_ip }))
+    }
+
+    /// Returns the IP address that this sender's message came from, for logs and rate limits. A peer can choose its alias
+    /// or its claimed address, but not this. For any other PID, returns the IP of its address.
+    pub fn source_ip(&self) -> IpAddr {
+        self.0.claimed_from.or(self.0.link_ip).unwrap_or(self.0.address.ip())
     }
 
     /// If this is the sender of a message that arrived over a link, returns the name in the peer's TLS certificate.

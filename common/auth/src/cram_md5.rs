@@ -177,9 +177,9 @@ impl Session {
         };
         let text = String::from_utf8_lossy(&message.data);
         let named = text.rsplit_once(' ').map_or("", |(principal, _)| principal);
-        // Under Apache's protocol the sender address is unverified. Throttle by the peer IP, so that a client
-        // cannot use up another host's attempts.
-        let client = self.client.claimed_from().unwrap_or_else(|| self.client.address().ip());
+        // A client can choose its alias, and under Apache's protocol its address. Throttle by the source IP, so that
+        // it can neither get more attempts nor use up another host's.
+        let client = self.client.source_ip();
         let proof = (named, &*message.data);
         let checked = self
             .accounts

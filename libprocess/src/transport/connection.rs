@@ -58,6 +58,7 @@ pub(crate) struct Connection {
     pub(crate) has_alias: bool,
     /// The name in the peer's certificate.
     certificate: Option<Arc<str>>,
+    remote_ip: Option<IpAddr>,
     policy: Option<Arc<dyn PeerPolicy>>,
     pace: KeepaliveConfig,
     outbox: Outbox<SentNames>,
@@ -108,6 +109,7 @@ impl Connection {
             accepted,
             has_alias: opened.has_alias,
             certificate: opened.certificate.clone(),
+            remote_ip: opened.remote_ip,
             policy,
             pace: opened.pace,
             outbox: Outbox::new(SentNames::default()),
@@ -545,8 +547,8 @@ impl Receiver {
     }
 
     fn remote(&mut self, number: Option<usize>, name: Name<'_>) -> Upid {
-        let Connection { address, certificate, .. } = &*self.connection;
-        let sender = |id: &str| Upid::new(id, *address).with_certificate(certificate.clone());
+        let Connection { address, certificate, remote_ip, .. } = &*self.connection;
+        let sender = |id: &str| Upid::new(id, *address).with_link(certificate.clone(), *remote_ip);
         match number {
             Some(number) => {
                 let known = self.names.get_mut(number);

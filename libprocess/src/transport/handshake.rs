@@ -52,6 +52,8 @@ pub(crate) struct Handshake {
     pub(crate) pace: KeepaliveConfig,
     /// The name in the peer's certificate.
     pub(crate) certificate: Option<Arc<str>>,
+    /// The source address of an incoming connection.
+    pub(crate) remote_ip: Option<IpAddr>,
     /// The bytes that arrived after the greeting.
     pub(crate) arrived: BytesMut,
 }
@@ -188,6 +190,7 @@ pub(crate) async fn connect(
             greeting,
             has_alias,
             certificate,
+            remote_ip: None,
             pace: pace.agreed(header(&head, PACE)),
             arrived: bytes,
         },
@@ -256,6 +259,7 @@ pub(crate) async fn accept(
         greeting,
         has_alias: false,
         certificate,
+        remote_ip: stream.tcp().peer_addr().ok().map(|it| it.ip().to_canonical()),
         pace: pace.agreed(header(&head, PACE)),
         arrived: bytes,
     }))

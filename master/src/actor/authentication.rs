@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use libprocess::{Context, Upid, quoted};
 use mesos_api::internal::{AuthenticateMessage, AuthenticationErrorMessage};
+use mesos_auth::audit::{Entry, Outcome};
 
 use super::Master;
 
@@ -40,8 +41,14 @@ impl Master {
         self.cluster.clear_authentication(&client);
         let accounts = self.setup.security.accounts.clone();
         let (attempt, proved) = self.authenticating.serve(accounts, &client, from, ctx);
+        let address = Some(from.source_ip());
         ctx.then(proved, move |master, proved, ctx| {
             master.authenticating.remove_attempt(attempt);
+            if let Ok(proved) = &proved {
+                let outcome = if proved.is_ok() { Outcome::Ok } else { Outcome::Unauthenticated };
+                let entry = Entry::new(proved.as_deref().ok(), "LOGIN", quoted(&client), outcome);
+                master.setup.security.audit.record_call(Entry { address, ..entry });
+            }
             match proved {
                 Ok(Ok(principal)) => {
                     tracing::info!(%client, principal = %quoted(&principal), "authenticated");

@@ -58,7 +58,7 @@ impl Master {
             matching_principal(principal.as_deref(), claimed.as_deref())
                 .map_err(|error| bad(error.to_string()))?;
             subscribe.framework_info.principal = claimed.or(principal);
-            return Ok(self.subscribe(subscribe, accepted, ctx));
+            return Ok(self.subscribe(subscribe, accepted, request, ctx));
         }
         let id = call.framework_id.clone().unwrap_or_default();
         let Some(framework) = self.cluster.frameworks.get(&id) else {
