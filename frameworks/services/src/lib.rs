@@ -8,10 +8,12 @@
 //! | `host` | runs the scheduler, persists its state and routes requests to it |
 //! | `health`, `check_queue` | health and readiness checks that the scheduler runs itself |
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
+//! | `access` | who may see and run a workload; shared with jobs |
 //! | `api` | Marathon's HTTP API |
 //! | `responses` | response bodies of that API, shared with the CLI |
 //! | `files` | definition files, for the CLI |
 
+pub mod access;
 mod api;
 mod check_queue;
 mod core;

@@ -332,6 +332,9 @@ pub struct Info {
 pub struct SchedulerConfig {
     /// Default role of apps.
     pub mesos_role: String,
+    /// The `user` that new definitions get if they name none. Not in Marathon.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub default_user: Option<String>,
     /// Marathon's remaining fields: timeouts, port ranges and addresses.
     #[serde(flatten)]
     pub other: Map<String, Value>,

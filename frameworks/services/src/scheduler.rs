@@ -19,10 +19,13 @@ use mesos_auth::Permissions;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use serde_json::{Value, json};
 
+use super::access::Audience;
 use super::core::{Effect, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
-use crate::host::{DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites};
+use crate::host::{
+    DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
+};
 
 /// The interval for time-driven work, such as backoff expiry and unreachable timeouts.
 const TICK: Duration = Duration::from_secs(1);
@@ -43,8 +46,8 @@ pub(super) type Calls<'a> = SchedulerCalls<'a, Marathon>;
 
 /// The scheduler's state.
 pub struct Marathon {
-    /// The default user for tasks.
-    pub(super) user: String,
+    /// See [`Hosted::set_user`].
+    pub(super) default_user: Option<String>,
     pub(super) services: Services,
     pending_writes: PendingWrites<Marathon>,
     /// The `FrameworkInfo` as last sent to the master.
@@ -62,11 +65,13 @@ struct Listener {
     kinds: Vec<String>,
     writer: BodyWriter,
     address: String,
+    permissions: Permissions,
 }
 
 impl Listener {
-    fn wants(&self, kind: &str) -> bool {
-        self.kinds.is_empty() || self.kinds.iter().any(|it| it == kind)
+    fn wants(&self, kind: &str, audience: &Audience) -> bool {
+        (self.kinds.is_empty() || self.kinds.iter().any(|it| it == kind))
+            && audience.includes(&self.permissions)
     }
 }
 
@@ -96,7 +101,7 @@ impl Hosted for Marathon {
     ) -> Result<Marathon, LoadError> {
         let services = Services::load(entries)?;
         Ok(Marathon {
-            user: mesos_driver::user(),
+            default_user: None,
             directory: EndpointDirectory::new(&services),
             services,
             pending_writes,
@@ -118,6 +123,10 @@ impl Hosted for Marathon {
 
     fn set_role(&mut self, role: &str) {
         role.clone_into(&mut self.services.settings.role);
+    }
+
+    fn set_user(&mut self, user: &str) {
+        self.default_user = Some(user.to_owned());
     }
 
     fn roles(&self) -> Vec<String> {
@@ -164,12 +173,13 @@ impl Hosted for Marathon {
                 let policy = grace.map(|secs| KillPolicy { grace_period: Some(period(secs)) });
                 calls.kill(task_id.as_str().into(), Some(agent_id.as_str().into()), policy);
             }
-            Effect::Event(event) => self.publish_event(&event),
+            Effect::Event(event, audience) => self.publish_event(&audience, &event),
             Effect::DeploymentEvent { mut event, plan } => {
+                let (plan, audience) = &*plan;
                 let kind = event["eventType"].as_str().unwrap_or_default();
-                if self.listeners.iter().any(|listener| listener.wants(kind)) {
-                    event["plan"] = Value::clone(&plan);
-                    self.publish_event(&event);
+                if self.listeners.iter().any(|listener| listener.wants(kind, audience)) {
+                    event["plan"] = plan.clone();
+                    self.publish_event(audience, &event);
                 }
             }
         }
@@ -288,7 +298,7 @@ impl Scheduler for Marathon {
         agent: &AgentId,
         data: &[u8],
     ) {
-        self.publish_event(&json!({
+        self.publish_event(&Audience::Unrestricted, &json!({
             "eventType": "framework_message_event", "slaveId": agent.to_string(), "executorId": executor.to_string(),
             "message": STANDARD.encode(data), "timestamp": Timestamp::of(calls.wall_time()),
         }));
@@ -325,8 +335,8 @@ impl Marathon {
     }
 
     /// Publishes an event to the event stream once all pending writes are stored.
-    pub(super) fn publish_when_stored(&mut self, event: Value) {
-        self.pending_writes.defer(DeferredEffect::Custom(Effect::Event(event)));
+    pub(super) fn publish_when_stored(&mut self, event: Value, audience: Audience) {
+        self.pending_writes.defer(DeferredEffect::Custom(Effect::Event(event, audience)));
     }
 
     fn follow(&mut self, master: &MasterInfo) {
@@ -340,23 +350,12 @@ impl Marathon {
     fn update_offer_demand(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
         let wanted = self.services.wanted_roles(now);
-        let roles = self.services.roles();
-        if !roles.iter().eq(self.framework.roles.iter()) && calls.framework_id().is_some() {
-            self.framework.roles = roles.into_iter().map(str::to_owned).collect();
-            // New roles start suppressed, and are revived below if they are wanted: only a revive clears offer filters.
-            let offered = calls.offered_roles();
-            let is_offered = |role: &String| wanted.contains(role) && offered.contains(role);
-            let suppressed = self.framework.roles.iter().filter(|role| !is_offered(role)).cloned().collect();
-            if let Err(error) = calls.update_framework(self.framework.clone(), suppressed, None) {
-                tracing::error!(%error, "cannot update the framework's roles");
-            }
-        }
-        calls.set_wanted_roles(|role| wanted.contains(role));
+        subscribe_roles(&mut self.framework, &self.services.roles(), |role| wanted.contains(role), calls);
     }
 
-    /// Publishes an event to all subscribers. A subscriber that falls behind is disconnected when its
+    /// Publishes an event to its audience. A subscriber that falls behind is disconnected when its
     /// stream's buffer fills.
-    pub(super) fn publish_event(&mut self, event: &Value) {
+    pub(super) fn publish_event(&mut self, audience: &Audience, event: &Value) {
         if self.listeners.is_empty() {
             return;
         }
@@ -364,7 +363,7 @@ impl Marathon {
         let text = format!("event: {kind}\r\ndata: {event}\r\n\r\n");
         let mut left = Vec::new();
         self.listeners.retain(|listener| {
-            let wants = listener.wants(kind);
+            let wants = listener.wants(kind, audience);
             let is_connected =
                 !listener.writer.is_closed() && (!wants || listener.writer.write(text.clone()).is_ok());
             if !is_connected {
@@ -373,18 +372,25 @@ impl Marathon {
             is_connected
         });
         for address in left {
-            self.publish_event(&json!({
+            self.publish_event(&Audience::Unrestricted, &json!({
                 "eventType": "event_stream_detached", "remoteAddress": address, "timestamp": event["timestamp"],
             }));
         }
     }
 
     /// Adds a subscriber. The initial `event_stream_attached` event confirms the subscription.
-    pub(super) fn listen(&mut self, kinds: Vec<String>, writer: BodyWriter, address: String, now: Timestamp) {
+    pub(super) fn listen(
+        &mut self,
+        kinds: Vec<String>,
+        writer: BodyWriter,
+        address: String,
+        permissions: Permissions,
+        now: Timestamp,
+    ) {
         let first = json!({"eventType": "event_stream_attached", "remoteAddress": address, "timestamp": now});
         let _ = writer.write(format!("event: event_stream_attached\r\ndata: {first}\r\n\r\n"));
-        self.publish_event(&first);
-        self.listeners.push(Listener { kinds, writer, address });
+        self.publish_event(&Audience::Unrestricted, &first);
+        self.listeners.push(Listener { kinds, writer, address, permissions });
     }
 
     /// The master sends no update if an unreachable agent returns without a task, as after a lost launch.

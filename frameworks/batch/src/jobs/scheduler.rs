@@ -14,7 +14,9 @@ use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{DurationInfo, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus};
 use mesos_auth::Permissions;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
-use mesos_services::host::{DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites};
+use mesos_services::host::{
+    DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
+};
 
 use super::core::{Jobs, Kill};
 
@@ -30,6 +32,10 @@ pub(super) type Calls<'a> = SchedulerCalls<'a, JobScheduler>;
 /// The scheduler's state.
 pub struct JobScheduler {
     pub(super) jobs: Jobs,
+    /// See [`Hosted::set_user`].
+    pub(super) default_user: Option<String>,
+    /// The `FrameworkInfo` as last sent to the master.
+    framework: FrameworkInfo,
     clock: StepDetector,
     pending_writes: PendingWrites<JobScheduler>,
 }
@@ -47,7 +53,13 @@ impl Hosted for JobScheduler {
         entries: BTreeMap<String, String>,
         pending_writes: PendingWrites<JobScheduler>,
     ) -> Result<JobScheduler, LoadError> {
-        Ok(JobScheduler { jobs: Jobs::load(entries)?, clock: StepDetector::default(), pending_writes })
+        Ok(JobScheduler {
+            jobs: Jobs::load(entries)?,
+            default_user: None,
+            framework: FrameworkInfo::default(),
+            clock: StepDetector::default(),
+            pending_writes,
+        })
     }
 
     fn compare(
@@ -58,11 +70,17 @@ impl Hosted for JobScheduler {
         Ok((jobs.compare(inventory), jobs.take_dirty()))
     }
 
-    fn roles(&self) -> Vec<String> {
-        vec!["*".to_owned()]
+    fn set_user(&mut self, user: &str) {
+        self.default_user = Some(user.to_owned());
     }
 
-    fn begin(&mut self, _: &FrameworkInfo, (): &()) {}
+    fn roles(&self) -> Vec<String> {
+        self.jobs.roles().into_iter().map(str::to_owned).collect()
+    }
+
+    fn begin(&mut self, framework: &FrameworkInfo, (): &()) {
+        self.framework = framework.clone();
+    }
 
     fn on_stopped((): &()) {}
 
@@ -79,7 +97,8 @@ impl Hosted for JobScheduler {
             calls.register();
         }
         let now = self.now(calls);
-        calls.set_wants_offers(self.jobs.wants_offers(now));
+        let wanted = self.jobs.wanted_roles(now);
+        subscribe_roles(&mut self.framework, &self.jobs.roles(), |role| wanted.contains(role), calls);
         PendingWrites::write(self, calls);
     }
 
@@ -105,6 +124,7 @@ impl Scheduler for JobScheduler {
 
     fn registered(&mut self, calls: &mut Calls<'_>, id: &FrameworkId, _: &MasterInfo) {
         self.pending_writes.set_framework_id(Some(id));
+        self.framework.id = Some(id.clone());
         self.jobs.set_seed(calls.uuid().as_u64_pair().0);
         self.tick(calls);
     }

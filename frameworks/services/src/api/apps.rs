@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::render::{self, Embedded};
 use super::{ApiError, ApiResult, Call, created, created_by_change, deployed, id_in, labels, ok};
+use crate::access::Audience;
 use crate::core::{Group, ManagedService, Request, StartedDeployment, Timestamp};
 use crate::definition;
 use crate::definition::{App, Invalid, PathId, RequestBudget, Service, length_of};
@@ -48,7 +49,7 @@ impl Call<'_, '_> {
             ([id @ .., "tasks", task], _) if !id.is_empty() => {
                 // Some clients derive the app ID from the task ID and get it wrong.
                 let owner = self.marathon.services.instance(task).map(|(owner, _)| owner.clone());
-                let id = owner.map_or_else(|| path_id(id), Ok)?;
+                let id = owner.filter(|id| self.find(id).is_some()).map_or_else(|| path_id(id), Ok)?;
                 self.tasks_of(&id, Some(task))
             }
             (id, &Method::GET) => {
@@ -71,8 +72,7 @@ impl Call<'_, '_> {
     }
 
     pub(super) fn app(&self, id: &PathId) -> Result<(&ManagedService, &App), ApiError> {
-        let managed = self.marathon.services.all.get(id);
-        let found = managed.and_then(|managed| Some((managed, managed.app()?)));
+        let found = self.find(id).and_then(|managed| Some((managed, managed.app()?)));
         found.ok_or_else(|| ApiError::no_app(id.as_str()))
     }
 
@@ -87,8 +87,9 @@ impl Call<'_, '_> {
         self.update(Request { services, ..Request::default() })
     }
 
-    /// Checks that the client is authorized for a change and that the store has room for it.
-    pub(super) fn check(&mut self, request: &Request) -> Result<(), ApiError> {
+    /// Assigns roles and users. Then checks that the client is authorized for the change, and that the store has room.
+    pub(super) fn check(&mut self, request: &mut Request) -> Result<(), ApiError> {
+        self.assign_owners(request)?;
         // `force` cancels whole deployments, including their other services.
         let deployments = self.marathon.services.deployments.iter();
         let cancelled =
@@ -117,6 +118,7 @@ impl Call<'_, '_> {
                 self.marathon.services.all.get(id).map_or(0, |it| length_of(it) + length_of(&**it.service()));
             needed = Size { entries: needed.entries + 1, bytes: needed.bytes + (length + old) as u64 };
         }
+        self.check_isolation(request)?;
         if needed.entries > 0 && !self.marathon.pending_writes().has_room_for(needed) {
             return Err(ApiError::new(507, FULL));
         }
@@ -137,6 +139,7 @@ impl Call<'_, '_> {
         let Some((id, _)) = services.iter().find(|(id, service)| service.is_none() && has_data(id)) else {
             return Ok(());
         };
+        self.check_change(id)?;
         let why = format!(
             "The rollback would delete {id} with the data in its persistent volumes. If you want that, delete {id} first."
         );
@@ -145,20 +148,20 @@ impl Call<'_, '_> {
 
     /// Starts a deployment that applies `request`.
     pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
-        let request = Request { force: request.force || self.has("force"), ..request };
-        self.check(&request)?;
+        let mut request = Request { force: request.force || self.has("force"), ..request };
+        self.check(&mut request)?;
         let id = self.calls.uuid().to_string();
         let event = match &request.services.values().collect::<Vec<_>>()[..] {
-            [Some(Service::App(app))] => {
+            [Some(service @ Service::App(app))] => {
                 let mut event = self.event("api_post_event");
                 event["appDefinition"] = json!(app);
-                Some(event)
+                Some((event, Audience::of([service])))
             }
             _ => None,
         };
         let started = self.marathon.services.update(request, id, self.now)?;
-        if let Some(event) = event {
-            self.marathon.publish_when_stored(event);
+        if let Some((event, audience)) = event {
+            self.marathon.publish_when_stored(event, audience);
         }
         Ok(started)
     }
@@ -178,7 +181,7 @@ impl Call<'_, '_> {
         let selector = query.get("label").map(|text| labels::Selector::parse(text)).transpose();
         let selector = selector.map_err(|error| ApiError::new(400, error.to_string()))?;
         let mut apps = Vec::new();
-        for (id, managed) in &self.marathon.services.all {
+        for (id, managed) in self.visible() {
             let Some(app) = managed.app() else { continue };
             let has =
                 |name: &str, text: &str| query.get(name).is_none_or(|part| text.contains(part.as_str()));
@@ -291,6 +294,7 @@ impl Call<'_, '_> {
         let versions = &self.app(id)?.0.versions;
         let service = Timestamp::parse(version).and_then(|version| versions.get(&version));
         service
+            .filter(|service| self.may_view(service))
             .map(|service| Service::clone(service))
             .ok_or_else(|| ApiError::new(404, format!("App '{id}' has no version {version}")))
     }

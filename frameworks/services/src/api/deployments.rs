@@ -1,11 +1,13 @@
 //! Handlers for `/v2/deployments` and `/v2/queue`.
 
 use libprocess::http::{Method, Response, StatusCode};
+use mesos_auth::Permissions;
 use serde_json::{Value, json};
 
 use super::apps::path_id;
 use super::{ApiError, ApiResult, Call, deployed, ok, render};
-use crate::core::{Action, Deployment, ManagedService, Mismatch, Request};
+use crate::access::Audience;
+use crate::core::{Action, Deployment, ManagedService, Mismatch, Request, Step};
 use crate::responses::{
     self, DeploymentAction, LaunchDelay, Offer, OfferResource, Queue, QueueItem, UnusedOffer, fields,
 };
@@ -18,7 +20,7 @@ impl Call<'_, '_> {
                 .services
                 .deployments
                 .iter()
-                .map(|it| self.deployment(it))
+                .filter_map(|it| self.deployment(it))
                 .collect::<Vec<_>>()),
             ([id], &Method::DELETE) => {
                 let deployment = self.marathon.services.deployments.iter().find(|it| it.id == **id);
@@ -41,7 +43,19 @@ impl Call<'_, '_> {
         }
     }
 
-    fn deployment(&self, deployment: &Deployment) -> Value {
+    /// Renders the part of a deployment that the client may see, if there is any.
+    fn deployment(&self, deployment: &Deployment) -> Option<Value> {
+        let is_visible = |action: &&Action| {
+            let current = self.marathon.services.all.get(&action.id).map(|it| &**it.service());
+            let service = current.or_else(|| deployment.before.get(&action.id)?.as_ref());
+            Audience::of(service).includes(&self.permissions)
+        };
+        let visible =
+            |step: &Step| Step { actions: step.actions.iter().filter(is_visible).cloned().collect() };
+        let steps: Vec<_> = deployment.steps.iter().map(visible).collect();
+        if steps.iter().all(|step| step.actions.is_empty()) {
+            return None;
+        }
         let current = |action: &Action| {
             let managed = self.marathon.services.all.get(&action.id);
             let id = |is_pod: bool| (action.is_pod == is_pod).then(|| action.id.as_str().to_owned());
@@ -52,30 +66,30 @@ impl Call<'_, '_> {
                 readiness_check_results: managed.map_or_else(|| json!([]), render::readiness),
             }
         };
-        let actions = || deployment.steps.iter().flat_map(|step| &step.actions);
+        let actions = || steps.iter().flat_map(|step| &step.actions);
         let affected = |is_pod: bool| {
             let mut ids: Vec<_> = actions().filter(|it| it.is_pod == is_pod).map(|it| &it.id).collect();
             ids.sort();
             ids.dedup();
             ids.into_iter().map(|id| id.as_str().to_owned()).collect()
         };
-        json!(responses::Deployment {
+        Some(json!(responses::Deployment {
             id: deployment.id.clone(),
             affected_apps: affected(false),
             affected_pods: affected(true),
-            current_actions: deployment.actions().iter().map(current).collect(),
+            current_actions: deployment.actions().iter().filter(is_visible).map(current).collect(),
             other: fields(json!({
-                "version": deployment.version, "steps": deployment.steps,
+                "version": deployment.version, "steps": steps,
                 "currentStep": deployment.current + 1, "totalSteps": deployment.steps.len(),
             })),
-        })
+        }))
     }
 
     pub(super) fn queue(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
                 let with_offers = self.request.query.get("embed").is_some_and(|it| it == "lastUnusedOffers");
-                let waiting = self.marathon.services.all.iter().filter(|(_, managed)| managed.to_launch > 0);
+                let waiting = self.visible().filter(|(_, managed)| managed.to_launch > 0);
                 let items = waiting.map(|(_, managed)| self.item(managed, with_offers));
                 ok(&json!(Queue { queue: items.collect() }))
             }
@@ -120,7 +134,7 @@ impl Call<'_, '_> {
             other["role"] = role.into();
         }
         let unused = queue.rejected.values().map(|(it, why, at)| UnusedOffer {
-            offer: offer(it),
+            offer: offer(it, &self.permissions),
             reason: vec![why.name()],
             timestamp: at.to_string(),
         });
@@ -147,7 +161,13 @@ fn funnel(mut processed: usize, declined: impl Fn(Mismatch) -> usize) -> Vec<Val
     Mismatch::ALL.into_iter().map(step).collect()
 }
 
-fn offer(offer: &mesos_api::v1::Offer) -> Offer {
+/// Renders an offer without the reservations of roles that the client may not see.
+fn offer(offer: &mesos_api::v1::Offer, permissions: &Permissions) -> Offer {
+    let is_visible = |it: &&mesos_api::v1::Resource| {
+        it.reservations
+            .last()
+            .is_none_or(|it| permissions.allow(mesos_auth::Action::ViewRole, Some(it.role())))
+    };
     let resource = |it: &mesos_api::v1::Resource| {
         let role = it.reservations.last().map_or("*", |reservation| reservation.role());
         let scalar = it.scalar.as_ref().map(|scalar| scalar.value);
@@ -166,7 +186,7 @@ fn offer(offer: &mesos_api::v1::Offer) -> Offer {
         "id": offer.id.to_string(), "hostname": offer.hostname, "agentId": offer.agent_id.to_string(),
         "attributes": offer.attributes.iter().map(attribute).collect::<Vec<_>>(),
     }));
-    Offer { resources: offer.resources.iter().map(resource).collect(), other }
+    Offer { resources: offer.resources.iter().filter(is_visible).map(resource).collect(), other }
 }
 
 fn with(mut object: Value, (name, value): (&str, Value)) -> Value {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::{Method, Response, StatusCode};
+use mesos_auth::Permissions;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
@@ -11,6 +12,7 @@ use serde_json::{Map, Value, json};
 use super::apps::{LazySeq, path_id};
 use super::render::{self, Embedded};
 use super::{ApiError, ApiResult, Call, deployed, id_in, ok, response};
+use crate::access::{Audience, may_view_group};
 use crate::core::{Group, Request, Services, StartedDeployment, Timestamp};
 use crate::definition;
 use crate::definition::{
@@ -25,12 +27,15 @@ impl Call<'_, '_> {
         if let [id @ .., "versions"] = path
             && self.request.method == Method::GET
         {
-            let versions = self.marathon.services.versions_of_group(&path_id(id)?);
+            let versions = self.marathon.services.versions_of_group(&path_id(id)?, &self.permissions);
             return ok(&versions.into_iter().rev().collect::<Vec<_>>());
         }
         let group = path_id(path)?;
         let missing = || ApiError::new(404, format!("Group '{group}' does not exist"));
-        let exists = self.marathon.services.has_group(&group);
+        if matches!(self.request.method, Method::PATCH | Method::DELETE) {
+            self.check_group(&group)?;
+        }
+        let exists = self.marathon.services.has_visible_group(&group, &self.permissions);
         match self.request.method {
             Method::POST => self.put_group(&group, true),
             Method::PUT => self.put_group(&group, false),
@@ -64,7 +69,7 @@ impl Call<'_, '_> {
             }),
         };
         (event["groupId"], event["timestamp"]) = (json!(group), json!(self.now));
-        self.marathon.publish_when_stored(event);
+        self.marathon.publish_when_stored(event, Audience::Group(group.clone()));
         started
     }
 
@@ -74,6 +79,7 @@ impl Call<'_, '_> {
         let wants = |part: &str| parts.is_empty() || parts.iter().any(|it| it.starts_with(part));
         Tree {
             services: &self.marathon.services,
+            permissions: &self.permissions,
             embedded: Embedded::read(query),
             has_apps: wants("apps"),
             has_pods: wants("pods"),
@@ -105,6 +111,7 @@ impl Call<'_, '_> {
         let definition = self.object()?;
         let services = &self.marathon.services;
         if let Some(factor) = definition.get("scaleBy").filter(|it| !it.is_null()) {
+            self.check_group(group)?;
             refuse_other_fields(&definition, &["id", "scaleBy"])?;
             let request = self.scaled(group, factor)?;
             return self.put(group, request, false);
@@ -112,6 +119,7 @@ impl Call<'_, '_> {
         if let Some(version) = definition.get("version").and_then(Value::as_str)
             && definition.keys().all(|key| key == "version" || key == "id")
         {
+            self.check_group(group)?;
             let at = Timestamp::parse(version)
                 .ok_or_else(|| Invalid::value("/version", "is not a valid timestamp"))?;
             if !services.has_group_version(group, at) {
@@ -135,6 +143,9 @@ impl Call<'_, '_> {
             );
         }
         let group = named;
+        if group != PathId::root() || !self.has("partialUpdate") {
+            self.check_group(&group)?;
+        }
         if is_new && group != PathId::root() && services.has_group(&group) {
             let why = format!("Group {group} is already created. Use PUT to change this group.");
             return Err(ApiError::new(409, why));
@@ -178,8 +189,8 @@ impl Call<'_, '_> {
 
     fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> ApiResult {
         if self.has("dryRun") {
-            let request = Request { force: self.has("force"), ..request };
-            self.check(&request)?;
+            let mut request = Request { force: self.has("force"), ..request };
+            self.check(&mut request)?;
             return ok(&json!({"steps": self.marathon.services.dry_run(&request)?}));
         }
         let started = self.update_group(group, request)?;
@@ -194,6 +205,7 @@ impl Call<'_, '_> {
 /// The group tree, and which parts of it the client requested.
 struct Tree<'a> {
     services: &'a Services,
+    permissions: &'a Permissions,
     embedded: Embedded,
     has_apps: bool,
     has_pods: bool,
@@ -213,15 +225,21 @@ struct GroupView<'a> {
 impl Serialize for GroupView<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let (tree, group, services) = (self.tree, self.id, self.tree.services);
-        let own: Vec<_> = services.within(group).filter(|(id, _)| id.parent() == *group).collect();
+        let own: Vec<_> = services
+            .visible_within(group, tree.permissions)
+            .filter(|(id, _)| id.parent() == *group)
+            .collect();
         let apps = own.iter().filter(|_| tree.has_apps).filter_map(|(id, managed)| {
             Some(render::app(services, id, managed, managed.app()?, &tree.embedded, tree.now))
         });
         let pods = own.iter().filter(|_| tree.has_pods).filter_map(|(_, it)| it.service().as_pod());
-        let groups = if tree.has_groups { services.groups_in(group) } else { BTreeSet::new() };
+        let groups =
+            if tree.has_groups { services.groups_in(group, tree.permissions) } else { BTreeSet::new() };
         let groups = groups.iter().map(|id| GroupView { tree, id, deployment: None });
-        let settings = services.groups.get(group).cloned().unwrap_or_default();
-        let last_change = || services.versions_of_group(group).last().copied().unwrap_or_default();
+        let settings = services.groups.get(group).filter(|_| may_view_group(tree.permissions, group));
+        let settings = settings.cloned().unwrap_or_default();
+        let last_change =
+            || services.versions_of_group(group, tree.permissions).last().copied().unwrap_or_default();
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("id", group)?;
         map.serialize_entry("dependencies", &settings.dependencies)?;

@@ -24,6 +24,7 @@ impl Call<'_, '_> {
         let master = master.map(|it| format!("{}:{}", it.hostname(), it.port)).unwrap_or_default();
         let marathon_config = SchedulerConfig {
             mesos_role: self.marathon.services.settings.role.clone(),
+            default_user: self.marathon.default_user.clone(),
             other: fields(json!({
                 "master": master, "failover_timeout": 604_800, "framework_name": "marathon", "ha": true,
                 "checkpoint": true, "local_port_min": 10_000, "local_port_max": 20_000, "executor": "//cmd",
@@ -70,10 +71,10 @@ impl Call<'_, '_> {
     /// Returns the service endpoints, either once or as an event stream of changes.
     pub(super) fn endpoints(&mut self) -> ApiResult {
         if !self.request.header("Accept").is_some_and(|it| it.contains("text/event-stream")) {
-            return ok(&self.marathon.directory.document());
+            return ok(&self.marathon.directory.document(&self.permissions));
         }
         let (response, writer) = Response::stream("text/event-stream");
-        self.marathon.directory.listen(writer);
+        self.marathon.directory.listen(writer, self.permissions.clone());
         Ok(response.header("Cache-Control", "no-cache"))
     }
 
@@ -85,7 +86,7 @@ impl Call<'_, '_> {
         let kinds = self.request.query_string.split('&').filter_map(|pair| pair.strip_prefix("event_type="));
         let kinds = kinds.map(str::to_owned).collect();
         let address = self.request.peer.map(|peer| peer.to_string()).unwrap_or_default();
-        self.marathon.listen(kinds, writer, address, self.now);
+        self.marathon.listen(kinds, writer, address, self.permissions.clone(), self.now);
         Ok(response.header("Cache-Control", "no-cache"))
     }
 }

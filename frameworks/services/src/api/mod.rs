@@ -10,9 +10,11 @@
 //! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints` (not in Marathon) |
 //! | `monitoring` | none; serves the top-level `/metrics` and `/logging` |
 //! | `views` | `views/apps`: a summary list for display (not in Marathon) |
+//! | `authorize` | none; what the client may see and change |
 //! | `parameters` | the query parameters of every path |
 
 mod apps;
+mod authorize;
 mod deployments;
 mod groups;
 mod info;
@@ -27,14 +29,13 @@ mod views;
 
 pub(super) use groups::GroupReader;
 use libprocess::http::{Method, Request, Response, StatusCode};
-use libprocess::quoted;
 use mesos_api::error::ErrorCode;
-use mesos_auth::{Action, Permissions};
+use mesos_auth::Permissions;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::core::{ChangeError, StartedDeployment, Timestamp};
-use super::definition::{Invalid, PathId, Service};
+use super::definition::{Invalid, PathId};
 use super::scheduler::{Calls, Marathon};
 use crate::host::{BodyError, check_query, has_flag, parse_body, response};
 
@@ -189,9 +190,7 @@ fn created(started: &StartedDeployment, body: &Value) -> ApiResult {
 
 impl Call<'_, '_> {
     fn route(&mut self, route: &str) -> ApiResult {
-        if !self.permissions.allow(Action::ViewFramework, Some(&self.marathon.user)) {
-            return Err(ApiError::new(403, "not authorized to view this framework"));
-        }
+        crate::access::check_api(&self.permissions)?;
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
         let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
@@ -218,46 +217,6 @@ impl Call<'_, '_> {
             ["pods", ref path @ ..] => self.pods(path),
             _ => Err(ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))),
         }
-    }
-
-    /// Checks that the client may run tasks as the service's users, which is required to change or kill its
-    /// tasks.
-    fn check_users(&self, service: &Service) -> Result<(), ApiError> {
-        let users = service.users().into_iter().map(|user| user.unwrap_or(&self.marathon.user));
-        for user in users {
-            if !self.permissions.allow(Action::RunTask, Some(user)) {
-                return Err(ApiError::new(
-                    403,
-                    format!("not authorized to run tasks as the user '{}'", quoted(user)),
-                ));
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that the client may change at least something. Runs before the body is parsed.
-    fn check_any_change(&self) -> Result<(), ApiError> {
-        if !self.permissions.allow_some(Action::DeployService) {
-            return Err(ApiError::new(
-                403,
-                "not authorized to change services; see `deploy_services` in --acls",
-            ));
-        }
-        if !self.permissions.allow_some(Action::RunTask) {
-            return Err(ApiError::new(403, "not authorized to run tasks; see `run_tasks` in --acls"));
-        }
-        Ok(())
-    }
-
-    /// Checks that the client may change the service or group `id`, which need not exist yet.
-    fn check_change(&self, id: &PathId) -> Result<(), ApiError> {
-        if !self.permissions.allow(Action::DeployService, Some(id.as_str())) {
-            return Err(ApiError::new(
-                403,
-                format!("not authorized to change {}; see `deploy_services` in --acls", quoted(id)),
-            ));
-        }
-        self.marathon.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
     }
 
     fn has(&self, flag: &str) -> bool {

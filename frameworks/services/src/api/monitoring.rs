@@ -27,7 +27,7 @@ impl Call<'_, '_> {
         if self.request.method != Method::GET {
             return self.method_not_allowed();
         }
-        if !self.permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot")) {
+        if !crate::access::may_read_metrics(&self.permissions) {
             return Err(ApiError::new(403, "not authorized to read metrics"));
         }
         let services = &self.marathon.services;

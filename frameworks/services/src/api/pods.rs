@@ -36,8 +36,9 @@ impl Call<'_, '_> {
             ([], Method::DELETE) => {
                 self.pod(&id)?;
                 let event = self.event("pod_deleted_event");
+                let audience = self.marathon.services.audience(&id);
                 let started = self.update_services([(id, None)].into())?;
-                self.marathon.publish_when_stored(event);
+                self.marathon.publish_when_stored(event, audience);
                 Ok(Response::new(StatusCode::ACCEPTED).header("Marathon-Deployment-Id", &started.id))
             }
             (["status"], Method::GET) => {
@@ -47,7 +48,9 @@ impl Call<'_, '_> {
             (["versions"], Method::GET) => ok(&self.pod(&id)?.0.versions.keys().rev().collect::<Vec<_>>()),
             (["versions", version], Method::GET) => {
                 let versions = &self.pod(&id)?.0.versions;
-                let found = Timestamp::parse(version).and_then(|version| versions.get(&version));
+                let found = Timestamp::parse(version)
+                    .and_then(|version| versions.get(&version))
+                    .filter(|pod| self.may_view(pod));
                 let missing = || ApiError::new(404, format!("Pod '{id}' has no version {version}"));
                 ok(&**found.ok_or_else(missing)?)
             }
@@ -67,12 +70,12 @@ impl Call<'_, '_> {
     }
 
     fn all_pods(&self) -> impl Iterator<Item = (&ManagedService, &Pod)> {
-        let services = self.marathon.services.all.values().filter(|managed| !managed.is_being_deleted);
+        let services = self.visible().map(|(_, managed)| managed).filter(|managed| !managed.is_being_deleted);
         services.filter_map(|managed| Some((managed, managed.service().as_pod()?)))
     }
 
     fn pod(&self, id: &PathId) -> Result<(&ManagedService, &Pod), ApiError> {
-        let managed = self.marathon.services.all.get(id);
+        let managed = self.find(id);
         // A deleted pod has a status until its last instance has terminated.
         let found = managed.and_then(|managed| Some((managed, managed.service().as_pod()?)));
         found.ok_or_else(|| no_pod(id.as_str()))
@@ -87,7 +90,7 @@ impl Call<'_, '_> {
         }
         let event = self.event("pod_created_event");
         let started = self.update_services([(id.clone(), Some(Service::Pod(Box::new(pod))))].into())?;
-        self.marathon.publish_when_stored(event);
+        self.marathon.publish_when_stored(event, self.marathon.services.audience(&id));
         self.changed_pod(&id, &started, StatusCode::CREATED)
     }
 
@@ -102,7 +105,7 @@ impl Call<'_, '_> {
         }
         let event = self.event("pod_updated_event");
         let started = self.update_services([(id.clone(), Some(Service::Pod(Box::new(pod))))].into())?;
-        self.marathon.publish_when_stored(event);
+        self.marathon.publish_when_stored(event, self.marathon.services.audience(id));
         self.changed_pod(id, &started, StatusCode::OK)
     }
 

@@ -18,7 +18,8 @@ impl Call<'_, '_> {
                 refuse_other_fields(&body, &["ids"])?;
                 let ids: Vec<String> = serde_json::from_value(body.remove("ids").unwrap_or_default())
                     .map_err(|_| Invalid::json("/ids", "expected a list of strings"))?;
-                if let Some(unknown) = ids.iter().find(|id| self.marathon.services.instance(id).is_none()) {
+                let owner = |id: &str| self.find(self.marathon.services.instance(id)?.0);
+                if let Some(unknown) = ids.iter().find(|id| owner(id).is_none()) {
                     return Err(ApiError::new(400, format!("Invalid task id {unknown}")));
                 }
                 self.kill(&ids, false)
@@ -64,7 +65,7 @@ impl Call<'_, '_> {
 
     fn list_tasks(&self) -> ApiResult {
         if self.wants_text() {
-            return self.as_text(self.marathon.services.all.iter());
+            return self.as_text(self.visible());
         }
         let query = self.request.query_string.split('&');
         let states: Vec<_> = query
@@ -75,8 +76,7 @@ impl Call<'_, '_> {
         let is_wanted = |running: bool| {
             states.is_empty() || states.contains(&if running { "running" } else { "staging" })
         };
-        let apps =
-            self.marathon.services.all.iter().filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
+        let apps = self.visible().filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
         let tasks = apps.flat_map(|(id, managed, app)| {
             let instances =
                 managed.instances.values().filter(|it| !it.is_waiting() && is_wanted(it.is_running()));
@@ -134,10 +134,10 @@ impl Call<'_, '_> {
         };
         let scales = self.has("scale");
         let changes: BTreeMap<_, _> = owners.iter().filter(|_| scales).filter_map(fewer).collect();
-        let request = Request { services: changes, force: self.has("force"), ..Request::default() };
+        let mut request = Request { services: changes, force: self.has("force"), ..Request::default() };
         // Validate first: nothing may be killed if the change is rejected.
         if scales {
-            self.check(&request)?;
+            self.check(&mut request)?;
             self.marathon.services.dry_run(&request)?;
         }
         for id in &ids {

@@ -39,8 +39,7 @@ impl Call<'_, '_> {
                 format!("the parameter `sort` must be one of {}", COLUMNS.join(", ")),
             ));
         }
-        let apps = self.marathon.services.all.iter();
-        let apps = apps.filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
+        let apps = self.visible().filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
         let (mut total, mut rows) = (0, Vec::new());
         for (id, managed, app) in apps {
             total += 1;

@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::dependencies::{OrderError, STEPS_MAX};
 use super::{Effect, Services, Timestamp, event, managed};
+use crate::access::Audience;
 use crate::definition::{PathId, Service};
 
 /// A change in progress.
@@ -25,9 +26,9 @@ pub(crate) struct Deployment {
     /// may have thousands of actions.
     #[serde(skip)]
     pub(super) waits_at: Cell<usize>,
-    /// The cached JSON plan for events.
+    /// The cached JSON plan for events, and who may see it.
     #[serde(skip)]
-    pub(super) shown_plan: OnceCell<Arc<Value>>,
+    pub(super) shown_plan: OnceCell<Arc<(Value, Audience)>>,
     /// The definitions before the change, for rollback. `None` if the service did not exist.
     pub(crate) before: BTreeMap<PathId, Option<Service>>,
 }
@@ -97,16 +98,18 @@ impl Deployment {
         self.steps.get(self.current).map_or(&[], |step| &step.actions)
     }
 
-    fn event(&self, kind: &str, now: Timestamp, fields: Value) -> Effect {
+    fn event(&self, services: &Services, kind: &str, now: Timestamp, fields: Value) -> Effect {
         // Some clients require `original` and `target`, even if empty.
         let plan = || json!({"id": self.id, "version": self.version, "original": {}, "target": {}, "steps": self.steps});
-        let plan = self.shown_plan.get_or_init(|| Arc::new(plan())).clone();
+        let after = self.before.keys().filter_map(|id| Some(&**services.all.get(id)?.service()));
+        let affected = self.before.values().flatten().chain(after);
+        let plan = self.shown_plan.get_or_init(|| Arc::new((plan(), Audience::of(affected)))).clone();
         Effect::DeploymentEvent { event: event(kind, now, fields), plan }
     }
 
     /// Builds an event about the current step.
-    fn step_event(&self, kind: &str, now: Timestamp) -> Effect {
-        self.event(kind, now, json!({"currentStep": {"actions": self.actions()}}))
+    fn step_event(&self, services: &Services, kind: &str, now: Timestamp) -> Effect {
+        self.event(services, kind, now, json!({"currentStep": {"actions": self.actions()}}))
     }
 }
 
@@ -125,19 +128,19 @@ impl Services {
     /// Completes the current step of deployment `n`, then starts the next step or finishes the deployment.
     pub(super) fn next_step(&mut self, n: usize, now: Timestamp) {
         self.dirty.deployments = true;
+        self.effects.push(self.deployments[n].step_event(self, "deployment_step_success", now));
         let deployment = &mut self.deployments[n];
-        self.effects.push(deployment.step_event("deployment_step_success", now));
         deployment.current += 1;
         if deployment.current < deployment.steps.len() {
             return self.begin_step(n, now);
         }
         let deployment = self.deployments.remove(n);
-        self.effects.push(deployment.event("deployment_success", now, json!({"id": deployment.id})));
+        self.effects.push(deployment.event(self, "deployment_success", now, json!({"id": deployment.id})));
     }
 
     /// Starts the current step of deployment `n`.
     pub(super) fn begin_step(&mut self, n: usize, now: Timestamp) {
-        self.effects.push(self.deployments[n].step_event("deployment_info", now));
+        self.effects.push(self.deployments[n].step_event(self, "deployment_info", now));
         let actions = self.deployments[n].actions().to_vec();
         for action in actions {
             let Some(managed) = self.all.get_mut(&action.id) else { continue };
@@ -158,9 +161,9 @@ impl Services {
             self.recall_spares(&action.id, n_more);
             self.dirty.services.insert(action.id.clone());
             match action.kind {
-                ActionKind::Start => self.emit_check_events(None, Some(&new), now),
-                ActionKind::Stop => self.emit_check_events(Some(&old), None, now),
-                ActionKind::Restart => self.emit_check_events(Some(&old), Some(&new), now),
+                ActionKind::Start => self.emit_check_events(&action.id, None, Some(&new), now),
+                ActionKind::Stop => self.emit_check_events(&action.id, Some(&old), None, now),
+                ActionKind::Restart => self.emit_check_events(&action.id, Some(&old), Some(&new), now),
                 ActionKind::Scale => {}
             }
             self.settle(&action.id, now);
@@ -172,8 +175,8 @@ impl Services {
         let n = self.deployments.iter().position(|it| it.id == id)?;
         let deployment = self.deployments.remove(n);
         self.dirty.deployments = true;
-        self.effects.push(deployment.step_event("deployment_step_failure", now));
-        self.effects.push(deployment.event("deployment_failed", now, json!({"id": id})));
+        self.effects.push(deployment.step_event(self, "deployment_step_failure", now));
+        self.effects.push(deployment.event(self, "deployment_failed", now, json!({"id": id})));
         Some(deployment)
     }
 }

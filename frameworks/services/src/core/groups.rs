@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_auth::Permissions;
 use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Request, Services, Timestamp};
+use crate::access::{may_view_group, may_view_service};
 use crate::definition::{PathId, Service, length_of};
 
 /// Limits on the count and total size of retained deleted definitions. Every group change rewrites all of
@@ -55,23 +57,46 @@ impl Services {
     }
 
     pub(crate) fn has_group(&self, group: &PathId) -> bool {
-        let has_settings = self.settings_within(group).next().is_some();
-        *group == PathId::root() || has_settings || self.within(group).next().is_some()
+        self.has_visible_group(group, &Permissions::default())
     }
 
-    /// Returns a group's direct subgroups.
-    pub(crate) fn groups_in(&self, group: &PathId) -> BTreeSet<PathId> {
+    /// Like [`within`](Self::within), but only the services that `client` may see.
+    pub(crate) fn visible_within<'a>(
+        &'a self,
+        group: &'a PathId,
+        client: &'a Permissions,
+    ) -> impl Iterator<Item = (&'a PathId, &'a ManagedService)> {
+        self.within(group).filter(move |(_, managed)| may_view_service(client, managed.service()))
+    }
+
+    fn visible_settings<'a>(
+        &'a self,
+        group: &'a PathId,
+        client: &'a Permissions,
+    ) -> impl Iterator<Item = (&'a PathId, &'a Group)> {
+        self.settings_within(group).filter(move |(id, _)| may_view_group(client, id))
+    }
+
+    pub(crate) fn has_visible_group(&self, group: &PathId, client: &Permissions) -> bool {
+        let has_settings = self.visible_settings(group, client).next().is_some();
+        *group == PathId::root() || has_settings || self.visible_within(group, client).next().is_some()
+    }
+
+    /// Returns the direct subgroups of a group that `client` may see.
+    pub(crate) fn groups_in(&self, group: &PathId, client: &Permissions) -> BTreeSet<PathId> {
         let depth = group.parts().count();
-        let of_services = self.within(group).map(|(id, _)| id.parent());
-        let groups = of_services.chain(self.settings_within(group).map(|(id, _)| id.clone()));
+        let of_services = self.visible_within(group, client).map(|(id, _)| id.parent());
+        let groups = of_services.chain(self.visible_settings(group, client).map(|(id, _)| id.clone()));
         groups.filter_map(|it| it.first(depth + 1)).collect()
     }
 
-    /// Returns every time at which something in the group changed.
-    pub(crate) fn versions_of_group(&self, group: &PathId) -> BTreeSet<Timestamp> {
-        let services = self.within(group).flat_map(|(_, managed)| managed.versions.keys().copied());
-        let groups = self.settings_within(group).map(|(_, it)| it.version);
-        let removed = self.removed.iter().filter(|it| it.id.is_within(group)).map(|it| it.until);
+    /// Returns every time at which something in the group changed that `client` may see.
+    pub(crate) fn versions_of_group(&self, group: &PathId, client: &Permissions) -> BTreeSet<Timestamp> {
+        let services =
+            self.visible_within(group, client).flat_map(|(_, managed)| managed.versions.keys().copied());
+        let groups = self.visible_settings(group, client).map(|(_, it)| it.version);
+        let removed = self.removed.iter().filter(|it| it.id.is_within(group));
+        let removed = removed.filter(|it| may_view_service(client, &it.service)).map(|it| it.until);
         services.chain(groups).chain(removed).filter(|it| *it > Timestamp::default()).collect()
     }
 

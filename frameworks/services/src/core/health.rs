@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::instance::instance_of;
 use super::{Services, Timestamp};
-use crate::definition::Service;
+use crate::definition::{PathId, Service};
 
 /// The latest result of a failing health or readiness check.
 #[derive(Debug, Clone, PartialEq)]
@@ -96,16 +96,16 @@ impl Services {
             fields
         };
         if before != is_alive {
-            self.event("health_status_changed_event", now, with("alive", is_alive.into()));
+            self.event(&id, "health_status_changed_event", now, with("alive", is_alive.into()));
         }
         if has_failed {
-            self.event("failed_health_check_event", now, with("healthCheck", policy.check));
+            self.event(&id, "failed_health_check_event", now, with("healthCheck", policy.check));
         }
         let is_over = has_failed && policy.failures_max > 0 && failures >= policy.failures_max;
         if is_over && !policy.is_on_agent {
             let fields = with("reason", "it failed its health check too often".into());
-            self.event("unhealthy_task_kill_event", now, fields.clone());
-            self.event("unhealthy_instance_kill_event", now, fields);
+            self.event(&id, "unhealthy_task_kill_event", now, fields.clone());
+            self.event(&id, "unhealthy_instance_kill_event", now, fields);
             if let Some(managed) = self.all.get_mut(&id) {
                 managed.record_failure(now);
                 managed.record_crash(task_id, None, now);
@@ -128,17 +128,22 @@ impl Services {
     }
 
     /// Emits events for the health checks that a new definition adds and removes.
-    pub(super) fn emit_check_events(&mut self, old: Option<&Service>, new: Option<&Service>, now: Timestamp) {
+    pub(super) fn emit_check_events(
+        &mut self,
+        id: &PathId,
+        old: Option<&Service>,
+        new: Option<&Service>,
+        now: Timestamp,
+    ) {
         let checks = |service: Option<&Service>| {
             service.and_then(Service::as_app).map(|app| app.health_checks.clone()).unwrap_or_default()
         };
-        let id = new.or(old).and_then(Service::as_app).map(|app| app.id.clone()).unwrap_or_default();
         let (old, new) = (checks(old), checks(new));
         for (kind, these, others) in
             [("remove_health_check_event", &old, &new), ("add_health_check_event", &new, &old)]
         {
             for check in these.iter().filter(|it| !others.contains(it)) {
-                self.event(kind, now, json!({"appId": id, "healthCheck": check}));
+                self.event(id, kind, now, json!({"appId": id, "healthCheck": check}));
             }
         }
     }

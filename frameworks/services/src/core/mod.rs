@@ -48,7 +48,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub(super) use change::{ChangeError, Request, StartedDeployment};
-pub(super) use deployment::{Action, Deployment};
+pub(super) use deployment::{Action, Deployment, Step};
 pub(super) use groups::Group;
 pub(super) use health::CheckFailure;
 pub(super) use instance::{Instance, Phase, Task};
@@ -60,6 +60,7 @@ pub(super) use ports::{AssignedPort, assigned_ports, check_address, readiness_ad
 use serde_json::{Value, json};
 pub(super) use tasks::addresses_of;
 
+use super::access::Audience;
 use super::definition::PathId;
 
 /// All apps and pods, and the deployments in progress.
@@ -123,9 +124,9 @@ pub enum Effect {
         grace: Option<f64>,
     },
     /// Publish an event to subscribers.
-    Event(Value),
+    Event(Value, Audience),
     /// Publish an event with a `plan` field. The plan can be large, so all events of a deployment share it.
-    DeploymentEvent { event: Value, plan: Arc<Value> },
+    DeploymentEvent { event: Value, plan: Arc<(Value, Audience)> },
 }
 
 fn event(kind: &str, now: Timestamp, fields: Value) -> Value {
@@ -178,8 +179,14 @@ impl Services {
         })
     }
 
-    fn event(&mut self, kind: &str, now: Timestamp, fields: Value) {
-        self.effects.push(Effect::Event(event(kind, now, fields)));
+    /// Returns the clients that may see the service `id`.
+    pub(super) fn audience(&self, id: &PathId) -> Audience {
+        Audience::of(self.all.get(id).map(|managed| &**managed.service()))
+    }
+
+    /// Publishes an event about the service `id`.
+    fn event(&mut self, id: &PathId, kind: &str, now: Timestamp, fields: Value) {
+        self.effects.push(Effect::Event(event(kind, now, fields), self.audience(id)));
     }
 
     /// Moves a service toward its desired state, and advances the deployments that wait for it.
@@ -243,9 +250,9 @@ impl Services {
             self.retire(id, &instance, now);
         }
         if self.all.get(id).is_some_and(|managed| managed.instances.is_empty()) {
+            self.event(id, "app_terminated_event", now, json!({"appId": id}));
             self.all.remove(id);
             self.dirty.services.insert(id.clone());
-            self.event("app_terminated_event", now, json!({"appId": id}));
         }
     }
 

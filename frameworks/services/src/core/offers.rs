@@ -122,7 +122,12 @@ impl Services {
                 *queue.reasons.entry(why).or_default() += 1;
                 queue.last_unused_at = Some(now);
                 let agent = offer.agent_id.as_str();
-                if queue.rejected.len() < REJECTED_MAX || queue.rejected.contains_key(agent) {
+                // An offer to another role must not hide why the agent does not fit this service.
+                let is_recorded = match queue.rejected.contains_key(agent) {
+                    true => why != Mismatch::UnfulfilledRole,
+                    false => queue.rejected.len() < REJECTED_MAX,
+                };
+                if is_recorded {
                     let offer = shared.get_or_insert_with(|| Arc::new(offer.clone()));
                     queue.rejected.insert(agent.to_owned(), (offer.clone(), why, now));
                 }

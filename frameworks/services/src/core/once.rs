@@ -34,7 +34,7 @@ pub fn app_task(
         id: task_id.to_owned(),
         agent_id: offer.agent_id.to_string(),
         host: offer.hostname.clone(),
-        role: "*".to_owned(),
+        role: service.role().unwrap_or("*").to_owned(),
         ..Instance::default()
     };
     let mut left = remainder.clone();

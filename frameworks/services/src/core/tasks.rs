@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use super::instance::{Address, has_terminated, instance_of};
 use super::managed::TaskFailure;
 use super::{CheckFailure, Effect, Instance, Phase, Services, Timestamp};
+use crate::access::Audience;
 use crate::definition::{PathId, Unreachable};
 
 /// An instance that is still staging after this many seconds is killed and relaunched.
@@ -85,7 +86,7 @@ impl Services {
                 "message": status.message(), "appId": id, "host": instance.host, "ports": ports,
                 "version": instance.version, "ipAddresses": addresses,
             });
-            self.event("status_update_event", now, fields);
+            self.event(&id, "status_update_event", now, fields);
         }
         // Other updates repeat the health, but their message is about something else.
         let is_result = status.reason() == task_status::Reason::TaskHealthCheckStatusUpdated;
@@ -157,7 +158,8 @@ impl Services {
             let condition = condition[..1].to_uppercase() + &condition[1..];
             let fields =
                 json!({"instanceId": instance, "runSpecId": format!("/{service}"), "condition": condition});
-            self.event("unknown_instance_terminated_event", now, fields);
+            let event = super::event("unknown_instance_terminated_event", now, fields);
+            self.effects.push(Effect::Event(event, Audience::Unrestricted));
         } else if state != TaskState::TaskUnreachable
             && let Some(agent) = &status.agent_id
         {
@@ -179,13 +181,13 @@ impl Services {
         let changed = (instance.condition() != condition).then(|| changed(id, instance));
         let version = instance.version;
         if let Some(fields) = changed {
-            self.event("instance_changed_event", now, fields);
+            self.event(id, "instance_changed_event", now, fields);
         }
         if is_checked && was_healthy != is_healthy {
             let fields = json!({
                 "instanceId": instance_id, "runSpecId": id, "runSpecVersion": version, "healthy": is_healthy,
             });
-            self.event("instance_health_changed_event", now, fields);
+            self.event(id, "instance_health_changed_event", now, fields);
         }
     }
 
@@ -285,7 +287,7 @@ impl Services {
         if !instance.is_being_killed() && has_failed {
             self.record_failure(id, instance_id, state, status, now);
         }
-        self.event("instance_changed_event", now, fields);
+        self.event(id, "instance_changed_event", now, fields);
         self.retire(id, instance_id, now);
     }
 

@@ -29,7 +29,7 @@ impl Services {
 
     /// Returns whether `time` identifies a state of the group. The former name of a renamed version does not.
     pub(crate) fn has_group_version(&self, group: &PathId, time: Timestamp) -> bool {
-        let versions = self.versions_of_group(group);
+        let versions = self.versions_of_group(group, &mesos_auth::Permissions::default());
         let is_renamed = self.renamed_versions.iter().any(|range| range.contains(&time));
         versions.contains(&time) || (!is_renamed && versions.first().is_some_and(|first| *first < time))
     }

@@ -43,7 +43,7 @@ pub(crate) struct BackoffPolicy {
 }
 
 impl App {
-    /// Returns the users that a client must be authorized to run tasks as. `None` is the scheduler's user. A
+    /// Returns the users that a client must be authorized to run tasks as. `None` is the default user. A
     /// Docker container also requires root, because the Docker daemon runs as root and can mount any host
     /// path.
     pub fn users(&self) -> Vec<Option<&str>> {
@@ -97,10 +97,25 @@ impl Service {
         comparable(self) == comparable(other)
     }
 
-    /// Returns the users that the tasks run as. `None` is the scheduler's user.
+    /// Returns the users that a client must be authorized to run tasks as. See [`App::users`].
     pub(crate) fn users(&self) -> Vec<Option<&str>> {
+        self.as_app().map_or_else(|| self.task_users(), App::users)
+    }
+
+    /// Sets the user of the tasks that name none.
+    pub(crate) fn set_default_user(&mut self, user: &str) {
+        if self.task_users().contains(&None) {
+            match self {
+                Service::App(app) => app.user = Some(user.to_owned()),
+                Service::Pod(pod) => pod.user = Some(user.to_owned()),
+            }
+        }
+    }
+
+    /// Returns the users that the tasks run as. `None` is the default user.
+    pub(crate) fn task_users(&self) -> Vec<Option<&str>> {
         match self {
-            Service::App(app) => app.users(),
+            Service::App(app) => vec![app.user.as_deref()],
             Service::Pod(pod) => {
                 pod.containers.iter().map(|it| it.user.as_deref().or(pod.user.as_deref())).collect()
             }

@@ -3,17 +3,20 @@
 mod dns;
 mod names;
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 pub use dns::NameServer;
 use libprocess::http::BodyWriter;
-pub(super) use names::Names;
+use mesos_auth::Permissions;
+pub(super) use names::{Names, dns_label};
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::watch;
 
+use super::access::Audience;
 use super::core::{AssignedPort, Instance, ManagedService, Services, assigned_ports};
 use super::definition::{self, Network, PathId, Service};
 
@@ -22,6 +25,8 @@ use super::definition::{self, Network, PathId, Service};
 #[serde(rename_all = "camelCase")]
 pub(super) struct AppEndpoints {
     app: PathId,
+    #[serde(skip)]
+    audience: Audience,
     labels: BTreeMap<String, String>,
     ports: Vec<Port>,
     /// The instances that are running and not being killed.
@@ -65,14 +70,21 @@ impl AppEndpoints {
         let instances = managed.instances.values().filter(|it| it.is_running());
         AppEndpoints {
             app: id.clone(),
+            audience: Audience::of([&**managed.service()]),
             labels: managed.service().labels().clone(),
             ports: managed.service().tasks().into_iter().flat_map(|task| task.ports).map(port).collect(),
             instances: instances.map(|it| endpoints(it, managed.of(it))).collect(),
         }
     }
 
-    fn deleted(id: PathId) -> AppEndpoints {
-        AppEndpoints { app: id, labels: BTreeMap::new(), ports: Vec::new(), instances: Vec::new() }
+    fn deleted(&self) -> AppEndpoints {
+        AppEndpoints {
+            app: self.app.clone(),
+            audience: self.audience.clone(),
+            labels: BTreeMap::new(),
+            ports: Vec::new(),
+            instances: Vec::new(),
+        }
     }
 }
 
@@ -108,7 +120,7 @@ pub(super) struct EndpointDirectory {
     apps: BTreeMap<PathId, Arc<AppEndpoints>>,
     /// Apps whose endpoints may have changed since the last publication.
     changed: BTreeSet<PathId>,
-    listeners: Vec<BodyWriter>,
+    listeners: Vec<(BodyWriter, Permissions)>,
     names: watch::Sender<Names>,
 }
 
@@ -150,39 +162,46 @@ impl EndpointDirectory {
                     updates.push(now.clone());
                     self.apps.insert(id, now);
                 }
-                None => {
-                    self.apps.remove(&id);
-                    updates.push(Arc::new(AppEndpoints::deleted(id)));
-                }
+                None => updates.extend(self.apps.remove(&id).map(|old| Arc::new(old.deleted()))),
             }
         }
         if !updates.is_empty() {
-            let event = event(&updates);
-            self.listeners.retain(|listener| listener.write(event.clone()).is_ok());
+            let of_all = OnceCell::new();
+            self.listeners.retain(|(listener, client)| match visible(&updates, client) {
+                apps if apps.is_empty() => !listener.is_closed(),
+                apps if apps.len() < updates.len() => listener.write(event(&apps)).is_ok(),
+                apps => listener.write(of_all.get_or_init(|| event(&apps)).clone()).is_ok(),
+            });
             self.names.send_replace(Names::of(self.apps.values()));
         }
     }
 
     /// Adds a subscriber, which gets all endpoints and then each change. A slow subscriber is disconnected.
-    pub(super) fn listen(&mut self, listener: BodyWriter) {
-        self.listeners.retain(|listener| !listener.is_closed());
-        if listener.write(event(&self.apps.values().cloned().collect::<Vec<_>>())).is_ok() {
-            self.listeners.push(listener);
+    pub(super) fn listen(&mut self, listener: BodyWriter, client: Permissions) {
+        self.listeners.retain(|(listener, _)| !listener.is_closed());
+        if listener.write(event(&visible(self.apps.values(), &client))).is_ok() {
+            self.listeners.push((listener, client));
         }
     }
 
     /// Sends a heartbeat to all subscribers, so that both sides detect a dead connection.
     pub(super) fn heartbeat(&mut self) {
-        self.listeners.retain(|listener| listener.write(":\n\n").is_ok());
+        self.listeners.retain(|(listener, _)| listener.write(":\n\n").is_ok());
     }
 
     /// Returns a snapshot of all endpoints, for clients that do not stream.
-    pub(super) fn document(&self) -> serde_json::Value {
-        json!({"apps": self.apps.values().map(|app| &**app).collect::<Vec<_>>()})
+    pub(super) fn document(&self, client: &Permissions) -> serde_json::Value {
+        json!({"apps": visible(self.apps.values(), client)})
     }
 }
 
-fn event(apps: &[Arc<AppEndpoints>]) -> String {
-    let apps: Vec<_> = apps.iter().map(|app| &**app).collect();
-    format!("event: endpoints\ndata: {}\n\n", serde_json::to_string(&apps).unwrap_or_default())
+fn visible<'a>(
+    apps: impl IntoIterator<Item = &'a Arc<AppEndpoints>>,
+    client: &Permissions,
+) -> Vec<&'a AppEndpoints> {
+    apps.into_iter().map(|app| &**app).filter(|app| app.audience.includes(client)).collect()
+}
+
+fn event(apps: &[&AppEndpoints]) -> String {
+    format!("event: endpoints\ndata: {}\n\n", serde_json::to_string(apps).unwrap_or_default())
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::{AppEndpoints, Endpoints};
+use crate::definition::PathId;
 
 /// Apps by DNS name. Different paths can map to the same name.
 #[derive(Clone, Default)]
@@ -28,12 +29,16 @@ pub(crate) struct Service {
 /// The number of hex digits of an instance's UUID that are used in its name.
 const ID: usize = 12;
 
+/// Returns the first label of a service's DNS name.
+pub(crate) fn dns_label(id: &PathId) -> String {
+    id.parts().rev().collect::<Vec<_>>().join("-").replace('.', "-")
+}
+
 impl Names {
     pub(super) fn of<'a>(apps: impl Iterator<Item = &'a Arc<AppEndpoints>>) -> Names {
         let mut names: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for app in apps {
-            let name = app.app.parts().rev().collect::<Vec<_>>().join("-").replace('.', "-");
-            names.entry(name).or_default().push(app.clone());
+            names.entry(dns_label(&app.app)).or_default().push(app.clone());
         }
         Names(Arc::new(names))
     }
@@ -121,7 +126,6 @@ pub(super) mod tests {
 
     use super::super::Port;
     use super::*;
-    use crate::definition::PathId;
 
     /// Returns the names of `/50/cluster` with `n_healthy` healthy instances and one unhealthy instance.
     pub(in super::super) fn cluster(n_healthy: u8) -> Names {
@@ -140,6 +144,7 @@ pub(super) mod tests {
             labels: BTreeMap::new(),
         };
         let app = AppEndpoints {
+            audience: crate::access::Audience::Unrestricted,
             app: PathId::resolve("/50/cluster", &PathId::root()).unwrap(),
             labels: BTreeMap::new(),
             ports: vec![port("http", "tcp"), port("gossip", "udp,tcp")],

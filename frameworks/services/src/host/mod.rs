@@ -9,6 +9,7 @@
 //! | `body`, `query` | request size limits and query parameters |
 //! | `requests`, `proxy`, `responses` | routes requests to the active scheduler, on this node or another |
 //! | `restore` | holds a scheduler after a restore, and plans what it will do when it resumes |
+//! | `roles` | subscribes to the roles of the workloads |
 //! | `usage` | store usage, to reject changes before the store is full |
 
 mod body;
@@ -23,6 +24,7 @@ mod query;
 mod requests;
 mod responses;
 mod restore;
+mod roles;
 mod usage;
 
 use std::collections::BTreeMap;
@@ -52,6 +54,7 @@ pub use self::requests::Port;
 use self::requests::add_routes;
 pub use self::responses::response;
 pub use self::restore::{Consequence, Difference, Inventory, RestorePlan};
+pub use self::roles::subscribe_roles;
 
 /// How long tasks keep running without their scheduler: one week.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
@@ -114,6 +117,9 @@ pub trait Hosted: Scheduler {
 
     /// Sets the default role for workloads that specify none. Only services support this.
     fn set_role(&mut self, _role: &str) {}
+
+    /// Sets the user that new workloads outside teams get if they name none. It becomes part of their definition.
+    fn set_user(&mut self, user: &str);
 
     /// Returns the roles that the framework subscribes to.
     fn roles(&self) -> Vec<String>;
@@ -189,6 +195,7 @@ pub struct Host<S: Hosted> {
     options: Options,
     listener: S::Listener,
     role: Option<String>,
+    user: Option<String>,
     /// The ID and address of the master on this node, while it is the leader.
     master: Option<(String, Masters)>,
     /// The leading master, if it is on another node.
@@ -206,6 +213,7 @@ impl<S: Hosted> Host<S> {
             options,
             listener,
             role: None,
+            user: None,
             master: None,
             leader: None,
             lease: Default::default(),
@@ -218,6 +226,12 @@ impl<S: Hosted> Host<S> {
     #[must_use]
     pub fn with_role(self, role: Option<String>) -> Host<S> {
         Host { role, ..self }
+    }
+
+    /// Sets the default user. See [`Hosted::set_user`].
+    #[must_use]
+    pub fn with_user(self, user: Option<String>) -> Host<S> {
+        Host { user, ..self }
     }
 
     /// Handles a leader change announced by the local master. The scheduler stops even if the same master is
@@ -310,6 +324,9 @@ impl<S: Hosted> Host<S> {
         let is_embedded = matches!(self.options.ha_mode, HaMode::Embedded);
         if let Some(role) = &self.role {
             hosted.set_role(role);
+        }
+        if let Some(user) = &self.user {
+            hosted.set_user(user);
         }
         // The master defaults a missing principal to the authenticated one, and then rejects framework
         // updates that omit it.

@@ -23,14 +23,12 @@ fn done() -> ApiResult {
 impl Call<'_> {
     pub(super) fn chronos(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
-            (["jobs"], &Method::GET) => {
-                ok(&self.scheduler.jobs.iter().map(chronos_job::write).collect::<Vec<_>>())
-            }
+            (["jobs"], &Method::GET) => ok(&self.visible().map(chronos_job::write).collect::<Vec<_>>()),
             (["jobs", "search"], &Method::GET) => self.search(),
             // Early Chronos versions used PUT.
             (["iso8601" | "dependency"], &Method::POST | &Method::PUT) => self.define(),
             (["job", "success", name], &Method::PUT) => {
-                self.check_user_of(name)?;
+                self.check_change(name)?;
                 self.scheduler.jobs.record_success(name, self.now)?;
                 ok(&true)
             }
@@ -38,19 +36,19 @@ impl Call<'_> {
             (["job", name], &Method::PUT) => {
                 let arguments = self.request.query.get("arguments").map(|it| it.split_whitespace());
                 let arguments = arguments.into_iter().flatten().map(str::to_owned).collect();
-                self.check_user_of(name)?;
+                self.check_change(name)?;
                 self.scheduler.jobs.start(name, Overrides { arguments, ..Overrides::default() }, self.now)?;
                 done()
             }
             (["job", name], &Method::DELETE) => {
-                self.check_user_of(name)?;
+                self.check_change(name)?;
                 self.check_dependents_of(name)?;
                 self.scheduler.jobs.remove(name, true, self.now)?;
                 done()
             }
             (["task", "kill", name], &Method::DELETE) => {
                 self.record(name)?;
-                self.check_user_of(name)?;
+                self.check_change(name)?;
                 let runs: Vec<String> = self.scheduler.jobs.runs_of(name).map(|run| run.id.clone()).collect();
                 runs.iter().for_each(|run| self.scheduler.jobs.stop(run, self.now));
                 done()
@@ -70,8 +68,7 @@ impl Call<'_> {
             return Err(ApiError::new(400, "expected an object"));
         };
         let text = |name: &str| definition.get(name).and_then(Value::as_str).filter(|it| !it.is_empty());
-        self.check_user_of(text("name").unwrap_or_default())?;
-        self.check_user_named(text("runAsUser"))?;
+        self.authorize_owner(text("name").unwrap_or_default(), text("runAsUser"))?;
         let job =
             chronos_job::read(definition, self.now).map_err(|why| ApiError::new(400, why.to_string()))?;
         // Chronos uses 400 for every invalid definition.
@@ -91,13 +88,13 @@ impl Call<'_> {
             has(&id, &name) && has(&cmd, &command) && (has(&id, &any) || has(&cmd, &any))
         };
         let number = |name: &str| self.request.query.get(name).and_then(|it| it.parse().ok());
-        let found = self.scheduler.jobs.iter().filter(matches).skip(number("offset").unwrap_or(0));
+        let found = self.visible().filter(matches).skip(number("offset").unwrap_or(0));
         ok(&found.take(number("limit").unwrap_or(usize::MAX)).map(chronos_job::write).collect::<Vec<_>>())
     }
 
     fn graph_dot(&self) -> String {
         let mut text = "digraph G {\n".to_owned();
-        for record in self.scheduler.jobs.iter() {
+        for record in self.visible() {
             text += &format!("  \"{}\"\n", record.job.id);
             text.extend(
                 record.job.parents.iter().map(|parent| format!("  \"{parent}\" -> \"{}\"\n", record.job.id)),
@@ -108,7 +105,7 @@ impl Call<'_> {
 
     fn graph_csv(&self) -> String {
         let mut text = String::new();
-        for record in self.scheduler.jobs.iter() {
+        for record in self.visible() {
             let (good, bad) = (record.history.successes.last_at, record.history.failures.last_at);
             let last = match (good, bad) {
                 (None, None) => "fresh",
@@ -124,7 +121,7 @@ impl Call<'_> {
             };
             text += &format!("node,{},{last},{state}\n", record.job.id);
         }
-        let jobs = self.scheduler.jobs.iter();
+        let jobs = self.visible();
         text.extend(jobs.flat_map(|record| {
             record.job.parents.iter().map(|parent| format!("link,{parent},{}\n", record.job.id))
         }));
@@ -139,7 +136,7 @@ impl Call<'_> {
         if name != "mean" && PERCENTILES.iter().all(|(known, _)| *known != name) {
             return Err(ApiError::new(404, format!("unknown statistic `{name}`")));
         }
-        ok(&self.scheduler.jobs.iter().filter_map(of).collect::<Vec<Value>>())
+        ok(&self.visible().filter_map(of).collect::<Vec<Value>>())
     }
 }
 

@@ -22,7 +22,7 @@ impl Call<'_> {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
                 let embedded = self.embedded();
-                let jobs = self.scheduler.jobs.iter().map(|record| self.shape(record, &embedded));
+                let jobs = self.visible().map(|record| self.shape(record, &embedded));
                 ok(&jobs.collect::<Vec<_>>())
             }
             ([], &Method::POST) => self.create(),
@@ -30,7 +30,7 @@ impl Call<'_> {
             ([id], &Method::PUT) => self.replace(id, false),
             ([id], &Method::DELETE) => {
                 let stops = has_flag(&self.request, "stopCurrentJobRuns");
-                self.check_user_of(id)?;
+                self.check_change(id)?;
                 self.check_dependents_of(id)?;
                 self.scheduler.jobs.remove(id, stops, self.now)?;
                 Ok(Response::ok())
@@ -45,7 +45,7 @@ impl Call<'_> {
     pub(super) fn scheduled_jobs(&mut self, path: &[&str]) -> ApiResult {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
-                let jobs = self.scheduler.jobs.iter().map(|record| self.shape(record, &["schedules"]));
+                let jobs = self.visible().map(|record| self.shape(record, &["schedules"]));
                 ok(&jobs.collect::<Vec<_>>())
             }
             ([], &Method::POST) => self.create(),
@@ -70,7 +70,7 @@ impl Call<'_> {
 
     fn create(&mut self) -> ApiResult {
         let spec: JobSpec = self.read()?;
-        self.check_user_named(spec.user())?;
+        self.authorize_owner(&spec.id, spec.user())?;
         if self.scheduler.jobs.get(&spec.id).is_some() {
             return Err(JobError::Exists(spec.id).into());
         }
@@ -80,10 +80,10 @@ impl Call<'_> {
     }
 
     fn replace(&mut self, id: &str, with_schedules: bool) -> ApiResult {
-        self.check_user_of(id)?;
+        self.check_change(id)?;
         let old = self.record(id)?.job.clone();
         let spec: JobSpec = self.read()?;
-        self.check_user_named(spec.user())?;
+        self.authorize_owner(id, spec.user())?;
         if spec.id != id {
             return Err(Invalid::value("/id", format!("must be `{id}`, as in the path")).into());
         }
@@ -97,7 +97,7 @@ impl Call<'_> {
 
     fn schedules(&mut self, id: &str, path: &[&str]) -> ApiResult {
         if self.request.method != Method::GET {
-            self.check_user_of(id)?;
+            self.check_change(id)?;
         }
         let mut job = self.record(id)?.job.clone();
         let missing = |schedule: &str| ApiError::new(404, format!("Schedule '{schedule}' does not exist"));
@@ -146,7 +146,7 @@ impl Call<'_> {
     fn runs(&mut self, id: &str, path: &[&str]) -> ApiResult {
         self.record(id)?;
         if self.request.method != Method::GET {
-            self.check_user_of(id)?;
+            self.check_change(id)?;
         }
         let jobs = &mut self.scheduler.jobs;
         match (path, &self.request.method) {
@@ -205,13 +205,16 @@ impl Call<'_> {
 
     pub(super) fn queue(&self) -> ApiResult {
         let mut jobs: BTreeMap<&str, Vec<Value>> = BTreeMap::new();
-        for run in self.scheduler.jobs.queue() {
+        for run in self.scheduler.jobs.queue().filter(|run| self.record(&run.job).is_ok()) {
             jobs.entry(&run.job).or_default().push(json!({"runId": run.id}));
         }
         ok(&jobs.into_iter().map(|(job, runs)| json!({"jobId": job, "runs": runs})).collect::<Vec<_>>())
     }
 
     pub(super) fn metrics(&self) -> ApiResult {
+        if !mesos_services::access::may_read_metrics(&self.permissions) {
+            return Err(ApiError::new(403, "not authorized to read metrics"));
+        }
         let jobs = &self.scheduler.jobs;
         let gauge = |value: usize| json!({"value": value});
         let gauges = json!({

@@ -2,11 +2,13 @@
 //!
 //! | module | contents |
 //! | --- | --- |
+//! | `authorize` | what the client may see and change |
 //! | `metronome` | `/v1/jobs`, `/v1/queue`, `/v0/scheduled-jobs` |
 //! | `spec`, `schedule_spec`, `image` | Metronome's JSON format for jobs and schedules |
 //! | `chronos` | `/v1/scheduler` |
 //! | `chronos_job` | Chronos's JSON format for jobs |
 
+mod authorize;
 mod chronos;
 mod chronos_job;
 mod image;
@@ -15,16 +17,15 @@ mod schedule_spec;
 mod spec;
 
 use libprocess::http::{Method, Request, Response, StatusCode};
-use libprocess::quoted;
 use mesos_api::Timestamp;
-use mesos_auth::{Action, Permissions};
-use mesos_services::definition::{App, Invalid};
+use mesos_auth::Permissions;
+use mesos_services::definition::Invalid;
 use mesos_services::host::Parameter::{Flag, Number, Text, Word};
 use mesos_services::host::{BodyError, Parameter, check_query, parse_body, response};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::core::{Job, JobError, JobRecord};
+use super::core::{Job, JobError};
 use super::scheduler::{Calls, JobScheduler};
 
 /// The API paths. Chronos paths had no version prefix before Chronos 3.
@@ -129,15 +130,12 @@ fn created(body: &impl Serialize) -> ApiResult {
 
 impl Call<'_> {
     fn route(&mut self, below: &str) -> ApiResult {
-        if !self.permissions.allow(Action::ViewFramework, Some(&mesos_driver::user())) {
-            return Err(ApiError::new(403, "not authorized to view this framework"));
-        }
+        mesos_services::access::check_api(&self.permissions)?;
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
         let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
-        // Authorize before parsing the body.
-        if !is_read && !self.permissions.allow_some(Action::RunTask) {
-            return Err(ApiError::new(403, "not authorized to run tasks; see `run_tasks` in --acls"));
+        if !is_read {
+            self.check_any_change()?;
         }
         let first = below.trim_start_matches('/');
         check_query(&self.request, parameters(first, &path, &self.request.method))
@@ -158,36 +156,10 @@ impl Call<'_> {
         }
     }
 
-    /// Checks that the client may run tasks as the app's users, which is required to change a job or stop its
-    /// runs.
-    fn check_user(&self, app: &App) -> Result<(), ApiError> {
-        app.users().into_iter().try_for_each(|user| self.check_user_named(user))
-    }
-
-    /// Checks that the client may run tasks as `user`. `None` means the scheduler's own user.
-    fn check_user_named(&self, user: Option<&str>) -> Result<(), ApiError> {
-        let user = user.map_or_else(mesos_driver::user, str::to_owned);
-        if self.permissions.allow(Action::RunTask, Some(&user)) {
-            return Ok(());
-        }
-        Err(ApiError::new(403, format!("not authorized to run tasks as the user '{}'", quoted(&user))))
-    }
-
-    /// Deleting a job modifies the jobs that depend on it, so the client must be authorized for them too.
-    fn check_dependents_of(&self, id: &str) -> Result<(), ApiError> {
-        let jobs = self.scheduler.jobs.iter().map(|record| &record.job);
-        jobs.filter(|job| job.parents.iter().any(|parent| parent == id))
-            .try_for_each(|job| self.check_user(&job.app))
-    }
-
-    /// Like `check_user`, for the stored job `id`. Succeeds if there is no such job.
-    fn check_user_of(&self, id: &str) -> Result<(), ApiError> {
-        self.scheduler.jobs.get(id).map_or(Ok(()), |record| self.check_user(&record.job.app))
-    }
-
-    fn put(&mut self, job: Job) -> Result<(), ApiError> {
-        self.check_user_of(&job.id)?;
-        self.check_user(&job.app)?;
+    fn put(&mut self, mut job: Job) -> Result<(), ApiError> {
+        (job.app.role, job.app.user) = self.authorize_owner(&job.id, job.app.user.as_deref())?;
+        self.check_job(&job)?;
+        self.check_parents(&job)?;
         Ok(self.scheduler.jobs.put(job, self.now)?)
     }
 
@@ -200,9 +172,5 @@ impl Call<'_> {
             BodyError::Syntax(error) => Invalid::json("/", error.to_string()).into(),
             too_large => ApiError::new(413, too_large.to_string()),
         })
-    }
-
-    fn record(&self, id: &str) -> Result<&JobRecord, ApiError> {
-        self.scheduler.jobs.get(id).ok_or_else(|| JobError::NoJob(id.to_owned()).into())
     }
 }

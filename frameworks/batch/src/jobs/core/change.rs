@@ -75,6 +75,7 @@ impl Jobs {
         history.resolve_problems(true);
         ready_parents.retain(|parent| job.parents.contains(parent));
         self.dirty_jobs.insert(job.id.clone());
+        self.roles.extend(job.app.role.clone());
         self.jobs.insert(job.id.clone(), JobRecord { job, history, ready_parents });
         Ok(())
     }
@@ -121,6 +122,7 @@ impl Jobs {
             self.forget(&run);
         }
         self.jobs.remove(id);
+        self.collect_roles();
         self.dirty_jobs.insert(id.to_owned());
         for (child, record) in &mut self.jobs {
             if record.job.parents.iter().any(|parent| parent == id) {

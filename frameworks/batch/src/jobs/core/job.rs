@@ -52,6 +52,11 @@ impl Job {
     /// Chronos fields that have no Metronome equivalent.
     pub(crate) const NOTES: [&str; 5] = ["owner", "ownerName", "epsilon", "softError", "highPriority"];
 
+    /// Returns the role that the job's tasks are allocated to: the role of its team, or `*`.
+    pub(crate) fn role(&self) -> &str {
+        self.app.role.as_deref().unwrap_or("*")
+    }
+
     /// Returns whether dependent jobs run even if this job fails.
     pub(crate) fn has_soft_errors(&self) -> bool {
         self.notes.get("softError") == Some(&Value::Bool(true))

@@ -46,6 +46,8 @@ pub(super) struct Jobs {
     runs_by_job: BTreeMap<String, BTreeSet<String>>,
     /// Maps each non-terminal task's ID to its run's ID.
     owners: HashMap<String, String>,
+    /// The roles of the jobs in teams.
+    roles: BTreeSet<String>,
     /// The counter for run ID suffixes.
     last_suffix: u64,
     kills: Vec<Kill>,
@@ -99,7 +101,17 @@ impl Jobs {
         for (id, run) in &jobs.runs {
             jobs.runs_by_job.entry(run.job.clone()).or_default().insert(id.clone());
         }
+        jobs.collect_roles();
         Ok(jobs)
+    }
+
+    fn collect_roles(&mut self) {
+        self.roles = self.iter().filter_map(|record| record.job.app.role.clone()).collect();
+    }
+
+    /// Returns all roles that the framework subscribes to.
+    pub(super) fn roles(&self) -> BTreeSet<&str> {
+        self.roles.iter().map(String::as_str).chain(["*"]).collect()
     }
 
     /// Seeds the run ID suffix with a random number, so that IDs do not repeat after a restart.

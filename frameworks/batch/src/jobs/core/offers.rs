@@ -21,18 +21,32 @@ impl Jobs {
         self.runs.values().any(|run| run.wants_offer(now))
     }
 
+    /// Returns the roles in which a run is waiting for an offer.
+    pub(in crate::jobs) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<&str> {
+        let mut wanted = BTreeSet::new();
+        for run in self.runs.values().filter(|run| run.wants_offer(now)) {
+            wanted.extend(self.jobs.get(&run.job).map(|record| record.job.role()));
+            // All team roles and `*` are wanted, so the rest of a long queue can add nothing.
+            if wanted.len() > self.roles.len() {
+                break;
+            }
+        }
+        wanted
+    }
+
     /// Returns the tasks to launch on `offer`, if any fit. The caller must persist their runs before
     /// launching them.
     pub(in crate::jobs) fn offer(&mut self, offer: &Offer, now: Timestamp) -> Vec<TaskInfo> {
         if is_in_maintenance(offer, now) {
             return Vec::new();
         }
+        let role = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref()).unwrap_or("*");
         let mut remainder = OfferRemainder::new(offer);
         // Serve jobs round-robin, so that one job's backlog does not delay the others. Ties go by run ID,
         // which starts with the creation time.
         let mut waiting = Vec::new();
         for (job, ids) in &self.runs_by_job {
-            let Some(record) = self.jobs.get(job) else { continue };
+            let Some(record) = self.jobs.get(job).filter(|it| it.job.role() == role) else { continue };
             let wants_offer =
                 |(_, id): &(usize, &String)| self.runs.get(*id).is_some_and(|run| run.wants_offer(now));
             let turns = ids.iter().enumerate().filter(wants_offer);

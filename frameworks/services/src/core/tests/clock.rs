@@ -77,7 +77,10 @@ fn versions_from_the_future_are_renamed_in_order_without_a_restart() {
     let task = world.tasks.keys().next().unwrap().clone();
     let (version, now) = deploy_after(&mut world, -YEAR_MS, json!({"id": "new", "cmd": "c"}));
     let renamed = Timestamp(now.0 - 1);
-    assert_eq!((version, world.services.versions_of_group(&root)), (now, [first, renamed, now].into()));
+    assert_eq!(
+        (version, world.services.versions_of_group(&root, &Default::default())),
+        (now, [first, renamed, now].into())
+    );
     assert!(world.is_serving(&task));
     assert!(!world.stored["/web"].contains(&future.to_string()));
     assert!(!world.services.has_group_version(&root, future));

@@ -130,7 +130,7 @@ impl ServicesFixture {
         for effect in self.services.take_effects() {
             match effect {
                 Effect::Kill { task_id, .. } => self.receive_kill(&task_id),
-                Effect::Event(event) | Effect::DeploymentEvent { event, .. } => self.events.push(event),
+                Effect::Event(event, _) | Effect::DeploymentEvent { event, .. } => self.events.push(event),
             }
         }
     }

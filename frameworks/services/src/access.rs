@@ -1,0 +1,217 @@
+//! Who may see and run an app, pod or job. The rules are the master's rules for its tasks: teams match the role, and ACL
+//! files match the user.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::sync::LazyLock;
+
+use libprocess::quoted;
+use mesos_auth::directory::teams::Level;
+use mesos_auth::{Action, Permissions};
+
+use crate::definition::{PathId, Service};
+
+static SCHEDULER_USER: LazyLock<String> = LazyLock::new(mesos_driver::user);
+
+/// Why a client is not authorized.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum Denied {
+    #[error("not authorized to view this framework")]
+    Framework,
+    #[error("not authorized: this needs the level `{0}` in a team; see `mesos teams set-member --help`")]
+    NoTeam(Level),
+    #[error("not authorized outside your teams; the ID must start with `{}`", .prefixes.join("` or `"))]
+    OtherTeam { prefixes: Vec<String> },
+    #[error("not authorized to run tasks as the user '{}'", quoted(.0))]
+    User(String),
+}
+
+impl Denied {
+    /// Returns the refusal of a change outside the client's teams, or `None` if the cluster has no directory. It does not
+    /// name the workload, which may be hidden. `prefix` maps a team to the start of its IDs.
+    pub fn outside_teams(permissions: &Permissions, prefix: fn(&str) -> String) -> Option<Denied> {
+        let directory = permissions.directory()?;
+        let own = directory.teams.keys().filter(|team| permissions.has_level(team, Level::Member));
+        let prefixes: Vec<_> = own.map(|team| prefix(team)).collect();
+        Some(if prefixes.is_empty() { Denied::NoTeam(Level::Member) } else { Denied::OtherTeam { prefixes } })
+    }
+}
+
+/// Returns whether `name` is a team.
+pub fn is_team(permissions: &Permissions, name: &str) -> bool {
+    permissions.directory().is_some_and(|directory| directory.teams.contains_key(name))
+}
+
+/// Returns whether the cluster has teams, and the client is not one of its admins.
+pub fn is_tenant(permissions: &Permissions) -> bool {
+    permissions.directory().is_some() && !permissions.is_administrator()
+}
+
+/// Checks that the client may use a scheduler's API at all.
+///
+/// # Errors
+///
+/// `NoTeam` in a cluster with teams, where the framework is shared, and `Framework` elsewhere.
+pub fn check_api(permissions: &Permissions) -> Result<(), Denied> {
+    if permissions.directory().is_some() {
+        let may_read = permissions.allow_some(Action::ViewTask) || may_read_metrics(permissions);
+        return may_read.then_some(()).ok_or(Denied::NoTeam(Level::Viewer));
+    }
+    permissions
+        .allow(Action::ViewFramework, Some(SCHEDULER_USER.as_str()))
+        .then_some(())
+        .ok_or(Denied::Framework)
+}
+
+/// Returns whether the client may read counts that include all workloads.
+pub fn may_read_metrics(permissions: &Permissions) -> bool {
+    permissions.allow(Action::GetEndpoint, Some("/metrics/snapshot"))
+}
+
+/// Returns the user that a task runs as.
+fn effective_user<'a>(permissions: &Permissions, role: &str, user: Option<&'a str>) -> Cow<'a, str> {
+    let default = || match permissions.directory() {
+        Some(directory) => {
+            let of_team = directory.team_of_role(role).and_then(|(_, team)| team.users.first());
+            of_team.map_or(Cow::Borrowed("nobody"), |user| Cow::Owned(user.clone()))
+        }
+        None => Cow::Borrowed(SCHEDULER_USER.as_str()),
+    };
+    user.map_or_else(default, Cow::Borrowed)
+}
+
+/// Returns whether the client may see a workload whose definition has this role and user.
+pub fn may_view(permissions: &Permissions, role: Option<&str>, user: Option<&str>) -> bool {
+    let role = role.unwrap_or("*");
+    permissions.allow_owned(Action::ViewTask, Some(&*effective_user(permissions, role, user)), Some(role))
+}
+
+/// Checks that the client may run a workload whose definition has this role and user.
+///
+/// # Errors
+///
+/// `User`, also if only the role is not the client's.
+pub fn check_run(permissions: &Permissions, role: Option<&str>, user: Option<&str>) -> Result<(), Denied> {
+    let role = role.unwrap_or("*");
+    let user = effective_user(permissions, role, user);
+    let is_allowed = permissions.allow_owned(Action::RunTask, Some(&*user), Some(role));
+    is_allowed.then_some(()).ok_or_else(|| Denied::User(user.into_owned()))
+}
+
+pub(crate) fn may_view_service(permissions: &Permissions, service: &Service) -> bool {
+    service.task_users().into_iter().all(|user| may_view(permissions, service.role(), user))
+}
+
+/// Returns whether the client may see a group's settings.
+pub(crate) fn may_view_group(permissions: &Permissions, group: &PathId) -> bool {
+    permissions.allow_owned(Action::ViewTask, None, group.parts().next())
+        || permissions.allow(Action::DeployService, Some(group.as_str()))
+}
+
+/// The subscribers that may receive an event. It is recorded with the event, which may outlive its service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Audience {
+    /// Clients that may see all tasks.
+    Unrestricted,
+    /// Clients that may see tasks with each of these roles and users.
+    Tasks(BTreeSet<(Option<String>, Option<String>)>),
+    /// Clients that may see the group's settings.
+    Group(PathId),
+}
+
+impl Audience {
+    /// The clients that may see all of `services`. Without a service the owner is unknown, so this fails closed.
+    pub(crate) fn of<'a>(services: impl IntoIterator<Item = &'a Service>) -> Audience {
+        let mut tasks = BTreeSet::new();
+        for service in services {
+            for user in service.task_users() {
+                tasks.insert((service.role().map(str::to_owned), user.map(str::to_owned)));
+            }
+        }
+        if tasks.is_empty() { Audience::Unrestricted } else { Audience::Tasks(tasks) }
+    }
+
+    pub(crate) fn includes(&self, permissions: &Permissions) -> bool {
+        match self {
+            Audience::Unrestricted => permissions.allow(Action::ViewTask, None),
+            Audience::Tasks(tasks) => {
+                tasks.iter().all(|(role, user)| may_view(permissions, role.as_deref(), user.as_deref()))
+            }
+            Audience::Group(group) => may_view_group(permissions, group),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mesos_auth::Acls;
+    use mesos_auth::directory::{Directory, SharedDirectory};
+
+    use super::*;
+    use crate::definition::App;
+
+    /// A member of `eng` and a viewer of `ops`.
+    fn alice() -> (Permissions, SharedDirectory) {
+        let mut directory = Directory::default();
+        for (name, level) in [("eng", Level::Member), ("ops", Level::Viewer)] {
+            let team = directory.teams.entry(name.to_owned()).or_default();
+            team.users.push(format!("{name}-user"));
+            team.insert_members("alice".to_owned(), level);
+        }
+        let shared = SharedDirectory::default();
+        shared.set(Arc::new(directory));
+        let acls = "{}".parse::<Acls>().unwrap().with_teams(shared.clone());
+        (Permissions::named(Some(Arc::new(acls)), Some("alice")), shared)
+    }
+
+    fn app(role: &str, user: Option<&str>) -> Service {
+        Service::App(Box::new(App {
+            role: Some(role.to_owned()),
+            user: user.map(str::to_owned),
+            ..App::default()
+        }))
+    }
+
+    #[test]
+    fn a_member_runs_only_in_the_role_and_as_the_users_of_the_team() {
+        let (alice, _) = alice();
+        for (role, user, is_allowed) in [
+            (Some("eng"), None, true),
+            (Some("eng"), Some("eng-user"), true),
+            (Some("eng"), Some(""), false),
+            (Some("eng"), Some("ops-user"), false),
+            (Some("ops"), None, false),
+            (None, Some("eng-user"), false),
+        ] {
+            assert_eq!(check_run(&alice, role, user).is_ok(), is_allowed, "{role:?} {user:?}");
+        }
+        let denied = Denied::outside_teams(&alice, |team| format!("/{team}/"));
+        assert_eq!(denied, Some(Denied::OtherTeam { prefixes: vec!["/eng/".to_owned()] }));
+    }
+
+    #[test]
+    fn an_event_reaches_only_clients_that_currently_see_all_of_its_services() {
+        let (alice, directory) = alice();
+        let (eng, ops, bank) = (app("eng", Some("root")), app("ops", None), app("bank", Some("eng-user")));
+        assert!(Audience::of([&eng, &ops]).includes(&alice));
+        assert!(!Audience::of([&eng, &bank]).includes(&alice));
+        assert!(!Audience::of(None).includes(&alice));
+        assert!(!Audience::Group(PathId::root()).includes(&alice));
+        assert!(Audience::of(None).includes(&Permissions::default()));
+        directory.set(Arc::default());
+        assert!(!Audience::of([&eng]).includes(&alice));
+        assert_eq!(check_api(&alice), Err(Denied::NoTeam(Level::Viewer)));
+    }
+
+    #[test]
+    fn an_acl_file_hides_the_services_of_other_users() {
+        let acls = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"values":["web"]}},
+                                     {"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
+        let client = Permissions::named(Some(Arc::new(acls.parse().unwrap())), Some("alice"));
+        let seen = [Some("web"), Some("db"), None].map(|user| may_view_service(&client, &app("*", user)));
+        assert_eq!(seen, [true, false, false]);
+    }
+}

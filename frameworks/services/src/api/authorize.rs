@@ -1,0 +1,182 @@
+//! Limits a request to the services that its client may see and change.
+
+use std::collections::BTreeMap;
+
+use libprocess::http::Method;
+use libprocess::quoted;
+use mesos_auth::Action;
+
+use super::{ApiError, Call};
+use crate::access::{self, Denied};
+use crate::core::{ManagedService, Request};
+use crate::definition::{App, Invalid, PathId, Service};
+use crate::endpoints::dns_label;
+
+impl From<Denied> for ApiError {
+    fn from(denied: Denied) -> ApiError {
+        ApiError::new(403, denied.to_string())
+    }
+}
+
+impl Call<'_, '_> {
+    pub(super) fn may_view(&self, service: &Service) -> bool {
+        access::may_view_service(&self.permissions, service)
+    }
+
+    /// Returns the services that the client may see. Every list starts from here.
+    pub(super) fn visible(&self) -> impl Iterator<Item = (&PathId, &ManagedService)> {
+        self.marathon.services.all.iter().filter(|(_, managed)| self.may_view(managed.service()))
+    }
+
+    /// Looks up a service. A hidden service does not exist, except for a change that the client may make.
+    pub(super) fn find(&self, id: &PathId) -> Option<&ManagedService> {
+        let is_change = !matches!(self.request.method, Method::GET | Method::HEAD);
+        let managed = self.marathon.services.all.get(id)?;
+        (self.may_view(managed.service()) || is_change && self.check_change(id).is_ok()).then_some(managed)
+    }
+
+    /// Refuses a change. `why` is the reason in a cluster without teams.
+    fn refuse(&self, why: &str) -> Result<(), ApiError> {
+        let denied = Denied::outside_teams(&self.permissions, |team| format!("/{team}/"));
+        Err(denied.map_or_else(|| ApiError::new(403, why), ApiError::from))
+    }
+
+    /// Checks that the client may run tasks as the service's users, which is required to change or kill its
+    /// tasks.
+    pub(super) fn check_users(&self, service: &Service) -> Result<(), ApiError> {
+        let mut users = service.users().into_iter();
+        Ok(users.try_for_each(|user| access::check_run(&self.permissions, service.role(), user))?)
+    }
+
+    /// Checks that the client may change at least something. Runs before the body is parsed.
+    pub(super) fn check_any_change(&self) -> Result<(), ApiError> {
+        if !self.permissions.allow_some(Action::DeployService) {
+            return self.refuse("not authorized to change services; see `deploy_services` in --acls");
+        }
+        if !self.permissions.allow_some(Action::RunTask) {
+            return self.refuse("not authorized to run tasks; see `run_tasks` in --acls");
+        }
+        Ok(())
+    }
+
+    /// Checks that the client may change the service or group `id`, which need not exist yet.
+    pub(super) fn check_change(&self, id: &PathId) -> Result<(), ApiError> {
+        if !self.permissions.allow(Action::DeployService, Some(id.as_str())) {
+            return self.refuse(&format!(
+                "not authorized to change {}; see `deploy_services` in --acls",
+                quoted(id)
+            ));
+        }
+        self.marathon.services.all.get(id).map_or(Ok(()), |managed| self.check_users(managed.service()))
+    }
+
+    /// Refuses a group outside a tenant's teams, before another error can reveal what the group contains.
+    pub(super) fn check_group(&self, group: &PathId) -> Result<(), ApiError> {
+        if access::is_tenant(&self.permissions) { self.check_change(group) } else { Ok(()) }
+    }
+
+    /// Gives each definition the role of its team, or outside teams the default user.
+    pub(super) fn assign_owners(&self, request: &mut Request) -> Result<(), ApiError> {
+        for (id, service) in &mut request.services {
+            let Some(service) = service else { continue };
+            self.check_change(id)?;
+            let old = self.marathon.services.all.get(id).filter(|it| !it.is_being_deleted);
+            let old = old.map(|managed| &**managed.service());
+            if let Some(team) = id.parts().next().filter(|name| access::is_team(&self.permissions, name)) {
+                assign_team(id, team, service, old)?;
+            } else if let Some(user) = &self.marathon.default_user {
+                // A service that runs as the scheduler's user keeps that user, who owns its files.
+                if !old.is_some_and(|old| old.task_users().contains(&None)) {
+                    service.set_default_user(user);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a tenant's change does not reach beyond the team by a dependency, a DNS name or a probe.
+    pub(super) fn check_isolation(&self, request: &Request) -> Result<(), ApiError> {
+        if !access::is_tenant(&self.permissions) {
+            return Ok(());
+        }
+        let services = &self.marathon.services;
+        for (id, group) in &request.groups {
+            let is_new =
+                |need: &&PathId| !services.groups.get(id).is_some_and(|old| old.dependencies.contains(need));
+            let mut needs = group.iter().flat_map(|it| &it.dependencies).filter(is_new);
+            needs.try_for_each(|need| self.check_dependency(need))?;
+        }
+        let mut new_labels = BTreeMap::new();
+        for (id, service) in &request.services {
+            let Some(service) = service else { continue };
+            match services.all.get(id) {
+                // A tenant may scale and restart what an admin has defined.
+                Some(old) if old.service().differs_only_in_instances(service) => continue,
+                Some(_) => {}
+                None => _ = new_labels.insert(dns_label(id), id),
+            }
+            for need in
+                service.dependencies().iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok())
+            {
+                self.check_dependency(&need)?;
+            }
+            service.as_app().map_or(Ok(()), check_probes)?;
+        }
+        for other in services.all.keys().take_while(|_| !new_labels.is_empty()) {
+            if let Some(id) = new_labels.get(&dns_label(other))
+                && self.check_change(other).is_err()
+            {
+                return Err(Invalid::value(
+                    "/id",
+                    format!("the DNS name of {id} is taken; choose another id"),
+                )
+                .into());
+            }
+        }
+        Ok(())
+    }
+
+    fn check_dependency(&self, need: &PathId) -> Result<(), Invalid> {
+        if self.permissions.allow(Action::DeployService, Some(need.as_str())) {
+            return Ok(());
+        }
+        Err(Invalid::value("/dependencies", format!("{} is outside your teams", quoted(need))))
+    }
+}
+
+/// Sets the role of a service below `/team`. A service that is older than the team keeps its role, and thus stays
+/// hidden from the members, until an admin changes the role.
+fn assign_team(id: &PathId, team: &str, service: &mut Service, old: Option<&Service>) -> Result<(), Invalid> {
+    if old.is_none() && id.parent() == PathId::root() {
+        return Err(Invalid::value(
+            "/id",
+            format!("{id} is the group of a team; use an id such as {id}/web"),
+        ));
+    }
+    let kept = old.and_then(Service::role).unwrap_or(team);
+    match service.role() {
+        None => service.set_role(kept.to_owned()),
+        Some(role) if role == team || role == kept => {}
+        Some(_) => {
+            return Err(Invalid::value("/role", format!("must be {team}, the role of its team, or omitted")));
+        }
+    }
+    Ok(())
+}
+
+/// Limits the checks that the scheduler runs to the instance's own host ports. These checks come from a master's
+/// machine and report the response, so neither the definition nor the task's executor may choose their target.
+fn check_probes(app: &App) -> Result<(), Invalid> {
+    let ports = app.ports();
+    let is_on_host = |index: usize| ports.get(index).is_some_and(|port| port.host.is_some());
+    let mut health = app.health_checks.iter().filter(|check| !check.is_on_agent());
+    if health.any(|check| check.port.is_some() || !is_on_host(check.port_index.unwrap_or(0))) {
+        let why = "HTTP, HTTPS and TCP checks need the portIndex of a host port; use MESOS_HTTP, MESOS_HTTPS or MESOS_TCP";
+        return Err(Invalid::value("/healthChecks", why));
+    }
+    let index = |name: &str| ports.iter().position(|port| port.name == Some(name)).unwrap_or(0);
+    if app.readiness_checks.iter().any(|check| !is_on_host(index(&check.port_name))) {
+        return Err(Invalid::value("/readinessChecks", "need the portName of a port with a hostPort"));
+    }
+    Ok(())
+}
