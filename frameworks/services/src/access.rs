@@ -6,10 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use libprocess::quoted;
+use mesos_auth::admission::{Refusal, admit_to_team};
 use mesos_auth::directory::teams::Level;
 use mesos_auth::{Action, Permissions};
 
-use crate::definition::{PathId, Service};
+use crate::core::needs_of;
+use crate::definition::{App, PathId, Service};
 
 static SCHEDULER_USER: LazyLock<String> = LazyLock::new(mesos_driver::user);
 
@@ -25,6 +27,8 @@ pub enum Denied {
     OtherTeam { prefixes: Vec<String> },
     #[error("not authorized to run tasks as the user '{}'", quoted(.0))]
     User(String),
+    #[error(transparent)]
+    Admission(#[from] Refusal),
 }
 
 impl Denied {
@@ -99,8 +103,34 @@ pub fn check_run(permissions: &Permissions, role: Option<&str>, user: Option<&st
     is_allowed.then_some(()).ok_or_else(|| Denied::User(user.into_owned()))
 }
 
+/// Like [`check_run`], for all [users](App::users) of an app. In a team, Docker needs a privilege instead of root.
+///
+/// # Errors
+///
+/// The errors of [`check_run`].
+pub fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied> {
+    let role = app.role.as_deref();
+    if role.is_some_and(|role| is_team(permissions, role)) {
+        return check_run(permissions, role, app.user.as_deref());
+    }
+    app.users().into_iter().try_for_each(|user| check_run(permissions, role, user))
+}
+
+/// Runs the master's admission check on a team's definition, so that a client gets an error instead of failing tasks.
+///
+/// # Errors
+///
+/// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin.
+pub fn admit(permissions: &Permissions, service: &Service) -> Result<(), Denied> {
+    let Some(directory) = permissions.directory() else { return Ok(()) };
+    let Some((name, team)) = service.role().and_then(|role| directory.team_of_role(role)) else {
+        return Ok(());
+    };
+    Ok(needs_of(service).iter().try_for_each(|needs| admit_to_team(name, team, needs))?)
+}
+
 pub(crate) fn may_view_service(permissions: &Permissions, service: &Service) -> bool {
-    service.task_users().into_iter().all(|user| may_view(permissions, service.role(), user))
+    service.users().into_iter().all(|user| may_view(permissions, service.role(), user))
 }
 
 /// Returns whether the client may see a group's settings.
@@ -125,7 +155,7 @@ impl Audience {
     pub(crate) fn of<'a>(services: impl IntoIterator<Item = &'a Service>) -> Audience {
         let mut tasks = BTreeSet::new();
         for service in services {
-            for user in service.task_users() {
+            for user in service.users() {
                 tasks.insert((service.role().map(str::to_owned), user.map(str::to_owned)));
             }
         }
@@ -151,7 +181,6 @@ mod tests {
     use mesos_auth::directory::{Directory, SharedDirectory};
 
     use super::*;
-    use crate::definition::App;
 
     /// A member of `eng` and a viewer of `ops`.
     fn alice() -> (Permissions, SharedDirectory) {

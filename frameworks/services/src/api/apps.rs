@@ -111,6 +111,7 @@ impl Call<'_, '_> {
         for (id, service) in &request.services {
             self.check_change(id)?;
             let Some(service) = service else { continue };
+            self.admit(id, service)?;
             self.check_users(service)?;
             let length = length_of(service);
             // A large change is staged next to the old entries, and its deployment keeps the old definitions.

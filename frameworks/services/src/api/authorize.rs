@@ -44,8 +44,20 @@ impl Call<'_, '_> {
     /// Checks that the client may run tasks as the service's users, which is required to change or kill its
     /// tasks.
     pub(super) fn check_users(&self, service: &Service) -> Result<(), ApiError> {
+        if let Service::App(app) = service {
+            return Ok(access::check_run_app(&self.permissions, app)?);
+        }
         let mut users = service.users().into_iter();
         Ok(users.try_for_each(|user| access::check_run(&self.permissions, service.role(), user))?)
+    }
+
+    /// Runs the admission check. Scaling down is exempt, so that a team can stop what it may no longer launch.
+    pub(super) fn admit(&self, id: &PathId, new: &Service) -> Result<(), ApiError> {
+        let old = self.marathon.services.all.get(id).map(ManagedService::service);
+        if old.is_some_and(|old| new.instances() < old.instances() && old.differs_only_in_instances(new)) {
+            return Ok(());
+        }
+        Ok(access::admit(&self.permissions, new)?)
     }
 
     /// Checks that the client may change at least something. Runs before the body is parsed.
@@ -86,7 +98,7 @@ impl Call<'_, '_> {
                 assign_team(id, team, service, old)?;
             } else if let Some(user) = &self.marathon.default_user {
                 // A service that runs as the scheduler's user keeps that user, who owns its files.
-                if !old.is_some_and(|old| old.task_users().contains(&None)) {
+                if !old.is_some_and(|old| old.users().contains(&None)) {
                     service.set_default_user(user);
                 }
             }

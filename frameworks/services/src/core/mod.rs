@@ -52,6 +52,7 @@ pub(super) use deployment::{Action, Deployment, Step};
 pub(super) use groups::Group;
 pub(super) use health::CheckFailure;
 pub(super) use instance::{Instance, Phase, Task};
+pub(super) use launch::needs_of;
 pub(super) use managed::ManagedService;
 pub(super) use mesos_api::Timestamp;
 pub use offers::is_in_maintenance;

@@ -97,14 +97,9 @@ impl Service {
         comparable(self) == comparable(other)
     }
 
-    /// Returns the users that a client must be authorized to run tasks as. See [`App::users`].
-    pub(crate) fn users(&self) -> Vec<Option<&str>> {
-        self.as_app().map_or_else(|| self.task_users(), App::users)
-    }
-
     /// Sets the user of the tasks that name none.
     pub(crate) fn set_default_user(&mut self, user: &str) {
-        if self.task_users().contains(&None) {
+        if self.users().contains(&None) {
             match self {
                 Service::App(app) => app.user = Some(user.to_owned()),
                 Service::Pod(pod) => pod.user = Some(user.to_owned()),
@@ -113,7 +108,7 @@ impl Service {
     }
 
     /// Returns the users that the tasks run as. `None` is the default user.
-    pub(crate) fn task_users(&self) -> Vec<Option<&str>> {
+    pub(crate) fn users(&self) -> Vec<Option<&str>> {
         match self {
             Service::App(app) => vec![app.user.as_deref()],
             Service::Pod(pod) => {

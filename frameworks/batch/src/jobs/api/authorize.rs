@@ -51,8 +51,7 @@ impl Call<'_> {
 
     /// Checks that the client may run tasks in the job's role and as its users.
     pub(super) fn check_job(&self, job: &Job) -> Result<(), ApiError> {
-        let mut users = job.app.users().into_iter();
-        Ok(users.try_for_each(|user| access::check_run(&self.permissions, Some(job.role()), user))?)
+        Ok(access::check_run_app(&self.permissions, &job.app)?)
     }
 
     /// Checks that the client may change the job `id`, which need not exist yet, and start and stop its runs.

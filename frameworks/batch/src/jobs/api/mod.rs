@@ -19,7 +19,8 @@ mod spec;
 use libprocess::http::{Method, Request, Response, StatusCode};
 use mesos_api::Timestamp;
 use mesos_auth::Permissions;
-use mesos_services::definition::Invalid;
+use mesos_services::access;
+use mesos_services::definition::{Invalid, Service};
 use mesos_services::host::Parameter::{Flag, Number, Text, Word};
 use mesos_services::host::{BodyError, Parameter, check_query, parse_body, response};
 use serde::Serialize;
@@ -130,7 +131,7 @@ fn created(body: &impl Serialize) -> ApiResult {
 
 impl Call<'_> {
     fn route(&mut self, below: &str) -> ApiResult {
-        mesos_services::access::check_api(&self.permissions)?;
+        access::check_api(&self.permissions)?;
         let path = std::mem::take(&mut self.request.rest);
         let path: Vec<&str> = path.iter().map(String::as_str).filter(|part| !part.is_empty()).collect();
         let is_read = matches!(self.request.method, Method::GET | Method::HEAD);
@@ -159,6 +160,7 @@ impl Call<'_> {
     fn put(&mut self, mut job: Job) -> Result<(), ApiError> {
         (job.app.role, job.app.user) = self.authorize_owner(&job.id, job.app.user.as_deref())?;
         self.check_job(&job)?;
+        access::admit(&self.permissions, &Service::App(Box::new(job.app.clone())))?;
         self.check_parents(&job)?;
         Ok(self.scheduler.jobs.put(job, self.now)?)
     }

@@ -354,3 +354,23 @@ fn deeply_nested_fields_that_an_older_release_stored_are_dropped() {
     let jobs = Jobs::load(entries.into_iter().map(|(key, value)| (key, value.unwrap()))).unwrap();
     assert_eq!(Vec::from_iter(jobs.get("a").unwrap().job.notes.keys()), ["owner"]);
 }
+
+#[test]
+fn a_job_runs_only_on_offers_to_its_role() {
+    let mut of_team = job("eng.nightly", &[]);
+    of_team.app.role = Some("eng".to_owned());
+    let JobsFixture { mut jobs, now } = JobsFixture::new([of_team, job("other", &[])]);
+    jobs.start("eng.nightly", Overrides::default(), now).unwrap();
+    let stored = jobs.take_dirty().into_iter().map(|(key, value)| (key, value.unwrap()));
+    let mut jobs = Jobs::load(stored).unwrap();
+    assert_eq!((jobs.roles(), jobs.wanted_roles(now)), (["*", "eng"].into(), ["eng"].into()));
+    assert_eq!(jobs.offer(&offer(), now).len(), 0);
+
+    jobs.start("other", Overrides::default(), now).unwrap();
+    let mut to_team = offer();
+    to_team.allocation_info.get_or_insert_default().role = Some("eng".to_owned());
+    let launched: Vec<_> = jobs.offer(&to_team, now).into_iter().map(|task| task.name).collect();
+    assert_eq!(launched, ["eng.nightly"]);
+    jobs.remove("eng.nightly", true, now).unwrap();
+    assert_eq!(jobs.roles(), ["*"].into());
+}

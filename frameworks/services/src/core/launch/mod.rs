@@ -2,6 +2,7 @@
 
 mod app;
 mod environment;
+mod needs;
 mod pod;
 
 pub(super) use app::task;
@@ -10,6 +11,7 @@ use mesos_api::v1::{
     LinuxInfo, NetworkInfo, Port, Ports, Resource, SeccompInfo, Secret, Volume, check_info, command_info,
     discovery_info, health_check, image, linux_info, network_info, secret, volume,
 };
+pub(crate) use needs::needs_of;
 pub(super) use pod::group;
 
 use super::ports::AssignedPort;
