@@ -22,6 +22,7 @@ use crate::commands::{SHUTDOWN_TIMEOUT, signalled};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions, Security};
+use crate::tenancy::TenancyFlags;
 use crate::{Mesos, flags, keys};
 
 #[derive(Args, Debug, Clone)]
@@ -39,6 +40,8 @@ pub(crate) struct FrameworkFlags {
     /// Credential file containing {"principal":"me","secret":"…"}.
     #[arg(long = "credential", value_name = "FILE")]
     credential: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) tenancy: TenancyFlags,
     /// Minimum level logged to stderr.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
     pub(crate) logging_level: String,

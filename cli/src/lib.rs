@@ -31,6 +31,7 @@ mod progress;
 mod run;
 mod schedulers;
 mod task_io;
+mod tenancy;
 
 pub use extend::Mesos;
 pub use libprocess;

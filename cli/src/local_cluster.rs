@@ -373,11 +373,11 @@ fn serve_services(
     let url = match listen(at, mesos_services::ID, tls.clone(), access) {
         Ok(port) => {
             let url = services::url(&port, &tls);
-            services::start(node, master, Some((port, url.clone())), dns_address, None)?;
+            services::start(node, master, Some((port, url.clone())), dns_address, None, None)?;
             Ok(url)
         }
         Err(error) => {
-            services::start(node, master, None, dns_address, None)?;
+            services::start(node, master, None, dns_address, None, None)?;
             Err(error)
         }
     };

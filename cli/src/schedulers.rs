@@ -22,6 +22,10 @@ pub(crate) struct ServicesFlags {
     /// Default role for apps, like Marathon's --mesos_role. Defaults to `*`.
     #[arg(long = "services_role", value_name = "ROLE", value_parser = role)]
     pub(crate) services_role: Option<String>,
+    /// Unix user of new apps and jobs that name none and are in no team. Defaults to `nobody` with --keys, and otherwise
+    /// to the user of this daemon.
+    #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) services_user: Option<String>,
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(crate) dns_port: Option<u16>,
@@ -75,6 +79,11 @@ pub(crate) fn role(text: &str) -> Result<String, mesos_api::roles::RoleError> {
     mesos_api::roles::validate(text).map(|()| text.to_owned())
 }
 
+/// Returns the effective `--services_user`. A task of the daemon's own user could read the daemon's keys.
+pub(crate) fn default_user(flag: Option<String>, has_keys: bool) -> Option<String> {
+    flag.or_else(|| has_keys.then(|| "nobody".to_owned()))
+}
+
 /// Starts the DNS server for apps.
 pub(crate) fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
     let server = NameServer::start(at)
@@ -97,6 +106,7 @@ pub(crate) fn start(
     port: Option<(Node, String)>,
     dns_address: Option<SocketAddr>,
     role: Option<String>,
+    user: Option<String>,
 ) -> anyhow::Result<Pid<jobs::Host>> {
     let url = port.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
     let options = |owner: &str| {
@@ -110,9 +120,11 @@ pub(crate) fn start(
         }
     };
     let names = dns_address.map(name_server).transpose()?;
-    let services =
-        node.spawn(services::ID, services::Host::new(options(services::ID), names).with_role(role))?;
-    let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()))?;
+    let services = node.spawn(
+        services::ID,
+        services::Host::new(options(services::ID), names).with_role(role).with_user(user.clone()),
+    )?;
+    let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()).with_user(user))?;
     if let Some((port, _)) = port {
         master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
+use mesos_services::responses::Info;
 use mesos_services::{apps_in, groups_in};
 use serde_json::{Value, json};
 
@@ -61,8 +62,19 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     }
     let services = flags.go.services()?;
     let running = running(&services)?;
+    // The scheduler writes its default user into definitions, which is no difference from the files.
+    let omits_user = |id: &str, app: &Value| {
+        app["user"].is_null() && running.get(id).is_some_and(|old| old["user"].is_string())
+    };
+    if wanted.iter().any(|(id, app)| omits_user(id, app))
+        && let Some(user) = services.get_json::<Info>("/info")?.marathon_config.default_user
+    {
+        for (_, app) in wanted.iter_mut().filter(|(id, app)| omits_user(id, app)) {
+            app["user"] = user.as_str().into();
+        }
+    }
     if !dumped.is_empty() {
-        let info: mesos_services::responses::Info = services.get_json("/info")?;
+        let info: Info = services.get_json("/info")?;
         let own = info.marathon_config.mesos_role.as_str();
         let mut counts = BTreeMap::<String, u32>::new();
         for (id, app) in wanted.iter_mut().filter(|(id, _)| dumped.contains(*id)) {

@@ -85,6 +85,7 @@ enum JobsCommand {
 
 #[derive(Args, Debug, Clone)]
 struct AddFlags {
+    /// Job name. The job eng.nightly belongs to the team eng.
     name: String,
     /// Shell command to run.
     #[arg(long = "command", value_name = "COMMAND")]
@@ -98,6 +99,9 @@ struct AddFlags {
     /// Run after these jobs have succeeded.
     #[arg(long = "after", value_name = "JOB,…", value_delimiter = ',', action = clap::ArgAction::Set)]
     after: Vec<String>,
+    /// Unix user to run as. In a team, defaults to the team's user.
+    #[arg(long = "user")]
+    user: Option<String>,
     /// Resources for each run.
     #[arg(long = "resources", default_value = "cpus:0.1;mem:64")]
     resources: String,
@@ -246,9 +250,12 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
             "gpus": amount("gpus") as u32,
         },
     });
+    if let Some(user) = &flags.user {
+        job["run"]["user"] = user.as_str().into();
+    }
     let old = api.all::<Value>()?.into_iter().find(|job| job["id"] == *flags.name);
     let is_known = old.is_some();
-    // Keep the fields that have no flag. Without its `user`, the job would run as the scheduler's user.
+    // Keep the fields that no flag sets. Without its `user`, the job would run as the default user.
     if let Some(old) = old {
         for (name, value) in old["run"].as_object().into_iter().flatten().filter(|(name, _)| *name != "args")
         {

@@ -62,6 +62,9 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     master.security.http.access.log(master.security.authenticates_all());
     let listen = listen.facing(&master.masters, &access)?;
     let own_node = node(&listen, port, mesos_master::PROCESS_ID, tls.clone(), &access)?;
+    // A managed master assigns the default users itself, at launch.
+    let has_plain_keys = listen.keys.is_some() && master.security.http.managed.is_none();
+    let user = services::default_user(services.services_user, has_plain_keys);
     let master = mesos.start_master(&own_node, master)?;
     if services.services {
         // `--advertise_port` applies only to the master's own port.
@@ -72,7 +75,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         let dns_address = services.dns_port.map(|port| SocketAddr::new(ip, port));
         let jobs =
-            services::start(&own_node, &master, Some((api, url)), dns_address, services.services_role)?;
+            services::start(&own_node, &master, Some((api, url)), dns_address, services.services_role, user)?;
         let guarded = |port| {
             let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
             master.protect(&node);

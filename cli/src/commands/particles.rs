@@ -88,11 +88,13 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
         }
     };
     let masters = flags.framework.masters()?;
+    let tenancy = flags.framework.tenancy.resolve(masters.as_ref())?;
     let options = particles::Options {
         input,
         tasks: flags.tasks.into(),
         strict: flags.strict,
-        executor: executor_command("particles-executor", masters.as_ref())?,
+        executor: executor_command("particles-executor", masters.as_ref())?.with_user(tenancy.user),
+        role: Some(tenancy.role),
         account: http::account().cloned(),
     };
     let summary = run_framework(masters, true, |node, masters, cancel| {

@@ -42,11 +42,13 @@ pub(crate) fn run(flags: PiFlags) -> anyhow::Result<ExitCode> {
     logging::start(&flags.framework.logging_level, false);
     crate::output::reserve_stdout_for(flags.plot.as_deref());
     let masters = flags.framework.masters()?;
+    let tenancy = flags.framework.tenancy.resolve(masters.as_ref())?;
     let options = pi::Options {
         tasks: flags.tasks.into(),
         points_per_task: flags.points,
         seed: flags.seed,
-        executor: executor_command("pi-executor", masters.as_ref())?,
+        executor: executor_command("pi-executor", masters.as_ref())?.with_user(tenancy.user),
+        role: Some(tenancy.role),
         account: http::account().cloned(),
     };
     let summary = run_framework(masters, true, |node, masters, cancel| {

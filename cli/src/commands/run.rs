@@ -11,6 +11,7 @@ use crate::commands::apps::follow::StartedChange;
 use crate::commands::apps::plan::Plan;
 use crate::commands::apps::{DeploymentFlags, id};
 use crate::error::CommandError;
+use crate::tenancy;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -22,7 +23,8 @@ use crate::error::CommandError;
 Waits until all instances are running. An instance is replaced if it or its agent fails. `mesos apps` shows and changes apps, and
 `mesos execute` runs a command once. Exits with 6 if the app already exists, and with 7 if it takes longer than --timeout.")]
 pub(crate) struct RunFlags {
-    /// App name. A name such as /shop/web places the app in the group /shop.
+    /// App name. A name such as /shop/web places the app in the group /shop. If you are a member of one team, a name
+    /// without a slash places the app in that team.
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]
@@ -37,6 +39,11 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     if !flags.definition.has_command_or_image() {
         let why = "nothing to run; pass a command after `--`, or --image";
         return Err(CommandError::Usage(why.to_owned()).into());
+    }
+    if !flags.name.contains('/')
+        && let Some(team) = tenancy::only_team(&flags.go.change.client()?)?
+    {
+        app.insert("id".to_owned(), json!(format!("/{team}/{}", flags.name)));
     }
     let wanted = apps_in(app.into()).map_err(|why| CommandError::Usage(why.to_string()))?;
     let plan = Plan::new(&Default::default(), wanted, &Default::default());

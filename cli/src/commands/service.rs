@@ -23,11 +23,12 @@ use mesos_services::host::{HaMode, Journal, LeadershipEvent, Options};
 use super::{SHUTDOWN_TIMEOUT, interrupted, start_node};
 use crate::advertise::{default_ip, is_localhost};
 use crate::client::ClusterFlags;
+use crate::error::CommandError;
 use crate::flags::LogFlags;
 use crate::http;
 use crate::keys::Keys;
 use crate::output::outln;
-use crate::schedulers::{JobPorts, name_server, role, serve_versions, termination};
+use crate::schedulers::{JobPorts, default_user, name_server, role, serve_versions, termination};
 
 /// How long to wait for the masters to learn that a standby scheduler can take over.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,6 +52,10 @@ pub(crate) struct ServiceFlags {
     /// Default role for apps, like Marathon's --mesos_role. Defaults to `*`.
     #[arg(long = "services_role", alias = "mesos_role", value_name = "ROLE", value_parser = role)]
     services_role: Option<String>,
+    /// Unix user of new apps and jobs that name none and are in no team. Defaults to `nobody` with --keys, and otherwise
+    /// to the user of this daemon.
+    #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    services_user: Option<String>,
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
@@ -110,6 +115,14 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         },
     };
     let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
+    // This daemon has no copy of the directory, so it would lend its own permissions to all of its clients.
+    if crate::tenancy::is_signed_in()
+        || flags.cluster.keys.as_ref().is_some_and(|dir| dir.join("node.crt").exists())
+    {
+        let why = "`mesos service` cannot enforce teams; in a cluster that `mesos init` created, the masters run the schedulers (--services)";
+        return Err(CommandError::Usage(why.to_owned()).into());
+    }
+    let user = default_user(flags.services_user.clone(), keys.is_some());
     let gate = flags.gate(keys.as_ref())?;
     // The client certificate names no host, so clients could not verify it.
     let tls = keys.as_ref().map(Keys::of_master).transpose()?.or_else(|| http::tls().cloned());
@@ -154,14 +167,16 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let names = flags.dns_port.map(|port| name_server(SocketAddr::new(ip, port))).transpose()?;
     let (of_services, of_jobs) = (tell.clone(), tell.clone());
     let hears = Box::new(move |told| _ = of_services.send(Some(told)));
-    let services =
-        node.spawn(services::ID, services::Host::new(options(hears), names).with_role(flags.services_role))?;
+    let services = node.spawn(
+        services::ID,
+        services::Host::new(options(hears), names).with_role(flags.services_role).with_user(user.clone()),
+    )?;
     let hears = Box::new(move |told| {
         if matches!(told, LeadershipEvent::Failed(_)) {
             let _ = of_jobs.send(Some(told));
         }
     });
-    let jobs = node.spawn(jobs::ID, jobs::Host::new(options(hears), ()))?;
+    let jobs = node.spawn(jobs::ID, jobs::Host::new(options(hears), ()).with_user(user))?;
     termination(&node).settled(move |why| _ = tell.send(why.ok().map(LeadershipEvent::Failed)));
     serve_versions(&jobs, &node)?;
     let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;

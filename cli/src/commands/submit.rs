@@ -21,6 +21,7 @@ use crate::error::CommandError;
 use crate::framework::run_framework;
 use crate::output::{counted, number, outln, span};
 use crate::progress::StderrProgress;
+use crate::tenancy::TenancyFlags;
 use crate::{flags, http, logging};
 
 /// How often --after polls the other array.
@@ -62,9 +63,8 @@ pub(crate) struct SubmitFlags {
     /// Working directory on each agent, which need not be shared. Files written there stay on the agent.
     #[arg(long = "chdir", value_name = "DIR", value_parser = absolute)]
     chdir: Option<String>,
-    /// Role to allocate the resources to.
-    #[arg(long = "role", default_value = "*")]
-    role: String,
+    #[command(flatten)]
+    tenancy: TenancyFlags,
     /// Minimum level logged to stderr.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
     logging_level: String,
@@ -95,6 +95,9 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         eprintln!("{} of {} had succeeded before", number(before as f64), array_tasks(n));
     }
     let masters = flags.cluster.masters()?;
+    let tenancy = flags.tenancy.resolve(Some(&masters))?;
+    // Agents that share this directory also know its owner, and `nobody` could not write to it.
+    let user = if flags.chdir.is_none() { flags.tenancy.user } else { tenancy.user };
     let options = arrays::Options {
         name,
         label: label(&directory)?,
@@ -107,8 +110,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         n_agents: None,
         resources: flags.resources,
         at_once_max: flags.at_once.map(|n| n as usize),
-        role: flags.role,
-        executor: ExecutorCommand::this_program("submit-executor")?.or_in_path("mesos"),
+        role: tenancy.role,
+        executor: ExecutorCommand::this_program("submit-executor")?.or_in_path("mesos").with_user(user),
         account: http::account().cloned(),
     };
     let mut started = Instant::now();

@@ -46,6 +46,13 @@ impl ExecutorCommand {
         self
     }
 
+    /// Sets the Unix user that runs the executor. `None` is the framework's user.
+    #[must_use]
+    pub fn with_user(mut self, user: Option<String>) -> ExecutorCommand {
+        self.info.user = user;
+        self
+    }
+
     /// Returns the command for an `ExecutorInfo`.
     pub fn to_command_info(&self) -> CommandInfo {
         self.info.clone()

@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 tasks: 8,
                 strict: false,
                 executor,
+                role: None,
                 account: None,
             };
             let node = mesos_driver::bind_node_for(&masters)?;

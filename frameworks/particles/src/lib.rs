@@ -42,6 +42,8 @@ pub struct Options {
     pub strict: bool,
     /// The program that runs [`executor`].
     pub executor: ExecutorCommand,
+    /// The role to which resources are allocated. `None` is `*`.
+    pub role: Option<String>,
     /// The credential for authenticating with the master.
     pub account: Option<Account>,
 }
@@ -131,7 +133,7 @@ pub fn run(
     cancel: &Cancel,
 ) -> Result<Summary, ParticlesError> {
     let started = node.clock().now();
-    let Options { input: path, tasks, strict, executor, account } = options;
+    let Options { input: path, tasks, strict, executor, role, account } = options;
     let input = match input::Input::new(&path) {
         Ok(input) if input.length > 0 => input,
         Ok(_) => return Err(ParticlesError::Empty { path }),
@@ -142,9 +144,11 @@ pub fn run(
     let (promise, result) = Promise::new();
     let driver_options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let scheduler = scheduler::ParticlesScheduler::new(input, tasks, executor, Box::new(progress), promise);
+    #[allow(deprecated, reason = "frameworks without MULTI_ROLE use `role`")]
     let framework = FrameworkInfo {
         user: mesos_driver::user(),
         name: "particles".to_owned(),
+        role,
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         ..Default::default()
     };

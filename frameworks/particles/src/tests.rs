@@ -23,7 +23,14 @@ fn file_of(lines: &[u8]) -> tempfile::NamedTempFile {
 }
 
 fn options(input: &Path, tasks: u64) -> Options {
-    Options { input: input.to_owned(), tasks, strict: false, executor: no_program(), account: None }
+    Options {
+        input: input.to_owned(),
+        tasks,
+        strict: false,
+        executor: no_program(),
+        role: None,
+        account: None,
+    }
 }
 
 fn run_with(options: Options, faults: Faults) -> Result<Summary, ParticlesError> {

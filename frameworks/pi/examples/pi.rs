@@ -10,8 +10,14 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         [masters] => {
             let masters = masters.parse()?;
             let executor = ExecutorCommand::ship("--executor", &masters)?;
-            let options =
-                mesos_pi::Options { tasks: 20, points_per_task: 2_000_000, seed: 1, executor, account: None };
+            let options = mesos_pi::Options {
+                tasks: 20,
+                points_per_task: 2_000_000,
+                seed: 1,
+                executor,
+                role: None,
+                account: None,
+            };
             let node = mesos_driver::bind_node_for(&masters)?;
             println!("{}", mesos_pi::run(&node, masters, options, (), &Cancel::new())?);
             node.shutdown().wait(Duration::from_secs(5))?;

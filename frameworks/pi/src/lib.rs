@@ -37,6 +37,8 @@ pub struct Options {
     pub seed: u64,
     /// The program that runs [`executor`].
     pub executor: ExecutorCommand,
+    /// The role to which resources are allocated. `None` is `*`.
+    pub role: Option<String>,
     /// The credential for authenticating with the master.
     pub account: Option<Account>,
 }
@@ -104,10 +106,13 @@ pub fn run(
 
     let (promise, result) = Promise::new();
     let driver_options = SchedulerOptions { account: options.account.clone(), ..SchedulerOptions::default() };
+    let role = options.role.clone();
     let scheduler = scheduler::PiScheduler::new(options, Box::new(progress), promise);
+    #[allow(deprecated, reason = "frameworks without MULTI_ROLE use `role`")]
     let framework = FrameworkInfo {
         user: mesos_driver::user(),
         name: "pi".to_owned(),
+        role,
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         ..Default::default()
     };

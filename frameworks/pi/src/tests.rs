@@ -15,7 +15,7 @@ use super::kernel::count_inside;
 use super::*;
 
 fn options(tasks: u64, points_per_task: u64) -> Options {
-    Options { tasks, points_per_task, seed: 7, executor: no_program(), account: None }
+    Options { tasks, points_per_task, seed: 7, executor: no_program(), role: None, account: None }
 }
 
 fn run_with(n_agents: usize, options: Options, faults: Faults) -> (Result<Summary, PiError>, usize) {

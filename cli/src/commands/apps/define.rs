@@ -40,6 +40,9 @@ pub(crate) struct DefinitionFlags {
     /// Set an environment variable. Repeatable.
     #[arg(long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     env: Vec<(String, String)>,
+    /// Unix user to run as. In a team, defaults to the team's user.
+    #[arg(long = "user")]
+    user: Option<String>,
     /// Set a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -104,6 +107,7 @@ impl DefinitionFlags {
                 app.insert("args".to_owned(), words.into());
             }
         }
+        app.extend(self.user.as_deref().map(|user| ("user".to_owned(), Value::from(user))));
         let amounts = [("cpus", self.cpus), ("mem", self.mem), ("disk", self.disk)];
         let counts = [("instances", self.instances), ("gpus", self.gpus)];
         let counts = counts.map(|(name, count)| (name, count.map(Value::from)));

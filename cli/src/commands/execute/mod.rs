@@ -19,6 +19,7 @@ use crate::client::{Client, ClusterFlags};
 use crate::commands::why::{short_text, why};
 use crate::error::CommandError;
 use crate::framework::run_framework;
+use crate::tenancy::TenancyFlags;
 use crate::{flags, http, logging};
 
 /// How long a task may be pending before the reason is shown.
@@ -61,9 +62,8 @@ pub(crate) struct ExecuteFlags {
     /// Resources for the task.
     #[arg(long = "resources", default_value = "cpus:1;mem:128")]
     resources: String,
-    /// Role to allocate the resources to.
-    #[arg(long = "role", default_value = "*")]
-    role: String,
+    #[command(flatten)]
+    tenancy: TenancyFlags,
     /// Number of tasks to run. They are named NAME.1, NAME.2 and so on.
     #[arg(long = "instances", value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     instances: u32,
@@ -100,8 +100,15 @@ pub(crate) struct ExecuteFlags {
 
 pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
     logging::start(&flags.logging_level, false);
-    let tasks = task::of(&flags)?;
+    let mut tasks = task::of(&flags)?;
     let masters = flags.cluster.masters()?;
+    let tenancy = flags.tenancy.resolve(Some(&masters))?;
+    for task in &mut tasks {
+        let of_executor = task.executor.as_mut().and_then(|executor| executor.command.as_mut());
+        for command in task.command.iter_mut().chain(of_executor).filter(|it| it.user.is_none()) {
+            command.user.clone_from(&tenancy.user);
+        }
+    }
     let (launched, starts) = channel();
     let (asked, needed) = (masters.clone(), task::needed(&tasks, flags.task_group.is_some()));
     std::thread::Builder::new()
@@ -131,7 +138,7 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
         tasks,
         is_group: flags.task_group.is_some(),
         kill_after: flags.kill_after,
-        role: flags.role,
+        role: tenancy.role,
         account: http::account().cloned(),
     };
     let ended = run_framework(Some(masters), false, |node, masters, cancel| {

@@ -79,6 +79,7 @@ fn compute(masters: &Masters, events: &Sender<Event>, cancel: &Cancel) {
             points_per_task: POINTS_PER_TASK,
             seed: 1,
             executor: ExecutorCommand::this_program("pi-executor")?,
+            role: None,
             account: None,
         };
         let result = pi::run(&node, masters.clone(), options, (), cancel);
