@@ -168,7 +168,7 @@ pub struct Flags {
     #[arg(long, value_name = "NAME")]
     pub seccomp_profile_name: Option<String>,
     /// Directory of secrets, which tasks reference as `NAME` or `NAME/KEY`. Every framework can read all of
-    /// them.
+    /// them. A cluster from `mesos init` uses `mesos secrets` instead.
     #[arg(long, value_name = "DIR")]
     pub secret_dir: Option<PathBuf>,
     /// With network/ports: kill containers that listen on ports not allocated to them.

@@ -373,6 +373,10 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         controller: resources::oversubscription::controller(controller).map_err(invalid("qos_controller"))?,
         ..Oversubscription::default()
     };
+    if flags.secret_dir.is_some() && flags.security.http.managed.is_some() {
+        let reason = "every team could read these files; store them with `mesos secrets set`".to_owned();
+        return Err(StartError::Flag { flag: "secret_dir", reason });
+    }
     let security = flags.security.read()?;
     let masters: Masters = flags.master.parse()?;
     let resources = resources::of_agent(flags.resources.as_deref(), &flags.default_role, host.machine)?;

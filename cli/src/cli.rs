@@ -32,6 +32,7 @@ use crate::commands::quota::QuotaFlags;
 use crate::commands::reservations::ReservationsFlags;
 use crate::commands::roles::RolesFlags;
 use crate::commands::run::RunFlags;
+use crate::commands::secrets::SecretsFlags;
 use crate::commands::service::ServiceFlags;
 use crate::commands::simulate::SimulateFlags;
 use crate::commands::status::StatusFlags;
@@ -88,6 +89,8 @@ pub(crate) enum Command {
     SubmitExecutor,
     /// List, add, run and stop batch and cron jobs.
     Jobs(Box<JobsFlags>),
+    /// List, set and remove the secrets of teams.
+    Secrets(Box<SecretsFlags>),
     /// List, add and remove masters.
     Masters(Box<MastersFlags>),
     /// Show cluster health and problems.
@@ -185,7 +188,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         ],
     ),
     ("Tasks", &["execute", "submit", "logs", "exec", "attach", "files", "cp"]),
-    ("Services", &["run", "apps", "deploy", "jobs"]),
+    ("Services", &["run", "apps", "deploy", "jobs", "secrets"]),
     ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
     ("Set up", &["master", "agent", "service", "local", "keys"]),
     ("Demos", &["pi", "particles", "simulate"]),

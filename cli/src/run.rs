@@ -140,6 +140,7 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Teams(flags) => commands::teams::run(*flags),
         Command::Quota(flags) => commands::quota::run(flags),
         Command::Reservations(flags) => commands::reservations::run(flags),
+        Command::Secrets(flags) => commands::secrets::run(*flags),
         Command::Volumes(flags) => commands::volumes::run(flags),
         Command::Maintenance(flags) => commands::maintenance::run(flags),
         Command::Api(flags) => commands::api::run(flags),

@@ -383,6 +383,7 @@ impl Flags {
             agent_removal_limit,
             weights,
             acls: None,
+            managed: self.security.http.managed.clone(),
             hooks: self.hooks.clone(),
             authenticate_agents: self.security.authenticate_agents,
             node_certificates: self.security.http.managed.is_some(),

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
-use mesos_api::secrets::HideSecrets;
+use mesos_api::secrets::{HideSecrets, unresolved};
 use mesos_api::shipping;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::task_status::Reason;
@@ -236,13 +236,16 @@ impl Workload {
             checkpoint,
             &sandbox,
         );
+        // Only the container gets the values of the cluster's secrets. The executor's record is checkpointed, and
+        // is sent to the next leader.
+        let stored = unresolved(info.clone());
         let forked_pid = checkpoint.then(|| layout.forked_pid(path, &container_id));
         let directories = vec![layout.executor(path), layout.executor_meta(path)];
         if checkpoint {
             let meta = layout.executor_meta(path);
             let generated = if for_command_task { "1" } else { "0" };
             writes.extend([
-                Write::message(meta.join("executor.info"), info),
+                Write::message(meta.join("executor.info"), &stored),
                 Write::text(meta.join("executor_generated_for_command_task"), generated),
                 Write::Link {
                     path: meta.join("runs").join("latest"),
@@ -259,7 +262,7 @@ impl Workload {
         framework.executors.insert(
             info.executor_id.clone(),
             Executor {
-                info: info.clone(),
+                info: stored,
                 framework_id: framework_id.clone(),
                 container_id: container_id.clone(),
                 sandbox: sandbox.clone(),

@@ -43,6 +43,7 @@ const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
     (Some("frameworks"), STOPS, "use `mesos frameworks teardown FRAMEWORK`"),
     (Some("jobs"), REMOVES, "use `mesos jobs remove NAME`"),
     (Some("jobs"), STOPS, "use `mesos jobs stop NAME`"),
+    (Some("secrets"), &["get", "inspect", "show"], "only tasks receive the value of a secret"),
     (Some("volumes"), REMOVES, "use `mesos volumes destroy AGENT VOLUME`"),
     (None, &["log", "logs"], "use `mesos logs`"),
 ];
@@ -58,6 +59,7 @@ const LISTS: &[&str] = &[
     "offers",
     "reservations",
     "roles",
+    "secrets",
     "tasks",
     "volumes",
 ];

@@ -17,6 +17,7 @@ use crate::args::without_list;
 use crate::change::{ChangeFlags, counted, resources};
 use crate::client::{Client, ClusterFlags, percent_encode};
 use crate::commands::scheduler_error::SchedulerError;
+use crate::commands::secrets::SecretReferenceFlags;
 use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::{List, OutputFlags, amount, column, find_scheduler, print_filtered};
@@ -105,6 +106,8 @@ struct AddFlags {
     /// Resources for each run.
     #[arg(long = "resources", default_value = "cpus:0.1;mem:64")]
     resources: String,
+    #[command(flatten)]
+    secrets: SecretReferenceFlags,
     #[command(flatten)]
     change: ChangeFlags,
 }
@@ -266,6 +269,9 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
         for name in ["description", "labels"].into_iter().filter(|name| !old[name].is_null()) {
             job[name] = old[name].clone();
         }
+    }
+    if let Some(run) = job["run"].as_object_mut() {
+        flags.secrets.apply_to_job(run)?;
     }
     let plan = if is_known {
         "its command, resources, schedule and dependencies are replaced"

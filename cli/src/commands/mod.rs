@@ -32,6 +32,7 @@ pub(crate) mod reservations;
 pub(crate) mod roles;
 pub(crate) mod run;
 mod scheduler_error;
+pub(crate) mod secrets;
 pub(crate) mod service;
 pub(crate) mod simulate;
 pub(crate) mod status;

@@ -44,6 +44,8 @@ mod managed;
 pub mod peers;
 mod permissions;
 #[cfg(feature = "server")]
+mod secret_cipher;
+#[cfg(feature = "server")]
 pub mod session;
 mod throttle;
 pub mod token;

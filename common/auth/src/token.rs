@@ -87,6 +87,11 @@ impl Key {
         Key(bytes.into().into())
     }
 
+    /// Returns the raw key.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// Generates a random key.
     pub fn random() -> Key {
         let parts: [Uuid; 2] = std::array::from_fn(|_| Uuid::new_v4());

@@ -7,6 +7,7 @@ use std::sync::LazyLock;
 
 use libprocess::quoted;
 use mesos_auth::admission::{Refusal, admit_to_team};
+use mesos_auth::directory::secrets::{SecretError, SecretName};
 use mesos_auth::directory::teams::Level;
 use mesos_auth::{Action, Permissions};
 
@@ -29,9 +30,19 @@ pub enum Denied {
     User(String),
     #[error(transparent)]
     Admission(#[from] Refusal),
+    #[error(transparent)]
+    Secret(#[from] SecretError),
 }
 
 impl Denied {
+    /// Returns the HTTP status. A misspelled secret makes a definition invalid, not unauthorized.
+    pub fn status(&self) -> u16 {
+        match self {
+            Denied::Secret(SecretError::InvalidName(_) | SecretError::NotFound(_)) => 422,
+            _ => 403,
+        }
+    }
+
     /// Returns the refusal of a change outside the client's teams, or `None` if the cluster has no directory. It does not
     /// name the workload, which may be hidden. `prefix` maps a team to the start of its IDs.
     pub fn outside_teams(permissions: &Permissions, prefix: fn(&str) -> String) -> Option<Denied> {
@@ -120,9 +131,16 @@ pub fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied>
 ///
 /// # Errors
 ///
-/// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin.
+/// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin. `Secret` if the
+/// definition refers to a secret that its team does not have.
 pub fn admit(permissions: &Permissions, service: &Service) -> Result<(), Denied> {
     let Some(directory) = permissions.directory() else { return Ok(()) };
+    for secret in service.secrets().values() {
+        let name = SecretName::for_role(&secret.source, service.role().unwrap_or("*"))?;
+        if !directory.secrets.contains_key(name.as_str()) {
+            return Err(SecretError::NotFound(name).into());
+        }
+    }
     let Some((name, team)) = service.role().and_then(|role| directory.team_of_role(role)) else {
         return Ok(());
     };

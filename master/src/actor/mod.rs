@@ -195,6 +195,12 @@ impl Process for Master {
         let store =
             RouteOptions { max_body: crate::http::STORE_BODY_MAX, ..store.realm(Realm::Of("scheduler")) };
         ctx.route_with("/store", store, Self::store);
+        let secrets = RouteOptions {
+            methods: vec![Method::GET, Method::POST, Method::DELETE],
+            max_body: 2 * mesos_auth::directory::secrets::VALUE_MAX,
+            ..help("The names of secrets; POST /secrets/TEAM/NAME sets one, DELETE removes it.")
+        };
+        ctx.route_with("/secrets", secrets.realm(Realm::ReadWrite), Self::secrets);
         ctx.route_with("/state", shown("The full cluster state."), Self::state);
         ctx.route_with(
             "/state-summary",

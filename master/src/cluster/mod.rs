@@ -24,6 +24,7 @@ mod quota;
 mod recovery;
 mod registry_results;
 mod reservations;
+mod secrets;
 mod tables;
 mod task_users;
 pub(crate) mod tasks;
@@ -59,6 +60,8 @@ use crate::cluster::tables::Table;
 pub(crate) struct ClusterConfig {
     /// The ACLs. `None` authorizes everything.
     pub acls: Option<Arc<mesos_auth::Acls>>,
+    /// The key and the directory with which secrets are resolved. `None` if the cluster is not managed.
+    pub managed: Option<mesos_auth::Managed>,
     pub hooks: Hooks,
     pub has_audit_log: bool,
     /// Whether agents must authenticate.

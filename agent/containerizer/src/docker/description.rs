@@ -152,7 +152,7 @@ impl AgentConfig {
             return Err(DescribeError::Gpus);
         }
         let mut variables = wanted.command.environment.iter().flat_map(|it| &it.variables);
-        let is_reference = variables.find(|it| it.secret.as_ref().is_some_and(|it| it.reference.is_some()));
+        let is_reference = variables.find(|it| it.secret.as_ref().is_some_and(|it| it.value.is_none()));
         if let Some(variable) = is_reference {
             return Err(DescribeError::SecretReference(variable.name.clone()));
         }

@@ -1,5 +1,5 @@
 //! `environment_secret` and `volume/secret`: expose secrets as environment variables and as files. A secret
-//! either carries its value or references a file in `--secret_dir`.
+//! either carries its value, from its framework or from the master, or references a file in `--secret_dir`.
 
 use std::error::Error;
 use std::io;
@@ -21,7 +21,7 @@ pub struct Secrets(pub Option<PathBuf>);
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SecretError {
     #[error("it must have either a value or a reference")]
-    Ambiguous,
+    Empty,
     #[error("it is a reference, and this agent has no --secret_dir: send its value")]
     NoSecretDirectory,
     #[error(transparent)]
@@ -34,7 +34,7 @@ impl Secrets {
     /// Returns the value of a secret. Blocks.
     pub(crate) fn resolve(&self, secret: &Secret) -> Result<Vec<u8>, SecretError> {
         match (&secret.value, &secret.reference) {
-            (Some(value), None) => Ok(value.data.clone()),
+            (Some(value), _) => Ok(value.data.clone()),
             (None, Some(reference)) => {
                 let directory = self.0.as_deref().ok_or(SecretError::NoSecretDirectory)?;
                 // A name may be a path, as in Marathon's secrets.
@@ -42,7 +42,7 @@ impl Secrets {
                 let names: Vec<&str> = names.flat_map(|name| name.split('/')).collect();
                 Ok(operator_files::read(directory, &names)?)
             }
-            _ => Err(SecretError::Ambiguous),
+            (None, None) => Err(SecretError::Empty),
         }
     }
 }

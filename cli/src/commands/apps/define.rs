@@ -3,6 +3,7 @@
 use clap::{ArgAction, Args};
 use serde_json::{Map, Value, json};
 
+use crate::commands::secrets::SecretReferenceFlags;
 use crate::error::CommandError;
 
 #[derive(Args, Debug, Clone)]
@@ -43,6 +44,8 @@ pub(crate) struct DefinitionFlags {
     /// Unix user to run as. In a team, defaults to the team's user.
     #[arg(long = "user")]
     user: Option<String>,
+    #[command(flatten)]
+    secrets: SecretReferenceFlags,
     /// Set a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -138,7 +141,7 @@ impl DefinitionFlags {
             });
             app.insert("healthChecks".to_owned(), json!([check]));
         }
-        Ok(())
+        self.secrets.apply_to_app(app)
     }
 
     fn connect(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
@@ -186,11 +189,14 @@ impl DefinitionFlags {
 }
 
 /// Returns the object in field `name`, creating it if it is missing.
-fn object<'a>(of: &'a mut Map<String, Value>, name: &str) -> anyhow::Result<&'a mut Map<String, Value>> {
+pub(crate) fn object<'a>(
+    of: &'a mut Map<String, Value>,
+    name: &str,
+) -> anyhow::Result<&'a mut Map<String, Value>> {
     let field = of.entry(name).or_insert_with(|| json!({}));
     field
         .as_object_mut()
-        .ok_or_else(|| CommandError::Usage(format!("`{name}` in the app definition is not an object")).into())
+        .ok_or_else(|| CommandError::Usage(format!("`{name}` in the definition is not an object")).into())
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use mesos_detector::Masters;
 use show::EventPrinter;
 
 use crate::client::{Client, ClusterFlags};
+use crate::commands::secrets::SecretReferenceFlags;
 use crate::commands::why::{short_text, why};
 use crate::error::CommandError;
 use crate::framework::run_framework;
@@ -56,6 +57,8 @@ pub(crate) struct ExecuteFlags {
     /// Environment variables as a JSON object of strings: {"KEY":"value"}.
     #[arg(long = "env", value_name = "JSON")]
     env: Option<String>,
+    #[command(flatten)]
+    secrets: SecretReferenceFlags,
     /// URL to download into the task's sandbox. Archives are extracted. Repeatable.
     #[arg(long = "uri", value_name = "URL", action = ArgAction::Append)]
     uris: Vec<String>,

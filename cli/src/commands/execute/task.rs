@@ -99,7 +99,7 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
         shell: Some(flags.shell),
         value: Some(command),
         arguments,
-        environment: Some(Environment { variables: variables.collect() }),
+        environment: Some(Environment { variables: variables.chain(flags.secrets.variables()).collect() }),
         uris: flags.uris.iter().map(|uri| Uri { value: uri.clone(), ..Default::default() }).collect(),
         ..Default::default()
     };
@@ -122,7 +122,7 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
 fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError> {
     let volumes: Vec<Vec<Volume>> =
         flags.volumes.iter().map(|text| volumes(text)).collect::<Result<_, _>>()?;
-    let volumes = volumes.concat();
+    let volumes: Vec<_> = volumes.into_iter().flatten().chain(flags.secrets.volumes()).collect();
     if let Some(image) = flags.image.clone().filter(|_| flags.containerizer == "docker") {
         return Ok(Some(ContainerInfo {
             r#type: container_info::Type::Docker as i32,

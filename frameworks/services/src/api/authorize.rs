@@ -14,7 +14,7 @@ use crate::endpoints::dns_label;
 
 impl From<Denied> for ApiError {
     fn from(denied: Denied) -> ApiError {
-        ApiError::new(403, denied.to_string())
+        ApiError::new(denied.status(), denied.to_string())
     }
 }
 

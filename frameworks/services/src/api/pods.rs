@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use libprocess::http::{Method, Response, StatusCode};
 use serde_json::Value;
 
-use super::{ApiError, ApiResult, Call, id_in, ok, pod_status, response};
-use crate::core::{ManagedService, StartedDeployment, Timestamp};
+use super::{ApiError, ApiResult, Call, deployed, id_in, ok, pod_status, response};
+use crate::core::{ManagedService, Request, StartedDeployment, Timestamp};
 use crate::definition;
 use crate::definition::{Invalid, PathId, Pod, Service};
 
@@ -45,6 +45,7 @@ impl Call<'_, '_> {
                 let (managed, pod) = self.pod(&id)?;
                 ok(&pod_status::of(managed, pod, self.marathon.is_held()))
             }
+            (["restart"], Method::POST) => self.restart_pod(&id),
             (["versions"], Method::GET) => ok(&self.pod(&id)?.0.versions.keys().rev().collect::<Vec<_>>()),
             (["versions", version], Method::GET) => {
                 let versions = &self.pod(&id)?.0.versions;
@@ -107,6 +108,17 @@ impl Call<'_, '_> {
         let started = self.update_services([(id.clone(), Some(Service::Pod(Box::new(pod))))].into())?;
         self.marathon.publish_when_stored(event, self.marathon.services.audience(id));
         self.changed_pod(id, &started, StatusCode::OK)
+    }
+
+    /// Replaces the instances with a rolling restart. Marathon offers this only for apps.
+    fn restart_pod(&mut self, id: &PathId) -> ApiResult {
+        self.check_change(id)?;
+        let (managed, _) = self.pod(id)?;
+        if managed.is_being_deleted {
+            return Err(no_pod(id.as_str()));
+        }
+        let services = [(id.clone(), Some(Service::clone(managed.service())))].into();
+        deployed(&self.update(Request { services, restarts: true, ..Request::default() })?)
     }
 
     /// Builds the response to a change, which contains the new definition.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::container::Persistent;
-use super::parts::{Constraint, ExecutorResources, Network, Port, UpgradeStrategy};
+use super::parts::{Constraint, ExecutorResources, Network, Port, Secrets, UpgradeStrategy};
 use super::{App, Pod, Unreachable, VersionInfo};
 
 /// The name of an app's only task.
@@ -64,6 +64,13 @@ impl Service {
         match self {
             Service::Pod(pod) => Some(pod),
             Service::App(_) => None,
+        }
+    }
+
+    pub(crate) fn secrets(&self) -> &Secrets {
+        match self {
+            Service::App(app) => &app.secrets,
+            Service::Pod(pod) => &pod.secrets,
         }
     }
 

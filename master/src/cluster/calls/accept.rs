@@ -4,6 +4,7 @@
 use libprocess::quoted;
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
 use mesos_api::resources::{Resources, downgrade_all, upgrade_all};
+use mesos_api::secrets::{of_executor, of_task};
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::resource::AllocationInfo;
 use mesos_api::v1::scheduler::call::Accept;
@@ -18,6 +19,7 @@ use crate::cluster::agents::Agent;
 use crate::cluster::authorization::AuthorizationError;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, FrameworkMetric};
 use crate::cluster::reservations::{AcceptedResources, OperationError};
+use crate::cluster::secrets::{ResolveError, SecretResolver};
 use crate::cluster::tasks::TaskRecord;
 use crate::cluster::validation::health::infer_health_check_type;
 use crate::cluster::validation::task::{LaunchTarget, TaskError};
@@ -34,6 +36,8 @@ enum LaunchError {
     Unauthorized(#[from] AuthorizationError),
     #[error(transparent)]
     Invalid(#[from] TaskError),
+    #[error(transparent)]
+    Secret(#[from] ResolveError),
 }
 
 /// The framework or the agent of an operation is not registered.
@@ -84,11 +88,16 @@ impl Cluster {
         self.count_of(framework_id, "offers/accepted", offers.len());
         let role = offers[0].role.clone();
         let offered = remaining.clone();
-        let mut accepted = AcceptedResources { all: remaining.clone(), remaining, resized: Resources::new() };
+        let mut accepted = AcceptedResources {
+            all: remaining.clone(),
+            remaining,
+            resized: Resources::new(),
+            secrets: SecretResolver::default(),
+        };
         for operation in operations {
             self.apply_operation(framework_id, &agent_id, &role, operation, &mut accepted);
         }
-        let AcceptedResources { all, remaining, resized } = accepted;
+        let AcceptedResources { all, remaining, resized, .. } = accepted;
         let used = all - &remaining - &resized;
         // Set the filter before recovering anything else. Otherwise the allocator could reoffer the same
         // resources.
@@ -138,7 +147,6 @@ impl Cluster {
         let launch = operation.launch.iter().flat_map(|it| &it.task_infos);
         let group = operation.launch_group.iter().flat_map(|it| &it.task_group.tasks);
         self.share(framework_id, agent_id, role, launch.chain(group), accepted);
-        let remaining = &mut accepted.remaining;
         match (kind, operation.launch, operation.launch_group) {
             (kind @ Type::Launch, Some(mut launch), _) => {
                 self.count_operation(framework_id, kind);
@@ -151,7 +159,7 @@ impl Cluster {
                         let allowed = self.authorize(framework_id, role, &task, task.executor.as_ref());
                         allowed
                             .map_err(LaunchError::from)
-                            .and_then(|()| self.launch(framework_id, agent_id, role, &mut task, remaining))
+                            .and_then(|()| self.launch(framework_id, agent_id, role, &mut task, accepted))
                     };
                     self.audit_launch(framework_id, &task, &result);
                     if let Err(error) = result {
@@ -191,7 +199,7 @@ impl Cluster {
                             role,
                             &mut executor,
                             &mut group.tasks,
-                            remaining,
+                            accepted,
                         )
                     })
                 };
@@ -284,7 +292,7 @@ impl Cluster {
         agent_id: &AgentId,
         role: &str,
         task: &mut TaskInfo,
-        remaining: &mut Resources,
+        AcceptedResources { remaining, secrets, .. }: &mut AcceptedResources,
     ) -> Result<(), LaunchError> {
         prepare(task, role)?;
         if let Some(executor) = &mut task.executor {
@@ -302,6 +310,11 @@ impl Cluster {
         };
         let mut for_agent = task.clone();
         adapt(&mut for_agent, agent);
+        let managed = self.config.managed.as_ref();
+        secrets.resolve(managed, role, of_task(&mut for_agent))?;
+        if launch_executor && let Some(executor) = &mut for_agent.executor {
+            secrets.resolve(managed, role, of_executor(executor))?;
+        }
         let message = RunTaskMessage {
             framework_id: Some(framework_id.clone()),
             framework: FrameworkInfo::default(),
@@ -326,7 +339,7 @@ impl Cluster {
         role: &str,
         executor: &mut ExecutorInfo,
         tasks: &mut [TaskInfo],
-        remaining: &mut Resources,
+        AcceptedResources { remaining, secrets, .. }: &mut AcceptedResources,
     ) -> Result<(), LaunchError> {
         validation::limits::group(executor, tasks.len()).map_err(TaskError::from)?;
         prepare_resources(&mut executor.resources, role)?;
@@ -348,6 +361,11 @@ impl Cluster {
             adapt(for_agent, agent);
         }
         adapt_resources(&mut executor_for_agent.resources, agent);
+        let managed = self.config.managed.as_ref();
+        secrets.resolve(managed, role, for_agent.tasks.iter_mut().flat_map(of_task))?;
+        if launch_executor {
+            secrets.resolve(managed, role, of_executor(&mut executor_for_agent))?;
+        }
         let message = RunTaskGroupMessage {
             framework: (*framework.info).clone(),
             executor: executor_for_agent,

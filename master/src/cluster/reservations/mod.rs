@@ -19,6 +19,7 @@ use self::conversion::{Requester, conversion};
 pub(crate) use self::error::OperationError;
 use crate::cluster::calls::{adapt_resources, prepare_resources};
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Effect, OperatorConversion, Timeout};
+use crate::cluster::secrets::SecretResolver;
 use crate::cluster::{Cluster, OperatorError};
 
 /// Duration of the offer filter on resources that were rescinded for an operator's operation.
@@ -38,6 +39,8 @@ pub(crate) struct AcceptedResources {
     pub remaining: Resources,
     /// Resized volumes. Later operations in the same call may not use them.
     pub resized: Resources,
+    /// Limits the total size of the secrets that the call's tasks use.
+    pub secrets: SecretResolver,
 }
 
 impl Cluster {

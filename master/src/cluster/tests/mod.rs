@@ -59,6 +59,7 @@ struct ClusterFixture {
 pub(super) fn cluster_config() -> ClusterConfig {
     ClusterConfig {
         acls: None,
+        managed: None,
         hooks: Default::default(),
         authenticate_agents: false,
         node_certificates: false,

@@ -1,3 +1,4 @@
 //! The endpoints of a managed cluster, which read and change its directory.
 
+mod secrets;
 mod teams;

@@ -10,7 +10,7 @@ use crate::jobs::core::{Job, JobError, JobRecord};
 
 impl From<Denied> for ApiError {
     fn from(denied: Denied) -> ApiError {
-        ApiError::new(403, denied.to_string())
+        ApiError::new(denied.status(), denied.to_string())
     }
 }
 

@@ -1,0 +1,211 @@
+//! `mesos secrets`: lists, sets and removes the secrets of teams.
+
+mod references;
+
+use std::fs::File;
+use std::io::{IsTerminal, Read};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use anyhow::Context;
+use clap::{ArgAction, Args, Subcommand};
+use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecret, VALUE_MAX};
+use serde_json::Value;
+
+pub(crate) use self::references::SecretReferenceFlags;
+use super::apps::api::{is_pod, path_of_pod};
+use super::apps::follow::StartedChange;
+use super::apps::{DeploymentFlags, Services, id, path_of};
+use crate::args::without_list;
+use crate::change::ChangeFlags;
+use crate::client::{Client, ClusterFlags, classify};
+use crate::error::CommandError;
+use crate::http;
+use crate::lists::{List, OutputFlags, column, print_filtered};
+use crate::output::{now, outln, span};
+
+#[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
+#[command(after_help = "Examples:
+  mesos secrets list                         list the secrets of your teams
+  mesos secrets set eng/db                   read the value from stdin
+  mesos secrets set eng/tls --file key.pem --roll
+                                             also restart the apps and pods that use it
+  mesos secrets remove eng/db
+
+Only tasks receive the value of a secret; see --secret_env and --secret_mount in `mesos run --help`.")]
+pub(crate) struct SecretsFlags {
+    #[command(subcommand)]
+    change: Option<SecretsCommand>,
+    /// Only list secrets whose names contain these words.
+    #[arg(value_name = "FILTER")]
+    filter: Vec<String>,
+    #[command(flatten)]
+    form: OutputFlags,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+#[derive(Subcommand, Debug, Clone)]
+enum SecretsCommand {
+    /// Add a secret, or replace its value. Running tasks keep the old value.
+    Set(SetFlags),
+    /// Remove a secret. Running tasks keep its value.
+    Remove {
+        #[arg(value_name = "TEAM/NAME")]
+        name: SecretName,
+        #[command(flatten)]
+        change: ChangeFlags,
+    },
+}
+
+#[derive(Args, Debug, Clone)]
+struct SetFlags {
+    #[arg(value_name = "TEAM/NAME")]
+    name: SecretName,
+    /// File with the exact value. Defaults to stdin, where a single line of text loses its line ending.
+    #[arg(long = "file", value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Replace the instances of the apps and pods that use the secret, with a rolling restart.
+    #[arg(long = "roll", default_value_t = false, action = ArgAction::Set)]
+    roll: bool,
+    #[command(flatten)]
+    deployment: DeploymentFlags,
+}
+
+static SECRETS: List<SecretRow> = List {
+    view: "secrets",
+    name: "name",
+    key: &["name"],
+    name_fields: &["name"],
+    columns: &[
+        column("NAME", |row| row.name.clone()),
+        column("UPDATED", |row| format!("{} ago", span(now() - row.updated_at as f64))),
+        column("BY", |row| row.updated_by.clone()),
+    ],
+};
+
+pub(crate) fn run(flags: SecretsFlags) -> anyhow::Result<ExitCode> {
+    match flags.change {
+        None => {
+            let mut rows: Vec<SecretRow> = flags.cluster.client()?.get_json("/secrets")?;
+            rows.retain(|row| {
+                without_list(&flags.filter).iter().all(|word| row.name.contains(word.as_str()))
+            });
+            print_filtered(&SECRETS, &rows, &flags.filter, &flags.form)?;
+        }
+        Some(SecretsCommand::Set(flags)) => return set(&flags),
+        Some(SecretsCommand::Remove { name, change }) => {
+            let client = change.client()?;
+            // Only a hint: the cluster need not run a service scheduler.
+            let users = Services::locate(&client).and_then(|it| users_of(&name, &it)).unwrap_or_default();
+            let users =
+                if users.is_empty() { "that use it".to_owned() } else { format!("of {}", ids(&users)) };
+            change.confirm(&format!("{name} will be removed, and new tasks {users} will fail"), true)?;
+            send(&client, "DELETE", &name, "")?;
+            outln!("{name}: removed");
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn set(SetFlags { name, file, roll, deployment }: &SetFlags) -> anyhow::Result<ExitCode> {
+    let services = deployment.services()?;
+    let body = serde_json::to_string(&SetSecret::new(&read_value(file.as_deref())?))?;
+    let users = users_of(name, &services);
+    // Without --roll, the users are only a hint.
+    let users = if *roll { users? } else { users.unwrap_or_default() };
+    let plan = match *roll && !users.is_empty() {
+        true => format!("{name} will be set, and {} restarted", ids(&users)),
+        false => format!("{name} will be set"),
+    };
+    deployment.change.confirm(&plan, false)?;
+    send(&services.client, "POST", name, &body)?;
+    outln!("{name}: set");
+    match (*roll, users.is_empty()) {
+        (true, false) => return restart(&users, &services, deployment),
+        (true, true) => outln!("no app or pod uses it"),
+        (false, false) => {
+            outln!("running instances of {} keep the old value; --roll replaces them", ids(&users))
+        }
+        (false, true) => {}
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn send(client: &Client, method: &str, name: &SecretName, body: &str) -> anyhow::Result<String> {
+    http::send(&client.leader()?, method, &format!("/secrets/{name}"), body)?.into_ok_body().map_err(classify)
+}
+
+fn read_value(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
+    let read = |source: &mut dyn Read| {
+        let mut value = Vec::new();
+        // Enough to exceed the limit even without a line ending.
+        source.take(VALUE_MAX as u64 + 3).read_to_end(&mut value).map(|_| value)
+    };
+    let value = match file {
+        Some(path) => File::open(path)
+            .and_then(|mut file| read(&mut file))
+            .with_context(|| format!("could not read `{}`", path.display()))?,
+        None if std::io::stdin().is_terminal() => {
+            return Err(CommandError::Usage("pipe the value to stdin, or pass --file".to_owned()).into());
+        }
+        None => without_line_ending(&read(&mut std::io::stdin())?).to_vec(),
+    };
+    if !(1..=VALUE_MAX).contains(&value.len()) {
+        return Err(CommandError::Usage(SecretError::InvalidSize.to_string()).into());
+    }
+    Ok(value)
+}
+
+/// Strips the line ending that `echo` adds to a password. Multi-line and binary values, such as keys, are kept.
+fn without_line_ending(value: &[u8]) -> &[u8] {
+    let mut lines = std::str::from_utf8(value).unwrap_or_default().lines();
+    match (lines.next(), lines.next()) {
+        (Some(line), None) => line.as_bytes(),
+        _ => value,
+    }
+}
+
+/// Returns the definitions of the apps and pods that refer to a secret.
+fn users_of(name: &SecretName, services: &Services) -> anyhow::Result<Vec<Value>> {
+    let mut all = services.apps()?;
+    all.extend(services.get_json::<Vec<Value>>("/pods")?);
+    all.retain(|definition| {
+        let secrets = definition["secrets"].as_object().into_iter().flat_map(|it| it.values());
+        secrets.filter_map(|it| it["source"].as_str()?.parse::<SecretName>().ok()).any(|it| it == *name)
+    });
+    Ok(all)
+}
+
+fn ids(definitions: &[Value]) -> String {
+    definitions.iter().map(id).collect::<Vec<_>>().join(", ")
+}
+
+/// Restarts as many of `users` as possible, and fails if any of them keeps the old value.
+fn restart(users: &[Value], services: &Services, deployment: &DeploymentFlags) -> anyhow::Result<ExitCode> {
+    let (mut started, mut failures) = (Vec::new(), Vec::new());
+    for user in users {
+        let path =
+            if is_pod(user) { path_of_pod(id(user)) + "::restart" } else { path_of(id(user)) + "/restart" };
+        match services.ask("POST", &deployment.path(&path), None) {
+            Ok(reply) => started.push(StartedChange::of(reply, vec![id(user).to_owned()])?),
+            Err(error) => failures.push(format!("{} was not restarted: {error:#}", id(user))),
+        }
+    }
+    anyhow::ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    deployment.wait(services, started)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_of_text_loses_its_line_ending() {
+        assert_eq!(without_line_ending(b" a \n"), b" a ");
+        assert_eq!(without_line_ending(b"a\r\n"), b"a");
+        assert_eq!(without_line_ending(b"a\nb\n"), b"a\nb\n");
+        assert_eq!(without_line_ending(b"\xff\n"), b"\xff\n");
+    }
+}

@@ -1,0 +1,81 @@
+//! `/secrets`: lists, sets and removes secrets. No request returns a value.
+
+use libprocess::Context;
+use libprocess::http::{Answer, Method, Request, Response, StatusCode};
+use mesos_auth::Managed;
+use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRecord, SetSecret};
+use mesos_auth::directory::teams::Level;
+use serde_json::json;
+
+use crate::actor::Master;
+use crate::actor::directory::EditError;
+
+impl Master {
+    /// `GET /secrets` lists the secrets of the client's teams. `POST /secrets/TEAM/NAME` sets a secret, and
+    /// `DELETE` removes it.
+    pub(crate) fn secrets(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
+            return elsewhere.into();
+        }
+        let Some(managed) = self.setup.security.managed.clone() else {
+            return EditError::NotManaged.response(status).into();
+        };
+        if request.method != Method::GET {
+            let changed = self.change_secret(&managed, &request, ctx);
+            return changed.unwrap_or_else(|error| EditError::Rejected(error).response(status).into());
+        }
+        if !request.rest.is_empty() {
+            let why = "only tasks receive the value of a secret; GET /secrets lists the names";
+            return Response::text(StatusCode::METHOD_NOT_ALLOWED, why)
+                .header("Allow", "POST, DELETE")
+                .into();
+        }
+        let permissions = self.permissions(&request);
+        let rows = ctx.blocking(move || {
+            let rows = managed.directory.get().secret_rows(|team| permissions.has_level(team, Level::Viewer));
+            request.json(json!(rows).to_string())
+        });
+        rows.into()
+    }
+
+    fn change_secret(
+        &mut self,
+        managed: &Managed,
+        request: &Request,
+        ctx: &mut Context<Self>,
+    ) -> Result<Answer, SecretError> {
+        let name: SecretName = request.rest.join("/").parse()?;
+        let permissions = self.permissions(request);
+        if !permissions.has_level(name.team(), Level::Member) {
+            let why = format!("only members of the team `{}` may change its secrets", name.team());
+            return Ok(Response::text(StatusCode::FORBIDDEN, why).into());
+        }
+        let edited = if request.method == Method::DELETE {
+            self.edit_directory(ctx, move |directory| directory.remove_secret(name))
+        } else {
+            let record = SecretRecord {
+                ciphertext: managed.encrypt_secret(&name, SetSecret::parse(&request.body)?)?.into(),
+                updated_at: ctx.wall_time().as_secs_f64() as u64,
+                updated_by: permissions.name().unwrap_or_default().to_owned(),
+            };
+            self.edit_directory(ctx, move |directory| directory.set_secret(name, record))
+        };
+        let response = edited.map(|edited| match edited {
+            Ok(()) => Response::new(StatusCode::OK),
+            Err(error) => error.response(status),
+        });
+        Ok(response.into())
+    }
+}
+
+fn status(error: &SecretError) -> StatusCode {
+    match error {
+        SecretError::InvalidName(_) | SecretError::InvalidBody | SecretError::InvalidSize => {
+            StatusCode::BAD_REQUEST
+        }
+        SecretError::OtherTeam { .. } => StatusCode::FORBIDDEN,
+        SecretError::NoTeam(_) | SecretError::NotFound(_) => StatusCode::NOT_FOUND,
+        SecretError::Full { .. } => StatusCode::CONFLICT,
+        SecretError::Encrypt | SecretError::Decrypt(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
