@@ -89,7 +89,8 @@ impl AuthPolicy {
             let why = format!("Endpoint '{}' is disabled", quoted(path));
             return Err(Response::text(StatusCode::FORBIDDEN, why));
         }
-        let Some(realm) = request.realm else { return Ok(None) };
+        let is_restricted = self.managed.is_some() && is_diagnostic_endpoint(path);
+        let Some(realm) = request.realm.or(is_restricted.then_some(Realm::ReadOnly)) else { return Ok(None) };
         if let Some(managed) = &self.managed
             && let Some(client) = nodes::authenticate(managed, request)?
         {
@@ -125,6 +126,9 @@ impl AuthPolicy {
         if let Some(endpoint) = endpoint(request.path)
             && !self.permissions(principal.clone()).allow(Action::GetEndpoint, Some(endpoint))
         {
+            return Err(forbidden());
+        }
+        if is_restricted && !self.permissions(principal.clone()).allow(Action::ViewFlags, None) {
             return Err(forbidden());
         }
         if is_unfiltered_endpoint(path) {
@@ -296,6 +300,11 @@ fn endpoint(path: &str) -> Option<&'static str> {
     }
     let below = path.trim_start_matches('/').split_once('/').map_or("", |(_, below)| below);
     ENDPOINTS.into_iter().find(|endpoint| *endpoint == path || endpoint.trim_start_matches('/') == below)
+}
+
+/// Returns true for endpoints that describe the daemon itself. Apache Mesos has no ACL for them.
+fn is_diagnostic_endpoint(path: &str) -> bool {
+    matches!(path.split('/').nth(1), Some("__processes__" | "system" | "profiler" | "memory-profiler"))
 }
 
 /// Unfiltered endpoints require these actions on all objects.
