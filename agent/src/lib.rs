@@ -45,6 +45,7 @@ pub use mesos_checkpoint::{CheckpointError, Disk, Records, Write, read_records};
 pub use mesos_containerizer::dns::DefaultDns;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::images::ImageGcConfig;
+pub use mesos_containerizer::isolators::needs::supports_isolator;
 pub use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Limitation};
 pub use mesos_containerizer::launch::Preparation;
 pub use mesos_containerizer::tracker::Stat;

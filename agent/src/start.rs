@@ -20,7 +20,7 @@ use mesos_containerizer::fetcher::{FetcherSettings, cache};
 use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Isolators};
 use mesos_containerizer::tracker::{ProcessTrees, orphans};
 use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators, launch};
-use mesos_detector::{InvalidMasters, Masters};
+use mesos_detector::{HostPort, InvalidMasters, Masters};
 use mesos_http::files::Files;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
@@ -167,6 +167,11 @@ impl Handle {
     /// Returns a one-line status. It is `Err` while the agent is not registered.
     pub fn status_line(&self) -> Future<Result<String, NotRegistered>> {
         self.pid.dispatch(|agent, _| agent.status_line())
+    }
+
+    /// Returns the members of the masters' Raft group. Empty while no master reports a leader.
+    pub fn masters(&self) -> Future<Vec<HostPort>> {
+        self.pid.dispatch(|agent, _| agent.masters()).flatten()
     }
 
     /// Returns the error that terminated the agent, if any, such as the master assigning a different agent

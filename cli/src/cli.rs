@@ -19,13 +19,16 @@ use crate::commands::exec::ExecFlags;
 use crate::commands::execute::ExecuteFlags;
 use crate::commands::files::FilesFlags;
 use crate::commands::frameworks::FrameworksFlags;
+use crate::commands::init::InitFlags;
 use crate::commands::jobs::JobsFlags;
+use crate::commands::join::JoinFlags;
 use crate::commands::keys::KeysFlags;
 use crate::commands::local::LocalFlags;
 use crate::commands::logs::LogsFlags;
 use crate::commands::maintenance::MaintenanceFlags;
 use crate::commands::master::MasterFlags;
 use crate::commands::masters::MastersFlags;
+use crate::commands::nodes::NodesFlags;
 use crate::commands::particles::ParticlesFlags;
 use crate::commands::pi::PiFlags;
 use crate::commands::quota::QuotaFlags;
@@ -54,6 +57,12 @@ pub(crate) struct Cli {
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
+    /// Create a secure cluster, with a master and an agent on this machine.
+    Init(InitFlags),
+    /// Add this machine to a cluster.
+    Join(JoinFlags),
+    /// List and remove machines, and create join tokens.
+    Nodes(Box<NodesFlags>),
     /// Run a master.
     #[command(version)]
     Master(Box<MasterFlags>),
@@ -190,7 +199,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Tasks", &["execute", "submit", "logs", "exec", "attach", "files", "cp"]),
     ("Services", &["run", "apps", "deploy", "jobs", "secrets"]),
     ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
-    ("Set up", &["master", "agent", "service", "local", "keys"]),
+    ("Set up", &["init", "join", "nodes", "master", "agent", "service", "local", "keys"]),
     ("Demos", &["pi", "particles", "simulate"]),
     ("Other", &["contexts", "actors", "debug", "completion", "help"]),
 ];
@@ -204,7 +213,7 @@ Examples:
   mesos run web --image=nginx --port=80      start a long-running app
   mesos logs -f web                          follow a task's output
   mesos why spark                            why a framework gets no offers
-  mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos
+  sudo mesos init                            create a secure cluster that other machines can join
 
 Flag names match Apache Mesos. --work_dir can also be written --work-dir, or set in the environment as
 MESOS_WORK_DIR. A value of the form file:///path is read from that file. `mesos COMMAND --help` describes the flags.";

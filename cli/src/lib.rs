@@ -30,6 +30,7 @@ mod profiler;
 mod progress;
 mod run;
 mod schedulers;
+mod setup;
 mod task_io;
 mod tenancy;
 

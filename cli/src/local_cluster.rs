@@ -120,6 +120,10 @@ impl Cluster {
         if keys.as_ref().is_some_and(|keys| !keys.name(&hosts)) {
             agent_ips.fill(plan.ip);
         }
+        anyhow::ensure!(
+            !keys.as_ref().is_some_and(Keys::is_managed),
+            "--keys names the keys of a node of another cluster; use --secure"
+        );
         let tls = keys.as_ref().map(Keys::of_master).transpose()?;
         // Clients are redirected to this name.
         let is_localhost = plan.ip == Ipv4Addr::LOCALHOST || plan.ip.is_unspecified();

@@ -181,6 +181,16 @@ impl Write for OutputFile {
     }
 }
 
+/// Like [`write()`], and fsyncs the file and its directory. See [`OutputFile::create`] for `mode`.
+pub(crate) fn write_durably(path: &Path, mode: u32, contents: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    let failed = || format!("could not write `{}`", path.display());
+    let mut out = OutputFile::create(path, mode)?;
+    out.write_all(contents.as_ref()).and_then(|()| out.file.sync_all()).with_context(failed)?;
+    let directory = File::open(directory_of(&out.target)).with_context(failed)?;
+    out.commit()?;
+    directory.sync_all().with_context(failed)
+}
+
 /// Creates or atomically replaces a file.
 pub(crate) fn write(path: &Path, contents: impl AsRef<[u8]>) -> anyhow::Result<()> {
     let mut file = OutputFile::create(path, 0o666)?;

@@ -101,6 +101,9 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
     use cli::Command;
     libprocess::open_files::raise_limit();
     let outcome = match cli.command {
+        Command::Init(flags) => commands::init::run(flags),
+        Command::Join(flags) => commands::join::run(flags),
+        Command::Nodes(flags) => commands::nodes::run(*flags),
         Command::Master(flags) => commands::master::run(flags, mesos),
         Command::Agent(flags) => commands::agent::run(flags, mesos),
         Command::Local(flags) => commands::local::run(flags, mesos),

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use libprocess::{Context, Upid};
+use libprocess::{Context, Future, Upid};
 use mesos_checkpoint::{Write, journal};
-use mesos_detector::{Leader, Lineage, RetryAfter};
+use mesos_detector::{HostPort, Leader, Lineage, RetryAfter};
 use rand::Rng as _;
 
 use super::registration::registration_backoff;
@@ -21,6 +21,10 @@ impl Agent {
             Ok(None) => {}
             Err(error) => self.fail(format!("cannot start: {error}"), ctx),
         }
+    }
+
+    pub(crate) fn masters(&self) -> Future<Vec<HostPort>> {
+        self.registration.follower.members()
     }
 
     /// Checkpoints the lineage of restored masters, so that the agent refuses the old masters after a restart too.

@@ -47,6 +47,7 @@ const REFUSED: &[Rule] = &[
     (&["pi", "particles"], &["keys", "credential"], With(&["master", "context"])),
     (&["particles"], &["count", "seed"], Without(&["input"])),
     (&["simulate"], &["compare", "sweep", "plot"], With(&["scenario"])),
+    (&["join"], &["port", "services_port", "master_flag"], With(&["master"])),
     (&["local"], &["services_port", "dns_port"], With(&["services"])),
     (&["local"], &["services", "services_port", "dns_port"], Without(&["chaos"])),
     (&["master"], &["services_port", "services_role", "dns_port", "metronome_port", "chronos_port"], With(&["services"])),

@@ -158,7 +158,8 @@ pub(crate) fn normalize(
     for (name, value) in env {
         let Some(name) = name.to_ascii_lowercase().strip_prefix("mesos_").map(underscored) else { continue };
         if let Some(flag) = flags.get(&name) {
-            if !(seen.contains(&flag.name) || has_cluster && names_cluster(&flag.name)) {
+            // MESOS_MASTER is an address, not a value for the switch of `mesos join --master`.
+            if !(seen.contains(&flag.name) || (has_cluster || flag.boolean) && names_cluster(&flag.name)) {
                 variables.insert(&flag.name, (flag, value));
             }
         } else {

@@ -8,12 +8,13 @@ use std::time::Duration;
 use clap::Args;
 use libprocess::Tls;
 use mesos_api::flag;
+use mesos_auth::directory::nodes::NodeRole;
 use mesos_detector::Masters;
 use tokio::signal::unix::SignalKind;
 
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for, when_port_is_free};
 use crate::flags::{ListenFlags, LogFlags};
-use crate::keys::Keys;
+use crate::keys::{Keys, NodeKeys, renewal};
 use crate::{Mesos, advertise, logging, notify};
 
 #[derive(Args, Debug, Clone)]
@@ -24,6 +25,7 @@ use crate::{Mesos, advertise, logging, notify};
   mesos agent --master=m1:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --attributes='rack:a1;os:linux'
 
+`mesos init` and `mesos join` configure and start a secure agent for you.
 Without --keys or --trusted_networks, an agent's API serves only its own machine, so the masters cannot relay logs and shells.
 
 Tasks of checkpointing frameworks keep running when the agent exits or is killed. The next agent with the same --work_dir recovers
@@ -69,6 +71,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         Some(dir) => {
             let keys = Keys::open(dir)?;
             keys.protect_agent(&mut agent);
+            agent.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Agent)?;
             Some(keys.of_agent()?)
         }
         None => Tls::from_env()?.map(|tls| Tls { allow_local_plaintext: true, ..tls }),
@@ -89,9 +92,13 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);
     agent.others.insert("port".to_owned(), port.to_string());
-    let master = agent.master.clone();
+    let (master, hostname) = (agent.master.clone(), agent.hostname.clone());
     let agent = mesos.start_agent(&node, agent)?;
     tracing::info!(address = %node.address(), master, "agent started");
+    if let Some(keys) = NodeKeys::of_daemon(&listen) {
+        renewal::start_for_agent(keys.clone(), master.parse()?, hostname, node.address().ip())?;
+        crate::setup::membership::watch(agent.clone(), keys, master.parse()?)?;
+    }
     let asked = agent.clone();
     notify::start(move || {
         asked.status_line().map(|state| match state {

@@ -9,7 +9,10 @@ use crate::keys;
 use crate::output::print;
 
 #[derive(Args, Debug, Clone)]
-#[command(after_help = "Examples:
+#[command(
+    after_help = "Prefer `mesos init`, which gives each machine and each person their own identity, and needs no file to be copied.
+
+Examples:
   mesos keys init /etc/mesos/keys --host m1 --host m2 --host 10.0.0.7
   mesos keys renew /etc/mesos/keys --host m3
 
@@ -20,7 +23,8 @@ Then pass --keys=/etc/mesos/keys to masters, agents and all other commands.
   client.*                           for users and frameworks
   authority.key                      CA private key; do not distribute
 
-Certificates are valid for two years. Masters and agents reload them when they change.")]
+Certificates are valid for two years. Masters and agents reload them when they change."
+)]
 pub(crate) struct KeysFlags {
     #[command(subcommand)]
     command: KeysCommand,

@@ -2,15 +2,17 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::Context;
 use clap::Args;
 use libprocess::Tls;
 use mesos_api::flag;
+use mesos_auth::directory::nodes::NodeRole;
 
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, wait_for};
 use crate::flags::{ListenFlags, LogFlags};
-use crate::keys::Keys;
+use crate::keys::{Keys, NodeKeys, renewal};
 use crate::schedulers::ServicesFlags;
 use crate::{Mesos, notify, schedulers as services};
 
@@ -26,6 +28,7 @@ use crate::{Mesos, notify, schedulers as services};
                                              with the service scheduler and its Marathon API on port 8080
   MESOS_WORK_DIR=/var/lib/mesos mesos master
 
+`mesos init` and `mesos join --master` configure and start a secure master for you.
 Without --keys or --trusted_networks, a master serves only its own machine.")]
 pub(crate) struct MasterFlags {
     /// Port to listen on.
@@ -33,6 +36,10 @@ pub(crate) struct MasterFlags {
     port: u16,
     #[command(flatten)]
     listen: ListenFlags,
+    /// In a cluster from `mesos init`, how long the certificates of nodes are valid. They are renewed after a third
+    /// of that time. Defaults to 7days.
+    #[arg(long = "certificate_lifetime", value_name = "DURATION", value_parser = crate::flags::duration)]
+    certificate_lifetime: Option<Duration>,
     #[command(flatten)]
     services: ServicesFlags,
     #[command(flatten)]
@@ -44,7 +51,7 @@ pub(crate) struct MasterFlags {
 pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
     let log_file = flags.log.start("master")?;
     let interrupted = interrupted()?;
-    let MasterFlags { port, listen, services, log, mut master } = *flags;
+    let MasterFlags { port, listen, certificate_lifetime, services, log, mut master } = *flags;
     master.external_log_file = master.external_log_file.or(log_file);
     master.others = flag::shown(&log);
     master.others.extend(flag::shown(&services));
@@ -54,6 +61,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         Some(dir) => {
             let keys = Keys::open(dir)?;
             keys.protect_master(&mut master);
+            master.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Master)?;
             Some(keys.of_master()?)
         }
         None => Tls::from_env()?,
@@ -61,6 +69,13 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     let access = master.access_policy();
     master.security.http.access.log(master.security.authenticates_all());
     let listen = listen.facing(&master.masters, &access)?;
+    match NodeKeys::of_daemon(&listen) {
+        Some(keys) => renewal::start_for_master(keys, &listen, certificate_lifetime, &mut master)?,
+        None => anyhow::ensure!(
+            certificate_lifetime.is_none(),
+            "--certificate_lifetime has no effect without the --keys of `mesos init` or `mesos join`"
+        ),
+    }
     let own_node = node(&listen, port, mesos_master::PROCESS_ID, tls.clone(), &access)?;
     // A managed master assigns the default users itself, at launch.
     let has_plain_keys = listen.keys.is_some() && master.security.http.managed.is_none();

@@ -1,13 +1,12 @@
 //! Generates the CA, certificates, credentials and ACLs.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::fs;
 use std::net::IpAddr;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::{Context, ensure};
 use libprocess::tls::subject_alt_names;
+use mesos_auth::directory::nodes::is_host;
 use nix::ifaddrs::getifaddrs;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -17,6 +16,7 @@ use serde_json::{Value, json};
 use time::{Duration, OffsetDateTime};
 
 use crate::error::CommandError;
+use crate::output_file::write_durably;
 
 const CA_DAYS: i64 = 10 * 365;
 /// Some TLS clients reject certificates with a longer validity period.
@@ -94,29 +94,38 @@ pub(crate) fn init(dir: &Path, hosts: &[String]) -> anyhow::Result<Vec<String>> 
     let all = with_local_names(hosts)?;
     params(AGENT_PRINCIPAL, CERTIFICATE_DAYS, &all)?;
     fs::create_dir_all(dir).with_context(|| format!("could not create `{shown}`"))?;
+    let ca = new_authority()?;
+    write(dir, "authority.crt", ca.pem())?;
+    let accounts =
+        [ADMIN_PRINCIPAL, AGENT_PRINCIPAL].map(|name| json!({ "principal": name, "secret": secret() }));
+    write(dir, "client.json", accounts[0].to_string())?;
+    write(dir, "daemon.json", accounts[1].to_string())?;
+    write(dir, "accounts.json", format!("{:#}", json!({ "credentials": accounts })))?;
+    write(dir, "acls.json", format!("{:#}", acls()))?;
+    sign(dir, &ca, &all)?;
+    // Written last, so its presence marks the directory as complete.
+    write(dir, "authority.key", ca.key().serialize_pem())?;
+    Ok(all)
+}
+
+pub(super) fn new_authority() -> anyhow::Result<CertifiedIssuer<'static, KeyPair>> {
     // A unique CA name lets an error message tell two clusters apart.
     let mut params = params(&format!("Mesos cluster {}", &secret()[..8]), CA_DAYS, &[])?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params.extended_key_usages.clear();
-    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
-    write(dir, "authority.crt", &ca.pem())?;
-    let accounts =
-        [ADMIN_PRINCIPAL, AGENT_PRINCIPAL].map(|name| json!({ "principal": name, "secret": secret() }));
-    write(dir, "client.json", &accounts[0].to_string())?;
-    write(dir, "daemon.json", &accounts[1].to_string())?;
-    write(dir, "accounts.json", &format!("{:#}", json!({ "credentials": accounts })))?;
-    write(dir, "acls.json", &format!("{:#}", acls()))?;
-    sign(dir, &ca, &all)?;
-    // Written last, so its presence marks the directory as complete.
-    write(dir, "authority.key", &ca.key().serialize_pem())?;
-    Ok(all)
+    Ok(CertifiedIssuer::self_signed(params, KeyPair::generate()?)?)
 }
 
 /// Reissues the certificates, adding `hosts` to their subject alternative names. Daemons reload them
 /// automatically.
 pub(crate) fn renew(dir: &Path, hosts: &[String]) -> anyhow::Result<Vec<String>> {
     check_hosts(hosts)?;
+    ensure!(
+        !super::NodeKeys::at(dir).has_certificate(),
+        "the daemon renews the certificate in `{}` itself",
+        dir.display()
+    );
     let read = |file: &str| {
         let path = dir.join(file);
         fs::read_to_string(&path).with_context(|| format!("could not read `{}`", path.display()))
@@ -132,15 +141,9 @@ pub(crate) fn renew(dir: &Path, hosts: &[String]) -> anyhow::Result<Vec<String>>
 /// Fails unless each host is an IP address or a DNS name (RFC 1123), optionally with a leading wildcard. rcgen accepts any
 /// ASCII text.
 fn check_hosts(hosts: &[String]) -> Result<(), CommandError> {
-    let is_label = |label: &str| {
-        (1..=63).contains(&label.len())
-            && !label.starts_with('-')
-            && !label.ends_with('-')
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
-    };
     for host in hosts {
         let name = host.strip_prefix("*.").unwrap_or(host.as_str());
-        if host.parse::<IpAddr>().is_err() && !(name.len() <= 253 && name.split('.').all(is_label)) {
+        if !is_host(name) {
             return Err(CommandError::Usage(format!(
                 "invalid --host `{host}`: expected a hostname or an IP address without a port, such as m1.example.org"
             )));
@@ -154,8 +157,8 @@ fn sign(dir: &Path, ca: &Issuer<'_, KeyPair>, hosts: &[String]) -> anyhow::Resul
     for (file, principal, hosts) in [("daemon", AGENT_PRINCIPAL, hosts), ("client", ADMIN_PRINCIPAL, &[])] {
         let key = KeyPair::generate()?;
         let certificate = params(principal, CERTIFICATE_DAYS, hosts)?.signed_by(&key, ca)?;
-        write(dir, &format!("{file}.key"), &key.serialize_pem())?;
-        write(dir, &format!("{file}.crt"), &certificate.pem())?;
+        write(dir, &format!("{file}.key"), key.serialize_pem())?;
+        write(dir, &format!("{file}.crt"), certificate.pem())?;
     }
     Ok(())
 }
@@ -175,7 +178,7 @@ fn params(name: &str, days: i64, hosts: &[String]) -> anyhow::Result<Certificate
 }
 
 /// Returns this host's names and addresses, followed by `hosts`.
-fn with_local_names(hosts: &[String]) -> anyhow::Result<Vec<String>> {
+pub(super) fn with_local_names(hosts: &[String]) -> anyhow::Result<Vec<String>> {
     let name = nix::unistd::gethostname()?.to_string_lossy().into_owned();
     let addresses = getifaddrs()?.filter_map(|interface| {
         let address = interface.address?;
@@ -219,20 +222,9 @@ fn secret() -> String {
     format!("{:032x}", rand::random::<u128>())
 }
 
-/// Atomically replaces a file. Everything except certificates gets mode 0600.
-fn write(dir: &Path, file: &str, text: &str) -> anyhow::Result<()> {
-    // Replace the target of a symlink, not the symlink.
-    let path = dir.join(file).canonicalize().unwrap_or_else(|_| dir.join(file));
-    let new = path.with_file_name(format!("{file}.new"));
-    let mode = if file.ends_with(".crt") { 0o644 } else { 0o600 };
-    let written = (|| {
-        let mut options = OpenOptions::new();
-        let mut out = options.create(true).write(true).truncate(true).mode(mode).open(&new)?;
-        out.write_all(text.as_bytes())?;
-        out.sync_all()?;
-        fs::rename(&new, &path)
-    })();
-    written.with_context(|| format!("could not write `{}`", path.display()))
+/// Replaces a file. Everything except certificates gets mode 0600.
+pub(super) fn write(dir: &Path, file: &str, contents: impl AsRef<[u8]>) -> anyhow::Result<()> {
+    write_durably(&dir.join(file), if file.ends_with(".crt") { 0o644 } else { 0o600 }, contents)
 }
 
 #[cfg(test)]

@@ -7,21 +7,28 @@
 //! | `daemon.crt`, `daemon.key`, `daemon.json` | masters and agents: their certificate, and the agents' credential |
 //! | `accounts.json`, `acls.json` | masters and agents |
 //! | `client.crt`, `client.key`, `client.json` | users and frameworks: their certificate and credential |
+//!
+//! The daemons of a cluster from `mesos init` have [`NodeKeys`] instead.
 
+pub(crate) mod enroll;
 mod make;
+mod node;
+pub(crate) mod renewal;
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+pub(crate) use enroll::fetch_authority;
 use libprocess::Tls;
 use libprocess::tls::subject_alt_names;
 pub(crate) use make::{init, renew};
 use mesos_auth::Account;
 use mesos_auth::flags::HttpFlags;
+pub(crate) use node::NodeKeys;
 
 use crate::http;
 
-/// A directory created by `mesos keys init`.
+/// A directory created by `mesos init`, `mesos join` or `mesos keys init`.
 #[derive(Debug, Clone)]
 pub(crate) struct Keys(PathBuf);
 
@@ -31,9 +38,14 @@ impl Keys {
         let shown = dir.display();
         ensure!(
             dir.join("authority.crt").is_file(),
-            "`{shown}` has no keys; `mesos keys init {shown}` generates them"
+            "`{shown}` has no keys that this user can read; `mesos init` and `mesos join` create them, or `mesos keys init {shown}`"
         );
         Ok(Keys(dir))
+    }
+
+    /// Returns whether the directory belongs to a node of a managed cluster.
+    pub(crate) fn is_managed(&self) -> bool {
+        NodeKeys::at(&self.0).has_certificate()
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -51,6 +63,7 @@ impl Keys {
     }
 
     fn tls(&self, owner: &str) -> anyhow::Result<Tls> {
+        let owner = if self.is_managed() { "node" } else { owner };
         let [certificate, key] = ["crt", "key"].map(|kind| self.path(&format!("{owner}.{kind}")));
         Ok(Tls::new(certificate, key, self.path("authority.crt")).with_env()?)
     }
@@ -70,8 +83,10 @@ impl Keys {
     /// others.
     pub(crate) fn protect_master(&self, flags: &mut mesos_master::Flags) {
         let security = &mut flags.security;
-        security.credentials.get_or_insert_with(|| self.path("accounts.json"));
-        security.http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
+        if !self.is_managed() {
+            security.credentials.get_or_insert_with(|| self.path("accounts.json"));
+            security.http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
+        }
         security.authenticate_agents = true;
         security.authenticate_frameworks = true;
         security.authenticate_http_frameworks = true;
@@ -89,9 +104,13 @@ impl Keys {
     /// See [`protect_master`](Self::protect_master).
     pub(crate) fn protect_agent(&self, flags: &mut mesos_agent::Flags) {
         let security = &mut flags.security;
-        security.credential.get_or_insert_with(|| self.path("daemon.json"));
-        security.http_credentials.get_or_insert_with(|| self.path("accounts.json"));
-        security.http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
+        if self.is_managed() {
+            security.authenticate_http_executors = true;
+        } else {
+            security.credential.get_or_insert_with(|| self.path("daemon.json"));
+            security.http_credentials.get_or_insert_with(|| self.path("accounts.json"));
+            security.http.acls.get_or_insert_with(|| self.path("acls.json").display().to_string());
+        }
         security.http.authenticate_http_readonly = true;
         security.http.authenticate_http_readwrite = true;
     }

@@ -10,7 +10,7 @@ use serde::Serialize;
 #[command(rename_all = "snake_case")]
 pub struct AccessFlags {
     /// Serve these networks without authentication, for example 10.1.0.0/16,10.2.3.4. Any host in them can
-    /// run commands on the cluster. By default, remote clients must authenticate (see --keys).
+    /// run commands on the cluster. Meant for migrations from Apache Mesos; `mesos init` sets up a secure cluster.
     #[arg(long, value_name = "CIDR,…", value_delimiter = ',', action = ArgAction::Set)]
     pub trusted_networks: Vec<Network>,
     /// Additional DNS names at which unauthenticated clients reach this daemon, such as an alias or a reverse
@@ -70,10 +70,10 @@ impl AccessFlags {
             (networks, true) if networks.is_empty() => {}
             (networks, true) => tracing::info!("trusting {networks}; clients there must still authenticate"),
             (networks, false) if networks.is_empty() => tracing::warn!(
-                "serving every user of this machine without authentication; other machines need --keys or --trusted_networks"
+                "serving every user of this machine without authentication; `mesos init` sets up a secure cluster that other machines can join"
             ),
             (networks, false) => tracing::warn!(
-                "trusting {networks} and this machine without authentication: anybody there can run commands; --keys prevents that"
+                "trusting {networks} and this machine without authentication: anybody there can run commands; a cluster from `mesos init` prevents that"
             ),
         }
         if self.jsonp {
@@ -85,7 +85,7 @@ impl AccessFlags {
 fn advice(denied: &Denied) -> String {
     match denied {
         Denied::Address { peer, .. } => format!(
-            "Start it with --keys (see `mesos keys init`), or with --trusted_networks={peer} or its whole network."
+            "Set the cluster up with `mesos init` and `mesos join`, which provide --keys. To migrate from Apache Mesos, use --trusted_networks={peer} or its whole network."
         ),
         Denied::User => {
             "Other users need keys (`mesos local --secure`), or --trusted_networks=127.0.0.0/8.".to_owned()

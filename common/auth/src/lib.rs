@@ -29,6 +29,8 @@ mod acls;
 pub mod admission;
 #[cfg(feature = "server")]
 pub mod audit;
+#[cfg(feature = "server")]
+pub mod authority;
 pub mod cram_md5;
 pub mod directory;
 pub mod extend;

@@ -7,7 +7,7 @@ use libprocess::{Context, Deferred, Limiter, Process, Timer, Upid};
 use crate::masters::FileError;
 use crate::search::{Search, Step};
 use crate::zookeeper::{self, Watch};
-use crate::{Leader, LeaderIs, Lineage, LineageRefused, Masters, WatchLeader};
+use crate::{HostPort, Leader, LeaderIs, Lineage, LineageRefused, Masters, WatchLeader};
 
 /// Poll interval for a `file://` master list.
 const FILE_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -85,6 +85,10 @@ impl Detector {
     /// Returns the current leader, if known.
     pub fn leader(&self) -> Option<&Leader> {
         self.search.leader()
+    }
+
+    pub(crate) fn members(&self) -> Vec<HostPort> {
+        self.search.members()
     }
 
     /// Returns a user-facing explanation of why there is no leader after `waited`. Returns `None` if there is

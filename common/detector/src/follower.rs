@@ -6,7 +6,7 @@ use libprocess::{Context, Deferred, Future, Id, Pid, Process, SpawnError, Time, 
 use rand::Rng;
 
 use crate::detector::{Detector, no_answer_from};
-use crate::{Leader, Lineage, Masters, RetryAfter};
+use crate::{HostPort, Leader, Lineage, Masters, RetryAfter};
 
 /// Minimum interval between registration attempts with the same leader, even if that leader flaps.
 const SAME_LEADER_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,6 +95,14 @@ impl Follower {
     pub fn wait_min(&self, now: Time) -> Duration {
         let last = self.last_attempt.as_ref().filter(|(leader, _)| Some(leader) == self.leader.as_ref());
         last.map_or(Duration::ZERO, |(_, at)| (*at + SAME_LEADER_INTERVAL) - now)
+    }
+
+    /// Returns the members of the masters' Raft group. Empty while no master reports a leader.
+    pub fn members(&self) -> Future<Vec<HostPort>> {
+        match &self.detector {
+            Some(detector) => detector.dispatch(|detector, _| detector.members()),
+            None => Future::ready(Vec::new()),
+        }
     }
 
     /// Explains why there is no leader after `waited`. See [`Detector::why_no_leader`].

@@ -99,6 +99,13 @@ impl Search {
             })
     }
 
+    /// Returns the members of the Raft group, from the latest response that names a leader.
+    pub(crate) fn members(&self) -> Vec<HostPort> {
+        let answers = self.contacts.iter().filter_map(|contact| contact.answer.as_ref());
+        let latest = answers.filter(|it| it.leader.is_some()).max_by_key(|it| (it.term, it.number));
+        latest.map(|it| it.masters.clone()).unwrap_or_default()
+    }
+
     /// Returns the queried masters as a comma-separated list.
     pub(crate) fn asked(&self) -> String {
         let hosts: Vec<_> = self.contacts.iter().map(|contact| contact.host.to_string()).collect();

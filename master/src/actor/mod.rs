@@ -93,6 +93,8 @@ pub(crate) struct MasterConfig {
     pub(crate) security: mesos_auth::AuthPolicy,
     /// Whether clients with an unverified sender address (Apache's protocol) may authenticate.
     pub(crate) trusts_apache_wire: bool,
+    /// The CA of a managed cluster.
+    pub(crate) authority: Option<Arc<mesos_auth::authority::Authority>>,
     /// The local files that clients may read.
     pub(crate) places: PathResolver,
     /// Maximum number of concurrent operator event subscribers.
@@ -122,6 +124,8 @@ pub struct Master {
     pub(crate) backup_failure: Option<String>,
     pub(crate) reports: imbl::OrdMap<mesos_api::v1::FrameworkId, reports::Report>,
     pub(crate) gate: LeaseGate,
+    /// The nodes whose certificate requests are being processed.
+    pub(crate) certificate_requests: std::collections::BTreeSet<String>,
     pub(crate) setup: MasterConfig,
     pub(crate) gauges: RefCell<Gauges>,
     /// Notifies the contender when this master stops.
@@ -268,6 +272,29 @@ impl Process for Master {
         ctx.route_with("/masters/remove", remove, Self::remove_master);
         let transfer = changed("Transfers leadership: ?master=HOST:PORT.");
         ctx.route_with("/masters/transfer", transfer, Self::transfer_lead);
+        ctx.route_with(
+            "/authority",
+            help("The cluster's CA certificate.").only(Method::GET),
+            Self::authority,
+        );
+        // Has no realm, because the credential is in the body.
+        let issue = help("Issues a certificate to a joining or renewing node.").only(Method::POST);
+        ctx.route_with(
+            "/nodes/certificate",
+            RouteOptions { max_body: 16 << 10, ..issue },
+            Self::issue_certificate,
+        );
+        ctx.route_with("/nodes", both("The nodes that have joined.").only(Method::GET), Self::nodes);
+        ctx.route_with(
+            "/nodes/remove",
+            changed("Revokes a node's certificates: ?name=NAME."),
+            Self::remove_node,
+        );
+        let join_tokens = both("The join tokens; POST creates one.");
+        let join_tokens =
+            RouteOptions { methods: vec![Method::GET, Method::POST], max_body: 16 << 10, ..join_tokens };
+        ctx.route_with("/nodes/tokens", join_tokens, Self::join_tokens);
+        ctx.route_with("/nodes/revoke", changed("Revokes a join token: ?id=ID."), Self::revoke_join_token);
         let backup = both("A backup of the registry.").only(Method::GET);
         ctx.route_with("/masters/backup", backup, Self::download_backup);
         let accept = changed("Accepts a restore. Use `mesos masters accept`.");
@@ -376,6 +403,7 @@ impl Master {
             backup_failure: None,
             reports: imbl::OrdMap::new(),
             gate: LeaseGate::new(lease),
+            certificate_requests: Default::default(),
             gauges: RefCell::default(),
             ended,
             registrar,

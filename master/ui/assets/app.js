@@ -62,6 +62,8 @@ function Sidebar({ summary, path }) {
       <small><span class="leader" title=${summary?.leader}><span>${summary?.leader ?? 'connecting'}</span>${summary && html` <span>(leader)</span>`}</span>
         ${live ? html`<span class="state running">live</span>` : summary && html`<span class="state warning"><${Age} at=${since} /></span>`}</small>
       ${error && html`<small class="bad">${error}</small>`}
+      ${summary?.trusted_networks?.length > 0 && html`<small class="trusted" role="note">Trusts ${summary.trusted_networks.join(', ')} (--trusted_networks).
+        Unless authentication is required, anyone there can run tasks. Secure the cluster with mesos init.</small>`}
     </div>
     <${Search} />
     <nav class="pages" id="pages" popover aria-label="Pages">${pages.map(group => html`<div>${group.map(([to, name, count]) => html`

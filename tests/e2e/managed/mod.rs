@@ -1,1 +1,3 @@
 //! Clusters created by `mesos init`.
+
+mod join;

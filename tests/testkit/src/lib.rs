@@ -11,8 +11,12 @@ mod cluster;
 pub mod emulated;
 #[cfg(feature = "cluster")]
 pub mod framework;
+#[cfg(feature = "cluster")]
+pub mod managed;
 mod wait;
 
 #[cfg(feature = "cluster")]
 pub use cluster::*;
+#[cfg(feature = "cluster")]
+pub use managed::{ManagedCluster, Person};
 pub use wait::{SOON, eventually, eventually_is, eventually_ok, eventually_some};

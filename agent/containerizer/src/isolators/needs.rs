@@ -80,6 +80,15 @@ pub(super) fn namespaces(isolator: &str) -> bool {
     of(isolator).iter().any(|need| matches!(need, Administrator | Namespaces))
 }
 
+/// Returns whether this process has the privileges and the kernel features that an isolator needs.
+pub fn supports_isolator(isolator: &str) -> bool {
+    // An unprivileged container has its cgroups mounted read-only. The paths are for cgroups v2 and v1.
+    let has_cgroups = ["/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/memory/cgroup.procs"]
+        .into_iter()
+        .any(|path| nix::unistd::access(path, nix::unistd::AccessFlags::W_OK).is_ok());
+    Host::this().lacks(isolator).is_none() && (has_cgroups || !isolator.starts_with("cgroups/"))
+}
+
 /// The launcher that `--launcher` selects does not work on this machine.
 #[derive(Debug, thiserror::Error)]
 pub enum LauncherError {

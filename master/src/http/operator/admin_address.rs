@@ -19,12 +19,16 @@ use crate::actor::Master;
 pub(super) struct UntrustedAddress(IpAddr);
 
 impl Master {
-    /// Checks that the client is on a master's machine or in `--trusted_networks`.
+    /// Checks that the client is on a master's machine or in `--trusted_networks`. The admins of a managed
+    /// cluster, which include a joining master, may be anywhere.
     pub(super) fn check_admin_address(
         &self,
         request: &Request,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), UntrustedAddress>> {
+        if self.setup.security.managed.is_some() && self.permissions(request).is_administrator() {
+            return Future::ready(Ok(()));
+        }
         let named = format!("[{}]:{}", self.cluster.info.hostname(), ctx.address().port());
         let names = self.leadership.iter().flat_map(|it| &it.masters).chain([&named]);
         let masters: Vec<_> = names.filter_map(|it| it.parse().ok()).chain([ctx.address().into()]).collect();

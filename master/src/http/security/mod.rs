@@ -2,3 +2,6 @@
 
 mod secrets;
 mod teams;
+
+mod certificates;
+mod nodes;

@@ -1,0 +1,95 @@
+//! `mesos init`: creates a managed cluster on this machine.
+
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
+use mesos_detector::Masters;
+use nix::unistd::{User, geteuid};
+
+use super::login::bootstrap_admin;
+use crate::error::CommandError;
+use crate::output::outln;
+use crate::setup::Setup;
+use crate::setup::flags::SetupFlags;
+use crate::setup::token::JoinToken;
+
+#[derive(Args, Debug, Clone)]
+#[command(after_help = "Examples:
+  sudo mesos init
+  sudo mesos init --hostname=m1.example.org --master_flag cluster=prod
+  mesos init --dir=/tmp/trial --ip=127.0.0.1   a trial; `mesos nodes stop --dir=/tmp/trial` stops it
+
+Creates the cluster's CA and the account `admin`, starts a master and an agent, signs you in, and prints the command
+that adds other machines. If it fails, correct the cause and run it again.")]
+pub(crate) struct InitFlags {
+    #[command(flatten)]
+    setup: SetupFlags,
+}
+
+pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
+    let setup = Setup::begin(flags.setup, &[Master, Agent], &[])?;
+    let (keys, listed) = (setup.layout.keys(Master), Masters::File(setup.layout.masters_file()));
+    setup.check_authority(keys.read("authority.crt").ok().as_deref())?;
+    if (setup.has_registry() || keys.has_certificate()) && listed.hosts().is_ok_and(|all| all.len() > 1) {
+        let why = format!(
+            "this machine is one of the masters in {listed}; see docs/secure.md#convert-an-existing-cluster"
+        );
+        return Err(CommandError::Conflict(why).into());
+    }
+    let masters = [setup.master_address()?];
+    keys.ensure_cluster_keys()?;
+    keys.ensure_private_key()?;
+    let authority = keys.authority(None)?;
+    keys.sign_own(&authority, &[])?;
+    setup.start_master(&masters)?;
+    // Only lists the master in the directory. It signs its own certificates.
+    setup.enroll_locally(Master, &masters)?;
+    outln!("master {} is running, at https://{}", setup.names.hostname, masters[0]);
+    setup.add_local_agent(&masters, authority.certificate())?;
+
+    let http = keys.client()?;
+    bootstrap_admin(&http, &listed, authority.certificate())?;
+    let token = |role| JoinToken::create(&http, &masters, role, Duration::from_secs(3600), Vec::new());
+    let (for_agents, for_masters) = (token(Agent)?, token(Master)?);
+    keys.mark_joined()?;
+    if let Err(error) = sign_in_sudo_user(&listed, &for_agents.fingerprint) {
+        eprintln!("mesos: warning: only root is signed in, so run other commands with sudo: {error:#}");
+    }
+    outln!("signed in as admin; `mesos accounts password admin` sets a password for the web UI");
+    outln!("CA fingerprint: {}", for_agents.fingerprint);
+    outln!("\nTo add an agent, run this on its machine within an hour:\n  {}", for_agents.command(Agent));
+    outln!("To add a master, which gets the cluster's keys:\n  {}", for_masters.command(Master));
+    setup.warn();
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Also signs in the user who ran sudo(8), with a separate token. The login runs as that user, because root must
+/// not follow paths that the user controls.
+fn sign_in_sudo_user(masters: &Masters, fingerprint: &str) -> anyhow::Result<()> {
+    let Some(name) = std::env::var("SUDO_USER").ok().filter(|name| name != "root" && geteuid().is_root())
+    else {
+        return Ok(());
+    };
+    let user = User::from_name(&name)?.with_context(|| format!("there is no user `{name}`"))?;
+    let mesos = std::env::current_exe()?;
+    let mut issue = Command::new(&mesos);
+    issue.args(["accounts", "token", "admin"]).env_clear();
+    issue.envs(std::env::vars_os().filter(|(name, _)| name == "HOME" || name == "XDG_CONFIG_HOME"));
+    let mut issue = issue.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let login = Command::new(&mesos)
+        .args(["login", &masters.to_string(), "--token_file=-", "--fingerprint", fingerprint])
+        .env_clear()
+        .env("HOME", &user.dir)
+        .uid(user.uid.as_raw())
+        .gid(user.gid.as_raw())
+        .stdin(issue.stdout.take().map_or_else(Stdio::null, Stdio::from))
+        .output();
+    issue.wait()?;
+    let login = login?;
+    ensure!(login.status.success(), "{}", String::from_utf8_lossy(&login.stderr).trim());
+    Ok(())
+}

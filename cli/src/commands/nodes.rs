@@ -1,0 +1,203 @@
+//! `mesos nodes`: manages the masters and agents of a managed cluster, and its join tokens.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgAction, Args, Subcommand};
+use mesos_auth::directory::nodes::{JoinTokenRow, NodeRole, NodeRow, join_token_id};
+
+use crate::change::ChangeFlags;
+use crate::client::{Client, ClusterFlags, percent_encode};
+use crate::error::CommandError;
+use crate::keys::enroll::send_to_any;
+use crate::lists::{List, OutputFlags, column, print_all};
+use crate::output::{now, outln, span};
+use crate::setup::daemon::Daemon;
+use crate::setup::layout::LayoutFlags;
+use crate::setup::token::JoinToken;
+use crate::{flags, http};
+
+static NODES: List<NodeRow> = List {
+    view: "nodes",
+    name: "name",
+    key: &["name"],
+    name_fields: &["name"],
+    columns: &[
+        column("HOST", |row| row.hostname.clone()),
+        column("ADDRESS", |row| row.address.clone()),
+        column("CERTIFICATE", |row| match row.expires_at {
+            _ if row.revoked => "revoked".to_owned(),
+            Some(at) => time_left(at),
+            None => "-".to_owned(),
+        }),
+        column("NAME", |row| row.name.clone()),
+    ],
+};
+
+static TOKENS: List<JoinTokenRow> = List {
+    view: "join tokens",
+    name: "id",
+    key: &["id"],
+    name_fields: &["id"],
+    columns: &[
+        column("ID", |row| row.id.clone()),
+        column("ROLE", |row| row.role.to_string()),
+        column("VALID", |row| time_left(row.expires_at)),
+        column("CREATOR", |row| row.creator.clone().unwrap_or_default()),
+    ],
+};
+
+fn time_left(expires_at: u64) -> String {
+    let left = expires_at as f64 - now();
+    if left > 0.0 { format!("{} left", span(left)) } else { "expired".to_owned() }
+}
+
+#[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true)]
+#[command(after_help = "Examples:
+  mesos nodes                                the masters and agents that have joined
+  mesos nodes token                          a token for `mesos join`
+  mesos nodes token --role=master --for=10mins
+  mesos nodes remove a71                     lock a machine out
+  sudo mesos nodes start                     start this machine's daemons, also without systemd")]
+pub(crate) struct NodesFlags {
+    #[command(subcommand)]
+    command: Option<NodesCommand>,
+    #[command(flatten)]
+    list: NodeListFlags,
+}
+
+#[derive(Args, Debug, Clone)]
+struct NodeListFlags {
+    #[command(flatten)]
+    form: OutputFlags,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+#[derive(Subcommand, Debug, Clone)]
+enum NodesCommand {
+    /// List the nodes (the default).
+    List(NodeListFlags),
+    /// Create a token for `mesos join`, and print it. It admits any number of machines until it expires.
+    Token {
+        /// What may join. A token for masters gives access to the cluster's keys.
+        #[arg(long = "role", default_value = "agent")]
+        role: NodeRole,
+        /// How long the token is valid.
+        #[arg(long = "for", value_name = "DURATION", default_value = "1hrs", value_parser = flags::duration)]
+        lifetime: Duration,
+        /// Also certify this hostname or IP address, for an agent that connects from another address. Repeatable.
+        #[arg(long = "host", value_name = "NAME", action = ArgAction::Append)]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+    /// List the valid join tokens.
+    Tokens(NodeListFlags),
+    /// Revoke a join token. Machines that have joined are not affected.
+    Revoke {
+        /// The token, or its ID from `mesos nodes tokens`.
+        id: String,
+        #[command(flatten)]
+        change: ChangeFlags,
+    },
+    /// Revoke a node's certificate, which disconnects it for good.
+    Remove {
+        /// The node's name, hostname or IP address.
+        node: String,
+        #[command(flatten)]
+        change: ChangeFlags,
+    },
+    /// Start the daemons that `mesos init` or `mesos join` set up on this machine.
+    Start(LayoutFlags),
+    /// Stop the daemons of this machine. Tasks of checkpointing frameworks keep running.
+    Stop(LayoutFlags),
+}
+
+pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
+    match flags.command.unwrap_or(NodesCommand::List(flags.list)) {
+        NodesCommand::List(list) => {
+            print_all(&NODES, &nodes(&list.cluster.client()?)?, &list.form);
+        }
+        NodesCommand::Tokens(list) => {
+            let rows: Vec<JoinTokenRow> = list.cluster.client()?.get_json("/master/nodes/tokens")?;
+            print_all(&TOKENS, &rows, &list.form);
+        }
+        NodesCommand::Token { role, lifetime, hosts, cluster } => {
+            if role == NodeRole::Master && !hosts.is_empty() {
+                let why = "--host has no effect on masters, which take further names from --allowed_hosts";
+                return Err(CommandError::Usage(why.to_owned()).into());
+            }
+            let leader = cluster.client()?.leader()?;
+            outln!("{}", JoinToken::create(&http::client(), &[leader], role, lifetime, hosts)?);
+        }
+        NodesCommand::Revoke { id, change } => {
+            let id = id.parse::<JoinToken>().map_or(id, |token| join_token_id(&token.secret));
+            let client = change.client()?;
+            change.confirm(&format!("revoke the join token {id}"), false)?;
+            post(&client, &format!("/master/nodes/revoke?id={}", percent_encode(&id)))?;
+            outln!("revoked the join token {id}");
+        }
+        NodesCommand::Remove { node, change } => {
+            let client = change.client()?;
+            let NodeRow { name, hostname, .. } = find(nodes(&client)?, &node)?;
+            change
+                .confirm(&format!("remove {name} on {hostname}, which disconnects it and its tasks"), true)?;
+            post(&client, &format!("/master/nodes/remove?name={name}"))?;
+            outln!("removed {name} on {hostname}");
+        }
+        NodesCommand::Start(layout) => {
+            for (role, mut daemon) in daemons(&layout)? {
+                daemon.start()?;
+                outln!("the {role} is running");
+            }
+        }
+        NodesCommand::Stop(layout) => {
+            for (role, daemon) in daemons(&layout)?.into_iter().rev() {
+                daemon.stop()?;
+                outln!("the {role} is stopped");
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn nodes(client: &Client) -> anyhow::Result<Vec<NodeRow>> {
+    let mut rows: Vec<NodeRow> = client.get_json("/master/nodes")?;
+    rows.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+    Ok(rows)
+}
+
+/// Finds exactly one node. Hostnames are not unique, and a stolen agent can report any hostname.
+fn find(mut rows: Vec<NodeRow>, word: &str) -> Result<NodeRow, CommandError> {
+    rows.retain(|row| row.name == word || (!row.revoked && (row.hostname == word || row.address == word)));
+    if rows.len() > 1 {
+        let names: Vec<_> = rows.iter().map(|row| format!("{} at {}", row.name, row.address)).collect();
+        return Err(CommandError::Usage(format!(
+            "`{word}` matches several nodes; name one of {}",
+            names.join(", ")
+        )));
+    }
+    rows.pop().ok_or_else(|| CommandError::NotFound(format!("no node `{word}`; `mesos nodes` lists them")))
+}
+
+fn post(client: &Client, path: &str) -> anyhow::Result<()> {
+    send_to_any(&http::client(), &[client.leader()?], "POST", path, "").map(drop)
+}
+
+/// Returns this machine's daemons, in the order in which they start.
+fn daemons(flags: &LayoutFlags) -> anyhow::Result<Vec<(NodeRole, Daemon)>> {
+    let layout = flags.layout()?;
+    let mut daemons =
+        Vec::from([NodeRole::Master, NodeRole::Agent].map(|role| (role, Daemon::new(&layout, role))));
+    daemons.retain(|(_, daemon)| daemon.is_configured());
+    if daemons.is_empty() {
+        let why = format!(
+            "`mesos init` and `mesos join` have set up nothing in `{}`; use the same user and --dir as for them",
+            layout.config_dir().display()
+        );
+        return Err(CommandError::NotFound(why).into());
+    }
+    Ok(daemons)
+}

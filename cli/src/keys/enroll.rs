@@ -1,0 +1,126 @@
+//! The client of the cluster's CA: downloads its certificate, and requests certificates for nodes.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use libprocess::Tls;
+use mesos_api::error::with_causes;
+use mesos_auth::authority;
+use mesos_auth::directory::nodes::{CertificateRequest, CertificateResponse, NodeCredential};
+use mesos_client::{Error, HttpClient};
+use mesos_detector::HostPort;
+use serde::Deserialize;
+
+use super::NodeKeys;
+use crate::client::classify;
+use crate::error::CommandError;
+
+/// How long a request is retried while the masters elect a leader or are busy.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Downloads the CA certificate, as PEM, over a connection that is not verified and carries no secret. Without a
+/// `fingerprint`, the caller must verify the result.
+pub(crate) fn fetch_authority(masters: &[HostPort], fingerprint: Option<&str>) -> anyhow::Result<String> {
+    let http = HttpClient::new().with_tls(&Tls::anonymous(None))?;
+    let (mut failures, mut refusal) = (Vec::new(), None);
+    for master in masters {
+        let pem = match http.send(master, "GET", "/master/authority", "") {
+            Ok(response) => response.body,
+            Err(error) => {
+                failures.push(with_causes(&error));
+                continue;
+            }
+        };
+        refusal = Some(match (authority::fingerprint(&pem), fingerprint) {
+            (Err(_), _) => format!("{master} is not a master of a cluster that `mesos init` created"),
+            (Ok(actual), Some(expected)) if !actual.eq_ignore_ascii_case(expected) => format!(
+                "the CA of {master} does not have the fingerprint {expected}: it is another cluster, or the connection is intercepted"
+            ),
+            (Ok(_), _) => return Ok(pem),
+        });
+    }
+    Err(refusal.map_or(CommandError::NoAnswer(failures), CommandError::NotAllowed).into())
+}
+
+/// Sends an idempotent request to each master until one serves it, and returns the body. Unlike
+/// [`mesos_client::Client`], this needs no permission to look for the leader.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for an election")]
+pub(crate) fn send_to_any(
+    http: &HttpClient,
+    masters: &[HostPort],
+    method: &str,
+    path: &str,
+    body: &str,
+) -> anyhow::Result<String> {
+    let start = std::time::Instant::now();
+    loop {
+        let (mut failures, mut unavailable) = (Vec::new(), None);
+        for master in masters {
+            match http.send(master, method, path, body) {
+                Ok(response) if response.status == 503 => unavailable = Some(response.body),
+                Ok(response) if response.status == 307 => {
+                    unavailable.get_or_insert_with(|| {
+                        format!("{master} is a standby, and its leader does not answer")
+                    });
+                }
+                Ok(response) => return response.into_ok_body().map_err(classify),
+                Err(error) => failures.push(error),
+            }
+        }
+        match unavailable {
+            None => return Err(classify(Error::Unreachable(failures))),
+            Some(why) if start.elapsed() > RETRY_TIMEOUT => return Err(CommandError::Starting(why).into()),
+            Some(_) => std::thread::sleep(RETRY_INTERVAL.max(start.elapsed() / 10)),
+        }
+    }
+}
+
+/// Asks the `known` masters for the current members of their Raft group.
+pub(crate) fn members(http: &HttpClient, known: &[HostPort]) -> anyhow::Result<Vec<HostPort>> {
+    #[derive(Deserialize)]
+    struct Leader {
+        masters: Vec<String>,
+    }
+    let leader: Leader = serde_json::from_str(&send_to_any(http, known, "GET", "/master/leader", "")?)?;
+    Ok(leader.masters.iter().map(|master| master.parse()).collect::<Result<_, _>>()?)
+}
+
+/// The names that a node reports for its machine.
+#[derive(Debug, Clone)]
+pub(crate) struct MachineNames {
+    pub(crate) hostname: String,
+    pub(crate) address: std::net::IpAddr,
+}
+
+impl MachineNames {
+    /// `hostname` defaults to this machine's.
+    pub(crate) fn new(hostname: Option<String>, address: std::net::IpAddr) -> anyhow::Result<MachineNames> {
+        let own = nix::unistd::gethostname()?.to_string_lossy().into_owned();
+        Ok(MachineNames { hostname: hostname.unwrap_or(own), address })
+    }
+}
+
+impl NodeKeys {
+    /// Requests a certificate for the node's key from the leader among `masters`.
+    pub(crate) fn request_certificate(
+        &self,
+        masters: &[HostPort],
+        credential: NodeCredential,
+        names: &MachineNames,
+    ) -> anyhow::Result<CertificateResponse> {
+        let MachineNames { hostname, address } = names.clone();
+        let body =
+            serde_json::to_string(&CertificateRequest { credential, csr: self.csr()?, hostname, address })?;
+        let response =
+            send_to_any(&self.anonymous_client()?, masters, "POST", "/master/nodes/certificate", &body)?;
+        serde_json::from_str(&response).context("the master's response is not a certificate")
+    }
+
+    /// Stores the keys of a response, and then its certificate.
+    pub(crate) fn store(&self, response: &CertificateResponse) -> anyhow::Result<()> {
+        response.token_key.iter().try_for_each(|key| self.write("token.key", key))?;
+        response.authority_key.iter().try_for_each(|key| self.write("authority.key", key))?;
+        self.write("node.crt", &response.certificate)
+    }
+}

@@ -1,0 +1,161 @@
+//! The keys directory of one daemon of a managed cluster.
+//!
+//! | file | contents |
+//! | --- | --- |
+//! | `authority.crt` | the CA certificate |
+//! | `authority.key` | on masters, the CA's private key |
+//! | `node.crt`, `node.key` | the daemon's certificate, and its private key, which never leaves the machine |
+//! | `token.key` | see [`Managed::key`] |
+//! | `joined` | empty; marks the daemon's setup as complete |
+
+use std::fs;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use libprocess::Tls;
+use mesos_auth::Managed;
+use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
+use mesos_auth::directory::nodes::NodeRole;
+use mesos_auth::token::Key;
+use mesos_client::HttpClient;
+use rcgen::{CertificateParams, KeyPair};
+
+use super::make;
+use crate::flags::ListenFlags;
+use crate::output::now;
+
+/// The default of `--certificate_lifetime`.
+const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// A node's keys directory, which may be missing or incomplete.
+#[derive(Debug, Clone)]
+pub(crate) struct NodeKeys(PathBuf);
+
+impl NodeKeys {
+    pub(crate) fn at(dir: &Path) -> NodeKeys {
+        NodeKeys(dir.to_owned())
+    }
+
+    /// Returns a daemon's `--keys`, if they are a node's.
+    pub(crate) fn of_daemon(listen: &ListenFlags) -> Option<NodeKeys> {
+        listen.keys.as_deref().map(NodeKeys::at).filter(NodeKeys::has_certificate)
+    }
+
+    pub(crate) fn dir(&self) -> &Path {
+        &self.0
+    }
+
+    fn has(&self, file: &str) -> bool {
+        self.0.join(file).exists()
+    }
+
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.has("node.crt")
+    }
+
+    pub(crate) fn has_joined(&self) -> bool {
+        self.has("joined")
+    }
+
+    pub(crate) fn mark_joined(&self) -> anyhow::Result<()> {
+        self.write("joined", "")
+    }
+
+    pub(crate) fn read(&self, file: &str) -> anyhow::Result<String> {
+        let path = self.0.join(file);
+        fs::read_to_string(&path).with_context(|| format!("could not read `{}`", path.display()))
+    }
+
+    /// Replaces a file. Creates the directory, with mode 0700, if it is missing.
+    pub(crate) fn write(&self, file: &str, contents: impl AsRef<[u8]>) -> anyhow::Result<()> {
+        let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
+        created.with_context(|| format!("could not create `{}`", self.0.display()))?;
+        make::write(&self.0, file, contents)
+    }
+
+    pub(super) fn certificate(&self) -> anyhow::Result<NodeCertificate> {
+        NodeCertificate::parse(&self.read("node.crt")?)
+            .with_context(|| format!("`{}/node.crt` is damaged", self.0.display()))
+    }
+
+    /// Loads the identity of a daemon. Returns `None` if this is not a node's directory.
+    pub(crate) fn identity(&self, role: NodeRole) -> anyhow::Result<Option<Managed>> {
+        if !self.has_certificate() {
+            return Ok(None);
+        }
+        let name = self.certificate()?.name;
+        ensure!(
+            NodeRole::of(&name) == Some(role),
+            "`{}` has the keys of {name}; each {role} needs its own keys, from `mesos join`",
+            self.0.display()
+        );
+        Ok(Some(Managed { name, key: Key::read(&self.0.join("token.key"))?, directory: Default::default() }))
+    }
+
+    /// Generates the node's private key, unless it exists.
+    pub(crate) fn ensure_private_key(&self) -> anyhow::Result<()> {
+        if self.has("node.key") {
+            Ok(())
+        } else {
+            self.write("node.key", KeyPair::generate()?.serialize_pem())
+        }
+    }
+
+    /// Generates the CA and the cluster key, unless an interrupted `mesos init` or the operator has put them here.
+    pub(crate) fn ensure_cluster_keys(&self) -> anyhow::Result<()> {
+        if self.has("authority.crt") {
+            return Ok(());
+        }
+        ensure!(
+            !self.has("authority.key") && !self.has("token.key"),
+            "`{}` has keys but no `authority.crt`; restore that file, or delete the directory",
+            self.0.display()
+        );
+        let ca = make::new_authority()?;
+        self.write("token.key", Key::random().as_bytes())?;
+        self.write("authority.key", ca.key().serialize_pem())?;
+        self.write("authority.crt", ca.pem())
+    }
+
+    pub(crate) fn authority(&self, lifetime: Option<Duration>) -> anyhow::Result<Authority> {
+        Authority::new(
+            self.read("authority.crt")?,
+            &self.read("authority.key")?,
+            lifetime.unwrap_or(CERTIFICATE_LIFETIME),
+        )
+        .with_context(|| format!("the CA in `{}` is damaged", self.0.display()))
+    }
+
+    /// Returns a certificate signing request for the node's key, as PEM.
+    pub(super) fn csr(&self) -> anyhow::Result<String> {
+        let key = KeyPair::from_pem(&self.read("node.key")?).context("`node.key` is not a key")?;
+        Ok(CertificateParams::default().serialize_request(&key)?.pem()?)
+    }
+
+    /// Issues a master's own certificate, for this machine's names and `hosts`.
+    pub(crate) fn sign_own(&self, authority: &Authority, hosts: &[String]) -> anyhow::Result<()> {
+        let (key, hosts) = (NodeKey::from_csr(&self.csr()?)?, make::with_local_names(hosts)?);
+        self.write("node.crt", authority.issue(&key, NodeRole::Master, &hosts, now() as u64)?)
+    }
+
+    /// A client of the masters that presents no certificate.
+    pub(crate) fn anonymous_client(&self) -> anyhow::Result<HttpClient> {
+        client_of_masters(Tls::anonymous(Some(self.0.join("authority.crt"))))
+    }
+
+    /// A client of the masters that presents the node's certificate.
+    pub(crate) fn client(&self) -> anyhow::Result<HttpClient> {
+        client_of_masters(Tls::new(
+            self.0.join("node.crt"),
+            self.0.join("node.key"),
+            self.0.join("authority.crt"),
+        ))
+    }
+}
+
+/// An agent on a master's machine has a certificate for the same address, and must not see a join token.
+fn client_of_masters(tls: Tls) -> anyhow::Result<HttpClient> {
+    Ok(HttpClient::new().with_tls(&Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..tls })?)
+}

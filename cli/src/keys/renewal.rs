@@ -1,0 +1,94 @@
+//! Renews a daemon's certificate in the background. libprocess reloads the file when it changes.
+
+use std::net::{IpAddr, UdpSocket};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::ensure;
+use libprocess::tls::subject_alt_names;
+use mesos_auth::directory::nodes::NodeCredential;
+use mesos_detector::{HostPort, Masters};
+
+use super::NodeKeys;
+use super::enroll::{MachineNames, members};
+use crate::flags::ListenFlags;
+use crate::output::now;
+
+/// The certificate is polled, because a timer would miss a suspend or a step of the clock.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// Gives a master its CA, and issues its certificate now and whenever it is due. A master signs its own
+/// certificate, so that a quorum can form after all certificates have expired.
+pub(crate) fn start_for_master(
+    keys: NodeKeys,
+    listen: &ListenFlags,
+    lifetime: Option<Duration>,
+    flags: &mut mesos_master::Flags,
+) -> anyhow::Result<()> {
+    ensure!(
+        lifetime.is_none_or(|it| (10..=366 * 24 * 3600).contains(&it.as_secs())),
+        "--certificate_lifetime must be between 10secs and 366days"
+    );
+    let authority = Arc::new(keys.authority(lifetime)?);
+    flags.security.authority = Some(authority.clone());
+    let aliases =
+        flags.security.http.access.allowed_hosts.iter().filter_map(|it| it.parse::<HostPort>().ok());
+    let named = aliases.chain(flags.masters.iter().filter(|it| is_local(it)).cloned());
+    let mut hosts: Vec<_> = named.map(|it| it.host().to_owned()).chain(flags.hostname.clone()).collect();
+    hosts.extend(listen.advertise_ip.or(listen.ip).map(|ip| ip.to_string()));
+    keys.sign_own(&authority, &hosts)?;
+    spawn(keys, false, move |keys| keys.sign_own(&authority, &hosts))
+}
+
+/// Blocks on DNS.
+fn is_local(master: &HostPort) -> bool {
+    master.resolve().is_ok_and(|all| all.iter().any(|address| UdpSocket::bind((address.ip(), 0)).is_ok()))
+}
+
+/// Asks the leader for a new certificate whenever it is due, and at once if the agent has a new `address`.
+pub(crate) fn start_for_agent(
+    keys: NodeKeys,
+    masters: Masters,
+    hostname: Option<String>,
+    address: IpAddr,
+) -> anyhow::Result<()> {
+    let names = MachineNames::new(hostname, address)?;
+    let has_moved = !subject_alt_names(&keys.dir().join("node.crt"))?.contains(&address.to_string());
+    spawn(keys, has_moved, move |keys| {
+        let http = keys.anonymous_client()?;
+        let members = members(&http, mesos_client::Client::new(&masters, http.clone())?.masters())?;
+        let credential = NodeCredential::Certificate(keys.read("node.crt")?);
+        keys.store(&keys.request_certificate(&members, credential, &names)?)
+    })
+}
+
+#[expect(clippy::disallowed_methods, reason = "a thread of its own, not an actor")]
+fn spawn(
+    keys: NodeKeys,
+    mut is_due: bool,
+    renew: impl Fn(&NodeKeys) -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<()> {
+    let mut pause = POLL_INTERVAL;
+    std::thread::Builder::new().name("certificate".to_owned()).spawn(move || {
+        loop {
+            if is_due || keys.certificate().ok().is_none_or(|it| it.needs_renewal(now() as u64)) {
+                let renewed = renew(&keys);
+                is_due = renewed.is_err();
+                match renewed {
+                    Ok(()) => tracing::info!("renewed the certificate of this node"),
+                    Err(error) => {
+                        tracing::warn!("could not renew the certificate of this node; retrying: {error:#}")
+                    }
+                }
+                std::thread::sleep(pause);
+                // Also after a success: by a clock that is far off, every new certificate is already due.
+                pause = BACKOFF_MAX.min(pause * 2);
+            } else {
+                pause = POLL_INTERVAL;
+                std::thread::sleep(pause);
+            }
+        }
+    })?;
+    Ok(())
+}

@@ -1,0 +1,198 @@
+//! Starts and stops a configured master or agent: through systemd if it has the unit, or else as a detached process.
+
+use std::fs::{self, File};
+use std::net::{IpAddr, Ipv4Addr, TcpStream};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, lchown};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use mesos_auth::directory::nodes::NodeRole;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, User, setsid};
+
+use super::POLL_INTERVAL;
+use super::layout::Layout;
+use super::settings::Settings;
+use crate::error::CommandError;
+
+/// How long a daemon may take to start, register or stop.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+pub(crate) struct Daemon {
+    layout: Layout,
+    role: NodeRole,
+    /// The systemd unit, if systemd runs and the unit is installed.
+    unit: Option<String>,
+    /// The process that this command has started.
+    child: Option<Child>,
+}
+
+impl Daemon {
+    pub(crate) fn new(layout: &Layout, role: NodeRole) -> Daemon {
+        // See sd_booted(3).
+        let has_systemd = *layout == Layout::System && Path::new("/run/systemd/system").is_dir();
+        let unit = Some(format!("mesos-{role}")).filter(|unit| has_systemd && systemctl("cat", unit).is_ok());
+        Daemon { layout: layout.clone(), role, unit, child: None }
+    }
+
+    pub(crate) fn is_configured(&self) -> bool {
+        self.layout.generated_settings(self.role).exists()
+    }
+
+    pub(super) fn has_unit(&self) -> bool {
+        self.unit.is_some()
+    }
+
+    /// The package's user for masters, if this daemon runs as that user.
+    fn user(&self) -> anyhow::Result<Option<User>> {
+        let is_packaged_master = self.layout == Layout::System && self.role == NodeRole::Master;
+        Ok(if is_packaged_master { User::from_name("mesos")? } else { None })
+    }
+
+    /// Creates the daemon's directories, makes it their owner, and enables its unit.
+    pub(super) fn install(&self) -> anyhow::Result<()> {
+        let (layout, role, user) = (&self.layout, self.role, self.user()?);
+        // Tasks must be able to reach their sandboxes.
+        let work_mode = if role == NodeRole::Agent { 0o755 } else { 0o700 };
+        let keys = layout.keys(role).dir().to_owned();
+        for (dir, mode) in [(layout.work_dir(role), work_mode), (layout.log_dir(role), 0o700), (keys, 0o700)]
+        {
+            fs::create_dir_all(&dir)
+                .and_then(|()| fs::set_permissions(&dir, fs::Permissions::from_mode(mode)))
+                .and_then(|()| user.iter().try_for_each(|user| chown_recursively(&dir, user)))
+                .with_context(|| format!("could not create `{}`", dir.display()))?;
+        }
+        self.unit.iter().try_for_each(|unit| systemctl("enable", unit))
+    }
+
+    /// Starts the daemon unless it is running, and waits until it listens.
+    pub(crate) fn start(&mut self) -> anyhow::Result<()> {
+        if let Some(unit) = &self.unit {
+            return systemctl("start", unit);
+        }
+        if self.pid().is_some() {
+            return Ok(());
+        }
+        let mut settings = Settings::read(&self.layout.generated_settings(self.role))?;
+        settings.0.extend(Settings::read(&self.layout.operator_settings(self.role))?.0);
+        let ip: IpAddr = settings
+            .get("ip")
+            .map_or(Ok(Ipv4Addr::LOCALHOST.into()), str::parse)
+            .context("invalid MESOS_IP")?;
+        let port: u16 = settings.get("port").unwrap_or_default().parse().context("invalid MESOS_PORT")?;
+        let listens = || TcpStream::connect((ip, port)).is_ok();
+        ensure!(!listens(), "the {} cannot start, because another process listens on port {port}", self.role);
+        self.child =
+            Some(self.spawn(settings).with_context(|| format!("could not start the {}", self.role))?);
+        self.wait_until("start", listens)
+    }
+
+    fn spawn(&self, settings: Settings) -> anyhow::Result<Child> {
+        let stderr =
+            File::options().create(true).write(true).truncate(true).mode(0o600).open(self.stderr_file())?;
+        let mut command = Command::new(std::env::current_exe()?);
+        // With `--quiet`, only a fatal error goes to stderr, which is not rotated.
+        command.args([&self.role.to_string(), &self.keys_argument(), "--quiet"]).current_dir("/");
+        command
+            .env_clear()
+            .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+            .envs(settings.0);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
+        if let Some(user) = self.user()? {
+            command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
+        }
+        // SAFETY: setsid(2) is async-signal-safe.
+        unsafe { command.pre_exec(|| Ok(setsid().map(drop)?)) };
+        let child = command.spawn()?;
+        fs::write(self.layout.pid_file(self.role), format!("{}\n", child.id()))?;
+        Ok(child)
+    }
+
+    /// Stops the daemon if it is running, and waits until it has exited.
+    pub(crate) fn stop(&self) -> anyhow::Result<()> {
+        if let Some(pid) = self.pid() {
+            kill(pid, Signal::SIGTERM).with_context(|| format!("could not stop the {}", self.role))?;
+            // The command line disappears before the last thread has closed the sockets.
+            let n_threads = || fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
+            poll(|| Ok(self.pid().is_none() && n_threads() <= 1), || self.timed_out("stop"))?;
+        }
+        self.unit.iter().try_for_each(|unit| systemctl("stop", unit))
+    }
+
+    /// Waits until `is_done`. Fails with the daemon's own error if it exits. `goal` is a verb.
+    pub(super) fn wait_until(&mut self, goal: &str, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
+        let timed_out = self.timed_out(goal);
+        let check = || {
+            if let Some(status) = self.child.as_mut().map(Child::try_wait).transpose()?.flatten() {
+                let error = fs::read_to_string(self.stderr_file()).unwrap_or_default();
+                bail!("the {} exited ({status}); see {}\n{}", self.role, self.log(), error.trim());
+            }
+            Ok(is_done())
+        };
+        poll(check, || timed_out)
+    }
+
+    fn timed_out(&self, goal: &str) -> CommandError {
+        CommandError::TimedOut(format!(
+            "the {} did not {goal} within {TIMEOUT:?}; see {}",
+            self.role,
+            self.log()
+        ))
+    }
+
+    /// Where to read the daemon's log.
+    fn log(&self) -> String {
+        match &self.unit {
+            Some(unit) => format!("`journalctl -u {unit}`"),
+            None => format!("{}/mesos-{}.log", self.layout.log_dir(self.role).display(), self.role),
+        }
+    }
+
+    fn stderr_file(&self) -> PathBuf {
+        self.layout.log_dir(self.role).with_extension("stderr")
+    }
+
+    fn keys_argument(&self) -> String {
+        format!("--keys={}", self.layout.keys(self.role).dir().display())
+    }
+
+    /// Returns the detached process, if it runs. Checks its command line, because PIDs are reused.
+    fn pid(&self) -> Option<Pid> {
+        let pid = fs::read_to_string(self.layout.pid_file(self.role)).ok()?.trim().parse().ok()?;
+        let command_line = fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+        command_line.split('\0').any(|word| word == self.keys_argument()).then(|| Pid::from_raw(pid))
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
+fn poll(
+    mut is_done: impl FnMut() -> anyhow::Result<bool>,
+    timed_out: impl FnOnce() -> CommandError,
+) -> anyhow::Result<()> {
+    let start = Instant::now();
+    while !is_done()? {
+        if start.elapsed() > TIMEOUT {
+            return Err(timed_out().into());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}
+
+fn systemctl(verb: &str, unit: &str) -> anyhow::Result<()> {
+    let output = Command::new("systemctl").args([verb, unit]).output().context("could not run systemctl")?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`systemctl {verb} {unit}` failed: {}", error.trim());
+    Ok(())
+}
+
+/// Does not follow symlinks.
+fn chown_recursively(path: &Path, user: &User) -> std::io::Result<()> {
+    if path.symlink_metadata()?.is_dir() {
+        fs::read_dir(path)?.try_for_each(|entry| chown_recursively(&entry?.path(), user))?;
+    }
+    lchown(path, Some(user.uid.as_raw()), Some(user.gid.as_raw()))
+}

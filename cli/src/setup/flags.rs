@@ -1,0 +1,140 @@
+//! The flags that `mesos init` and `mesos join` share, and the daemon flags that follow from them.
+
+use std::net::IpAddr;
+
+use clap::{ArgAction, Args};
+use mesos_auth::directory::nodes::NodeRole;
+
+use super::layout::{Layout, LayoutFlags};
+use super::settings::{Settings, variable};
+use crate::error::CommandError;
+
+/// The isolators that an agent gets, as far as its machine supports them.
+pub(super) const ISOLATORS: [&str; 8] = [
+    "filesystem/linux",
+    "namespaces/pid",
+    "namespaces/ipc",
+    "cgroups/all",
+    "linux/nnp",
+    "linux/capabilities",
+    "docker/runtime",
+    "volume/secret",
+];
+
+/// The daemon flags that the setup itself depends on.
+const RESERVED: [&str; 8] =
+    ["keys", "master", "masters", "ip", "advertise_ip", "advertise_port", "port", "hostname"];
+
+#[derive(Args, Debug, Clone)]
+pub(crate) struct SetupFlags {
+    #[command(flatten)]
+    pub(super) layout: LayoutFlags,
+    /// IP address to listen on. Defaults to all interfaces.
+    #[arg(long = "ip", value_name = "IP")]
+    pub(super) ip: Option<IpAddr>,
+    /// IP address at which the other machines reach this machine. Detected by default.
+    #[arg(long = "advertise_ip", value_name = "IP")]
+    pub(super) advertise_ip: Option<IpAddr>,
+    /// DNS name of this machine. The other machines then find its master by this name instead of its IP address.
+    #[arg(long = "hostname", value_name = "NAME")]
+    pub(super) hostname: Option<String>,
+    /// Port of the master.
+    #[arg(long = "port", default_value_t = 5050, value_parser = clap::value_parser!(u16).range(1..))]
+    pub(super) port: u16,
+    /// Port of the agent.
+    #[arg(long = "agent_port", value_name = "PORT", default_value_t = 5051, value_parser = clap::value_parser!(u16).range(1..))]
+    agent_port: u16,
+    /// Port of the master's service and job APIs. Defaults to 8080.
+    #[arg(long = "services_port", value_name = "PORT")]
+    services_port: Option<u16>,
+    /// Another flag for the master, such as cluster=prod. Repeatable.
+    #[arg(long = "master_flag", value_name = "NAME=VALUE", action = ArgAction::Append)]
+    master_flag: Vec<String>,
+    /// Another flag for the agent, such as attributes=rack:r1. Repeatable.
+    #[arg(long = "agent_flag", value_name = "NAME=VALUE", action = ArgAction::Append)]
+    agent_flag: Vec<String>,
+}
+
+impl SetupFlags {
+    /// The flag and the value of the port that a daemon listens on.
+    pub(super) fn port_of(&self, role: NodeRole) -> (&'static str, u16) {
+        match role {
+            NodeRole::Master => ("port", self.port),
+            NodeRole::Agent => ("agent_port", self.agent_port),
+        }
+    }
+
+    /// Returns the flags of a daemon. Fails if the operator's file contradicts them.
+    pub(super) fn settings(&self, layout: &Layout, role: NodeRole) -> anyhow::Result<Settings> {
+        let mut settings = Settings::default();
+        settings.set("keys", layout.keys(role).dir().display());
+        settings.set("work_dir", layout.work_dir(role).display());
+        settings.set("log_dir", layout.log_dir(role).display());
+        settings.set("port", self.port_of(role).1);
+        self.ip.iter().for_each(|ip| settings.set("ip", ip));
+        self.advertise_ip.iter().for_each(|ip| settings.set("advertise_ip", ip));
+        self.hostname.iter().for_each(|name| settings.set("hostname", name));
+        let masters = format!("file://{}", layout.masters_file().display());
+        let extra = match role {
+            NodeRole::Master => {
+                settings.set("masters", masters);
+                settings.set("services", true);
+                self.services_port.iter().for_each(|port| settings.set("services_port", port));
+                &self.master_flag
+            }
+            NodeRole::Agent => {
+                settings.set("master", masters);
+                set_isolation(&mut settings);
+                &self.agent_flag
+            }
+        };
+        for assignment in extra {
+            let (flag, value) = parse_extra(assignment, role)?;
+            settings.set(&flag, value);
+        }
+        let file = layout.operator_settings(role);
+        let overrides = Settings::read(&file)?;
+        let is_overridden =
+            |flag: &&str| overrides.get(flag).is_some_and(|it| Some(it) != settings.get(flag));
+        if let Some(flag) = RESERVED.into_iter().find(is_overridden) {
+            let why = format!(
+                "`{}` sets {}, which this command manages; remove that line",
+                file.display(),
+                variable(flag)
+            );
+            return Err(CommandError::Conflict(why).into());
+        }
+        Ok(settings)
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor")]
+fn set_isolation(settings: &mut Settings) {
+    let mut isolators: Vec<_> =
+        ISOLATORS.into_iter().filter(|it| mesos_agent::supports_isolator(it)).collect();
+    if isolators.contains(&"cgroups/all") {
+        // An agent kills the unknown containers in its cgroup, and several agents may share a kernel.
+        settings.set("cgroups_root", format!("mesos-{:08x}", rand::random::<u32>()));
+    } else {
+        isolators.extend(["posix/cpu", "posix/mem"]);
+    }
+    settings.set("isolation", isolators.join(","));
+}
+
+/// Parses `NAME=VALUE`. Checks the name, because a daemon ignores unknown environment variables.
+fn parse_extra(assignment: &str, role: NodeRole) -> Result<(String, &str), CommandError> {
+    let invalid = |why: String| Err(CommandError::Usage(format!("invalid --{role}_flag: {why}")));
+    let Some((flag, value)) = assignment.trim_start_matches('-').split_once('=') else {
+        return invalid(format!("expected NAME=VALUE, not `{assignment}`"));
+    };
+    let (flag, mesos) = (flag.replace('-', "_"), crate::cli::command());
+    let mut known =
+        mesos.find_subcommand(role.to_string()).into_iter().flat_map(clap::Command::get_arguments);
+    if !known.any(|it| it.get_long() == Some(flag.as_str())) {
+        return invalid(format!("there is no --{flag}; `mesos {role} --help` lists the flags"));
+    }
+    if RESERVED.contains(&flag.as_str()) {
+        return invalid(format!("this command sets --{flag} itself; see --help"));
+    }
+    Ok((flag, value))
+}

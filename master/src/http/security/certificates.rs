@@ -1,0 +1,187 @@
+//! `/authority` and `/nodes/certificate`: the CA's endpoints for machines that have no valid certificate yet.
+
+use std::net::{IpAddr, ToSocketAddrs};
+use std::sync::Arc;
+
+use libprocess::http::{Answer, Request, Response, StatusCode};
+use libprocess::{Context, Future, Promise, quoted};
+use mesos_auth::Managed;
+use mesos_auth::authority::{Authority, CertificateError, NodeKey};
+use mesos_auth::directory::nodes::{
+    CertificateRequest, CertificateResponse, NodeCredential, NodeError, NodeRecord, NodeRole, is_host,
+};
+use serde_json::json;
+
+use super::nodes::{not_managed, status_of};
+use crate::actor::Master;
+
+/// The maximum number of authenticated requests in progress. Each may block a thread on DNS.
+const REQUESTS_MAX: usize = 32;
+
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("expected a certificate request as `mesos join` sends it: {}", quoted(.0))]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error(transparent)]
+    Node(#[from] NodeError),
+}
+
+impl RequestError {
+    fn status(&self) -> StatusCode {
+        match self {
+            RequestError::Json(_) => StatusCode::BAD_REQUEST,
+            RequestError::Certificate(_) => StatusCode::FORBIDDEN,
+            RequestError::Node(error) => status_of(error),
+        }
+    }
+
+    fn response(&self) -> Response {
+        Response::text(self.status(), self.to_string())
+    }
+}
+
+/// A certificate request whose credential is valid.
+struct Applicant {
+    request: CertificateRequest,
+    key: NodeKey,
+    role: NodeRole,
+    granted_hosts: Vec<String>,
+}
+
+/// What one request needs to be processed off the master's thread.
+#[derive(Clone)]
+struct Issuance {
+    authority: Arc<Authority>,
+    managed: Managed,
+    peer: IpAddr,
+    /// Seconds since the Unix epoch.
+    now: u64,
+}
+
+impl Issuance {
+    fn authenticate(&self, body: &[u8]) -> Result<Applicant, RequestError> {
+        let request: CertificateRequest = serde_json::from_slice(body)?;
+        let (key, directory) = (NodeKey::from_csr(&request.csr)?, self.managed.directory.get());
+        let (role, granted_hosts) = match &request.credential {
+            NodeCredential::JoinToken(role, secret) => {
+                (*role, directory.join_token(secret, *role, self.now)?.hosts.clone())
+            }
+            NodeCredential::Certificate(pem) => {
+                let old = self.authority.verify_agent(pem, &key)?;
+                (NodeRole::Agent, directory.check_renewal(&old.name, old.expires_at, self.now)?.to_vec())
+            }
+        };
+        if !is_host(&request.hostname) {
+            return Err(NodeError::InvalidHosts.into());
+        }
+        Ok(Applicant { request, key, role, granted_hosts })
+    }
+
+    /// Blocks on DNS.
+    fn sign(&self, applicant: Applicant) -> Result<(NodeRecord, CertificateResponse), RequestError> {
+        let Applicant { request, key, role, granted_hosts } = applicant;
+        let (hosts, token_key) = match role {
+            // A master gets the CA's key, so there is no point in verifying its names.
+            NodeRole::Master => (vec![request.address.to_string()], self.managed.key.clone()),
+            NodeRole::Agent => {
+                let resolved = (request.hostname.as_str(), 0).to_socket_addrs().into_iter().flatten();
+                let ips: Vec<_> = resolved.map(|address| address.ip()).collect();
+                (
+                    request.verified_hosts(self.peer, &ips, &granted_hosts)?,
+                    self.managed.agent_key(&key.name(role)),
+                )
+            }
+        };
+        let is_joining = matches!(request.credential, NodeCredential::JoinToken(..));
+        let response = CertificateResponse {
+            certificate: self.authority.issue(&key, role, &hosts, self.now)?,
+            token_key: is_joining.then(|| token_key.as_bytes().to_vec()),
+            authority_key: (role == NodeRole::Master).then(|| self.authority.private_key()),
+        };
+        let record = NodeRecord {
+            revoked: false,
+            hostname: request.hostname,
+            address: request.address.to_string(),
+            granted_hosts,
+            expires_at: self.authority.expiry(self.now),
+        };
+        Ok((record, response))
+    }
+}
+
+impl Master {
+    /// `GET /authority`: the CA certificate, as PEM. Standbys serve it too.
+    pub(crate) fn authority(&mut self, _: Request, _: &mut Context<Self>) -> Response {
+        self.setup
+            .authority
+            .as_ref()
+            .map_or_else(not_managed, |ca| Response::text(StatusCode::OK, ca.certificate()))
+    }
+
+    /// `POST /nodes/certificate`. Idempotent. The node is in the registry before it gets its certificate, so that
+    /// every certificate can be revoked.
+    pub(crate) fn issue_certificate(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
+            return elsewhere.into();
+        }
+        let (Some(authority), Some(managed)) =
+            (self.setup.authority.clone(), self.setup.security.managed.clone())
+        else {
+            return not_managed().into();
+        };
+        let peer = request.peer.unwrap_or(ctx.address()).ip().to_canonical();
+        let issuance = Issuance { authority, managed, peer, now: ctx.wall_time().as_secs_f64() as u64 };
+        let (promise, response) = Promise::new();
+        let authenticated =
+            ctx.blocking(move || issuance.authenticate(&request.body).map(|it| (issuance, it)));
+        ctx.then(authenticated, move |master, authenticated, ctx| match authenticated {
+            Ok(Ok((issuance, applicant))) => promise.follow(master.sign_and_record(issuance, applicant, ctx)),
+            Ok(Err(error)) => promise.set(error.response()),
+            // The promise is dropped, so the client gets an error.
+            Err(_) => {}
+        });
+        response.into()
+    }
+
+    fn sign_and_record(
+        &mut self,
+        issuance: Issuance,
+        applicant: Applicant,
+        ctx: &mut Context<Self>,
+    ) -> Future<Response> {
+        let (name, now) = (applicant.key.name(applicant.role), issuance.now);
+        // One request at a time for each node, so that a stolen agent cannot fill the queue of directory edits.
+        if self.certificate_requests.len() >= REQUESTS_MAX || !self.certificate_requests.insert(name.clone())
+        {
+            return Future::ready(Response::text(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "too many certificate requests; retry",
+            ));
+        }
+        let (promise, response) = Promise::new();
+        let signed = ctx.blocking(move || issuance.sign(applicant));
+        ctx.then(signed, move |master, signed, ctx| {
+            let Ok(signed) = signed else {
+                master.certificate_requests.remove(&name);
+                return;
+            };
+            let node = name.clone();
+            let recorded = master.edit_directory(ctx, move |directory| {
+                let (record, response) = signed?;
+                directory.put_node(node, record, now)?;
+                Ok::<_, RequestError>(response)
+            });
+            ctx.then(recorded, move |master, recorded, _| {
+                master.certificate_requests.remove(&name);
+                match recorded {
+                    Ok(Ok(response)) => promise.set(Response::json(json!(response).to_string())),
+                    Ok(Err(error)) => promise.set(error.response(RequestError::status)),
+                    Err(_) => {}
+                }
+            });
+        });
+        response
+    }
+}

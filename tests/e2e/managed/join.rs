@@ -1,0 +1,122 @@
+//! `mesos init`, `mesos join` and `mesos nodes`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::Duration;
+
+use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
+use mesos_auth::directory::nodes::NodeRole;
+use mesos_testkit::{ManagedCluster, SOON, eventually, eventually_is, free_port};
+use rcgen::{CertificateParams, KeyPair};
+
+fn read(dir: &Path, file: &str) -> String {
+    fs::read_to_string(dir.join(file)).unwrap()
+}
+
+fn certificate(keys: &Path) -> NodeCertificate {
+    NodeCertificate::parse(&read(keys, "node.crt")).unwrap()
+}
+
+fn dir_flag(dir: &Path) -> String {
+    format!("--dir={}", dir.display())
+}
+
+#[track_caller]
+fn wait_for_agents(cluster: &ManagedCluster, n: usize) {
+    eventually_is(SOON, "the agents are active", n, || {
+        cluster.admin().run(&["agents", "state:active", "-o", "name"]).stdout.lines().count()
+    });
+}
+
+/// Replaces a node's certificate with a certificate that expired in 2001.
+fn expire(cluster: &ManagedCluster, keys: &Path, role: NodeRole) {
+    let [ca, ca_key] = ["authority.crt", "authority.key"].map(|file| read(&cluster.master_keys, file));
+    let authority = Authority::new(ca, &ca_key, Duration::from_secs(60)).unwrap();
+    let csr =
+        CertificateParams::default().serialize_request(&KeyPair::from_pem(&read(keys, "node.key")).unwrap());
+    let key = NodeKey::from_csr(&csr.unwrap().pem().unwrap()).unwrap();
+    let expired = authority.issue(&key, role, &["127.0.0.1".to_owned()], 1_000_000_000).unwrap();
+    fs::write(keys.join("node.crt"), expired).unwrap();
+}
+
+#[test]
+fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
+    let cluster = ManagedCluster::start();
+    let admin = cluster.admin();
+    let token = admin.ok(&["nodes", "token"]);
+    let refused = |name: &str, args: &[&str], why: &str| {
+        let output = cluster.join(name, args);
+        assert!(output.code == Some(4) && output.stderr.contains(why), "{output:?}");
+    };
+    let parts: Vec<_> = token.split('/').collect();
+    refused("a2", &[&token.replace(parts[1], &"0".repeat(64))], "fingerprint");
+    refused("a2", &[&token.replace(parts[2], &"0".repeat(32))], "the join token is wrong");
+    refused("a2", &[&token, "--master", &format!("--port={}", free_port())], "not for masters");
+    refused("a2", &[&token, "--advertise_ip=192.0.2.1"], "connects from");
+
+    let joined = cluster.join("a2", &[&token]);
+    assert_eq!(joined.code, Some(0), "{joined:?}");
+    assert_eq!(cluster.join("a2", &[&token]).code, Some(6));
+    assert_eq!(
+        admin.run(&["init", &dir_flag(&cluster.machine("a2")), &format!("--port={}", free_port())]).code,
+        Some(6)
+    );
+    wait_for_agents(&cluster, 2);
+    let keys = cluster.machine("a2").join("agent-keys");
+    assert_eq!(keys.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    assert!(!keys.join("authority.key").exists());
+    for other in [&cluster.master_keys, &cluster.agent_keys] {
+        assert_ne!(fs::read(keys.join("token.key")).unwrap(), fs::read(other.join("token.key")).unwrap());
+    }
+
+    admin.ok(&["nodes", "revoke", &token]);
+    refused("a3", &[&token], "was revoked");
+    assert_eq!(
+        admin.run(&["nodes", "remove", &certificate(&cluster.master_keys).name, "--yes"]).code,
+        Some(6)
+    );
+    admin.ok(&["nodes", "remove", &certificate(&keys).name, "--yes"]);
+    wait_for_agents(&cluster, 1);
+}
+
+#[test]
+fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
+    let cluster = ManagedCluster::start();
+    let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
+    let first = certificate(&cluster.agent_keys);
+    admin.ok(&["nodes", "stop", &dir]);
+    expire(&cluster, &cluster.master_keys, NodeRole::Master);
+    expire(&cluster, &cluster.agent_keys, NodeRole::Agent);
+    admin.ok(&["nodes", "start", &dir]);
+    wait_for_agents(&cluster, 1);
+    assert_eq!(certificate(&cluster.agent_keys).name, first.name);
+    let output = admin.ok(&["execute", "--command=echo renewed"]);
+    assert!(output.contains("renewed"), "{output}");
+
+    // Running daemons renew too.
+    for (keys, role) in [(&cluster.agent_keys, NodeRole::Agent), (&cluster.master_keys, NodeRole::Master)] {
+        expire(&cluster, keys, role);
+        eventually(SOON, "the certificate is renewed", || certificate(keys).expires_at >= first.expires_at);
+    }
+}
+
+#[test]
+fn joined_masters_take_over_the_agents_and_the_ca() {
+    let cluster = ManagedCluster::start();
+    let admin = cluster.admin();
+    let token = admin.ok(&["nodes", "token", "--role=master"]);
+    for name in ["m2", "m3"] {
+        let ports = ["port", "services_port"].map(|flag| format!("--{flag}={}", free_port()));
+        let joined = cluster.join(name, &[&token, "--master", &ports[0], &ports[1]]);
+        assert_eq!(joined.code, Some(0), "{joined:?}");
+    }
+    eventually_is(SOON, "the first machine lists all masters", 3, || {
+        read(cluster.dir.path(), "masters").matches("127.0.0.1").count()
+    });
+    let token = admin.ok(&["nodes", "token"]);
+    admin.ok(&["nodes", "stop", &dir_flag(cluster.dir.path())]);
+    let joined = cluster.join("a1", &[&token]);
+    assert_eq!(joined.code, Some(0), "{joined:?}");
+    wait_for_agents(&cluster, 3);
+}
