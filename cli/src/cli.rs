@@ -24,6 +24,7 @@ use crate::commands::jobs::JobsFlags;
 use crate::commands::join::JoinFlags;
 use crate::commands::keys::KeysFlags;
 use crate::commands::local::LocalFlags;
+use crate::commands::login::{LoginFlags, LogoutFlags};
 use crate::commands::logs::LogsFlags;
 use crate::commands::maintenance::MaintenanceFlags;
 use crate::commands::master::MasterFlags;
@@ -157,10 +158,14 @@ pub(crate) enum Command {
   mesos offers framework:spark               current offers to spark
   mesos offers agent:a71                     current offers of one agent")]
     Offers(ListFlags),
-    /// Issue authentication tokens.
+    /// Manage accounts, passwords and tokens.
     Accounts(AccountsFlags),
     /// List, add and switch between named clusters.
     Contexts(ContextsFlags),
+    /// Sign in to a cluster.
+    Login(LoginFlags),
+    /// Sign out, and revoke the stored token.
+    Logout(LogoutFlags),
     /// Generate a cluster's TLS certificates and credentials.
     Keys(KeysFlags),
     /// Show what the actors of a master or agent are doing.
@@ -201,7 +206,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
     ("Set up", &["init", "join", "nodes", "master", "agent", "service", "local", "keys"]),
     ("Demos", &["pi", "particles", "simulate"]),
-    ("Other", &["contexts", "actors", "debug", "completion", "help"]),
+    ("Other", &["login", "logout", "contexts", "actors", "debug", "completion", "help"]),
 ];
 
 const EXAMPLES: &str = "

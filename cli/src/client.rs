@@ -95,7 +95,23 @@ impl Client {
     }
 
     pub(crate) fn of(masters: &Masters) -> anyhow::Result<Client> {
-        mesos_client::Client::new(masters, http::client()).map(Client).map_err(classify)
+        Client::with_http(masters, http::client())
+    }
+
+    /// Returns a client with other credentials than the user's.
+    pub(crate) fn with_http(masters: &Masters, http: mesos_client::HttpClient) -> anyhow::Result<Client> {
+        mesos_client::Client::new(masters, http).map(Client).map_err(classify)
+    }
+
+    /// Sends `body` as JSON to the leader, and returns the response body.
+    pub(crate) fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: &impl serde::Serialize,
+    ) -> anyhow::Result<String> {
+        let response = self.0.send_to_leader(method, path, &serde_json::to_string(body)?);
+        response.and_then(Response::into_ok_body).map_err(classify)
     }
 
     /// Returns a client that does not wait for an election, for commands that retry on their own.
@@ -229,11 +245,10 @@ fn response_of<T>(reply: Result<Reply<T>, Error>) -> anyhow::Result<Option<T>> {
     })
 }
 
-pub(crate) const NO_ACCOUNT: &str = "authentication is required, or the credential was rejected: pass --credential, or add a credential \
-                          to the context (`mesos contexts add --help`)";
+pub(crate) const NO_ACCOUNT: &str = "authentication is required, or the credential was rejected: run `mesos login`, pass --credential, \
+                          or add a credential to the context (`mesos contexts add --help`)";
 
-const NO_KEYS: &str =
-    "this cluster requires TLS: pass --keys, or add the keys to the context (`mesos contexts add --help`)";
+const NO_KEYS: &str = "this cluster requires TLS: run `mesos login`, pass --keys, or add the keys to the context (`mesos contexts add --help`)";
 
 /// Turns authentication and TLS failures into errors.
 pub(crate) fn known(response: Response) -> anyhow::Result<Response> {

@@ -92,7 +92,8 @@ impl Cluster {
     }
 }
 
-fn file() -> anyhow::Result<PathBuf> {
+/// Returns the path of the config file.
+pub(crate) fn file() -> anyhow::Result<PathBuf> {
     let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".config"));
     let dir =
         std::env::var_os("XDG_CONFIG_HOME").filter(|dir| !dir.is_empty()).map(PathBuf::from).or_else(home);

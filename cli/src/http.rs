@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 
 use libprocess::Tls;
 use libprocess::tls::TlsError;
-use mesos_auth::Account;
+use mesos_auth::token::unverified_subject;
+use mesos_auth::{Account, AccountToken};
 use mesos_client::HttpClient;
 pub(crate) use mesos_client::Response;
 use mesos_detector::HostPort;
@@ -12,13 +13,13 @@ use mesos_detector::HostPort;
 /// The credentials that this process sends.
 struct Credentials {
     principal: String,
-    /// `None` when using a token.
+    /// `None` when using a JSON Web Token.
     account: Option<Account>,
     /// The `Authorization` header line.
     header: String,
 }
 
-static CREDENTIALS: OnceLock<Credentials> = OnceLock::new();
+static CREDENTIALS: OnceLock<Option<Credentials>> = OnceLock::new();
 
 /// Set if this process uses TLS.
 static TLS: OnceLock<(Tls, HttpClient)> = OnceLock::new();
@@ -44,25 +45,35 @@ pub(crate) fn scheme() -> &'static str {
 /// Sends this credential with all subsequent requests, using HTTP Basic authentication.
 pub(crate) fn install_credentials(account: &Account) {
     // A command talks to one cluster, so the first credential wins.
-    let _ = CREDENTIALS.set(Credentials {
+    let _ = CREDENTIALS.set(Some(Credentials {
         principal: account.principal.clone(),
         account: Some(account.clone()),
         header: account.basic(),
-    });
+    }));
 }
 
 /// Like `install_credentials`, with a bearer token. Returns `None` if the token is malformed or has no subject.
 pub(crate) fn install_token(token: &str) -> Option<()> {
-    let principal = mesos_auth::token::unverified_subject(token)?;
-    let header = format!("Bearer {token}");
-    let _ = CREDENTIALS.set(Credentials { principal, account: None, header });
+    // The token of a managed cluster is also a secret for drivers.
+    let account = AccountToken::parse(token).map(|parsed| Account::new(parsed.account, token));
+    let principal = account.as_ref().map(|it| it.principal.clone()).or_else(|| unverified_subject(token))?;
+    let _ = CREDENTIALS.set(Some(Credentials { principal, account, header: format!("Bearer {token}") }));
     Some(())
+}
+
+/// Authenticates by the client certificate alone, so that a context's credential, which may have expired, is not sent.
+pub(crate) fn use_certificate_only() {
+    let _ = CREDENTIALS.set(None);
+}
+
+fn credentials() -> Option<&'static Credentials> {
+    CREDENTIALS.get()?.as_ref()
 }
 
 /// An HTTP client with the user's credentials. Direct requests to agents must use [`HttpClient::for_agents`].
 pub(crate) fn client() -> HttpClient {
     let client = TLS.get().map(|(_, client)| client.clone()).unwrap_or_default();
-    match CREDENTIALS.get() {
+    match credentials() {
         Some(user) => client.with_authorization(&user.header),
         None => client,
     }
@@ -70,12 +81,12 @@ pub(crate) fn client() -> HttpClient {
 
 /// Returns the principal and secret, if that is how this process authenticates.
 pub(crate) fn account() -> Option<&'static Account> {
-    CREDENTIALS.get()?.account.as_ref()
+    credentials()?.account.as_ref()
 }
 
 /// Returns the principal, if this process has credentials.
 pub(crate) fn principal() -> Option<&'static str> {
-    CREDENTIALS.get().map(|it| it.principal.as_str())
+    credentials().map(|it| it.principal.as_str())
 }
 
 /// Sends a request with a JSON body, which may be empty.

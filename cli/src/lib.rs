@@ -28,6 +28,7 @@ mod output_file;
 mod problems;
 mod profiler;
 mod progress;
+mod prompt;
 mod run;
 mod schedulers;
 mod setup;

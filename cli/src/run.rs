@@ -147,6 +147,8 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Volumes(flags) => commands::volumes::run(flags),
         Command::Maintenance(flags) => commands::maintenance::run(flags),
         Command::Api(flags) => commands::api::run(flags),
+        Command::Login(flags) => commands::login::login(flags),
+        Command::Logout(flags) => commands::login::logout(flags),
         Command::Contexts(flags) => commands::contexts::run(flags),
         Command::Accounts(flags) => commands::accounts::run(flags),
         Command::Keys(flags) => commands::keys::run(flags),

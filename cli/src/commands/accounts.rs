@@ -1,46 +1,313 @@
-//! `mesos accounts`: issues JSON Web Tokens for users and programs.
+//! `mesos accounts`: manages the accounts and tokens of people and programs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::{SystemTime, UNIX_EPOCH};
 
-use clap::{Args, Subcommand};
+use anyhow::Context as _;
+use clap::{ArgAction, Args, Subcommand};
 use libprocess::Time;
 use mesos_api::flag;
+use mesos_auth::AccountToken;
+use mesos_auth::directory::accounts::{
+    AccountError, AccountRow, IssuedToken, NewAccount, NewPassword, NewToken, TokenRow, check_name,
+};
+use mesos_auth::directory::teams::Level;
 use mesos_auth::token::Key;
+use rand::TryRngCore;
+use rand::distr::{Alphanumeric, SampleString};
 
-use crate::output::outln;
+use crate::change::ChangeFlags;
+use crate::client::{Client, ClusterFlags, percent_encode};
+use crate::error::CommandError;
+use crate::lists::{List, OutputFlags, column, print_all};
+use crate::output::{now, outln, span};
+use crate::{http, prompt};
+
+/// The length of a generated password, which has 119 bits of entropy.
+const PASSWORD_LEN: usize = 20;
+
+static ACCOUNTS: List<AccountRow> = List {
+    view: "accounts",
+    name: "name",
+    key: &["name"],
+    name_fields: &["name"],
+    columns: &[
+        column("NAME", |row| row.name.clone()),
+        column("ADMIN", |row| if row.admin { "yes" } else { "no" }.to_owned()),
+        column("PASSWORD", |row| if row.has_password { "yes" } else { "no" }.to_owned()),
+        column("TEAMS", |row| {
+            row.teams.iter().map(|(team, level)| format!("{team} ({level})")).collect::<Vec<_>>().join(", ")
+        }),
+    ],
+};
+
+static TOKENS: List<TokenRow> = List {
+    view: "tokens",
+    name: "id",
+    key: &["id"],
+    name_fields: &["id"],
+    columns: &[
+        column("ID", |row| row.id.clone()),
+        column("ACCOUNT", |row| row.account.clone()),
+        column("KIND", |row| format!("{:?}", row.kind).to_lowercase()),
+        column("AGE", |row| span((now() - row.created_at as f64).max(0.0))),
+        column("EXPIRES IN", |row| span((row.expires_at as f64 - now()).max(0.0))),
+    ],
+};
 
 #[derive(Args, Debug, Clone)]
+#[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = "Examples:
-  head -c 32 /dev/urandom > key              create a signing key for --jwt_secret_key
-  mesos accounts token alice --key key --for 12hrs > alice.token
-  mesos contexts add prod --master m1:5050 --token-file alice.token
-  curl -H \"Authorization: Bearer $(cat alice.token)\" http://m1:5050/state")]
+  mesos accounts add alice --team eng        prints her password and her login command
+  mesos accounts password                    change your own password
+  mesos accounts add ci --team eng --tokens-only
+  mesos accounts token ci --for 90days > ci.token
+  mesos accounts remove alice                also closes her open streams
+
+On a cluster that was not created by `mesos init`, sign a token with the file of --jwt_secret_key:
+  mesos accounts token alice --key key --for 12hrs > alice.token")]
 pub(crate) struct AccountsFlags {
     #[command(subcommand)]
-    command: AccountsCommand,
+    command: Option<AccountsCommand>,
+    #[command(flatten)]
+    form: OutputFlags,
+    #[command(flatten)]
+    cluster: ClusterFlags,
 }
 
 #[derive(Subcommand, Debug, Clone)]
 enum AccountsCommand {
-    /// Print a token that authenticates as the given principal.
-    Token {
-        /// Principal name, as used in --acls.
+    /// Create an account. Unless you give a password, prints a random one.
+    Add(AddFlags),
+    /// List the accounts. Only cluster admins see other accounts than their own.
+    #[command(alias = "ls")]
+    List {
+        #[command(flatten)]
+        form: OutputFlags,
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+    /// Remove an account, revoke its tokens, and disconnect its clients.
+    Remove {
         name: String,
-        /// Signing key: the file passed to --jwt_secret_key.
-        #[arg(long = "key", value_name = "FILE")]
-        key: PathBuf,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Change a password, and sign the account out of its other sessions.
+    Password {
+        /// Defaults to your own account.
+        name: Option<String>,
+        /// File that contains the new password, or - for stdin. By default, asks for the password.
+        #[arg(long = "password_file", value_name = "FILE")]
+        password_file: Option<PathBuf>,
+        /// File that contains the current password. Cluster admins do not need it.
+        #[arg(long = "current_password_file", value_name = "FILE")]
+        current_password_file: Option<PathBuf>,
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+    /// Print a new token that authenticates as an account.
+    Token {
+        /// Defaults to your own account.
+        name: Option<String>,
+        /// Sign a JSON Web Token with the file of --jwt_secret_key, without asking a master. It cannot be revoked.
+        #[arg(long = "key", value_name = "FILE", requires = "name")]
+        key: Option<PathBuf>,
         /// Lifetime of the token.
         #[arg(long = "for", value_name = "DURATION", default_value = "1days")]
         duration: flag::Duration,
+        #[command(flatten)]
+        cluster: ClusterFlags,
     },
+    /// List tokens and login sessions, without their secrets.
+    Tokens {
+        /// List only the tokens of this account.
+        name: Option<String>,
+        #[command(flatten)]
+        form: OutputFlags,
+        #[command(flatten)]
+        cluster: ClusterFlags,
+    },
+    /// Revoke a token or a login session, and disconnect its clients.
+    Revoke {
+        /// The ID from `mesos accounts tokens`, or the token itself.
+        id: String,
+        #[command(flatten)]
+        flags: ChangeFlags,
+    },
+    /// Print the fingerprint of the cluster's CA, for `mesos login` on another machine.
+    Fingerprint(ClusterFlags),
 }
 
-#[allow(clippy::disallowed_methods, reason = "a command has no other clock")]
-pub(crate) fn run(flags: AccountsFlags) -> anyhow::Result<ExitCode> {
-    let AccountsCommand::Token { name, key, duration } = flags.command;
-    let now = Time::from_secs_f64(SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs_f64());
-    outln!("{}", Key::read(&key)?.account_token(&name, now + *duration));
+#[derive(Args, Debug, Clone)]
+struct AddFlags {
+    name: String,
+    /// Make the account a cluster admin.
+    #[arg(long = "admin", default_value_t = false, action = ArgAction::Set)]
+    admin: bool,
+    /// Add the account to this team. May be repeated.
+    #[arg(long = "team", value_name = "TEAM")]
+    teams: Vec<String>,
+    /// The account's level in these teams. Defaults to member.
+    #[arg(long = "level", value_name = "LEVEL", requires = "teams")]
+    level: Option<Level>,
+    /// File that contains the password, or - for stdin.
+    #[arg(long = "password_file", value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Set no password, for a program that uses `mesos accounts token`.
+    #[arg(long = "tokens_only", default_value_t = false, action = ArgAction::Set, conflicts_with = "password_file")]
+    tokens_only: bool,
+    #[command(flatten)]
+    change: ChangeFlags,
+}
+
+pub(crate) fn run(AccountsFlags { command, form, cluster }: AccountsFlags) -> anyhow::Result<ExitCode> {
+    match command.unwrap_or(AccountsCommand::List { form, cluster }) {
+        AccountsCommand::Add(flags) => add(flags)?,
+        AccountsCommand::List { form, cluster } => {
+            print_all(&ACCOUNTS, &accounts(&cluster.client()?)?, &form)
+        }
+        AccountsCommand::Remove { name, flags } => {
+            let client = flags.client()?;
+            check_exists(&client, &name)?;
+            flags.confirm(&format!("would remove the account {name} and disconnect its frameworks"), true)?;
+            client.request("DELETE", &path_of(&name), &())?;
+            outln!("removed the account {name}");
+        }
+        AccountsCommand::Password { name, password_file, current_password_file, cluster } => {
+            let client = cluster.client()?;
+            set_password(
+                &client,
+                &or_own(name)?,
+                password_file.as_deref(),
+                current_password_file.as_deref(),
+            )?;
+        }
+        AccountsCommand::Token { name, key: Some(key), duration, .. } => {
+            outln!(
+                "{}",
+                Key::read(&key)?.account_token(&or_own(name)?, Time::from_secs_f64(now()) + *duration)
+            );
+        }
+        AccountsCommand::Token { name, key: None, duration, cluster } => {
+            let client = cluster.client()?;
+            let path = path_of(&or_own(name)?) + "/tokens";
+            let issued: IssuedToken = client.parse(&client.request(
+                "POST",
+                &path,
+                &NewToken { lifetime_secs: duration.as_secs() },
+            )?)?;
+            outln!("{}", issued.token);
+        }
+        AccountsCommand::Tokens { name, form, cluster } => {
+            let client = cluster.client()?;
+            let mut tokens: Vec<TokenRow> = client.get_json("/tokens")?;
+            if let Some(name) = name {
+                check_exists(&client, &name)?;
+                tokens.retain(|token| token.account == name);
+            }
+            print_all(&TOKENS, &tokens, &form);
+        }
+        AccountsCommand::Revoke { id, flags } => {
+            let (client, id) =
+                (flags.client()?, AccountToken::parse(&id).map_or(id.as_str(), |token| token.id));
+            let token = client.get_json::<Vec<TokenRow>>("/tokens")?.into_iter().find(|token| token.id == id);
+            let account =
+                token.ok_or_else(|| CommandError::NotFound(AccountError::NoToken.to_string()))?.account;
+            flags.confirm(&format!("would revoke the token {id} of {account}"), false)?;
+            client.request("DELETE", &format!("/tokens/{id}"), &())?;
+            outln!("revoked the token {id} of {account}");
+        }
+        AccountsCommand::Fingerprint(cluster) => {
+            cluster.masters()?;
+            outln!("{}", ca_fingerprint()?);
+        }
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+fn add(
+    AddFlags { name, admin, teams, level, password_file, tokens_only, change }: AddFlags,
+) -> anyhow::Result<()> {
+    check_name(&name).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let client = change.client()?;
+    let given = password_file.as_deref().map(prompt::secret_file).transpose()?;
+    let generate = || Alphanumeric.sample_string(&mut rand::rngs::OsRng.unwrap_err(), PASSWORD_LEN);
+    let generated = (given.is_none() && !tokens_only).then(generate);
+    let teams = teams.into_iter().map(|team| (team, level.unwrap_or(Level::Member))).collect();
+    change.confirm(&format!("would add the account {name}"), false)?;
+    client.request(
+        "POST",
+        &path_of(&name),
+        &NewAccount { admin, teams, password: given.or(generated.clone()) },
+    )?;
+    outln!("added the account {name}");
+    if let Some(password) = generated {
+        outln!("password: {password}");
+    }
+    if !tokens_only && let Ok(fingerprint) = ca_fingerprint() {
+        let masters: Vec<_> = client.masters().iter().map(ToString::to_string).collect();
+        outln!(
+            "sign in with: mesos login {} --account {name} --fingerprint {fingerprint}",
+            masters.join(",")
+        );
+    }
+    Ok(())
+}
+
+fn set_password(
+    client: &Client,
+    name: &str,
+    file: Option<&Path>,
+    current_file: Option<&Path>,
+) -> anyhow::Result<()> {
+    let needs_current =
+        current_file.is_some() || is_limited(&accounts(client)?) && http::principal() == Some(name);
+    let current = needs_current
+        .then(|| prompt::password("Current password", "--current-password-file", current_file))
+        .transpose()?;
+    let password = prompt::password(&format!("New password of {name}"), "--password-file", file)?;
+    if file.is_none() && password != prompt::password("Repeat the new password", "--password-file", None)? {
+        return Err(CommandError::Usage("the passwords differ; nothing was changed".to_owned()).into());
+    }
+    client.request("POST", &(path_of(name) + "/password"), &NewPassword { password, current })?;
+    outln!("changed the password of {name}, and signed out its other sessions");
+    Ok(())
+}
+
+fn accounts(client: &Client) -> anyhow::Result<Vec<AccountRow>> {
+    client.get_json("/accounts")
+}
+
+/// Returns true if the user's own account is not a cluster admin.
+fn is_limited(accounts: &[AccountRow]) -> bool {
+    accounts.iter().any(|account| http::principal() == Some(account.name.as_str()) && !account.admin)
+}
+
+/// Fails if there is no such account. Only cluster admins can know that, so other users are left to the master's
+/// authorization.
+fn check_exists(client: &Client, name: &str) -> anyhow::Result<()> {
+    let accounts = accounts(client)?;
+    if is_limited(&accounts) || accounts.iter().any(|account| account.name == name) {
+        return Ok(());
+    }
+    Err(CommandError::NotFound(AccountError::NoAccount(name.to_owned()).to_string()).into())
+}
+
+fn path_of(name: &str) -> String {
+    format!("/accounts/{}", percent_encode(name))
+}
+
+fn or_own(name: Option<String>) -> Result<String, CommandError> {
+    let name = name.or_else(|| http::principal().map(str::to_owned));
+    name.ok_or_else(|| CommandError::Usage("name an account, or sign in with `mesos login`".to_owned()))
+}
+
+fn ca_fingerprint() -> anyhow::Result<String> {
+    let file = http::tls()
+        .and_then(|tls| tls.ca.as_ref())
+        .context("no CA is configured; sign in with `mesos login`, or pass --keys")?;
+    let pem =
+        std::fs::read_to_string(file).with_context(|| format!("could not read `{}`", file.display()))?;
+    Ok(mesos_auth::authority::fingerprint(&pem)?)
 }

@@ -112,6 +112,7 @@ pub(crate) fn run(flags: ContextsFlags) -> anyhow::Result<ExitCode> {
             config.contexts.remove(&name);
             config.context.take_if(|chosen| *chosen == name);
             config.write()?;
+            super::login::delete_token(&name)?;
         }
     }
     let row = |(name, cluster): (&String, &Cluster)| {

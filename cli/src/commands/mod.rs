@@ -23,6 +23,7 @@ pub(crate) mod jobs;
 pub(crate) mod join;
 pub(crate) mod keys;
 pub(crate) mod local;
+pub(crate) mod login;
 pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod master;

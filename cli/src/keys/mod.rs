@@ -120,16 +120,26 @@ impl Keys {
 /// Without keys, TLS is configured by the `LIBPROCESS_SSL_…` variables.
 pub(crate) fn install_credentials(keys: Option<&Path>, credential: Option<&Path>) -> anyhow::Result<()> {
     let keys = keys.map(Keys::open).transpose()?;
-    let of_keys = keys.as_ref().map(|keys| keys.path("client.json"));
-    if let Some(path) = credential.or(of_keys.as_deref()) {
+    let file = |name: &str| keys.as_ref().map(|keys| keys.path(name)).filter(|path| path.exists());
+    if let Some(path) = credential.or(file("client.json").as_deref()) {
         http::install_credentials(&Account::read(path)?);
     }
     let tls = match &keys {
-        Some(keys) => Some(keys.tls("client")?),
+        Some(keys) if file("node.crt").is_some() => {
+            http::use_certificate_only();
+            Some(keys.tls("node")?)
+        }
+        Some(keys) if file("client.crt").is_some() => Some(keys.tls("client")?),
+        Some(keys) => Some(anonymous_tls(&keys.path("authority.crt")).with_env()?),
         None => Tls::from_env()?,
     };
     match tls {
         Some(tls) => http::use_tls(tls).context("could not set up TLS"),
         None => Ok(()),
     }
+}
+
+/// Returns the TLS configuration of a person, who has only the CA's certificate. An agent cannot pose as a master.
+pub(crate) fn anonymous_tls(ca: &Path) -> Tls {
+    Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..Tls::anonymous(Some(ca.to_owned())) }
 }

@@ -9,16 +9,21 @@ use std::{fmt, fs};
 
 use libprocess::Time;
 use mesos_api::v1::{Credential, Credentials};
+use parking_lot::RwLock;
 use subtle::ConstantTimeEq;
 
 use crate::throttle::LoginThrottle;
+use crate::{AccountToken, Managed};
+
+/// Interval for polling the credentials file.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Minimum length in bytes at which a secret is considered infeasible to brute-force.
 const STRONG_SECRET_LEN: usize = 32;
 
 /// An account's secret. Redacted in `Debug` output.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(String);
+pub struct Secret(pub(crate) String);
 
 impl Secret {
     pub(crate) fn as_bytes(&self) -> &[u8] {
@@ -95,7 +100,9 @@ impl Account {
 /// The accounts that a daemon accepts. Clones are cheap and share one login throttle.
 #[derive(Clone, Debug, Default)]
 pub struct Accounts {
-    secrets: Arc<BTreeMap<String, Secret>>,
+    secrets: Arc<RwLock<BTreeMap<String, Secret>>>,
+    is_watched: bool,
+    managed: Option<Managed>,
     throttle: Arc<LoginThrottle>,
 }
 
@@ -107,30 +114,90 @@ impl Accounts {
     /// `Unreadable` on an I/O error. `Malformed` if the JSON is invalid, lists no account, or has an empty
     /// principal or secret.
     pub fn read(path: &Path) -> Result<Accounts, InvalidAccounts> {
-        let all: Credentials = parse(path, SEVERAL)?;
-        let accounts: Result<Vec<_>, _> = all.credentials.into_iter().map(account).collect();
-        let accounts = accounts.map_err(|reason| malformed(path, reason, SEVERAL))?;
+        let accounts = read_all(path)?;
         if accounts.is_empty() {
             return Err(malformed(path, CredentialError::Empty, SEVERAL));
         }
         Ok(accounts.into_iter().collect())
     }
 
-    /// Returns true if no account is configured.
-    pub fn is_empty(&self) -> bool {
-        self.secrets.is_empty()
+    /// Like [`read`](Self::read), and reloads the file until the last clone is dropped. While the file is invalid, the
+    /// previous accounts stay in effect.
+    #[expect(clippy::disallowed_methods, reason = "a thread of its own, which only waits for the file")]
+    pub(crate) fn watch(path: &Path) -> Result<Accounts, InvalidAccounts> {
+        let accounts = Accounts::read(path)?;
+        // A pipe can be read only once.
+        if !path.is_file() {
+            return Ok(accounts);
+        }
+        let (secrets, file) = (Arc::downgrade(&accounts.secrets), path.to_owned());
+        let watching = std::thread::Builder::new().name("credentials".to_owned()).spawn(move || {
+            let mut was_valid = true;
+            while let Some(reloaded) = secrets.upgrade().map(|secrets| reload(&file, &secrets)) {
+                // Without the parser's message, which may quote a secret.
+                if was_valid && reloaded.is_err() {
+                    tracing::error!(file = %file.display(), "the credentials file is unreadable or invalid; keeping the previous accounts");
+                }
+                was_valid = reloaded.is_ok();
+                std::thread::sleep(RELOAD_INTERVAL);
+            }
+        });
+        watching
+            .map(|_| Accounts { is_watched: true, ..accounts })
+            .map_err(|source| InvalidAccounts::Unreadable { path: path.to_owned(), source })
     }
 
-    /// Returns the secret of `principal`, or `None` if there is no such account.
-    pub fn secret_of(&self, principal: &str) -> Option<&Secret> {
-        self.secrets.get(principal)
+    /// Also accepts the tokens of a managed cluster as CRAM-MD5 secrets.
+    pub(crate) fn with_tokens(self, managed: Option<Managed>) -> Accounts {
+        Accounts { managed, ..self }
+    }
+
+    /// Returns true if credentials can be added and revoked while the daemon runs.
+    pub fn may_change(&self) -> bool {
+        self.is_watched || self.managed.is_some()
+    }
+
+    /// Returns true if no account is configured.
+    pub fn is_empty(&self) -> bool {
+        self.managed.is_none() && self.secrets.read().is_empty()
+    }
+
+    /// Returns the secret of `principal`, or `None` if the credentials file has no such account.
+    pub fn secret_of(&self, principal: &str) -> Option<Secret> {
+        self.secrets.read().get(principal).cloned()
+    }
+
+    /// Returns every secret that authenticates `principal`: its secret in the file, and its tokens.
+    pub(crate) fn secrets_of(&self, principal: &str) -> Vec<Secret> {
+        let mut secrets = Vec::from_iter(self.secret_of(principal));
+        if let Some(managed) = &self.managed {
+            let directory = managed.directory.get();
+            let tokens = directory.tokens.iter().filter(|(_, token)| token.account == principal);
+            secrets.extend(tokens.map(|(id, token)| Secret(managed.token_text(id, token))));
+        }
+        secrets
+    }
+
+    /// Returns true if only tokens, which cannot be guessed, are among the [secrets](Self::secrets_of) of `principal`.
+    pub(crate) fn has_only_tokens(&self, principal: &str) -> bool {
+        self.managed.is_some() && self.secret_of(principal).is_none()
+    }
+
+    /// Returns true unless a credential that was once verified has since been changed, removed or revoked.
+    pub fn is_current(&self, verified: &Account) -> bool {
+        match (&self.managed, AccountToken::parse(&verified.secret.0)) {
+            (Some(managed), Some(token)) => managed.directory.get().tokens.contains_key(token.id),
+            _ => self.secrets.read().get(&verified.principal) == Some(&verified.secret),
+        }
     }
 
     /// Returns true if `secret` is the secret of `principal`. Secrets of equal length are compared in
     /// constant time.
     pub fn verify(&self, principal: &str, secret: &str) -> bool {
-        let known = self.secrets.get(principal).map_or(&[][..], Secret::as_bytes);
-        bool::from(known.ct_eq(secret.as_bytes())) && self.secrets.contains_key(principal)
+        self.secrets
+            .read()
+            .get(principal)
+            .is_some_and(|known| known.as_bytes().ct_eq(secret.as_bytes()).into())
     }
 
     /// Runs the credential check `check` under the login throttle. `client` is `None` for in-process clients,
@@ -163,8 +230,24 @@ impl Accounts {
 impl FromIterator<Account> for Accounts {
     fn from_iter<T: IntoIterator<Item = Account>>(accounts: T) -> Accounts {
         let secrets = accounts.into_iter().map(|it| (it.principal, it.secret)).collect();
-        Accounts { secrets: Arc::new(secrets), throttle: Arc::default() }
+        Accounts { secrets: Arc::new(RwLock::new(secrets)), ..Accounts::default() }
     }
+}
+
+fn read_all(path: &Path) -> Result<Vec<Account>, InvalidAccounts> {
+    let all: Credentials = parse(path, SEVERAL)?;
+    let accounts: Result<Vec<_>, _> = all.credentials.into_iter().map(account).collect();
+    accounts.map_err(|reason| malformed(path, reason, SEVERAL))
+}
+
+/// Accepts an empty list, so that the last account can be locked out too.
+fn reload(path: &Path, secrets: &RwLock<BTreeMap<String, Secret>>) -> Result<(), InvalidAccounts> {
+    let new: BTreeMap<_, _> = read_all(path)?.into_iter().map(|it| (it.principal, it.secret)).collect();
+    if *secrets.read() != new {
+        tracing::info!(file = %path.display(), accounts = new.len(), "reloaded the credentials file");
+        *secrets.write() = new;
+    }
+    Ok(())
 }
 
 fn account(credential: Credential) -> Result<Account, CredentialError> {
@@ -189,6 +272,18 @@ fn parse<M: mesos_api::schema::Described>(path: &Path, expected: &'static str) -
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reload_revokes_removed_accounts_unless_the_file_is_invalid() {
+        let (file, alice) = (tempfile::NamedTempFile::new().unwrap(), Account::new("alice", "s"));
+        let accounts = Accounts::from_iter([alice.clone()]);
+        for (text, is_valid) in [("", false), (r#"{"credentials":["#, false), (r#"{"credentials":[]}"#, true)]
+        {
+            fs::write(&file, text).unwrap();
+            assert_eq!(reload(file.path(), &accounts.secrets).is_ok(), is_valid, "{text}");
+            assert_eq!(accounts.is_current(&alice), !is_valid, "{text}");
+        }
+    }
 
     #[test]
     fn accounts_are_read_and_their_secrets_are_not_printed() {

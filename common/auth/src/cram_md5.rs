@@ -65,16 +65,20 @@ pub(crate) fn answer(account: &Account, challenge: &[u8]) -> Vec<u8> {
     format!("{} {digest}", account.principal).into_bytes()
 }
 
-/// Verifies a response and returns its principal.
-pub(crate) fn check(accounts: &Accounts, challenge: &[u8], answer: &[u8]) -> Option<String> {
+/// Verifies a response and returns the credential that it proves.
+pub(crate) fn check(accounts: &Accounts, challenge: &[u8], answer: &[u8]) -> Option<Account> {
     let (principal, digest) = std::str::from_utf8(answer).ok()?.rsplit_once(' ')?;
     if !digest.bytes().all(|digit| digit.is_ascii_hexdigit()) {
         return None;
     }
     let digest: Option<Vec<u8>> =
         (0..digest.len()).step_by(2).map(|at| u8::from_str_radix(digest.get(at..at + 2)?, 16).ok()).collect();
-    let expected = mac(accounts.secret_of(principal)?, challenge);
-    expected.verify_slice(&digest?).ok().map(|()| principal.to_owned())
+    let digest = digest?;
+    let secret = accounts
+        .secrets_of(principal)
+        .into_iter()
+        .find(|it| mac(it, challenge).verify_slice(&digest).is_ok())?;
+    Some(Account { principal: principal.to_owned(), secret })
 }
 
 /// The server side of one authentication attempt.
@@ -83,7 +87,7 @@ struct Session {
     /// The authenticatee process, which responds on the client's behalf.
     client: Upid,
     challenge: Option<Vec<u8>>,
-    outcome: Option<Promise<Result<String, AuthenticationError>>>,
+    outcome: Option<Promise<Result<Account, AuthenticationError>>>,
 }
 
 /// A master's concurrent authentication sessions: at most one per client, and bounded in total.
@@ -103,7 +107,7 @@ impl Sessions {
     }
 
     /// Starts authenticating `client`, whose authenticatee process is `from`. Returns an attempt number and a
-    /// future that resolves to the principal. Pass the number to [`remove_attempt`](Self::remove_attempt) as soon as the future
+    /// future that resolves to the credential. Pass the number to [`remove_attempt`](Self::remove_attempt) as soon as the future
     /// completes.
     pub fn serve<P: Process>(
         &mut self,
@@ -111,7 +115,7 @@ impl Sessions {
         client: &Upid,
         from: &Upid,
         ctx: &mut Context<P>,
-    ) -> (u64, Future<Result<String, AuthenticationError>>) {
+    ) -> (u64, Future<Result<Account, AuthenticationError>>) {
         // A legitimate attempt takes milliseconds, so the oldest session belongs to a stalled client and can
         // be evicted.
         let oldest = self.open.keys().next().filter(|_| self.open.len() >= self.most);
@@ -180,15 +184,16 @@ impl Session {
         // A client can choose its alias, and under Apache's protocol its address. Throttle by the source IP, so that
         // it can neither get more attempts nor use up another host's.
         let client = self.client.source_ip();
+        let client = Some(client).filter(|_| !self.accounts.has_only_tokens(named));
         let proof = (named, &*message.data);
         let checked = self
             .accounts
-            .admit(Some(client), proof, ctx.now(), || check(&self.accounts, &challenge, &message.data));
+            .admit(client, proof, ctx.now(), || check(&self.accounts, &challenge, &message.data));
         match checked {
             Err(_) => self.fail("too many failed logins; try again later", ctx),
-            Ok(Some(principal)) => {
+            Ok(Some(account)) => {
                 // Notify the master first: the client registers as soon as it receives the message.
-                self.finish(Ok(principal), ctx);
+                self.finish(Ok(account), ctx);
                 ctx.send(&self.client, AuthenticationCompletedMessage {});
             }
             Ok(None) => {
@@ -203,7 +208,7 @@ impl Session {
         self.finish(Err(AuthenticationError::Failed(why.to_owned())), ctx);
     }
 
-    fn finish(&mut self, outcome: Result<String, AuthenticationError>, ctx: &mut Context<Self>) {
+    fn finish(&mut self, outcome: Result<Account, AuthenticationError>, ctx: &mut Context<Self>) {
         if let Some(promise) = self.outcome.take() {
             promise.set(outcome);
         }
@@ -340,8 +345,8 @@ mod tests {
         let challenge = b"<1896.697170952@postoffice.reston.mci.net>";
         let expected = b"tim b913a602c7eda7a495b4e6e7334d3890";
         assert_eq!(answer(&account, challenge), expected);
-        let accounts: Accounts = [account].into_iter().collect();
-        assert_eq!(check(&accounts, challenge, expected), Some("tim".to_owned()));
+        let accounts: Accounts = [account.clone()].into_iter().collect();
+        assert_eq!(check(&accounts, challenge, expected), Some(account));
         for wrong in ["tim b913", "tim", "", "bob b913a602c7eda7a495b4e6e7334d3890", "tim \u{e9}\u{e9}x"] {
             assert_eq!(check(&accounts, challenge, wrong.as_bytes()), None, "{wrong}");
         }
@@ -349,7 +354,7 @@ mod tests {
     }
 
     /// Authenticates clients and records the outcomes.
-    struct Master(Vec<Result<String, AuthenticationError>>, Sessions);
+    struct Master(Vec<Result<Account, AuthenticationError>>, Sessions);
 
     impl Process for Master {
         fn initialize(&mut self, ctx: &mut Context<Self>) {
@@ -392,7 +397,7 @@ mod tests {
             assert_eq!(tried.wait(limit).unwrap(), expected);
         }
         let seen = master.dispatch(|master, _| (master.0.clone(), master.1.open.len())).wait(limit).unwrap();
-        assert_eq!(seen.0, [Ok("a".to_owned()), Err(AuthenticationError::Wrong)]);
+        assert_eq!(seen.0, [Ok(Account::new("a", "secret")), Err(AuthenticationError::Wrong)]);
         assert!(seen.1 <= 3, "{} attempts are open", seen.1);
     }
 }

@@ -130,7 +130,7 @@ impl HttpFlags {
         let missing =
             |flag, reason: &str| Err(InvalidFlag { flag, value: String::new(), reason: reason.to_owned() });
         let accounts =
-            daemon.accounts.map(|path| file(daemon.credentials, path, Accounts::read)).transpose()?;
+            daemon.accounts.map(|path| file(daemon.credentials, path, Accounts::watch)).transpose()?;
         let key =
             self.jwt_secret_key.as_deref().map(|path| file("jwt_secret_key", path, Key::read)).transpose()?;
         let managed_agent = self.managed.as_ref().filter(|it| !is_master(Some(&it.name)));
@@ -181,7 +181,7 @@ impl HttpFlags {
             realms: daemon.realms,
             closed,
             own: self.own_authenticators.clone(),
-            accounts: accounts.unwrap_or_default(),
+            accounts: accounts.unwrap_or_default().with_tokens(self.managed.clone()),
             managed: self.managed.clone(),
             key,
             sessions: None,

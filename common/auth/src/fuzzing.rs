@@ -13,7 +13,7 @@ pub fn claims(key: &Key, claims: &str, now: Time) -> Result<Principal, InvalidTo
 
 /// Verifies a CRAM-MD5 response and returns its principal.
 pub fn answered(accounts: &Accounts, challenge: &[u8], answer: &[u8]) -> Option<String> {
-    cram_md5::check(accounts, challenge, answer)
+    cram_md5::check(accounts, challenge, answer).map(|account| account.principal)
 }
 
 /// Computes the correct response to a CRAM-MD5 challenge.

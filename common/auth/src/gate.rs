@@ -10,15 +10,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use libprocess::http::{Guard, HeaderMap, Principal, Realm, RequestInfo, Response, StatusCode, header};
 use libprocess::quoted;
+use mesos_api::error::ErrorCode;
 use mesos_api::parts::Extensions;
 use serde_json::Value;
 
+use crate::account_token::DEMOTIONS_CLAIM;
 use crate::acls::ENDPOINTS;
 use crate::flags::Authenticator;
 use crate::limits::Limits;
-use crate::session::{LOGIN, cookie_of};
+use crate::session::{LOGIN, Sessions, cookie_of};
 use crate::token::{InvalidToken, Key};
-use crate::{Accounts, Acls, Action, Managed, Permissions, extend};
+use crate::{AccountToken, Accounts, Acls, Action, Managed, Permissions, extend};
 
 /// A daemon's HTTP authentication and authorization policy.
 #[derive(Clone, Debug, Default)]
@@ -35,8 +37,8 @@ pub struct AuthPolicy {
     pub managed: Option<Managed>,
     /// The key that verifies bearer tokens.
     pub key: Option<Key>,
-    /// The key that signs web UI session cookies.
-    pub sessions: Option<Key>,
+    /// The web UI sessions of principals that are not in the directory.
+    pub sessions: Option<Sessions>,
     /// Whether executor tokens, which have no `sub` claim, are accepted.
     pub has_executors: bool,
     /// Per-principal request rate limits.
@@ -113,6 +115,11 @@ impl AuthPolicy {
                 None => self.identify(request, schemes).map(Some).map_err(|why| match why {
                     Unauthenticated::Throttled(wait) => too_many("wrong secrets", wait),
                     Unauthenticated::BadCredentials => self.challenge(request.headers, realm, schemes, None),
+                    // Clients retry after this code, also with other masters.
+                    Unauthenticated::Token(why @ InvalidToken::NotReplicated) => {
+                        Response::text(StatusCode::SERVICE_UNAVAILABLE, why.to_string())
+                            .header(ErrorCode::HEADER, &ErrorCode::NoLeader.name())
+                    }
                     Unauthenticated::Token(why) => self.challenge(request.headers, realm, schemes, Some(why)),
                 }),
             },
@@ -152,6 +159,11 @@ impl AuthPolicy {
         let authenticator =
             schemes.iter().find(|authenticator| scheme.eq_ignore_ascii_case(authenticator.scheme()));
         let authenticator = authenticator.ok_or(Unauthenticated::BadCredentials)?;
+        if let (Authenticator::Jwt, Some(managed), Some(token)) =
+            (authenticator, &self.managed, AccountToken::parse(proof.trim()))
+        {
+            return by_account_token(managed, &token, request);
+        }
         match (authenticator, &self.key) {
             (Authenticator::Basic, _) => self.by_basic_auth(proof.trim(), request),
             (Authenticator::Jwt, None) => Err(Unauthenticated::BadCredentials),
@@ -189,6 +201,15 @@ impl AuthPolicy {
         let decoded = STANDARD.decode(encoded).ok().and_then(|it| String::from_utf8(it).ok());
         let account = decoded.as_deref().and_then(|it| it.split_once(':'));
         let (name, secret) = account.ok_or(Unauthenticated::BadCredentials)?;
+        if let Some(managed) = self.managed.as_ref().filter(|_| self.accounts.has_only_tokens(name)) {
+            // A password is too slow to verify for every request, so only `/login` accepts it.
+            let token = AccountToken::parse(secret).filter(|token| token.account == name);
+            return by_account_token(
+                managed,
+                &token.ok_or(Unauthenticated::Token(InvalidToken::Password))?,
+                request,
+            );
+        }
         let known = || self.accounts.verify(name, secret).then(|| name.to_owned());
         let client = request.peer.filter(|_| !request.recheck).map(|peer| peer.ip());
         match self.accounts.admit(client, (name, secret.as_bytes()), request.now, known) {
@@ -230,6 +251,19 @@ impl AuthPolicy {
     }
 }
 
+fn by_account_token(
+    managed: &Managed,
+    token: &AccountToken<'_>,
+    request: &RequestInfo<'_>,
+) -> Result<Principal, Unauthenticated> {
+    let mut client = managed.check_token(token, request.wall_time).map_err(Unauthenticated::Token)?;
+    // Closing a scheduler's stream can kill its tasks, so the master closes it only if the framework has lost a role.
+    if request.realm == Some(Realm::Of("scheduler")) {
+        client.claims.remove(DEMOTIONS_CLAIM);
+    }
+    Ok(client)
+}
+
 /// Why a request could not be authenticated.
 enum Unauthenticated {
     /// Credentials are missing or wrong.
@@ -240,7 +274,8 @@ enum Unauthenticated {
     Throttled(Duration),
 }
 
-pub(crate) fn too_many(what: &str, wait: Duration) -> Response {
+/// Returns a `429 Too Many Requests` response that asks the client to retry after `wait`.
+pub fn too_many(what: &str, wait: Duration) -> Response {
     // `Retry-After` is in whole seconds.
     let secs = wait.as_secs_f64().ceil();
     let why = format!("Too many {what}. Retry in {secs} s.");

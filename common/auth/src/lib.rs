@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | [`Accounts`] | principals and secrets, from `--credentials` |
 //! | [`directory`], [`Managed`] | the accounts, teams, nodes and secrets of a cluster from `mesos init` |
+//! | [`AccountToken`], [`password`] | the credentials of the directory's accounts |
 //! | [`token`] | bearer tokens for users and executors |
 //! | [`peers`], [`grant`] | what a node's certificate allows, and narrow tokens for agents |
 //! | [`gate`] | the guard that checks each HTTP request |
@@ -24,6 +25,7 @@
 
 #[cfg(feature = "server")]
 pub mod access;
+mod account_token;
 mod accounts;
 mod acls;
 pub mod admission;
@@ -43,6 +45,8 @@ pub mod gate;
 pub mod grant;
 pub mod limits;
 mod managed;
+#[cfg(feature = "server")]
+pub mod password;
 pub mod peers;
 mod permissions;
 #[cfg(feature = "server")]
@@ -52,6 +56,7 @@ pub mod session;
 mod throttle;
 pub mod token;
 
+pub use account_token::AccountToken;
 pub use accounts::{Account, Accounts, CredentialError, InvalidAccounts};
 pub use acls::{AclEntryError, Acls, Action, InvalidAcls, Scope};
 #[cfg(feature = "server")]

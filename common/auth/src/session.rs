@@ -3,15 +3,21 @@
 //! Browsers cannot set headers on a WebSocket request, but they do send cookies. The cookie is `HttpOnly` and
 //! `SameSite=Strict`, so scripts cannot read it and other sites cannot use it.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::Time;
 use libprocess::http::{HeaderMap, Method, Principal, Realm, Request, Response, StatusCode, header};
-use serde_json::{Value, json};
+use parking_lot::RwLock;
+use serde_json::json;
+use uuid::Uuid;
 
+use crate::directory::accounts::SignIn;
 use crate::flags::Authenticator;
 use crate::gate::too_many;
-use crate::{Account, AuthPolicy};
+use crate::token::{Key, unverified_subject};
+use crate::{Account, AccountToken, Accounts, AuthPolicy};
 
 /// The realm of the login route. Authentication is optional: anonymous clients are served, and logged-in
 /// clients are identified.
@@ -19,16 +25,68 @@ pub const LOGIN: Realm = Realm::Of("login");
 
 const COOKIE: &str = "mesos-session";
 /// Lifetime of a session.
-const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Lifetime of the token with which a master calls an agent on a user's behalf.
 const RELAY_TOKEN_LIFETIME: Duration = Duration::from_secs(60);
+/// The maximum number of signed-out sessions that a master remembers.
+const SIGNED_OUT_MAX: usize = 100_000;
+
+/// Signs and verifies the cookies of principals that are not in the directory. Clones share the signed-out sessions.
+#[derive(Clone, Debug)]
+pub struct Sessions {
+    key: Key,
+    /// The expiry time and ID of each signed-out session.
+    signed_out: Arc<RwLock<BTreeSet<(Time, String)>>>,
+}
+
+impl Sessions {
+    /// Creates sessions whose cookies are signed with `key`.
+    pub fn new(key: Key) -> Sessions {
+        Sessions { key, signed_out: Arc::default() }
+    }
+
+    /// The key depends on the account's secret, so changing or removing the secret invalidates the account's cookies.
+    fn key_of(&self, name: &str, accounts: &Accounts) -> Key {
+        self.key.for_purpose(&accounts.secret_of(name).map(|secret| secret.0).unwrap_or_default())
+    }
+
+    fn issue(&self, name: &str, expires: Time, accounts: &Accounts) -> String {
+        let claims =
+            json!({ "sub": name, "exp": expires.as_secs_f64() as u64, "jti": Uuid::new_v4().to_string() });
+        self.key_of(name, accounts).sign(&claims.to_string())
+    }
+
+    fn check(&self, cookie: &str, wall_time: Time, accounts: &Accounts) -> Option<Principal> {
+        let client = self.key_of(&unverified_subject(cookie)?, accounts).check(cookie, wall_time).ok()?;
+        let session = (expires(&client), client.claims.get("jti")?.clone());
+        let signed_out = self.signed_out.read();
+        // A full table has forgotten the sessions before its first entry, so none of them is trusted.
+        let is_forgotten = signed_out.len() >= SIGNED_OUT_MAX && signed_out.first() > Some(&session);
+        (!is_forgotten && !signed_out.contains(&session)).then_some(client)
+    }
+
+    fn sign_out(&self, client: &Principal) {
+        let mut signed_out = self.signed_out.write();
+        signed_out.extend(client.claims.get("jti").map(|id| (expires(client), id.clone())));
+        if signed_out.len() > SIGNED_OUT_MAX {
+            signed_out.pop_first();
+        }
+    }
+}
 
 impl AuthPolicy {
     /// Serves `/login`: `GET` returns the client's identity, `POST` logs in, and `DELETE` logs out.
     pub fn login(&self, request: &Request, now: Time, wall_time: Time) -> Response {
         let response = match request.method {
             Method::POST => self.sign_in(request, now, wall_time),
-            Method::DELETE => Response::ok().header("Set-Cookie", &set_cookie("", request, "; Max-Age=0")),
+            Method::DELETE => {
+                if let Some((sessions, client)) =
+                    self.sessions.as_ref().zip(self.by_cookie(&request.headers, wall_time))
+                {
+                    sessions.sign_out(&client);
+                }
+                Response::ok().header("Set-Cookie", &set_cookie("", is_https(request), "; Max-Age=0"))
+            }
             _ => {
                 let closed: Vec<_> = self.closed.keys().map(|realm| realm.name()).collect();
                 let name = request.principal.as_ref().and_then(|client| client.name.as_deref());
@@ -43,16 +101,13 @@ impl AuthPolicy {
 
     /// Accepts `{"principal": …, "secret": …}` or `{"token": …}`.
     fn sign_in(&self, request: &Request, now: Time, wall_time: Time) -> Response {
-        // Prevents login CSRF: other sites cannot send this content type.
-        if request.header("Content-Type") != Some("application/json") {
-            let why = "Expecting 'Content-Type' of application/json";
-            return Response::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why);
-        }
-        let given: Value = serde_json::from_slice(&request.body).unwrap_or_default();
-        let text = |name: &str| given[name].as_str().unwrap_or_default();
-        let (name, expires) = match text("token") {
+        let given = match sign_in_body(request) {
+            Ok(given) => given,
+            Err(response) => return response,
+        };
+        let (name, expires) = match given.token.as_str() {
             "" => {
-                let (name, secret) = (text("principal"), text("secret"));
+                let (name, secret) = (given.principal.as_str(), given.secret.as_str());
                 let known = || self.accounts.verify(name, secret).then(|| name.to_owned());
                 let client = request.peer.map(|peer| peer.ip());
                 match self.accounts.admit(client, (name, secret.as_bytes()), now, known) {
@@ -71,12 +126,11 @@ impl AuthPolicy {
                 },
             },
         };
-        let (Some(key), Some(name)) = (&self.sessions, name) else {
+        let (Some(sessions), Some(name)) = (&self.sessions, name) else {
             return refused("Invalid principal or secret.");
         };
-        let cookie = set_cookie(&key.account_token(&name, expires), request, "");
         tracing::info!(principal = name, peer = ?request.peer, "signed in to the web UI");
-        Response::json(json!({ "principal": name }).to_string()).header("Set-Cookie", &cookie)
+        signed_in(&name, &sessions.issue(&name, expires, &self.accounts), is_https(request))
     }
 
     /// Returns true if an operator realm accepts this scheme.
@@ -92,14 +146,17 @@ impl AuthPolicy {
     /// requests are rejected.
     pub(crate) fn by_cookie(&self, headers: &HeaderMap, wall_time: Time) -> Option<Principal> {
         let cookie = cookie_of(headers).filter(|_| is_same_origin(headers))?;
-        self.sessions.as_ref()?.check(cookie, wall_time).ok()
+        match (&self.managed, AccountToken::parse(cookie)) {
+            (Some(managed), Some(token)) => managed.check_token(&token, wall_time).ok(),
+            _ => self.sessions.as_ref()?.check(cookie, wall_time, &self.accounts),
+        }
     }
 
     /// Returns the `Authorization` header for calling another daemon on behalf of `name`. `None` if there is
     /// neither an account nor a token key.
     pub fn authorization_for(&self, name: &str, wall_time: Time) -> Option<String> {
         if let Some(secret) = self.accounts.secret_of(name) {
-            return Some(Account { principal: name.to_owned(), secret: secret.clone() }.basic());
+            return Some(Account { principal: name.to_owned(), secret }.basic());
         }
         self.key
             .as_ref()
@@ -118,8 +175,33 @@ fn expires(client: &Principal) -> Time {
     secs.map_or(Time::EPOCH, Time::from_secs_f64)
 }
 
-fn set_cookie(value: &str, request: &Request, rest: &str) -> String {
-    let is_secure = request.header("Origin").is_some_and(|origin| origin.starts_with("https:"));
+/// Parses the body of `POST /login`. A malformed body has empty credentials.
+///
+/// # Errors
+///
+/// Returns a 415 response unless the body is JSON. That prevents login CSRF, because other sites cannot send JSON.
+pub fn sign_in_body(request: &Request) -> Result<SignIn, Response> {
+    if request.header("Content-Type") != Some("application/json") {
+        return Err(Response::text(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "Expecting 'Content-Type' of application/json",
+        ));
+    }
+    Ok(serde_json::from_slice(&request.body).unwrap_or_default())
+}
+
+/// Returns the response that sets a session cookie. With `is_secure`, browsers send the cookie only over TLS.
+pub fn signed_in(name: &str, cookie: &str, is_secure: bool) -> Response {
+    Response::json(json!({ "principal": name }).to_string())
+        .header("Set-Cookie", &set_cookie(cookie, is_secure, ""))
+        .header("Cache-Control", "no-store")
+}
+
+fn is_https(request: &Request) -> bool {
+    request.header("Origin").is_some_and(|origin| origin.starts_with("https:"))
+}
+
+fn set_cookie(value: &str, is_secure: bool, rest: &str) -> String {
     let secure = if is_secure { "; Secure" } else { "" };
     format!("{COOKIE}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{rest}")
 }
@@ -144,8 +226,6 @@ mod tests {
     use libprocess::http::{HeaderValue, RequestInfo};
 
     use super::*;
-    use crate::Accounts;
-    use crate::token::Key;
 
     fn gate() -> AuthPolicy {
         AuthPolicy {
@@ -153,7 +233,7 @@ mod tests {
             closed: [(Realm::ReadOnly, vec![Authenticator::Basic, Authenticator::Jwt])].into(),
             accounts: [Account::new("alice", "s")].into_iter().collect::<Accounts>(),
             key: Some(Key::new("0123456789abcdef")),
-            sessions: Some(Key::random()),
+            sessions: Some(Sessions::new(Key::random())),
             ..AuthPolicy::default()
         }
     }
@@ -219,6 +299,19 @@ mod tests {
         assert_eq!((refused.status.as_u16(), challenge), (401, r#"Cookie realm="mesos-master-readonly""#));
         // A master with a different key rejects the cookie.
         assert!(ask(&super::tests::gate(), cookie, "", now).is_err());
+    }
+
+    #[test]
+    fn cookie_is_revoked_by_signing_out_or_by_a_change_of_the_account() {
+        let (sessions, accounts, now) =
+            (Sessions::new(Key::random()), gate().accounts, Time::from_secs_f64(1e9));
+        let [first, second] = [(); 2].map(|()| sessions.issue("alice", now + SESSION_LIFETIME, &accounts));
+        sessions.sign_out(&sessions.check(&first, now, &accounts).unwrap());
+        assert_eq!(sessions.check(&first, now, &accounts), None);
+        assert!(sessions.check(&second, now, &accounts).is_some());
+        for changed in [Accounts::default(), Accounts::from_iter([Account::new("alice", "new")])] {
+            assert_eq!(sessions.check(&second, now, &changed), None);
+        }
     }
 
     #[test]

@@ -79,6 +79,14 @@ pub enum InvalidToken {
     MissingExp,
     #[error("the token has no subject (`sub`)")]
     MissingSubject,
+    #[error("the token was revoked or has expired")]
+    Revoked,
+    #[error("this master has not received the token from the leader yet")]
+    NotReplicated,
+    #[error(
+        "the secret must be a token of this account, from `mesos accounts token`; a password works only with `mesos login`"
+    )]
+    Password,
 }
 
 impl Key {
@@ -142,8 +150,12 @@ impl Key {
     pub(crate) fn sign(&self, claims: &str) -> String {
         let header = URL_SAFE_NO_PAD.encode(r#"{"alg":"HS256","typ":"JWT"}"#);
         let signed = format!("{header}.{}", URL_SAFE_NO_PAD.encode(claims));
-        let signature = self.mac(&signed).finalize().into_bytes();
-        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
+        format!("{signed}.{}", self.tag(&signed))
+    }
+
+    /// Returns the HMAC of `text` in URL-safe Base64.
+    pub(crate) fn tag(&self, text: &str) -> String {
+        URL_SAFE_NO_PAD.encode(self.mac(text).finalize().into_bytes())
     }
 
     fn mac(&self, signed: &str) -> Hmac<Sha256> {

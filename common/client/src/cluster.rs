@@ -116,6 +116,30 @@ impl Client {
         })
     }
 
+    /// Sends a request with a JSON body to the leader. Retries only while no leader has accepted it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no leader responds. An error status is not a failure.
+    pub fn send_to_leader(&self, method: &str, path: &str, body: &str) -> Result<Response, Error> {
+        self.retry_during_election(|| {
+            let (leader, _) = self.get_once(LEADER_PROBE_PATH)?;
+            from_leader(&leader, self.http.send(&leader, method, path, body)?)
+        })
+    }
+
+    /// Posts `body` to the leader's `/login`, and returns the response body. Needs no credential to find the leader.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no leader responds, or with [`Error::Api`] if the leader rejects the login.
+    pub fn sign_in(&self, body: &str) -> Result<String, Error> {
+        self.retry_during_election(|| {
+            let (leader, _) = self.get_once("/login?leader")?;
+            from_leader(&leader, self.http.send(&leader, "POST", "/login", body)?)?.into_ok_body()
+        })
+    }
+
     fn get_from(&self, path: &str) -> Result<(HostPort, String), Error> {
         self.retry_during_election(|| self.get_once(path))
     }

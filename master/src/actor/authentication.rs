@@ -50,7 +50,14 @@ impl Master {
                 master.setup.security.audit.record_call(Entry { address, ..entry });
             }
             match proved {
-                Ok(Ok(principal)) => {
+                Ok(Ok(account)) => {
+                    let principal = account.principal.clone();
+                    // Otherwise a driver could keep its framework by switching to another account before a revocation.
+                    let previous = master.peer_credentials.insert(client.clone(), account);
+                    if previous.is_some_and(|previous| previous.principal != principal) {
+                        let client = client.clone();
+                        master.act_when_allowed(ctx, move |cluster| cluster.driver_exited(&client));
+                    }
                     tracing::info!(%client, principal = %quoted(&principal), "authenticated");
                     if let Some(ip) = client.claimed_from() {
                         tracing::warn!(%client, %ip, "with --trust_apache_wire, any process at this IP address can impersonate this client");

@@ -72,6 +72,7 @@ impl Master {
                 Ok(value) => value,
                 Err(error) => return promise.set(Err(EditError::Rejected(error))),
             };
+            new.count_demotions(&old);
             let Some(patch) = old.diff(&new) else { return promise.set(Ok(value)) };
             master.directory_edits.is_writing = true;
             let operation = RegistryOperation::PatchDirectory(Box::new(patch)).into();

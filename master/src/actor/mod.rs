@@ -2,10 +2,12 @@
 
 mod authentication;
 mod backups;
+mod credentials;
 pub(crate) mod directory;
 mod effects;
 mod leading;
 mod lease;
+mod passwords;
 mod rate_limits;
 pub(crate) mod reports;
 mod requests;
@@ -150,6 +152,9 @@ pub struct Master {
     /// Operator requests waiting for a registry write.
     requests: BTreeMap<RequestId, Promise<Result<(), OperatorError>>>,
     authenticating: cram_md5::Sessions,
+    /// The credential with which each connected driver or agent has authenticated.
+    peer_credentials: BTreeMap<Upid, mesos_auth::Account>,
+    passwords: passwords::PasswordQueue,
     program_reads: shipping::PendingReads,
     directory_edits: directory::DirectoryEdits,
     rate_limits: RateLimits,
@@ -253,14 +258,20 @@ impl Process for Master {
         ctx.route_shared("/authorized", both(may).only(Method::GET), move |request| {
             gate.permissions(request.principal.clone()).answer(&request).into()
         });
-        let login =
-            help("The client's identity; POST signs in to the web UI, DELETE signs out.").realm(LOGIN);
+        let login = help("The client's identity; POST signs in, DELETE signs out.").realm(LOGIN);
         let login = RouteOptions {
             methods: vec![Method::GET, Method::POST, Method::DELETE],
             max_body: 16 << 10,
             ..login
         };
         ctx.route_with("/login", login, Self::login);
+        let accounts = both("The accounts; POST /accounts/NAME adds one, DELETE removes it.");
+        ctx.route_with("/accounts", RouteOptions { max_body: 16 << 10, ..accounts }, Self::accounts);
+        ctx.route_with(
+            "/tokens",
+            both("The tokens of accounts; DELETE /tokens/ID revokes one."),
+            Self::tokens,
+        );
         ctx.route_with("/flags", shown("The flags."), Self::flags);
         ctx.route_with("/redirect", help("Redirects to the leading master."), Self::redirect);
         ctx.route_with("/leader", help("The current leader and the list of masters."), Self::leader);
@@ -311,6 +322,9 @@ impl Process for Master {
 
         (self.started, self.start_time) = (ctx.now(), ctx.wall_time());
         self.watch_time(ctx);
+        if self.setup.security.accounts.may_change() {
+            self.watch_credentials(0, ctx);
+        }
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
@@ -324,6 +338,7 @@ impl Process for Master {
         if self.are_subscribers(pid) {
             return self.start_subscribers(ctx);
         }
+        self.peer_credentials.remove(pid);
         // Queue the exit behind any rate-limited messages from this sender.
         let gone = pid.clone();
         self.within_rate_limit(pid, None, ctx, move |master, ctx| {
@@ -419,6 +434,8 @@ impl Master {
             whitelist: Whitelist::new(setup.whitelist.clone()),
             requests: BTreeMap::new(),
             authenticating: cram_md5::Sessions::new(MAX_AUTHENTICATING),
+            peer_credentials: BTreeMap::new(),
+            passwords: passwords::PasswordQueue::new(),
             directory_edits: Default::default(),
             program_reads: shipping::PendingReads::new(),
             rate_limits: RateLimits::default(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use clap::{ArgAction, Args};
 use libprocess::http::Realm;
 use mesos_auth::flags::{Authenticator, DaemonAuthConfig, HttpFlags, limits};
+use mesos_auth::session::Sessions;
 use mesos_auth::token::Key;
 use mesos_auth::{Action, AuthPolicy, Permissions};
 use mesos_http::files::MayRead;
@@ -95,7 +96,7 @@ impl SecurityFlags {
         // Deriving the session key from the token key keeps sessions valid on other masters and across
         // restarts.
         let sessions = gate.key.as_ref().map_or_else(Key::random, |key| key.for_purpose("sessions"));
-        Ok(AuthPolicy { limits, sessions: Some(sessions), ..gate })
+        Ok(AuthPolicy { limits, sessions: Some(Sessions::new(sessions)), ..gate })
     }
 }
 

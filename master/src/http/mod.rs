@@ -33,11 +33,6 @@ pub(crate) fn version(request: Request) -> Answer {
 }
 
 impl Master {
-    /// `/login`, for the web UI.
-    pub(crate) fn login(&mut self, request: Request, ctx: &mut Context<Self>) -> Response {
-        self.setup.security.login(&request, ctx.now(), ctx.wall_time())
-    }
-
     /// `/flags`: the flags that have a value, and which of them differ from their defaults.
     pub(crate) fn flags(&mut self, request: Request, _: &mut Context<Self>) -> Response {
         if !self.permissions(&request).allow(Action::ViewFlags, None) {

@@ -239,6 +239,8 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
     let reads = reads.split_whitespace().map(|path| ("GET", path, String::new(), 200, 200));
     // These are refused for other reasons.
     let others = [
+        ("GET", "/master/accounts", 409),
+        ("GET", "/master/tokens", 409),
         ("GET", "/master/live", 426),
         ("GET", "/master/login", 200),
         ("GET", "/master/secrets", 409),

@@ -44,7 +44,8 @@ function useTheme() {
   return toggleTheme
 }
 
-const signOut = () => fetch('/login', { method: 'DELETE' }).then(() => location.reload())
+const signOut = () => fetch('/login', { method: 'DELETE' }).then(response => response.ok, () => false)
+  .then(isRevoked => isRevoked ? location.reload() : alert('You are still signed in, because no leading master answered. Try again.'))
 
 /** The signed-in principal, and the control for signing in or out. */
 const Account = ({ principal, closed, session }) => html`

@@ -286,6 +286,30 @@ impl Cluster {
         }
     }
 
+    /// Disconnects the driver or agent at `pid`. A framework's tasks keep running until its failover timeout.
+    pub(crate) fn credential_revoked(&mut self, pid: &Upid) {
+        if self.frameworks.of_driver(pid).is_some() {
+            self.refuse(
+                Connection::Driver(pid.clone()),
+                "The framework's credential was revoked or has expired",
+            );
+        }
+        self.driver_exited(pid);
+        self.agent_exited(pid);
+    }
+
+    /// Disconnects the frameworks whose principals may no longer use their roles.
+    pub(crate) fn disconnect_unauthorized_frameworks(&mut self) {
+        for framework in self.frameworks.registered.clone().values() {
+            if let Some(connection) = &framework.connection
+                && let Err(why) = self.authorize_roles(&framework.info)
+            {
+                self.refuse(connection.clone(), why);
+                self.disconnect_framework(&framework.id);
+            }
+        }
+    }
+
     fn disconnect_framework(&mut self, id: &FrameworkId) {
         tracing::info!(framework = %id, "framework disconnected");
         self.set_connection(id, None);

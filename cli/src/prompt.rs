@@ -1,0 +1,58 @@
+//! Reads passwords and tokens from files, or from the terminal without echoing them.
+
+use std::io::IsTerminal;
+use std::path::Path;
+
+use anyhow::Context as _;
+use crossterm::event::{self, Event, KeyCode, KeyModifiers};
+use crossterm::terminal::{disable_raw_mode, enable_raw_mode};
+
+use crate::error::CommandError;
+
+/// Reads a file without its final newline. `-` is stdin.
+pub(crate) fn secret_file(path: &Path) -> anyhow::Result<String> {
+    let text = if path == Path::new("-") {
+        std::io::read_to_string(std::io::stdin())
+    } else {
+        std::fs::read_to_string(path)
+    };
+    let text = text.with_context(|| format!("could not read `{}`", path.display()))?;
+    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+/// Reads a password from `file`, which is the value of `flag`, or else asks for it.
+pub(crate) fn password(prompt: &str, flag: &str, file: Option<&Path>) -> anyhow::Result<String> {
+    if let Some(file) = file {
+        return secret_file(file);
+    }
+    if !std::io::stdin().is_terminal() {
+        return Err(CommandError::Usage(format!(
+            "there is no terminal to ask for the password; pass {flag} FILE"
+        ))
+        .into());
+    }
+    // In raw mode Ctrl-C is a key and not a signal, so the terminal is always restored.
+    enable_raw_mode()?;
+    eprint!("{prompt}: ");
+    let typed = read_hidden_line();
+    disable_raw_mode()?;
+    eprintln!();
+    typed
+}
+
+fn read_hidden_line() -> anyhow::Result<String> {
+    let mut line = String::new();
+    loop {
+        let Event::Key(key) = event::read()? else { continue };
+        match (key.code, key.modifiers.contains(KeyModifiers::CONTROL)) {
+            (KeyCode::Enter, _) | (KeyCode::Char('j'), true) => return Ok(line),
+            (KeyCode::Char('c' | 'd'), true) => {
+                return Err(CommandError::Usage("nothing was changed".to_owned()).into());
+            }
+            (KeyCode::Char('u'), true) => line.clear(),
+            (KeyCode::Backspace, _) | (KeyCode::Char('h'), true) => _ = line.pop(),
+            (KeyCode::Char(typed), false) => line.push(typed),
+            _ => {}
+        }
+    }
+}

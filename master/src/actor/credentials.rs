@@ -1,0 +1,47 @@
+//! Disconnects the drivers and agents whose credentials were revoked, and deletes expired tokens.
+//!
+//! HTTP streams need nothing here, because libprocess rechecks them with the guard.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use libprocess::Context;
+
+use super::Master;
+use crate::cluster::Cluster;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+impl Master {
+    /// Runs every second. `authorized_at` is the version of the directory against which all frameworks were last
+    /// authorized.
+    pub(super) fn watch_credentials(&mut self, mut authorized_at: u64, ctx: &mut Context<Self>) {
+        if self.catch_up(ctx) {
+            self.disconnect_revoked_peers(ctx);
+            if let Some(directory) = self.setup.security.managed.as_ref().map(|it| it.directory.get()) {
+                if std::mem::replace(&mut authorized_at, directory.version) != directory.version {
+                    self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
+                }
+                // Deleting the record also closes the token's streams and links. A failed edit is repeated.
+                let now = ctx.wall_time().as_secs_f64() as u64;
+                if directory.tokens.values().any(|token| token.expires_at <= now) {
+                    drop(self.edit_directory(ctx, move |directory| {
+                        directory.tokens.retain(|_, token| token.expires_at > now);
+                        Ok::<_, Infallible>(())
+                    }));
+                }
+            }
+        }
+        ctx.delay(INTERVAL, move |master, ctx| master.watch_credentials(authorized_at, ctx));
+    }
+
+    fn disconnect_revoked_peers(&mut self, ctx: &mut Context<Self>) {
+        let accounts = &self.setup.security.accounts;
+        let revoked = self.peer_credentials.iter().filter(|(_, account)| !accounts.is_current(account));
+        for pid in revoked.map(|(pid, _)| pid.clone()).collect::<Vec<_>>() {
+            tracing::warn!(%pid, "disconnecting a client whose credential was revoked");
+            self.peer_credentials.remove(&pid);
+            self.act_when_allowed(ctx, move |cluster| cluster.credential_revoked(&pid));
+        }
+    }
+}
