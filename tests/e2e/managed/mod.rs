@@ -1,3 +1,4 @@
 //! Clusters created by `mesos init`.
 
+mod accounts;
 mod join;

@@ -1,0 +1,198 @@
+//! Signing in, and how each kind of revocation affects requests, streams and drivers.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::path::Path;
+use std::process::Stdio;
+
+use libprocess::Tls;
+use mesos_auth::Account;
+use mesos_client::{Body, HttpClient, Response};
+use mesos_testkit::managed::ManagedCluster;
+use mesos_testkit::{Daemon, SOON, capture, eventually, free_port, mesos};
+use serde_json::{Value, json};
+
+/// The header that authenticates a request.
+type Credential = (&'static str, String);
+
+fn bearer(token: &str) -> Credential {
+    ("Authorization", format!("Bearer {token}"))
+}
+
+fn basic(name: &str, secret: &str) -> Credential {
+    ("Authorization", Account::new(name, secret).basic())
+}
+
+/// A client of one master, without a certificate.
+struct Api(HttpClient, u16);
+
+impl Api {
+    fn new(keys: &Path, port: u16) -> Api {
+        Api(
+            HttpClient::new().with_tls(&Tls::anonymous(Some(keys.join("authority.crt")))).expect("a CA"),
+            port,
+        )
+    }
+
+    fn send(&self, (header, value): &Credential, method: &str, path: &str, body: Value) -> Response<Body> {
+        let mut connection =
+            self.0.connect(&SocketAddr::from(([127, 0, 0, 1], self.1)).into(), SOON).expect("a master");
+        let headers = [("Content-Type", "application/json"), (*header, value.as_str())];
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        connection.request(method, path, &headers, body.as_bytes()).expect("a response")
+    }
+
+    fn status(&self, credential: &Credential) -> u16 {
+        self.send(credential, "GET", "/state", Value::Null).status
+    }
+
+    fn cookie(&self, body: Value) -> Credential {
+        let response = self.send(&("Accept", "*/*".to_owned()), "POST", "/login", body);
+        (
+            "Cookie",
+            response.header("Set-Cookie").and_then(|it| it.split(';').next()).expect("a cookie").to_owned(),
+        )
+    }
+
+    /// Opens a stream that stays silent, so that a read times out unless the master closes it.
+    #[track_caller]
+    fn watch(&self, credential: &Credential) -> Body {
+        let response = self.send(credential, "GET", "/views/tasks?follow", Value::Null);
+        assert_eq!((response.status, response.header("Transfer-Encoding")), (200, Some("chunked")));
+        response.body
+    }
+}
+
+#[track_caller]
+fn assert_reset(mut stream: Body) {
+    assert_eq!(
+        io::copy(&mut stream, &mut io::sink()).map_err(|error| error.kind()),
+        Err(ErrorKind::ConnectionReset)
+    );
+}
+
+#[test]
+fn a_person_signs_in_with_what_accounts_add_prints() {
+    let cluster = ManagedCluster::start();
+    let api = Api::new(&cluster.master_keys, cluster.master_port);
+    let added = cluster.admin().ok(&["accounts", "add", "alice"]);
+    let after = |prefix| added.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();
+    let (password, login) = (after("password: "), after("sign in with: mesos "));
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("old"), password).unwrap();
+    fs::write(home.path().join("new"), "correct horse\n").unwrap();
+    let alice = |line: &str, code| {
+        let output = capture(
+            mesos()
+                .env("XDG_CONFIG_HOME", home.path())
+                .current_dir(&home)
+                .stdin(Stdio::null())
+                .args(line.split(' ')),
+        );
+        assert_eq!(output.code, Some(code), "{line}: {output:?}");
+        output.stdout.trim().to_owned()
+    };
+    alice(&format!("login 127.0.0.1:{} --account alice --password-file old", cluster.master_port), 2);
+    alice(&format!("{login} --password-file new"), 4);
+    alice(&format!("{login} --password-file old"), 0);
+    assert_eq!(alice("accounts list -o name", 0), "alice");
+    for line in ["add eve --admin", "remove admin --yes", "token admin", "password admin --password-file new"]
+    {
+        alice(&format!("accounts {line}"), 4);
+    }
+
+    let token = alice("accounts token", 0);
+    let credentials =
+        [bearer(&token), basic("alice", &token), basic("admin", &token), basic("alice", password)];
+    assert_eq!(credentials.map(|it| api.status(&it)), [200, 200, 401, 401]);
+    for (path, body) in
+        [("tokens", json!({ "lifetime_secs": 9 })), ("password", json!({ "password": "hijacked" }))]
+    {
+        assert_eq!(api.send(&bearer(&token), "POST", &format!("/accounts/alice/{path}"), body).status, 403);
+    }
+
+    let cookie = api.cookie(json!({ "principal": "alice", "secret": password }));
+    assert_eq!(api.status(&cookie), 200);
+    alice("accounts password --current-password-file old --password-file new", 0);
+    let session = bearer(fs::read_to_string(home.path().join("mesos/login-alice/token")).unwrap().trim());
+    assert_eq!((api.status(&cookie), api.status(&session)), (401, 200));
+    alice("logout", 0);
+    assert_eq!(api.status(&session), 401);
+    alice("login --password-file old", 4);
+    alice("login --password-file new", 0);
+}
+
+#[test]
+fn every_revocation_closes_streams_and_drivers() {
+    let cluster = ManagedCluster::start();
+    let (api, admin) = (Api::new(&cluster.master_keys, cluster.master_port), cluster.admin());
+    cluster.add_team("eng");
+    let people = ["removed", "revoked", "demoted"].map(|name| cluster.add_person(name, "eng", "member"));
+    let [removed, revoked, demoted] = &people;
+    let cookies = [revoked, &admin].map(|person| api.cookie(json!({ "token": person.token })));
+    let credentials: Vec<_> =
+        people.iter().map(|person| bearer(&person.token)).chain(cookies.clone()).collect();
+    let streams: Vec<_> = credentials.iter().map(|credential| api.watch(credential)).collect();
+    // The quota keeps the tasks pending, so the test needs no root.
+    admin.ok(&["quota", "set", "eng", "--limit", "cpus:0"]);
+    std::thread::scope(|scope| {
+        let drivers =
+            [(removed, "revoked"), (revoked, "revoked"), (demoted, "authorized")].map(|(person, why)| {
+                (scope.spawn(move || person.run(&["execute", "--", "true"]).into_trimmed()), why)
+            });
+        eventually(SOON, "the drivers subscribe", || {
+            let (_, frameworks) =
+                cluster.request(cluster.master_port, "GET", "/frameworks", Some(&admin.token), "");
+            ["removed", "revoked", "demoted"].iter().all(|name| frameworks.contains(&format!("\"{name}\"")))
+        });
+        admin.ok(&["accounts", "remove", "removed", "--yes"]);
+        admin.ok(&["accounts", "revoke", &revoked.token]);
+        admin.ok(&["teams", "set-member", "eng", "demoted", "--level", "viewer"]);
+        assert_eq!(api.send(&cookies[1], "DELETE", "/login", Value::Null).status, 200);
+        for (driver, why) in drivers {
+            let (code, text) = driver.join().unwrap();
+            assert!(code > 0 && text.contains(why), "{code}: {text}");
+        }
+    });
+    assert_eq!(credentials.iter().map(|it| api.status(it)).collect::<Vec<_>>(), [401, 401, 200, 401, 401]);
+    streams.into_iter().for_each(assert_reset);
+}
+
+#[test]
+fn an_account_that_leaves_the_credentials_file_is_locked_out() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let in_dir = || {
+        let mut command = mesos();
+        command.current_dir(&dir);
+        command
+    };
+    assert_eq!(capture(in_dir().args(["keys", "init", "keys"])).code, Some(0));
+    let alice = json!({ "principal": "alice", "secret": "s" });
+    fs::write(dir.path().join("keys/accounts.json"), json!({ "credentials": [alice] }).to_string()).unwrap();
+    fs::write(dir.path().join("alice"), alice.to_string()).unwrap();
+    fs::copy(dir.path().join("keys/authority.crt"), dir.path().join("authority.crt")).unwrap();
+    let _master = Daemon::start(in_dir().args([
+        "master",
+        "--ip=127.0.0.1",
+        &format!("--port={port}"),
+        "--keys=keys",
+        "--registry=in_memory",
+    ]));
+    eventually(SOON, "a client without a certificate is served", || {
+        capture(in_dir().args([
+            "agents",
+            &format!("--master=127.0.0.1:{port}"),
+            "--keys=.",
+            "--credential=alice",
+        ]))
+        .code
+            == Some(0)
+    });
+    let api = Api::new(dir.path(), port);
+    let credentials = [basic("alice", "s"), api.cookie(alice)];
+    let streams = credentials.each_ref().map(|it| api.watch(it));
+    fs::write(dir.path().join("keys/accounts.json"), r#"{"credentials":[]}"#).unwrap();
+    streams.into_iter().for_each(assert_reset);
+    assert_eq!(credentials.map(|it| api.status(&it)), [401, 401]);
+}
