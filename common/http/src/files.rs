@@ -19,7 +19,7 @@ use libprocess::http::{
 use libprocess::{Context, Future, Process, quoted};
 use mesos_api::v1::{FileInfo, TimeInfo};
 
-use self::open::open;
+use self::open::{list, open};
 use crate::json::{Array, Object};
 
 /// Maximum number of bytes returned by one read: 16 pages, as in Apache Mesos.
@@ -118,7 +118,7 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
 /// See [`FileError`].
 pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> {
     let real = locate(files, path)?;
-    let entries = match fs::read_dir(&real) {
+    let entries = match list(&real) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => return Ok(Vec::new()),
         // An empty list would make a copy of an unreadable directory look complete.
@@ -135,7 +135,7 @@ pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> 
             own => own.map_err(failed)?,
         };
         // A symlink is shown as its target, unless it dangles or leads back to this directory.
-        let target = own.is_symlink().then(|| entry.path().canonicalize().ok()).flatten();
+        let target = own.is_symlink().then(|| real.join(entry.file_name()).canonicalize().ok()).flatten();
         let target =
             target.filter(|target| !real.starts_with(target)).and_then(|target| fs::metadata(target).ok());
         let metadata = target.unwrap_or(own);
@@ -430,6 +430,7 @@ mod tests {
         assert!(matches!(read(&files, "/pipe", 0, None), Err(FileError::Failed(..))));
         assert!(matches!(read(&files, "", 0, None), Err(FileError::Directory(_))));
         std::os::unix::fs::symlink(".", root.join("cycle")).unwrap();
+        assert!(list(&root.join("cycle")).is_err(), "a directory that has become a symlink is not listed");
         assert!(format_mode(browse(&files, "").unwrap()[0].mode()).starts_with('l'));
         let paths: Vec<_> = browse(&files, "/").unwrap().into_iter().map(|info| info.path).collect();
         assert_eq!(paths, ["/cycle", "/link", "/pipe", "/stdout"]);

@@ -48,6 +48,8 @@ enum PathError {
         "a nested container needs its own image to mount secret or image volumes if its parent has an image"
     )]
     ForeignRoot,
+    #[error("`{0}` has a comma or a backslash, so it cannot be an overlayfs option")]
+    MountOption(PathBuf),
 }
 
 impl From<PathError> for io::Error {
@@ -387,6 +389,10 @@ fn open_below(base: &OwnedFd, path: &Path, untrusted: bool) -> rustix::io::Resul
 
 impl Overlay {
     fn mount(&self, root: &Path) -> io::Result<()> {
+        // An executor chooses the IDs of its nested containers, which are part of these paths.
+        if [&self.upper, &self.work].iter().any(|path| path.to_string_lossy().contains([',', '\\'])) {
+            return Err(PathError::MountOption(self.upper.clone()).into());
+        }
         // Mount options are limited in length, so use layer paths relative to the store.
         nix::unistd::chdir(&self.store)?;
         let layers: Vec<_> = self.layers.iter().rev().map(String::as_str).collect();

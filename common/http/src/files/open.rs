@@ -19,10 +19,22 @@ pub(super) fn open(path: &Path) -> io::Result<(File, u64)> {
     if !found.is_file() {
         return Err(io::Error::other("it is a device or a pipe"));
     }
-    // Guard against a TOCTOU race: a path component may have been replaced by a symlink since it was
-    // resolved.
-    if fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))? != path {
+    pin(&file, path)?;
+    Ok((file, found.len()))
+}
+
+/// Lists a directory by its canonical path. Use the names of the entries, not their paths.
+pub(super) fn list(path: &Path) -> io::Result<fs::ReadDir> {
+    let directory = OpenOptions::new().read(true).custom_flags(OFlag::O_DIRECTORY.bits()).open(path)?;
+    fs::read_dir(pin(&directory, path)?)
+}
+
+/// Returns a path that refers to the open `file`. Fails if `file` is not at `path`: a path component may have been
+/// replaced by a symlink since it was resolved.
+fn pin(file: &File, path: &Path) -> io::Result<String> {
+    let link = format!("/proc/self/fd/{}", file.as_raw_fd());
+    if fs::read_link(&link)? != path {
         return Err(io::Error::other("the path changed while it was being opened"));
     }
-    Ok((file, found.len()))
+    Ok(link)
 }
