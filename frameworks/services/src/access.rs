@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use libprocess::quoted;
-use mesos_auth::admission::{Refusal, admit_to_team};
+use mesos_auth::admission::{self, Refusal, admit_to_team};
 use mesos_auth::directory::secrets::{SecretError, SecretName};
 use mesos_auth::directory::teams::Level;
 use mesos_auth::{Action, Permissions};
@@ -127,7 +127,7 @@ pub fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied>
     app.users().into_iter().try_for_each(|user| check_run(permissions, role, user))
 }
 
-/// Runs the master's admission check on a team's definition, so that a client gets an error instead of failing tasks.
+/// Runs the master's admission check on a definition, so that a client gets an error instead of failing tasks.
 ///
 /// # Errors
 ///
@@ -141,10 +141,12 @@ pub fn admit(permissions: &Permissions, service: &Service) -> Result<(), Denied>
             return Err(SecretError::NotFound(name).into());
         }
     }
-    let Some((name, team)) = service.role().and_then(|role| directory.team_of_role(role)) else {
-        return Ok(());
-    };
-    Ok(needs_of(service).iter().try_for_each(|needs| admit_to_team(name, team, needs))?)
+    let role = service.role().unwrap_or("*");
+    Ok(needs_of(service).iter().try_for_each(|needs| match directory.team_of_role(role) {
+        Some((name, team)) => admit_to_team(name, team, needs),
+        // Outside teams the master trusts the scheduler, so only this check limits an account from an ACL file.
+        None => admission::admit(permissions, role, needs),
+    })?)
 }
 
 pub(crate) fn may_view_service(permissions: &Permissions, service: &Service) -> bool {
