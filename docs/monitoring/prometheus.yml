@@ -12,3 +12,8 @@ scrape_configs:
 # A cluster with TLS needs these lines in both jobs. `mesos keys init` makes the files.
 #    scheme: https
 #    tls_config: {ca_file: keys/authority.crt, cert_file: keys/client.crt, key_file: keys/client.key}
+
+# A cluster from `mesos init` needs these lines instead, and agent targets that go through a master: see README.md.
+#    scheme: https
+#    tls_config: {ca_file: authority.crt}
+#    authorization: {credentials_file: prometheus.token}

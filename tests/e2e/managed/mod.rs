@@ -1,4 +1,6 @@
 //! Clusters created by `mesos init`.
 
 mod accounts;
+mod grants;
 mod join;
+mod stolen_agent;

@@ -1,0 +1,63 @@
+//! Clients reach agents with narrow tokens from the master.
+
+use std::net::SocketAddr;
+
+use libprocess::Tls;
+use mesos_client::HttpClient;
+use mesos_testkit::{ManagedCluster, SOON, eventually};
+use serde_json::{Value, json};
+
+#[test]
+fn a_token_opens_one_object_of_one_agent() {
+    let cluster = ManagedCluster::start();
+    let admin = cluster.admin();
+    let master = |path: &str, token: &str| cluster.request(cluster.master_port, "GET", path, Some(token), "");
+    let get = |path: &str| serde_json::from_str::<Value>(&master(path, &admin.token).1).unwrap();
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    admin.ok(&["run", "web", "--", "echo marker; sleep 1000"]);
+    eventually(SOON, "the log is relayed", || admin.run(&["logs", "app:web"]).stdout.contains("marker"));
+    assert_eq!(admin.ok(&["exec", "-i=false", "app:web", "--", "echo", "inside"]), "inside");
+
+    let tasks = get("/tasks");
+    let [agent, framework, task] = ["slave_id", "framework_id", "id"].map(|it| text(&tasks["tasks"][0][it]));
+    let stdout = format!("path=/frameworks/{framework}/executors/{task}/runs/latest/stdout");
+    let files = format!("/relay/files/{agent}/token?{stdout}");
+    let exec = format!("/relay/exec/{agent}/token?framework_id={framework}&task_id={task}");
+    let download = format!("/files/download?{stdout}");
+    for (grant, path, body, expected) in [
+        (&files, download.as_str(), "", 200),
+        (&files, download.replace(&task, "other").as_str(), "", 403),
+        (&files, "/files/download?path=/slave/log", "", 403),
+        (&files, "/state", "", 403),
+        (&files, "/exec", "", 403),
+        (&files, "/api/v1", r#"{"type":"GET_STATE"}"#, 403),
+        (&exec, download.as_str(), "", 403),
+    ] {
+        let (token, method) = (text(&get(grant)["token"]), if body.is_empty() { "GET" } else { "POST" });
+        assert_eq!(
+            cluster.request(cluster.agent_port, method, path, Some(&token), body).0,
+            expected,
+            "{path}"
+        );
+        assert_eq!(master("/state", &token).0, 401);
+    }
+    assert_eq!(cluster.request(cluster.agent_port, "GET", &download, Some(&admin.token), "").0, 401);
+
+    let tls = Tls::anonymous(Some(cluster.master_keys.join("authority.crt")));
+    let for_other_task = text(&get(&exec.replace(&task, "other"))["token"]);
+    let client =
+        HttpClient::new().with_tls(&tls).unwrap().with_authorization(format!("Bearer {for_other_task}"));
+    let address = SocketAddr::from(([127, 0, 0, 1], cluster.agent_port)).into();
+    let (to, mut from) =
+        client.websocket(&address, &format!("/exec?framework_id={framework}&task_id={task}")).unwrap();
+    to.send(json!({ "attach": { "framework_id": framework, "task_id": task } }).to_string()).unwrap();
+    assert!(from.receive().unwrap().unwrap().contains("for another task"));
+
+    cluster.add_team("eng");
+    let outsider = cluster.add_person("eve", "eng", "member");
+    for path in
+        [files, exec, format!("/relay/agents/{agent}/metrics"), format!("/relay/agents/{agent}/state")]
+    {
+        assert_eq!([master(&path, &admin.token).0, master(&path, &outsider.token).0], [200, 403], "{path}");
+    }
+}
