@@ -1,6 +1,7 @@
 //! Clusters created by `mesos init`.
 
 mod accounts;
+mod admission;
 mod grants;
 mod join;
 mod stolen_agent;
