@@ -110,10 +110,7 @@ impl Client {
     }
 
     pub(crate) fn post_to_leader(&self, path: &str, body: &str) -> Result<Response, Error> {
-        self.retry_during_election(|| {
-            let (leader, _) = self.get_once(LEADER_PROBE_PATH)?;
-            from_leader(&leader, self.http.send(&leader, "POST", path, body)?)
-        })
+        self.send_to_leader("POST", path, body)
     }
 
     /// Sends a request with a JSON body to the leader. Retries only while no leader has accepted it.

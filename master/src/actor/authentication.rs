@@ -46,7 +46,7 @@ impl Master {
             master.authenticating.remove_attempt(attempt);
             if let Ok(proved) = &proved {
                 let outcome = if proved.is_ok() { Outcome::Ok } else { Outcome::Unauthenticated };
-                let entry = Entry::new(proved.as_deref().ok(), "LOGIN", quoted(&client), outcome);
+                let entry = Entry::new(proved.as_ref().ok().map(|it| it.principal.as_str()), "LOGIN", quoted(&client), outcome);
                 master.setup.security.audit.record_call(Entry { address, ..entry });
             }
             match proved {
