@@ -37,8 +37,9 @@ pub(crate) fn start_for_master(
     let named = aliases.chain(flags.masters.iter().filter(|it| is_local(it)).cloned());
     let mut hosts: Vec<_> = named.map(|it| it.host().to_owned()).chain(flags.hostname.clone()).collect();
     hosts.extend(listen.advertise_ip.or(listen.ip).map(|ip| ip.to_string()));
-    keys.sign_own(&authority, &hosts)?;
-    spawn(keys, false, move |keys| keys.sign_own(&authority, &hosts))
+    // On a full disk, the master starts with its previous certificate. The thread retries, and logs the error.
+    let is_due = keys.sign_own(&authority, &hosts).is_err();
+    spawn(keys, is_due, move |keys| keys.sign_own(&authority, &hosts))
 }
 
 /// Blocks on DNS.
