@@ -58,7 +58,7 @@ impl Cluster {
 
     /// Returns a role's quota consumption: the resources used by or reserved for the role and its
     /// descendants.
-    fn consumed(&self, role: &str) -> Quantities {
+    pub(super) fn consumed(&self, role: &str) -> Quantities {
         let is_below = |other: &str| {
             other.strip_prefix(role).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
