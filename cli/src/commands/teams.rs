@@ -152,15 +152,10 @@ fn apply(team: &str, change: &TeamChange, flags: &ChangeFlags, plan: &str) -> an
     check_name(team).map_err(|error| CommandError::Usage(error.to_string()))?;
     let (client, asks) = (flags.client()?, *change == TeamChange::Remove);
     if flags.dry_run {
-        post(&client, &format!("/teams/{team}?dry_run"), change)?;
+        client.request("POST", &format!("/teams/{team}?dry_run"), change)?;
     }
     flags.confirm(&format!("Team {team} {plan}"), asks)?;
-    post(&client, &format!("/teams/{team}"), change)
-}
-
-fn post(client: &Client, path: &str, change: &TeamChange) -> anyhow::Result<()> {
-    let response = crate::http::send(&client.leader()?, "POST", path, &serde_json::to_string(change)?)?;
-    response.into_ok_body().map(drop).map_err(crate::client::classify)
+    client.request("POST", &format!("/teams/{team}"), change).map(drop)
 }
 
 fn teams(client: &Client) -> anyhow::Result<Vec<TeamRow>> {
