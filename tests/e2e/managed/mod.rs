@@ -1,5 +1,6 @@
 //! Clusters created by `mesos init`.
 
+mod access;
 mod accounts;
 mod admission;
 mod grants;
