@@ -3,6 +3,7 @@
 mod access;
 mod accounts;
 mod admission;
+mod audit;
 mod grants;
 mod join;
 mod stolen_agent;

@@ -132,6 +132,7 @@ impl Master {
                 ("/containers", may_list && permissions.allow_owned(Action::ViewContainer, None, role))
             }
             "flags" => ("/flags", may_inspect),
+            "audit" => ("/audit", permissions.allow(Action::AccessLog, None)),
             "version" => ("/version", may_inspect),
             "activity" => (ACTIVITY, may_inspect),
             "__processes__" => ("/__processes__", may_inspect),
