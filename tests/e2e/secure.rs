@@ -161,7 +161,11 @@ fn wrong_or_missing_keys_are_reported_immediately() {
 
 #[test]
 fn changing_services_requires_authentication() {
-    let cluster = Secure::start(&[("MESOS_SERVICES", "true"), ("MESOS_SERVICES_PORT", "0")]);
+    let cluster = Secure::start(&[
+        ("MESOS_SERVICES", "true"),
+        ("MESOS_SERVICES_PORT", "0"),
+        ("MESOS_SWITCH_USER", "false"),
+    ]);
     let [ca, certificate, key] =
         ["authority.crt", "client.crt", "client.key"].map(|file| format!("{}/{file}", cluster.keys));
     let apps = format!("https://{}/services/v2/apps", cluster.first());
@@ -175,5 +179,6 @@ fn changing_services_requires_authentication() {
     let account = ["--cert", &*certificate, "--key", &key];
     let created = ask(&[&account[..], &app].concat());
     assert!(created.contains(r#""id":"/web""#), "{created}");
+    assert!(created.contains(r#""user":"nobody""#), "the master's user could read the keys: {created}");
     eventually(SOON, "the app runs", || ask(&account).contains(r#""tasksRunning":1"#));
 }

@@ -116,9 +116,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     };
     let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
     // This daemon has no copy of the directory, so it would lend its own permissions to all of its clients.
-    if crate::tenancy::is_signed_in()
-        || flags.cluster.keys.as_ref().is_some_and(|dir| dir.join("node.crt").exists())
-    {
+    if crate::tenancy::is_signed_in() || keys.as_ref().is_some_and(Keys::is_managed) {
         let why = "`mesos service` cannot enforce teams; in a cluster that `mesos init` created, the masters run the schedulers (--services)";
         return Err(CommandError::Usage(why.to_owned()).into());
     }

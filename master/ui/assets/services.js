@@ -1,7 +1,8 @@
 // Client for the APIs of the service and job schedulers.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
-import { account, poll } from './live.js'
+import { usePermissions } from './actions/change.js'
+import { poll } from './live.js'
 
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
@@ -26,12 +27,8 @@ export function useService(path) {
   return state
 }
 
-/** Whether the user can make changes: either the user is signed in, or changes need no authentication. */
-export function useCanDeploy() {
-  const [may, set] = useState(false)
-  useEffect(() => { account.then(({ closed, principal }) => set(!closed.includes('readwrite') || Boolean(principal))) }, [])
-  return may
-}
+/** Whether the user can change any app or job. A viewer cannot. */
+export const useCanDeploy = () => usePermissions()('run_tasks')
 
 export const pathOf = id => `/apps${id.split('/').map(encodeURIComponent).join('/')}`
 

@@ -7,3 +7,4 @@ mod audit;
 mod grants;
 mod join;
 mod stolen_agent;
+mod workloads;

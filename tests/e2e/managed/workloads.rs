@@ -1,0 +1,205 @@
+//! The apps, pods, jobs and commands of teams.
+
+use std::io::{BufRead, Lines};
+use std::net::SocketAddr;
+
+use libprocess::Tls;
+use mesos_client::{Body, HttpClient};
+use mesos_testkit::{ManagedCluster, Person, SOON, eventually};
+use serde_json::{Value, json};
+
+const APPS: &str = "/services/v2/apps";
+const PODS: &str = "/services/v2/pods";
+const GROUPS: &str = "/services/v2/groups";
+const JOBS: &str = "/jobs/v1/jobs";
+
+fn start() -> ManagedCluster {
+    let cluster = ManagedCluster::start();
+    for path in [APPS, JOBS] {
+        eventually(SOON, "the scheduler serves", || {
+            send(&cluster, &cluster.admin(), "GET", path, &Value::Null).0 == 200
+        });
+    }
+    cluster
+}
+
+fn send(cluster: &ManagedCluster, who: &Person, method: &str, path: &str, body: &Value) -> (u16, String) {
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    cluster.request(cluster.master_port, method, path, Some(&who.token), &body)
+}
+
+#[track_caller]
+fn create(cluster: &ManagedCluster, who: &Person, path: &str, body: &Value) {
+    let (status, text) = send(cluster, who, "POST", path, body);
+    assert_eq!(status, 201, "{body}: {text}");
+}
+
+fn subscribe(cluster: &ManagedCluster, who: &Person, path: &str) -> Lines<Body> {
+    let tls = Tls::anonymous(Some(cluster.master_keys.join("authority.crt")));
+    let client =
+        HttpClient::new().with_tls(&tls).expect("a CA").with_authorization(format!("Bearer {}", who.token));
+    let address = SocketAddr::from(([127, 0, 0, 1], cluster.master_port)).into();
+    let mut connection = client.connect(&address, SOON).expect("the master listens");
+    let response =
+        connection.request("GET", path, &[("Accept", "text/event-stream")], b"").expect("a response");
+    assert_eq!(response.status, 200);
+    response.body.lines()
+}
+
+fn with(mut definition: Value, name: &str, value: Value) -> Value {
+    definition[name] = value;
+    definition
+}
+
+/// An app that fits no agent, so that it stays in the queue and in a deployment. The same goes for `pod` and `job`.
+fn app(id: &str) -> Value {
+    json!({"id": id, "cmd": "true", "cpus": 100, "mem": 32})
+}
+
+fn pod(id: &str) -> Value {
+    let container = json!({"name": "main", "exec": {"command": {"shell": "true"}}, "resources": {"cpus": 100, "mem": 32}});
+    json!({"id": id, "containers": [container]})
+}
+
+fn job(id: &str) -> Value {
+    json!({"id": id, "run": {"cmd": "true", "cpus": 100, "mem": 32, "disk": 0}})
+}
+
+#[test]
+fn lists_and_streams_show_only_the_workloads_of_the_team() {
+    let cluster = start();
+    let admin = cluster.admin();
+    // Workloads that are older than the team are not the team's.
+    create(&cluster, &admin, APPS, &app("/eng/hidden"));
+    create(&cluster, &admin, JOBS, &job("eng.hidden"));
+    cluster.add_team("eng");
+    cluster.add_team("hidden");
+    let viewer = cluster.add_person("vera", "eng", "viewer");
+    let streams =
+        ["/services/v2/events", "/services/v2/endpoints"].map(|path| subscribe(&cluster, &viewer, path));
+
+    assert_eq!(send(&cluster, &admin, "PUT", APPS, &json!([app("/hidden/both"), app("/eng/both")])).0, 200);
+    for team in ["hidden", "eng"] {
+        create(&cluster, &admin, GROUPS, &json!({"id": format!("/{team}/empty")}));
+        create(&cluster, &admin, PODS, &pod(&format!("/{team}/shown-pod")));
+        create(&cluster, &admin, APPS, &app(&format!("/{team}/shown")));
+        create(&cluster, &admin, JOBS, &job(&format!("{team}.shown")));
+        create(&cluster, &admin, &format!("{JOBS}/{team}.shown/runs"), &Value::Null);
+    }
+    assert_eq!(
+        send(&cluster, &admin, "DELETE", &format!("{PODS}/hidden/shown-pod?force=true"), &Value::Null).0,
+        202
+    );
+    create(&cluster, &admin, PODS, &pod("/hidden/pod"));
+    create(&cluster, &admin, APPS, &app("/eng/last"));
+    for stream in streams {
+        let mut lines = stream.map(|line| line.expect("the stream is open"));
+        let line =
+            lines.find(|line| line.contains("hidden") || line.contains("/eng/last")).expect("an event");
+        assert!(!line.contains("hidden"), "{line}");
+    }
+
+    let services =
+        ["apps", "pods", "pods/::status", "groups", "deployments", "queue", "endpoints", "views/apps"];
+    let jobs = [
+        "v1/jobs",
+        "v1/queue",
+        "v0/scheduled-jobs",
+        "scheduler/jobs",
+        "scheduler/jobs/search",
+        "scheduler/graph/csv",
+    ];
+    let services = services.iter().map(|path| format!("/services/v2/{path}"));
+    for path in services.chain(jobs.iter().map(|path| format!("/jobs/{path}"))) {
+        let [of_admin, of_viewer] =
+            [&admin, &viewer].map(|who| send(&cluster, who, "GET", &path, &Value::Null).1);
+        assert!(of_admin.contains("hidden"), "{path}: {of_admin}");
+        assert!(of_viewer.contains("shown") && !of_viewer.contains("hidden"), "{path}: {of_viewer}");
+    }
+    for path in [
+        "/services/v2/apps/hidden/shown/versions",
+        "/services/v2/apps/eng/hidden",
+        "/services/v2/pods/hidden/pod::status",
+        "/services/v2/groups/hidden/empty",
+        "/jobs/v1/jobs/hidden.shown/runs",
+        "/jobs/scheduler/job/stat/eng.hidden",
+    ] {
+        assert_eq!(
+            [&admin, &viewer].map(|who| send(&cluster, who, "GET", path, &Value::Null).0),
+            [200, 404],
+            "{path}"
+        );
+    }
+}
+
+#[test]
+fn a_member_cannot_reach_beyond_the_team() {
+    let cluster = start();
+    cluster.add_team("eng");
+    cluster.add_team("ops");
+    let (admin, alice) = (cluster.admin(), cluster.add_person("alice", "eng", "member"));
+    create(&cluster, &admin, APPS, &app("/ops/hidden"));
+    create(&cluster, &admin, APPS, &app("/db-eng"));
+    create(&cluster, &admin, JOBS, &job("ops.report"));
+
+    let web = |name, value| with(app("/eng/web"), name, value);
+    let host_path = json!([{"hostPath": "/data", "containerPath": "data", "mode": "RO"}]);
+    let mounting_app = web("container", json!({"type": "MESOS", "volumes": host_path}));
+    let mut mounting_pod = with(pod("/eng/pod"), "volumes", json!([{"name": "data", "host": "/data"}]));
+    mounting_pod["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "data"}]);
+    let mut mounting_job = job("eng.nightly");
+    mounting_job["run"]["volumes"] = host_path;
+    for (method, path, body, expected) in [
+        ("POST", APPS, app("/web"), 403),
+        ("POST", APPS, app("/eng/../ops/web"), 403),
+        ("POST", APPS, app("/eng"), 422),
+        ("POST", APPS, app("/eng/db"), 422),
+        ("POST", APPS, web("role", json!("*")), 422),
+        ("POST", APPS, web("user", json!("root")), 403),
+        ("POST", APPS, web("dependencies", json!(["/ops"])), 422),
+        ("POST", APPS, web("healthChecks", json!([{"protocol": "HTTP", "port": 5051}])), 422),
+        ("POST", APPS, mounting_app.clone(), 403),
+        ("POST", PODS, mounting_pod.clone(), 403),
+        ("DELETE", GROUPS, Value::Null, 403),
+        ("PUT", GROUPS, json!({"scaleBy": 0}), 403),
+        ("PUT", GROUPS, json!({"groups": []}), 403),
+        ("POST", GROUPS, json!({"id": "/ops"}), 403),
+        ("POST", JOBS, job("nightly"), 403),
+        ("POST", JOBS, job("ops.report"), 403),
+        ("POST", JOBS, with(job("eng.nightly"), "dependencies", json!([{"id": "ops.report"}])), 403),
+        ("POST", JOBS, mounting_job.clone(), 403),
+    ] {
+        let (status, text) = send(&cluster, &alice, method, path, &body);
+        assert_eq!((status, text.contains("hidden")), (expected, false), "{method} {path} {body}: {text}");
+    }
+
+    admin.ok(&["teams", "allow", "eng", "host-path=/data", "--yes"]);
+    for (path, body) in [(APPS, mounting_app), (PODS, mounting_pod), (JOBS, mounting_job)] {
+        create(&cluster, &alice, path, &body);
+    }
+    admin.ok(&["teams", "disallow", "eng", "host-path=/data", "--yes"]);
+    let scale = |n: u32| {
+        send(&cluster, &alice, "PUT", &format!("{APPS}/eng/web?force=true"), &json!({"instances": n})).0
+    };
+    assert_eq!([scale(2), scale(0)], [403, 200]);
+    assert_eq!(admin.run(&["service", "--port=0"]).code, Some(2));
+}
+
+#[test]
+fn the_commands_of_a_member_run_in_the_team_without_flags() {
+    let cluster = start();
+    // An agent that is not root can run tasks only as its own user.
+    let own = nix::unistd::geteuid();
+    let uid = if own.is_root() { "54321".to_owned() } else { own.to_string() };
+    cluster.admin().ok(&["teams", "add", "eng", "--user", &uid, "--yes"]);
+    let alice = cluster.add_person("alice", "eng", "member");
+
+    assert_eq!(alice.ok(&["execute", "--command=id -u"]), uid);
+    let command = format!("test $(id -u) = {uid} && echo as-the-team; exec sleep 600");
+    alice.ok(&["run", "web", "--cpus=0.1", "--", &command]);
+    alice.ok(&["jobs", "add", "eng.nightly", "--command", &command]);
+    create(&cluster, &alice, &format!("{JOBS}/eng.nightly/runs"), &Value::Null);
+    for task in ["web.eng", "eng.nightly"] {
+        eventually(SOON, task, || alice.run(&["logs", task]).stdout.contains("as-the-team"));
+    }
+}
