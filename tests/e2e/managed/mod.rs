@@ -6,5 +6,6 @@ mod admission;
 mod audit;
 mod grants;
 mod join;
+mod secrets;
 mod stolen_agent;
 mod workloads;

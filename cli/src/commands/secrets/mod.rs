@@ -18,17 +18,17 @@ use super::apps::follow::StartedChange;
 use super::apps::{DeploymentFlags, Services, id, path_of};
 use crate::args::without_list;
 use crate::change::ChangeFlags;
-use crate::client::{Client, ClusterFlags, classify};
+use crate::client::ClusterFlags;
 use crate::error::CommandError;
-use crate::http;
 use crate::lists::{List, OutputFlags, column, print_filtered};
 use crate::output::{now, outln, span};
+use crate::prompt;
 
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
   mesos secrets list                         list the secrets of your teams
-  mesos secrets set eng/db                   read the value from stdin
+  mesos secrets set eng/db                   prompt for the value, or read it from stdin
   mesos secrets set eng/tls --file key.pem --roll
                                              also restart the apps and pods that use it
   mesos secrets remove eng/db
@@ -102,7 +102,7 @@ pub(crate) fn run(flags: SecretsFlags) -> anyhow::Result<ExitCode> {
             let users =
                 if users.is_empty() { "that use it".to_owned() } else { format!("of {}", ids(&users)) };
             change.confirm(&format!("{name} will be removed, and new tasks {users} will fail"), true)?;
-            send(&client, "DELETE", &name, "")?;
+            client.request("DELETE", &format!("/secrets/{name}"), &())?;
             outln!("{name}: removed");
         }
     }
@@ -111,7 +111,7 @@ pub(crate) fn run(flags: SecretsFlags) -> anyhow::Result<ExitCode> {
 
 fn set(SetFlags { name, file, roll, deployment }: &SetFlags) -> anyhow::Result<ExitCode> {
     let services = deployment.services()?;
-    let body = serde_json::to_string(&SetSecret::new(&read_value(file.as_deref())?))?;
+    let body = SetSecret::new(&read_value(file.as_deref())?);
     let users = users_of(name, &services);
     // Without --roll, the users are only a hint.
     let users = if *roll { users? } else { users.unwrap_or_default() };
@@ -120,7 +120,7 @@ fn set(SetFlags { name, file, roll, deployment }: &SetFlags) -> anyhow::Result<E
         false => format!("{name} will be set"),
     };
     deployment.change.confirm(&plan, false)?;
-    send(&services.client, "POST", name, &body)?;
+    services.client.request("POST", &format!("/secrets/{name}"), &body)?;
     outln!("{name}: set");
     match (*roll, users.is_empty()) {
         (true, false) => return restart(&users, &services, deployment),
@@ -131,10 +131,6 @@ fn set(SetFlags { name, file, roll, deployment }: &SetFlags) -> anyhow::Result<E
         (false, true) => {}
     }
     Ok(ExitCode::SUCCESS)
-}
-
-fn send(client: &Client, method: &str, name: &SecretName, body: &str) -> anyhow::Result<String> {
-    http::send(&client.leader()?, method, &format!("/secrets/{name}"), body)?.into_ok_body().map_err(classify)
 }
 
 fn read_value(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
@@ -148,7 +144,7 @@ fn read_value(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
             .and_then(|mut file| read(&mut file))
             .with_context(|| format!("could not read `{}`", path.display()))?,
         None if std::io::stdin().is_terminal() => {
-            return Err(CommandError::Usage("pipe the value to stdin, or pass --file".to_owned()).into());
+            prompt::password("Value (one line)", "--file", None)?.into_bytes()
         }
         None => without_line_ending(&read(&mut std::io::stdin())?).to_vec(),
     };

@@ -1,0 +1,108 @@
+//! A secret reaches the tasks of its team, and nothing else.
+
+use std::fs;
+use std::process::Command;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use mesos_testkit::managed::{ManagedCluster, Person};
+use mesos_testkit::{SOON, capture, eventually_is};
+use serde_json::json;
+
+/// The prefix of all values. Its length is a multiple of 3, so its Base64 is a prefix of theirs.
+const MARKER: &str = "correcthorse";
+
+/// A cluster with the team `eng`, whose tasks run as the test's user, and a member of that team.
+fn cluster_with_member() -> (ManagedCluster, Person) {
+    let cluster = ManagedCluster::start();
+    let user = capture(Command::new("id").arg("-un")).stdout;
+    cluster.admin().ok(&["teams", "add", "eng", "--user", user.trim()]);
+    let alice = cluster.add_person("alice", "eng", "member");
+    (cluster, alice)
+}
+
+fn set(person: &Person, suffix: &str, flags: &[&str]) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(file.path(), format!("{MARKER}-{suffix}\n")).unwrap();
+    let stdin = file.reopen().unwrap();
+    let output = capture(person.command().args(["secrets", "set", "eng/db"]).args(flags).stdin(stdin));
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+#[test]
+fn apps_pods_and_jobs_get_the_current_value_and_no_file_or_endpoint_has_it() {
+    let (cluster, alice) = cluster_with_member();
+    let admin = cluster.admin();
+    set(&alice, "old", &[]);
+    // Each task prints only the suffix of the value.
+    let (print, binding) = ("echo \"got ${DB#*-}.\"", "--secret_env=DB=eng/db");
+    let serve = format!("{print}; exec sleep 600");
+    alice.ok(&["run", "/eng/web", "--cpus=0.1", binding, "--", &serve]);
+    let pod = json!({
+        "id": "/eng/pod", "secrets": {"db": {"source": "/eng/db"}}, "environment": {"DB": {"secret": "db"}},
+        "containers": [{"name": "main", "resources": {"cpus": 0.1, "mem": 64}, "exec": {"command": {"shell": serve}}}],
+    });
+    let file = cluster.dir.path().join("pod.json");
+    fs::write(&file, pod.to_string()).unwrap();
+    alice.ok(&["deploy", file.to_str().unwrap(), "--yes"]);
+    let files_with =
+        |text: &str| capture(Command::new("grep").args(["-rlF", text]).arg(cluster.dir.path())).stdout;
+    let outputs_with = |text: &str| files_with(text).lines().filter(|path| path.ends_with("/stdout")).count();
+    eventually_is(SOON, "the app and the pod have the value", 2, || outputs_with("got old."));
+
+    alice.ok(&["jobs", "add", "eng.report", binding, "--command", print]);
+    set(&alice, "new", &["--roll"]);
+    alice.ok(&["jobs", "run", "eng.report"]);
+    eventually_is(SOON, "the app, the pod and the job have the new value", 3, || outputs_with("got new."));
+
+    admin.ok(&["masters", "backup", cluster.dir.path().join("backup").to_str().unwrap()]);
+    let get = |path: &str| {
+        let (status, body) = cluster.request(cluster.master_port, "GET", path, Some(&admin.token), "");
+        assert_eq!(status, 200, "{path}: {body}");
+        body
+    };
+    let agents: serde_json::Value = serde_json::from_str(&get("/slaves")).unwrap();
+    let agent = format!("/relay/agents/{}/state", agents["slaves"][0]["id"].as_str().unwrap());
+    let shown =
+        ["/secrets", "/state", "/registrar(1)/registry", "/services/v2/apps", &agent].map(get).concat();
+    for text in [MARKER, &STANDARD.encode(MARKER)] {
+        assert!(!shown.contains(text), "{shown}");
+        assert_eq!(files_with(text), "");
+    }
+}
+
+#[test]
+fn only_members_change_or_use_the_secrets_of_a_team() {
+    let (cluster, alice) = cluster_with_member();
+    cluster.add_team("ops");
+    let (viewer, other) =
+        (cluster.add_person("vera", "eng", "viewer"), cluster.add_person("otto", "ops", "member"));
+    set(&alice, "old", &[]);
+    assert!(viewer.ok(&["secrets", "list"]).contains("eng/db"));
+    assert!(!other.ok(&["secrets", "list"]).contains("eng/db"));
+    for (person, method, path, status) in [
+        (&viewer, "POST", "/secrets/eng/db", 403),
+        (&other, "POST", "/secrets/eng/db", 403),
+        (&other, "DELETE", "/secrets/eng/db", 403),
+        (&other, "DELETE", "/secrets/eng/missing", 403),
+        (&cluster.admin(), "GET", "/secrets/eng/db", 405),
+    ] {
+        let body = if method == "POST" { r#"{"value":"eA=="}"# } else { "" };
+        let response = cluster.request(cluster.master_port, method, path, Some(&person.token), body);
+        assert_eq!(response.0, status, "{method} {path}: {response:?}");
+    }
+    let assert_refused = |person: &Person, team: &str, why: &str| {
+        let (app, job, binding) = (format!("/{team}/web"), format!("{team}.job"), "--secret_env=DB=eng/db");
+        for args in [
+            &["execute", binding, "--command=true"][..],
+            &["run", &app, binding, "--", "true"],
+            &["jobs", "add", &job, binding, "--command=true"],
+        ] {
+            let (code, text) = person.run(args).into_trimmed();
+            assert!(code != 0 && text.contains(why), "{args:?}: {code} {text}");
+        }
+    };
+    assert_refused(&other, "ops", "only tasks of the team `eng`");
+    alice.ok(&["secrets", "remove", "eng/db", "--yes"]);
+    assert_refused(&alice, "eng", "there is no secret `eng/db`");
+}
