@@ -1,4 +1,5 @@
 //! Clusters created by `mesos init`.
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod access;
 mod accounts;
