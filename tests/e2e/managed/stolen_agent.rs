@@ -55,8 +55,8 @@ impl Impostor {
     fn start(keys: &Path, id: &str, port: u16) -> Impostor {
         let start = || Node::builder().listen(address(port).to_string()).delegate(id).tls(tls(keys)).start();
         let (node, (sender, received)) = (eventually_ok(SOON, "the port is free", start), channel());
-        node.spawn("contender", Spy(sender.clone())).unwrap();
-        Impostor { pid: node.spawn(id, Spy(sender)).unwrap(), node, received }
+        node.spawn("contender", Spy(sender.clone())).expect("a process");
+        Impostor { pid: node.spawn(id, Spy(sender)).expect("a process"), node, received }
     }
 
     fn send(&self, id: &str, port: u16, message: impl Message) {
@@ -74,12 +74,12 @@ fn tls(keys: &Path) -> Tls {
 }
 
 fn request(keys: &Path, port: u16, method: &str, path: &str) -> mesos_client::Response {
-    let client = HttpClient::new().with_tls(&tls(keys)).unwrap();
+    let client = HttpClient::new().with_tls(&tls(keys)).expect("valid keys");
     eventually_ok(SOON, "the daemon responds", || client.send(&address(port).into(), method, path, ""))
 }
 
 fn inspect(cluster: &ManagedCluster, port: u16, path: &str) -> Value {
-    serde_json::from_str(&request(&cluster.master_keys, port, "GET", path).body).unwrap()
+    serde_json::from_str(&request(&cluster.master_keys, port, "GET", path).body).expect("JSON")
 }
 
 /// Repeats `attack` until a counter of the daemon at `port` has increased.
@@ -94,8 +94,8 @@ fn until_counted(cluster: &ManagedCluster, port: u16, counter: &str, attack: imp
 }
 
 fn kill(dir: &Path, daemon: &str) {
-    let pid = fs::read_to_string(dir.join(format!("{daemon}.pid"))).unwrap();
-    assert!(Command::new("kill").args(["-KILL", pid.trim()]).status().unwrap().success());
+    let pid = fs::read_to_string(dir.join(format!("{daemon}.pid"))).expect("a PID file");
+    assert!(Command::new("kill").args(["-KILL", pid.trim()]).status().expect("kill runs").success());
 }
 
 /// Starts a cluster with a second agent, stops that agent, and returns its keys.
