@@ -22,9 +22,9 @@ fn cluster_with_member() -> (ManagedCluster, Person) {
 }
 
 fn set(person: &Person, suffix: &str, flags: &[&str]) {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    fs::write(file.path(), format!("{MARKER}-{suffix}\n")).unwrap();
-    let stdin = file.reopen().unwrap();
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(file.path(), format!("{MARKER}-{suffix}\n")).expect("the value is written");
+    let stdin = file.reopen().expect("the file exists");
     let output = capture(person.command().args(["secrets", "set", "eng/db"]).args(flags).stdin(stdin));
     assert_eq!(output.code, Some(0), "{output:?}");
 }
