@@ -73,7 +73,7 @@ impl Snapshot {
         self.sums = AgentTotals::of(self.agents.values().map(AsRef::as_ref));
         let lost = self.lost.iter().map(|(id, lost)| {
             let last = lost.last.as_ref().map(&limited_agent);
-            (id.clone(), LostAgent { last, info: limited_info(&lost.info, &permissions), ..lost.clone() })
+            (id.clone(), LostAgent { last, info: limited_info(&lost.info, &permissions) })
         });
         self.lost = lost.collect();
         self.permissions = permissions;

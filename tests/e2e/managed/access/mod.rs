@@ -4,6 +4,7 @@
 //! [FIELD]` for the operator API. The [audience](is_in) must be served, and everyone else must be refused. The
 //! objects belong to the team `alpha`, and no response to a client outside that team may mention them.
 //! A route, view or call without a row fails the test.
+#![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod coverage;
 mod scene;
@@ -22,7 +23,9 @@ struct Row {
     body: &'static str,
 }
 
-fn rows(table: &'static str) -> Vec<Row> {
+fn rows(file: &str) -> Vec<Row> {
+    let path = format!("{}/../tests/e2e/managed/access/{file}", env!("CARGO_MANIFEST_DIR"));
+    let table: &'static str = std::fs::read_to_string(path).unwrap().leak();
     let lines = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let row = |mut rest: &'static str| {
         let [audience, method, target] = [(); 3].map(|()| {
@@ -96,7 +99,7 @@ fn every_route_and_call_serves_only_its_audience() {
         assert!(scene.ok(Client::Viewer, "GET", path, "").to_string().contains("alpha"), "{path}");
     }
 
-    let (of_master, of_agent) = (rows(include_str!("master.txt")), rows(include_str!("agent.txt")));
+    let (of_master, of_agent) = (rows("master.txt"), rows("agent.txt"));
     let mut wrong = coverage::missing_rows(&scene, &of_master, &of_agent);
     wrong.extend(of_agent.iter().flat_map(|row| violations(&scene, agent, row)));
     wrong.extend(of_master.iter().flat_map(|row| violations(&scene, master, row)));
