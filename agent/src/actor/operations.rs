@@ -242,10 +242,9 @@ impl Agent {
                 false => Write::Rename { path, to }.durable(),
             });
         }
-        for path in new.into_keys() {
-            let is_new = !old.contains_key(&path);
-            let write = Write::Directory { path };
-            self.write(if is_new { write.durable() } else { write });
+        // An existing volume may be missing because its disk is not mounted. Creating it again would start its task without data.
+        for path in new.into_keys().filter(|path| !old.contains_key(path)) {
+            self.write(Write::Directory { path }.durable());
         }
         self.workload.checkpointed_resources = resources;
         self.write_resources();

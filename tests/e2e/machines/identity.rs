@@ -265,3 +265,22 @@ fn a_local_cluster_answers_its_first_request() {
     let _local = Daemon::start(command.stdout(Stdio::null()));
     assert_eq!(eventually_some(SOON, "a response", || get(port, "/state")).0, 200);
 }
+
+#[test]
+fn a_missing_volume_is_not_replaced_by_an_empty_one() {
+    let mut it = Fixture::start();
+    let [volumes, unmounted] = ["agent/volumes", "unmounted"].map(|name| it.dir.path().join(name));
+    it.power_off();
+    fs::rename(&volumes, &unmounted).expect("moved");
+    it.boot(1, 512);
+    wait_for_problem(&it.masters(), "could not create the sandbox");
+    it.run(&["reservations", "add", "a1", "cpus:0.1", "--role=newcomer", "--yes"]);
+    let state = it.dir.path().join("agent/meta/resources/resources_and_operations.state");
+    eventually(SOON, "the reservation is checkpointed", || {
+        String::from_utf8_lossy(&fs::read(&state).unwrap_or_default()).contains("newcomer")
+    });
+    assert!(!volumes.exists());
+    fs::rename(&unmounted, &volumes).expect("moved");
+    wait_for_database(it.port, it.dir.path(), 2);
+    wait_for_no_problems(&it.masters());
+}
