@@ -284,3 +284,20 @@ fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     wait_for_database(it.port, it.dir.path(), 2);
     wait_for_no_problems(&it.masters());
 }
+
+#[test]
+fn volumes_that_the_registry_does_not_know_are_reported() {
+    let mut it = Fixture::start();
+    it.clean_up();
+    let port = free_port();
+    let _empty = Daemon::start(mesos().args([
+        "master",
+        "--ip=127.0.0.1",
+        &format!("--port={port}"),
+        "--registry=in_memory",
+        "--logging_level=ERROR",
+    ]));
+    it.agent = Daemon::start(&mut agent(port, &it.dir.path().join("agent"), 1, 512));
+    let report = wait_for_problem(&address_list(&[port]), "The registry has no apps");
+    assert!(!report.contains("The scheduler of services"), "{report}");
+}

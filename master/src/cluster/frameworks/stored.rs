@@ -15,3 +15,10 @@ pub(crate) fn stored_schedulers(store: &Entries) -> impl Iterator<Item = (Framew
         (store.version_below(definitions) != Version::NONE).then(|| (id.into(), workloads))
     })
 }
+
+/// Returns whether the scheduler of `workloads` has stored its framework ID in `store`.
+pub(crate) fn has_scheduler(store: &Entries, workloads: &str) -> bool {
+    STORED
+        .into_iter()
+        .any(|[name, id_entry, _]| name == workloads && store.version_below(id_entry) != Version::NONE)
+}

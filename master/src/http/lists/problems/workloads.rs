@@ -8,10 +8,14 @@ use mesos_auth::Action;
 
 use super::capacity::{capacities, shortage};
 use super::{Kind, Problem, ViewSnapshot, shell_word};
-use crate::cluster::frameworks::stored::stored_schedulers;
+use crate::cluster::frameworks::stored::{has_scheduler, stored_schedulers};
 
 /// Seconds after an election within which the schedulers are expected to subscribe.
 const SUBSCRIBE_SECS: f64 = 8.0;
+/// The workloads of the scheduler of apps and pods.
+const SERVICES: &str = "services";
+/// The label that the scheduler of services puts on its reservations.
+const INSTANCE_LABEL: &str = "marathon_instance";
 
 /// Everything that the schedulers report and the client may view, even within its grace period.
 pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
@@ -110,14 +114,19 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
         ..Problem::new(Kind::SchedulerAbsent)
     };
     let mut problems = Vec::new();
+    let mut unknown = unknown_volumes(seen);
     for (id, framework) in &snapshot.frameworks {
         let Some(workloads) = reported_workloads(&framework.info) else { continue };
         if !framework.is_connected() {
-            problems.push(absent(id, workloads, "is disconnected"));
+            problems.push(match unknown.take_if(|_| workloads == SERVICES) {
+                Some(cause) => Problem { key: super::disconnected(id), ..cause },
+                None => absent(id, workloads, "is disconnected"),
+            });
         } else if snapshot.reports.get(id).is_some_and(|report| report.is_stale()) {
             problems.push(absent(id, workloads, "is not responding"));
         }
     }
+    problems.extend(unknown);
     // A new leader learns of frameworks from their tasks. Without tasks, only the store shows that a scheduler is expected.
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
     for store in seen.stores.iter().filter(|_| snapshot.permissions.allow(Action::ViewFramework, None)) {
@@ -132,4 +141,32 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
         }
     }
     problems
+}
+
+/// Reports volumes of apps that neither the registry nor a connected scheduler accounts for.
+fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
+    let snapshot = &seen.snapshot;
+    let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
+    if !snapshot.permissions.allow(Action::ViewFramework, None)
+        || seen.stores.iter().any(|store| has_scheduler(store, SERVICES))
+        || known.values().any(|it| it.is_connected() && reported_workloads(&it.info) == Some(SERVICES))
+    {
+        return None;
+    }
+    let resources = snapshot.agents.values().flat_map(|agent| agent.total.iter());
+    let reservations = resources.filter(|it| it.is_persistent_volume()).flat_map(|it| it.reservations());
+    let has_volumes =
+        reservations.flat_map(|it| &it.labels).flat_map(|it| &it.labels).any(|it| it.key == INSTANCE_LABEL);
+    has_volumes.then(|| Problem {
+        key: "unknown volumes".to_owned(),
+        state: "failed",
+        what: "The registry has no apps, but agents hold volumes of apps".to_owned(),
+        detail: "check the masters' --work_dir, or start the `mesos service` that stores the apps; \
+                 an app that is deployed again gets empty volumes"
+            .to_owned(),
+        link: "#/agents".to_owned(),
+        see: "Agents",
+        command: "mesos volumes".to_owned(),
+        ..Problem::new(Kind::SchedulerAbsent)
+    })
 }
