@@ -161,13 +161,29 @@ fn volumes_lost(client: &Client, agents: &[Agent]) -> anyhow::Result<Vec<String>
     let lost = agents.iter().filter_map(|Agent { id, host, .. }| {
         // The master does not know the resources of an unreachable agent.
         let Some(agent) = registered.iter().find(|it| has_id(it, id)) else {
-            return Some(format!("{host}: the data in any persistent volumes is lost"));
+            let namesakes = registered.iter().filter(|it| it.agent_info.hostname == *host);
+            let staying = namesakes.filter(|it| !agents.iter().any(|gone| has_id(it, &gone.id)));
+            let kept: Vec<_> = staying.flat_map(|it| &it.total_resources).filter_map(volume_id).collect();
+            return Some(describe_unknown_loss(host, &kept));
         };
         let volumes: Vec<_> = agent.total_resources.iter().filter_map(volume_id).collect();
         (!volumes.is_empty())
             .then(|| format!("{host}: the data in its persistent volumes is lost: {}", volumes.join(", ")))
     });
     Ok(lost.collect())
+}
+
+/// Describes the loss of an agent whose volumes are unknown. `kept` are the volumes of other agents with its hostname.
+fn describe_unknown_loss(host: &str, kept: &[&str]) -> String {
+    if kept.is_empty() {
+        return format!(
+            "{host}: the data in any persistent volumes is lost, unless they are registered under a new agent ID"
+        );
+    }
+    format!(
+        "{host}: the volumes registered under another agent ID are kept: {}; any others are lost",
+        kept.join(", ")
+    )
 }
 
 /// Fetches an agent's current state. `None` if it is no longer listed.
@@ -245,5 +261,16 @@ impl AgentSelection {
         // With --yes, the plan was not shown.
         lost.iter().for_each(|loss| eprintln!("{loss}"));
         Ok(ExitCode::SUCCESS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn volumes_under_a_new_agent_id_are_not_called_lost() {
+        assert!(describe_unknown_loss("a1", &["db", "logs"]).contains("are kept: db, logs"));
+        assert!(describe_unknown_loss("a1", &[]).contains("is lost, unless"));
     }
 }
