@@ -88,6 +88,15 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let node = when_port_is_free(mesos_agent::RELEASE_TIMEOUT, || {
         node(&listen, port, "slave(1)", tls.clone(), &access)
     })?;
+    // A master that rejects the certificate answers only that it cannot connect to the agent.
+    if let Some(dir) = &listen.keys
+        && let Some(command) = Keys::open(dir)?.renewal_for(node.address().ip())
+    {
+        tracing::warn!(
+            "the certificate lacks this agent's IP address. If the masters cannot connect to the agent, run \
+             `{command}` on the machine that has authority.key, and copy daemon.* here"
+        );
+    }
     agent.ip = listen.ip;
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);

@@ -15,6 +15,7 @@ mod make;
 mod node;
 pub(crate) mod renewal;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -56,6 +57,11 @@ impl Keys {
     pub(crate) fn name(&self, hosts: &[String]) -> bool {
         let named = subject_alt_names(&self.path("daemon.crt")).unwrap_or_default();
         hosts.iter().all(|host| named.contains(host))
+    }
+
+    /// Returns the command that adds `ip` to the daemon certificate, or `None` if the certificate covers it.
+    pub(crate) fn renewal_for(&self, ip: IpAddr) -> Option<String> {
+        (!self.name(&[ip.to_string()])).then(|| format!("mesos keys renew {} --host {ip}", self.0.display()))
     }
 
     fn path(&self, file: &str) -> PathBuf {
@@ -142,4 +148,19 @@ pub(crate) fn install_credentials(keys: Option<&Path>, credential: Option<&Path>
 /// Returns the TLS configuration of a person, who has only the CA's certificate. An agent cannot pose as a master.
 pub(crate) fn anonymous_tls(ca: &Path) -> Tls {
     Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..Tls::anonymous(Some(ca.to_owned())) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_address_needs_a_renewal() {
+        let dir = tempfile::tempdir().unwrap();
+        init(dir.path(), &[]).unwrap();
+        let (keys, ip) = (Keys::open(dir.path()).unwrap(), IpAddr::from([203, 0, 113, 7]));
+        assert!(keys.renewal_for(ip).unwrap().ends_with("--host 203.0.113.7"));
+        renew(dir.path(), &[ip.to_string()]).unwrap();
+        assert_eq!(keys.renewal_for(ip), None);
+    }
 }
