@@ -72,7 +72,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
     assert_eq!((code, text.contains("pass --yes")), (2, true), "{text}");
     assert_eq!(
         mesos(&cluster, path, &["jobs", "stop", "long", "--yes"]),
-        (0, "long: 1 run stopped".to_owned())
+        (0, "long: stopping 1 run".to_owned())
     );
     eventually(SOON, "it has ended", || job("long")["historySummary"]["failureCount"] == 1);
     let (_, list) = mesos(&cluster, path, &["jobs", "-o", "name"]);

@@ -197,7 +197,7 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
             let plan = format!("{}: {} will be stopped", names.join(", "), counted(runs.len() as f64, "run"));
             flags.confirm(&plan, true)?;
             runs.iter().try_for_each(|run| api.ask("POST", run, "").map(drop))?;
-            outln!("{}: {} stopped", names.join(", "), counted(runs.len() as f64, "run"));
+            outln!("{}: stopping {}", names.join(", "), counted(runs.len() as f64, "run"));
         }
         Some(JobsCommand::Remove { names, flags }) => {
             let api = JobsClient::of(&flags.client()?)?;
