@@ -190,6 +190,7 @@ impl Agent {
                 version,
                 agent_capabilities: capabilities(),
                 last_registration: self.outdated_registration(),
+                epoch: None,
                 conditions: self.health.conditions(),
                 resource_version_uuid,
             };

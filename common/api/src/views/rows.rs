@@ -18,7 +18,7 @@ pub struct AgentRow<'a> {
     /// Hostname.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub host: Option<Cow<'a, str>>,
-    /// `active`, `unhealthy`, `draining`, `drained`, `deactivated`, `disconnected`, `unreachable` or `recovering`.
+    /// `active`, `unhealthy`, `draining`, `drained`, `deactivated`, `disconnected`, `unreachable`, `recovering` or `removed`.
     pub state: Cow<'a, str>,
     /// Why the agent is unhealthy. Absent if it is healthy.
     #[serde(skip_serializing_if = "Option::is_none")]
