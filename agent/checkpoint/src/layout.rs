@@ -2,7 +2,7 @@
 //! agent recovers its executors and their unacknowledged updates. Follows Apache Mesos's
 //! `src/slave/paths.hpp`.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use mesos_api::resources::Entry;
 use mesos_api::v1::resource::disk_info::source;
@@ -135,6 +135,22 @@ impl Layout {
         // A hierarchical role such as `a/b` maps to a single directory.
         let role = resource.reservation_role()?.replace('/', " ");
         Some(root.join(VOLUMES).join(role).join(&resource.persistence()?.id))
+    }
+
+    /// The marker that exists from the creation of the volume at `volume` until its first use.
+    pub fn new_volume(&self, volume: &Path) -> PathBuf {
+        self.mirrored("new_volumes", volume)
+    }
+
+    /// The identity that the `MOUNT` disk at `root` had when a task first used it.
+    pub fn disk_identity(&self, root: &Path) -> PathBuf {
+        self.mirrored("disks", root).join("identity")
+    }
+
+    fn mirrored(&self, directory: &str, path: &Path) -> PathBuf {
+        let parts = path.strip_prefix(&self.work_dir).unwrap_or(path).components();
+        let relative: PathBuf = parts.filter(|part| matches!(part, Component::Normal(_))).collect();
+        self.meta().join(directory).join(relative)
     }
 
     /// The directory of persistent volumes on the root disk.

@@ -86,6 +86,8 @@ enum LaunchFailure {
     Sandbox(#[from] SandboxError),
     #[error(transparent)]
     Isolator(#[from] IsolatorError),
+    #[error(transparent)]
+    Storage(#[from] launch::StorageError),
 }
 
 /// The actors that all containers share.
@@ -240,6 +242,7 @@ impl Container {
     fn start(&mut self, ctx: &mut Context<Self>) {
         self.state = State::Preparing;
         let launched = self.spawn_blocking(ctx, |settings, config, isolation| -> Result<_, LaunchFailure> {
+            launch::verify_storage(&settings.layout, &config.resources, &[])?;
             let preparation = isolation.prepare(config)?;
             let fetcher = (!config.command.uris.is_empty()).then(|| Confinement::of(&preparation));
             let launcher = launch::start(settings, config, preparation)?;
@@ -439,6 +442,7 @@ impl Container {
                 false => AttachMethod::Links,
             };
             if !is_for_docker(config.container.as_ref()) {
+                launch::verify_storage(&settings.layout, &resources, &before)?;
                 launch::detach_volumes(settings, config, &before, &resources, &method);
                 launch::attach_volumes(settings, config, &resources, &method, true)?;
             }

@@ -237,13 +237,20 @@ impl Agent {
             let path = path.clone();
             let to = layout.destroyed_volumes(volume).join(format!("{}-{n}", ctx.now().as_nanos()));
             destroyed.push(to.clone());
+            if !is_mount(volume) {
+                self.write(Write::Remove { path: layout.new_volume(&path) });
+            }
             self.write(match is_mount(volume) {
                 true => Write::Empty { path, into: to }.durable(),
                 false => Write::Rename { path, to }.durable(),
             });
         }
         // An existing volume may be missing because its disk is not mounted. Creating it again would start its task without data.
-        for path in new.into_keys().filter(|path| !old.contains_key(path)) {
+        for (path, volume) in new.into_iter().filter(|(path, _)| !old.contains_key(path)) {
+            if !is_mount(&volume) {
+                // If the disk is full and the agent restarts before a retry succeeds, the first launch creates the directory.
+                self.write(Write::marker(layout.new_volume(&path)).durable());
+            }
             self.write(Write::Directory { path }.durable());
         }
         self.workload.checkpointed_resources = resources;

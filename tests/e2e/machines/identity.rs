@@ -14,7 +14,12 @@ use tempfile::TempDir;
 
 /// Creates the app `/db`. It appends a line to a file in its volume, and copies that file to `dir/starts`.
 fn create_database(port: u16, dir: &Path) {
-    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    create_database_on("root", port, dir);
+}
+
+fn create_database_on(disk_type: &str, port: u16, dir: &Path) {
+    let volume =
+        json!({"containerPath": "data", "mode": "RW", "persistent": {"type": disk_type, "size": 10}});
     let cmd = format!("echo >> data/starts; cp data/starts {}; exec sleep 600", dir.display());
     let app = json!({
         "id": "db", "cmd": cmd, "cpus": 0.1, "mem": 128, "container": {"type": "MESOS", "volumes": [volume]},
@@ -273,7 +278,7 @@ fn a_missing_volume_is_not_replaced_by_an_empty_one() {
     it.power_off();
     fs::rename(&volumes, &unmounted).expect("moved");
     it.boot(1, 512);
-    wait_for_problem(&it.masters(), "could not create the sandbox");
+    wait_for_problem(&it.masters(), "a persistent volume is missing");
     it.run(&["reservations", "add", "a1", "cpus:0.1", "--role=newcomer", "--yes"]);
     let state = it.dir.path().join("agent/meta/resources/resources_and_operations.state");
     eventually(SOON, "the reservation is checkpointed", || {
@@ -300,4 +305,28 @@ fn volumes_that_the_registry_does_not_know_are_reported() {
     it.agent = Daemon::start(&mut agent(port, &it.dir.path().join("agent"), 1, 512));
     let report = wait_for_problem(&address_list(&[port]), "The registry has no apps");
     assert!(!report.contains("The scheduler of services"), "{report}");
+}
+
+#[test]
+fn an_app_waits_for_its_mount_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [root, unmounted, work_dir] = ["disk", "unmounted", "cluster"].map(|name| dir.path().join(name));
+    fs::create_dir(&root).expect("created");
+    let mut resources = [("cpus", 1), ("mem", 512), ("disk", 100)]
+        .map(|(name, value)| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}}));
+    resources[2]["disk"] = json!({"source": {"type": "MOUNT", "mount": {"root": root}}});
+    let resources = format!("--resources={}", json!(resources));
+    let work_dir = format!("--work_dir={}", work_dir.display());
+    let flags = ["--agents=1", &work_dir, "--services_port=0", &resources];
+    let local = Local::start(&flags);
+    create_database_on("mount", local.port, dir.path());
+    drop(local);
+    fs::rename(&root, &unmounted).expect("moved");
+    fs::create_dir(&root).expect("created");
+    let local = Local::start(&flags);
+    let report = wait_for_problem(&address_list(&[local.port]), "is not mounted");
+    assert!(report.contains("/db"), "{report}");
+    fs::rename(&unmounted, &root).expect("the mount point is still empty");
+    wait_for_database(local.port, dir.path(), 2);
+    wait_for_no_problems(&address_list(&[local.port]));
 }

@@ -17,6 +17,7 @@ mod sandbox;
 mod seccomp;
 mod secret;
 mod start;
+mod storage;
 mod users;
 mod volumes;
 
@@ -37,6 +38,7 @@ pub(super) use self::sandbox::{SandboxError, make_sandbox, owner_of};
 pub(super) use self::seccomp::Profile;
 pub(super) use self::secret::Secret;
 pub(super) use self::start::{Launcher, start};
+pub(super) use self::storage::{StorageError, verify_storage};
 pub(super) use self::users::{has_sys_admin, has_user_namespaces};
 pub use self::volumes::volume_at;
 pub(super) use self::volumes::{AttachMethod, attach_volumes, detach_volumes};
