@@ -70,6 +70,11 @@ impl Layout {
         self.meta().join("fingerprint")
     }
 
+    /// The checkpointed `WorkDirEpoch`. It outlives the agent ID.
+    pub fn epoch(&self) -> PathBuf {
+        self.meta().join("epoch")
+    }
+
     /// The checkpointed `LastRegistration`. Unlike [`Layout::latest_agent`], it outlives the agent ID.
     pub fn last_registration(&self) -> PathBuf {
         self.meta().join("last_registration")

@@ -29,7 +29,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use libprocess::{Context, Id, Limiter, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
-use mesos_api::internal::{LastRegistration, StatusUpdate};
+use mesos_api::internal::{LastRegistration, StatusUpdate, WorkDirEpoch};
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use mesos_auth::AuthPolicy;
 use mesos_checkpoint::journal::Journal;
@@ -182,6 +182,8 @@ pub struct Agent {
     recovered: RecoveredState,
     /// As checkpointed.
     last_registration: Option<LastRegistration>,
+    /// The epoch of the work directory at the last registration.
+    last_epoch: Option<WorkDirEpoch>,
     /// As checkpointed.
     last_fingerprint: Fingerprint,
     /// Empty on a simulated host.
@@ -236,6 +238,7 @@ impl Agent {
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,
             last_registration: None,
+            last_epoch: None,
             last_fingerprint: Fingerprint::default(),
             fingerprint: Fingerprint::default(),
             exit_mode: ExitMode::DiscardId,

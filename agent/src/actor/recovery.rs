@@ -33,6 +33,7 @@ impl Agent {
         self.recover_standalone(std::mem::take(&mut recovered.standalone), ctx);
         let over = recovered.over.clone();
         self.last_registration = recovered.last_registration.take();
+        self.last_epoch = recovered.epoch.take();
         self.last_fingerprint = std::mem::take(&mut recovered.fingerprint);
         let updates = self.workload.recover(recovered);
         if self.has_new_address() {

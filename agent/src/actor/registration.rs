@@ -190,7 +190,7 @@ impl Agent {
                 version,
                 agent_capabilities: capabilities(),
                 last_registration: self.outdated_registration(),
-                epoch: None,
+                epoch: self.epoch(),
                 conditions: self.health.conditions(),
                 resource_version_uuid,
             };
@@ -201,6 +201,7 @@ impl Agent {
             message.version = version;
             message.conditions = self.health.conditions();
             message.last_registration = self.outdated_registration();
+            message.epoch = self.epoch();
             message.agent_capabilities = capabilities();
             message.resource_version_uuid = resource_version_uuid;
             ctx.send(&master, message);

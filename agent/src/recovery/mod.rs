@@ -8,7 +8,7 @@ mod reconfigured;
 use std::path::PathBuf;
 
 use libprocess::Time;
-use mesos_api::internal::{LastRegistration, StatusUpdate};
+use mesos_api::internal::{LastRegistration, StatusUpdate, WorkDirEpoch};
 use mesos_api::v1::{
     AgentInfo, ContainerId, ContainerInfo, DrainConfig, ExecutorInfo, FrameworkInfo, Operation, Resource,
     Task,
@@ -26,6 +26,7 @@ pub(crate) struct RecoveredState {
     pub(crate) info: Option<AgentInfo>,
     /// `None` if no agent of this release has registered from the work directory.
     pub(crate) last_registration: Option<LastRegistration>,
+    pub(crate) epoch: Option<WorkDirEpoch>,
     /// The fingerprint of the work directory at the last registration.
     pub(crate) fingerprint: Fingerprint,
     /// Whether the machine has rebooted since, in which case no container is still running.

@@ -71,6 +71,7 @@ impl Reader<'_> {
         self.recovered.rebooted = then.is_some_and(|then| then != boot_id);
         self.recovered.last_registration =
             self.message::<LastRegistration>(&self.layout.last_registration(), "LastRegistration")?;
+        self.recovered.epoch = self.message(&self.layout.epoch(), "WorkDirEpoch")?;
         self.recovered.fingerprint.0 = self.text(&self.layout.fingerprint())?.unwrap_or_default();
         if let Some(text) = self.text(&self.layout.lineage())? {
             self.recovered.lineage = Lineage::parse(&text);

@@ -200,6 +200,20 @@ fn a_copy_of_a_stopped_agent_is_refused_until_the_operator_adopts_it() {
     it.boot(2, 512);
     eventually(SOON, "the app runs on the copy", || database_task(it.port)["host"] == "a2");
     wait_for_no_problems(&it.masters());
+
+    wait_for_database(it.port, it.dir.path(), 2);
+    eventually_is(SOON, "the app has written to the copy", 2, || {
+        let mut volumes =
+            fs::read_dir(original.join("volumes/roles/marathon")).expect("a directory").flatten();
+        fs::read(volumes.next().expect("a volume").path().join("starts")).expect("read").len()
+    });
+    it.power_off();
+    let superseded = Daemon::start(&mut agent(it.port, &it.dir.path().join("old"), 3, 512));
+    wait_for_problem(&it.masters(), "Another machine claims to be agent a2");
+    it.boot(2, 512);
+    assert_eq!(wait_for_database(it.port, it.dir.path(), 3)["host"], "a2");
+    drop(superseded);
+    wait_for_no_problems(&it.masters());
 }
 
 #[test]

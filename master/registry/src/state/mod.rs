@@ -6,6 +6,7 @@
 
 mod by_age;
 mod drain;
+mod epochs;
 mod maintenance;
 mod operation;
 mod owners;
@@ -284,6 +285,10 @@ impl Registry {
             RegistryOperation::ChangeStore(change) => self.change_store(change),
             RegistryOperation::AcceptRestore(()) => {
                 self.set_pending_restore(None);
+                Ok(())
+            }
+            RegistryOperation::BeginEpoch(claim) => {
+                self.begin_epoch(claim);
                 Ok(())
             }
             RegistryOperation::RememberRemoved(info) => self.remember_removed(info),

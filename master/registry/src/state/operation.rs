@@ -1,5 +1,6 @@
 //! Registry operations. They are stored in the Raft log, so their protobuf tags must never change.
 
+use mesos_api::internal::WorkDirEpoch;
 use mesos_api::v1::maintenance::Schedule;
 use mesos_api::v1::quota::QuotaConfig;
 use mesos_api::v1::{
@@ -27,7 +28,7 @@ pub struct Operation {
     /// `None` only if a newer master wrote an operation that this version does not know.
     #[prost(
         oneof = "RegistryOperation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
     )]
     pub kind: Option<RegistryOperation>,
 }
@@ -112,6 +113,9 @@ pub enum RegistryOperation {
     /// Changes accounts, teams, nodes or secrets. Rejected if the directory has another version.
     #[prost(message, tag = "25")]
     PatchDirectory(Box<Patch>),
+    /// Records that an agent's work directory has moved. Does nothing if another copy has superseded this one.
+    #[prost(message, tag = "26")]
+    BeginEpoch(WorkDirEpoch),
 }
 
 /// The argument of [`RegistryOperation::RenameMachine`].

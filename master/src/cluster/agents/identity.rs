@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::{Time, Upid, quoted};
-use mesos_api::internal::LastRegistration;
+use mesos_api::internal::{LastRegistration, WorkDirEpoch};
 use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::{AgentId, AgentInfo, MachineId};
 use mesos_registry::{MachineKey, MachineRename, RegistryOperation};
@@ -17,6 +17,8 @@ use crate::cluster::effect::{AgentMessage, Continuation, Effect};
 const DUPLICATE_CONFIRMED_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of duplicates to remember.
 const DUPLICATES_MAX: usize = 1_000;
+/// Maximum size of the strings in an epoch that the registry stores.
+const EPOCH_BYTES_MAX: usize = 1_024;
 
 /// A process that claims the ID of another agent, typically from a copy of the agent's work directory.
 #[derive(Debug, Clone)]
@@ -41,10 +43,12 @@ impl Cluster {
         info: &AgentInfo,
         from: &Upid,
         last: Option<&LastRegistration>,
+        epoch: Option<&WorkDirEpoch>,
     ) -> bool {
         let holder = self.agents.get(id).filter(|agent| agent.connected && agent.pid != *from);
         let earlier = self.agents.duplicates.get(from).filter(|it| it.id == *id);
-        let is_copy = last.is_some_and(LastRegistration::is_copy);
+        let is_copy = last.is_some_and(LastRegistration::is_copy)
+            || epoch.is_some_and(|it| self.policy.is_superseded(it));
         if is_copy || holder.is_some_and(responds) || earlier.is_some_and(|it| it.is_confirmed) {
             tracing::warn!(from = %quoted(from), agent = %id, "ignoring the reregistration of an agent: its id belongs to another machine");
             let since = earlier.map_or(self.now, |it| it.since);
@@ -64,6 +68,22 @@ impl Cluster {
             self.agent_exited(&silent);
         }
         self.remove_duplicate(from);
+        true
+    }
+
+    /// Records a move of the agent's work directory, and returns whether there was one. Call this before the agent's
+    /// own registry write, so that the other copies are superseded before any task runs on this copy.
+    pub(super) fn begin_epoch(&mut self, from: &Upid, epoch: Option<&WorkDirEpoch>) -> bool {
+        let Some(epoch) = epoch.filter(|it| self.policy.is_new_epoch(it)) else { return false };
+        // A node must not lock out the agent of another node.
+        if !self.may_use_id(from, &epoch.origin)
+            || epoch.origin.as_str().len() + epoch.holder.len() > EPOCH_BYTES_MAX
+        {
+            tracing::warn!(from = %quoted(from), "not recording the move of a work directory: it comes from another node, or its epoch is too large");
+            return false;
+        }
+        let begin = RegistryOperation::BeginEpoch(epoch.clone());
+        self.write_registry(begin.clone(), Continuation::PolicyWritten(Box::new(begin)));
         true
     }
 

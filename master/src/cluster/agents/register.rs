@@ -62,11 +62,14 @@ impl Cluster {
         }
         if let Some(last) = &message.last_registration {
             // Frameworks find volumes by their reservation, so they cannot tell a copy from the original.
-            if has_volumes && !self.claim_id(&last.agent_id, &message.slave, from, Some(last)) {
+            if has_volumes
+                && !self.claim_id(&last.agent_id, &message.slave, from, Some(last), message.epoch.as_ref())
+            {
                 return;
             }
             self.remove_predecessor(last);
         }
+        self.begin_epoch(from, message.epoch.as_ref());
         self.vacate_address(&message.slave, from, previous.as_ref());
         self.remove_other_agent_at(from, None);
         if let Some(previous) = previous {

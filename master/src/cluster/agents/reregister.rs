@@ -78,7 +78,7 @@ impl Cluster {
         if !self.may_agent_register(from, info) {
             return;
         }
-        if !self.claim_id(&id, info, from, message.last_registration.as_ref())
+        if !self.claim_id(&id, info, from, message.last_registration.as_ref(), message.epoch.as_ref())
             || self.is_second_agent_of_node(from)
         {
             return;
@@ -89,7 +89,7 @@ impl Cluster {
         }
         self.vacate_address(info, from, previous.as_ref());
         // An agent that has moved always waits for a registry write, which commits after the transfer.
-        let has_moved = previous.is_some();
+        let has_moved = self.begin_epoch(from, message.epoch.as_ref()) || previous.is_some();
         if let Some(previous) = previous {
             self.transfer_maintenance(previous, info, from);
         }

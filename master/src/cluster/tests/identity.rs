@@ -241,3 +241,26 @@ fn a_removed_agent_can_be_marked_gone_until_its_volumes_return() {
         assert_eq!(world.registry.removed().count(), 0);
     }
 }
+
+#[test]
+fn a_superseded_copy_is_refused_after_a_failover_with_or_without_its_id() {
+    let original = mesos_api::internal::WorkDirEpoch { origin: s0(), ..Default::default() };
+    let mut moved = original.clone();
+    (moved.number, moved.holder) = (1, "new".into());
+    let claim = |epoch| ReregisterSlaveMessage { epoch: Some(epoch), ..reregistration("S0", vec![]) };
+    let mut world = ClusterFixture::with_s0().failover();
+    world.cluster.reregister_agent(&new_address(), claim(moved.clone()));
+    world.settle();
+    world = world.failover();
+    world.cluster.reregister_agent(&pid(1), claim(original.clone()));
+    let cleaned = RegisterSlaveMessage {
+        epoch: Some(original),
+        ..registration_with_volume("host", last_registration())
+    };
+    world.cluster.register_agent(&pid(2), cleaned);
+    world.settle();
+    assert_eq!((world.cluster.agents.registered.len(), world.cluster.agents.duplicates.len()), (0, 2));
+    world.cluster.reregister_agent(&new_address(), claim(moved));
+    world.settle();
+    assert_eq!(world.s0().pid, new_address());
+}
