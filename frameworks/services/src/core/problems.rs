@@ -237,8 +237,8 @@ impl Diagnosis<'_> {
             .data_loss
             .as_ref()
             .filter(|it| self.now.0.abs_diff(it.at.0) / 1000 < DATA_LOSS_SECS)?;
-        // A later deployment, such as a restart after restoring the data, acknowledges the loss.
-        (self.managed.latest() <= loss.version).then(|| WorkloadProblem {
+        // A restart or a new configuration acknowledges the loss. Scaling does not: it may be what starts the empty volume.
+        (self.managed.latest_config() <= loss.version).then(|| WorkloadProblem {
             detail: "the agent with its persistent volumes was marked gone".to_owned(),
             happened_at: Some(loss.at.0 as f64 / 1000.0),
             ..self.problem(Condition::DataLost, &format!("lost its data on {}", loss.host), "")

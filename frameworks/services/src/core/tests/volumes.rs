@@ -1,5 +1,7 @@
 //! Instances with persistent volumes.
 
+use mesos_api::problems::Condition;
+
 use super::*;
 
 fn n_volumes(world: &ServicesFixture) -> usize {
@@ -220,5 +222,20 @@ fn an_instance_on_a_gone_agent_is_replaced_but_its_volume_is_not_destroyed() {
         assert!(world.services.instance(&task).is_none());
         assert_eq!((running_instances(&world).len(), n_volumes(&world)), (1, 2));
         assert_eq!(world.services.all[&id("/db")].data_loss.as_ref().unwrap().host, "a");
+    }
+}
+
+#[test]
+fn scaling_does_not_acknowledge_a_data_loss() {
+    let (mut world, task) = database_on_a();
+    world.update(json!([database("a", 0)]), false).unwrap();
+    world.settle();
+    send_agent_a_is_gone(&mut world, &task);
+    rename_a_to_c(&mut world);
+    for (cmd, is_reported) in [("a", true), ("b", false)] {
+        world.update(json!([database(cmd, 1)]), false).unwrap();
+        world.settle();
+        let problems = world.services.problems(world.now);
+        assert_eq!(problems.iter().any(|it| it.condition == Condition::DataLost), is_reported);
     }
 }
