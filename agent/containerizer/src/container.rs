@@ -442,7 +442,7 @@ impl Container {
                 false => AttachMethod::Links,
             };
             if !is_for_docker(config.container.as_ref()) {
-                launch::verify_storage(&settings.layout, &resources, &before)?;
+                launch::verify_storage(&settings.layout, &resources, &config.resources)?;
                 launch::detach_volumes(settings, config, &before, &resources, &method);
                 launch::attach_volumes(settings, config, &resources, &method, true)?;
             }
