@@ -35,7 +35,15 @@ impl Jobs {
             let message = format!("its agent {} is unreachable", task.host);
             self.task_terminated(&id, state, &message, now);
         } else if !is_active(state) {
-            self.task_terminated(&id, state, status.message(), now);
+            // The exit status of a killed command is not the cause, and may even be 0.
+            let message = match (status.reason(), state) {
+                (task_status::Reason::AgentDraining, _) => "killed because its agent was drained".to_owned(),
+                (_, TaskState::TaskKilled) if !status.message().is_empty() => {
+                    format!("killed before it finished ({})", status.message())
+                }
+                _ => status.message().to_owned(),
+            };
+            self.task_terminated(&id, state, &message, now);
         } else if task.killed_at.is_some() && status.reason() == task_status::Reason::Reconciliation {
             // Resend the kill, which is lost if it was sent while disconnected from the master.
             self.kill(&id, now);

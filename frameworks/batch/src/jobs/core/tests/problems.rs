@@ -51,3 +51,22 @@ fn a_job_is_overdue_if_its_previous_run_or_downtime_makes_it_skip_a_run() {
     world.wait(3600 + 1800);
     assert_eq!(conditions(&world), [Condition::JobOverdue]);
 }
+
+#[test]
+fn a_killed_run_does_not_blame_its_exit_status() {
+    let drained = mesos_api::v1::task_status::Reason::AgentDraining as i32;
+    for (reason, cause) in [(Some(drained), "its agent was drained"), (None, "killed before it finished")] {
+        let mut world = JobsFixture::new([job("a", &[])]);
+        start(&mut world);
+        let status = TaskStatus {
+            task_id: world.launch().remove(0).into(),
+            state: TaskState::TaskKilled as i32,
+            message: Some("Command exited with status 0".to_owned()),
+            reason,
+            ..Default::default()
+        };
+        world.jobs.status(&status, world.now);
+        let problems = world.jobs.problems(&BTreeSet::new(), world.now);
+        assert!(problems[0].detail.contains(cause), "{problems:?}");
+    }
+}
