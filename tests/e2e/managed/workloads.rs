@@ -190,9 +190,15 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
     let cluster = start();
     // An agent that is not root can run tasks only as its own user.
     let own = nix::unistd::geteuid();
-    let uid = if own.is_root() { "54321".to_owned() } else { own.to_string() };
-    cluster.admin().ok(&["teams", "add", "eng", "--user", &uid, "--yes"]);
+    if own.is_root() {
+        cluster.add_team("eng");
+    } else {
+        cluster.admin().ok(&["teams", "add", "eng", "--user", &own.to_string(), "--yes"]);
+    }
     let alice = cluster.add_person("alice", "eng", "member");
+    let (_, teams) = send(&cluster, &alice, "GET", "/teams", &Value::Null);
+    let teams: Value = serde_json::from_str(&teams).unwrap();
+    let uid = teams[0]["users"][0].as_str().unwrap();
 
     assert_eq!(alice.ok(&["execute", "--command=id -u"]), uid);
     let command = format!("test $(id -u) = {uid} && echo as-the-team; exec sleep 600");
