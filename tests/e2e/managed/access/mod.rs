@@ -38,7 +38,7 @@ fn rows(file: &str) -> Vec<Row> {
     lines.map(row).collect()
 }
 
-/// Whether `client` must be served. `None` skips the request, because it would destroy what other rows need.
+/// Whether `client` must be served. `None` skips the request, which would fail or destroy what other rows need.
 fn is_in(audience: &str, client: Client) -> Option<bool> {
     use Client::*;
     Some(match audience {
@@ -71,10 +71,11 @@ fn violations(scene: &Scene, port: u16, row: &Row) -> Vec<String> {
     };
     // The schedulers do not reveal whether another team's app or job exists.
     let hides = path.starts_with("/services/") || path.starts_with("/jobs/");
+    let not_found = if path == "/services/v2/tasks/delete" { 400 } else { 404 };
     let violation = |client| {
         let must_serve = is_in(row.audience, client)?;
         let (status, response) = scene.send(client, port, method, path, &body);
-        let is_refused = matches!(status, 401 | 403) || hides && status == 404;
+        let is_refused = matches!(status, 401 | 403) || hides && status == not_found;
         let is_outside = !matches!(client, Client::Viewer | Client::Member | Client::Admin);
         let problem = match leak(&format!("{path} {body}"), &response).filter(|_| is_outside) {
             Some(word) => format!("leaks `{word}`"),
