@@ -197,8 +197,8 @@ impl Session {
                 ctx.send(&self.client, AuthenticationCompletedMessage {});
             }
             Ok(None) => {
-                ctx.send(&self.client, AuthenticationFailedMessage {});
                 self.finish(Err(AuthenticationError::Wrong), ctx);
+                ctx.send(&self.client, AuthenticationFailedMessage {});
             }
         }
     }

@@ -66,10 +66,8 @@ impl Api {
 
 #[track_caller]
 fn assert_reset(mut stream: Body) {
-    assert_eq!(
-        io::copy(&mut stream, &mut io::sink()).map_err(|error| error.kind()),
-        Err(ErrorKind::ConnectionReset)
-    );
+    let error = io::copy(&mut stream, &mut io::sink()).expect_err("the stream is cut off");
+    assert!(matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof), "{error}");
 }
 
 #[test]
@@ -139,7 +137,7 @@ fn every_revocation_closes_streams_and_drivers() {
     std::thread::scope(|scope| {
         let drivers =
             [(removed, "revoked"), (revoked, "revoked"), (demoted, "authorized")].map(|(person, why)| {
-                (scope.spawn(move || person.run(&["execute", "--", "true"]).into_trimmed()), why)
+                (scope.spawn(move || person.run(&["execute", "--command=true"]).into_trimmed()), why)
             });
         eventually(SOON, "the drivers subscribe", || {
             let (_, frameworks) =
