@@ -49,6 +49,10 @@ fn apps_pods_and_jobs_get_the_current_value_and_no_file_or_endpoint_has_it() {
         |text: &str| capture(Command::new("grep").args(["-rlF", text]).arg(cluster.dir.path())).stdout;
     let outputs_with = |text: &str| files_with(text).lines().filter(|path| path.ends_with("/stdout")).count();
     eventually_is(SOON, "the app and the pod have the value", 2, || outputs_with("got old."));
+    for task in ["eng_web", "eng_pod"] {
+        let printed = || alice.run(&["exec", task, "--", "sh", "-c", print]).into_trimmed();
+        eventually_is(SOON, "a session has its task's variables", (0, "got old.".to_owned()), printed);
+    }
 
     alice.ok(&["jobs", "add", "eng.report", binding, "--command", print]);
     set(&alice, "new", &["--roll"]);

@@ -51,14 +51,16 @@ fn no_task(id: &TaskId) -> Refused {
     (StatusCode::NOT_FOUND, format!("task {id} is not running on this agent"))
 }
 
-/// Reads a task's environment from `/proc`. The first process may be an executor, in which case the second is
-/// the task.
+/// Reads a task's environment from `/proc`. One launcher precedes the task, or two with a PID namespace. `/proc`
+/// shows only one variable for a launcher, which names its sandbox.
 fn environment_of(processes: &[u32]) -> BTreeMap<String, String> {
-    let read = |pid: &u32| std::fs::read(format!("/proc/{pid}/environ")).ok();
-    let environment = processes.iter().take(2).filter_map(read).next_back().unwrap_or_default();
-    let variables = environment.split(|byte| *byte == 0).filter_map(|it| std::str::from_utf8(it).ok());
-    let named = variables.filter_map(|variable| variable.split_once('='));
-    named.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    let read = |pid: &u32| -> BTreeMap<String, String> {
+        let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        let variables = environment.split(|byte| *byte == 0).filter_map(|it| std::str::from_utf8(it).ok());
+        let named = variables.filter_map(|variable| variable.split_once('='));
+        named.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+    };
+    processes.iter().take(3).map(read).find(|variables| variables.len() > 1).unwrap_or_default()
 }
 
 impl Agent {
