@@ -102,8 +102,8 @@ impl EventPrinter {
         let has_exited =
             matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed | TaskState::TaskKilled);
         let should_retry = has_exited && self.problem.is_none();
-        // The sandbox may not exist until the task is running.
-        if (runs || has_ended)
+        // The sandbox may not exist until the task is running, and a rejected task never has one.
+        if (runs || has_ended && status.state() != TaskState::TaskError)
             && let Some(task) = self.launched.remove(id)
         {
             match retry_if(should_retry, || task.sandbox(&self.client)) {
