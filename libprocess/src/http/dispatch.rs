@@ -70,16 +70,18 @@ async fn find(node: &NodeInner, raw: &str) -> Result<Target, Response> {
     }
     let first = raw.trim_start_matches('/').split('/').next().unwrap_or_default();
     let delegate = node.delegate().and_then(|id| node.find(id));
-    for upid in [node.find(&percent_decoded(first, true)), delegate].into_iter().flatten() {
+    let named = node.find(&percent_decoded(first, true));
+    for upid in named.iter().chain(&delegate) {
         let (promise, served) = Promise::new();
         upid.post(Event::Call(Box::new(move |_, _| promise.set(()))));
         let _ = served.await;
     }
     target(node, raw).ok_or_else(|| {
         // The route may belong to the delegate, which has not started yet or is being replaced.
-        let absent = |id: &str| node.find(id).is_none();
-        let id = percent_decoded(first, true);
-        let for_delegate = node.delegate().is_some_and(|delegate| absent(delegate) && absent(&id));
+        // A delegate that was spawned only during the lookup has no routes yet.
+        let is_absent = |id: &str| delegate.is_none() || node.find(id).is_none();
+        let for_delegate =
+            named.is_none_or(|it| node.find(it.id()).is_none()) && node.delegate().is_some_and(is_absent);
         Response::new(if for_delegate { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::NOT_FOUND })
     })
 }

@@ -71,7 +71,7 @@ class Framework(Scheduler):
             return {"type": "LAUNCH_GROUP", "launch_group": group}
         if kind == "pymesos":
             one["data"] = encode_data(one.pop("command")["value"].encode())
-            one["executor"] = executor(kind, command={"value": f"{sys.executable} {HERE}/kills_executor.py"})
+            one["executor"] = executor(kind, command={"value": f"{sys.executable} {HERE}/kills_executor.py 2>>{WORK}/kills-executor.log"})
         if kind == "driver":
             # A worker of `mesos submit` for the command `true`. It gets no array tasks, and waits until it is killed.
             del one["command"]

@@ -26,6 +26,13 @@ class ShellExecutor(PiExecutor):
                 time.sleep(0.02)
 
 
+class Driver(MesosExecutorDriver):
+    def on_close(self):
+        # pymesos closes its connection without the lock, while a task's thread may be using or closing it.
+        with self._lock:
+            super().on_close()
+
+
 # By default pymesos waits two seconds before it connects again, which is too slow for hundreds of restarts.
 pymesos.process.SLEEP_TIMEOUT_MAX = 0.02
-MesosExecutorDriver(ShellExecutor()).run()
+Driver(ShellExecutor()).run()
