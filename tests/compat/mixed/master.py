@@ -35,6 +35,7 @@ class Master(Schedulers):
         self.admitted, self.agents, self.frameworks, self.offers, self.authenticated = set(agents), {}, {}, {}, {}
         self.completed, self.ping_timeout, self.counter, self.heard, self.operations = set(), ping_timeout, 0, [], {}
         self.ended = set()
+        self.forwarded = set()
         self.node.documents["/slaves"] = lambda: {
             "slaves": [{"id": it.id, "pid": it.upid} for it in list(self.agents.values())]
         }
@@ -247,6 +248,7 @@ class Master(Schedulers):
         framework, task = self.frameworks.get(key[0]), agent.tasks.get(key)
         if framework and framework.connected:
             self.send(framework.upid, "StatusUpdateMessage", message)
+            self.forwarded.add((key, update["uuid"]))
         if task:
             latest = update.get("latest_state", status["state"])
             if latest in ENDED and task["state"] not in ENDED:

@@ -210,6 +210,9 @@ class Schedulers(Launches):
         agent, key = self.agents.get(message["slave_id"]), (framework.id, message["task_id"])
         task = agent.tasks.get(key) if agent else None
         if len(message["uuid"]) != 16 or not task or message["uuid"] != task.get("status_update_uuid"):
+            # An update that the agent has retried is acknowledged twice.
+            if (key, message["uuid"]) in self.forwarded:
+                return
             return self.wrong("an acknowledgement for an update that was not sent: %s", message)
         if task["status_update_state"] in ENDED:
             del agent.tasks[key]
