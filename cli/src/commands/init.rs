@@ -33,7 +33,7 @@ pub(crate) struct InitFlags {
 pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     let setup = Setup::begin(flags.setup, &[Master, Agent], &[])?;
     let (keys, listed) = (setup.layout.keys(Master), Masters::File(setup.layout.masters_file()));
-    setup.check_authority(keys.read("authority.crt").ok().as_deref())?;
+    setup.check_authority(keys.read("authority.crt").ok().filter(|_| keys.has_cluster()).as_deref())?;
     if (setup.has_registry() || keys.has_certificate()) && listed.hosts().is_ok_and(|all| all.len() > 1) {
         let why = format!(
             "this machine is one of the masters in {listed}; see docs/secure.md#convert-an-existing-cluster"

@@ -61,7 +61,8 @@ impl Keys {
 
     /// Returns the command that adds `ip` to the daemon certificate, or `None` if the certificate covers it.
     pub(crate) fn renewal_for(&self, ip: IpAddr) -> Option<String> {
-        (!self.name(&[ip.to_string()])).then(|| format!("mesos keys renew {} --host {ip}", self.0.display()))
+        (!self.is_managed() && !self.name(&[ip.to_string()]))
+            .then(|| format!("mesos keys renew {} --host {ip}", self.0.display()))
     }
 
     fn path(&self, file: &str) -> PathBuf {

@@ -55,6 +55,12 @@ impl NodeKeys {
         self.has("node.crt")
     }
 
+    /// Returns whether the directory is bound to a cluster. A refused `mesos join` leaves only `authority.crt` and
+    /// `node.key`, which do not count.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.has_certificate() || self.has("authority.key") || self.has("token.key")
+    }
+
     pub(crate) fn has_joined(&self) -> bool {
         self.has("joined")
     }
@@ -105,14 +111,9 @@ impl NodeKeys {
 
     /// Generates the CA and the cluster key, unless an interrupted `mesos init` or the operator has put them here.
     pub(crate) fn ensure_cluster_keys(&self) -> anyhow::Result<()> {
-        if self.has("authority.crt") {
+        if self.has_cluster() {
             return Ok(());
         }
-        ensure!(
-            !self.has("authority.key") && !self.has("token.key"),
-            "`{}` has keys but no `authority.crt`; restore that file, or delete the directory",
-            self.0.display()
-        );
         let ca = make::new_authority()?;
         self.write("token.key", Key::random().as_bytes())?;
         self.write("authority.key", ca.key().serialize_pem())?;

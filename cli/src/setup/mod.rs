@@ -88,10 +88,10 @@ impl Setup {
         Ok(Setup { layout, names, flags, _lock: lock })
     }
 
-    /// Fails if a daemon of this machine has a certificate from another CA than `authority`.
+    /// Fails if a daemon of this machine has keys from another CA than `authority`.
     pub(crate) fn check_authority(&self, authority: Option<&str>) -> anyhow::Result<()> {
         for keys in [NodeRole::Master, NodeRole::Agent].map(|role| self.layout.keys(role)) {
-            if keys.has_certificate() && Some(keys.read("authority.crt")?.as_str()) != authority {
+            if keys.has_cluster() && Some(keys.read("authority.crt")?.as_str()) != authority {
                 let why = format!(
                     "`{}` has the keys of another cluster; to leave it, see docs/secure.md#remove-a-machine",
                     keys.dir().display()
