@@ -137,10 +137,17 @@ pub(crate) fn make_sandbox(config: &ContainerConfig, owner: Option<&User>) -> Re
 }
 
 /// Opens an output file in a sandbox with `O_NOFOLLOW`. Other tasks of the sandbox's user could replace the
-/// file with a symlink to any host file, and the agent may run as root.
+/// file with a symlink to any host file, and the agent may run as root. Rejects a FIFO, which would block the
+/// agent's thread until the task reads it.
 pub(super) fn open_output(path: &Path) -> io::Result<File> {
-    let no_link = OFlag::O_NOFOLLOW.bits();
-    OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(no_link).open(path)
+    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
+    let file = OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(flags).open(path)?;
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    // The task inherits this file, and does not expect `O_NONBLOCK`.
+    rustix::fs::fcntl_setfl(&file, rustix::fs::OFlags::APPEND)?;
+    Ok(file)
 }
 
 /// Opens a sandbox. The parent container's user can replace a nested sandbox with a symlink at any time, so
@@ -207,6 +214,17 @@ mod tests {
         open_output(&link).unwrap().write_all(b"x").unwrap();
         open_output(&link).unwrap().write_all(b"y").unwrap();
         assert_eq!((fs::read(&link).unwrap(), fs::read(&victim).unwrap()), (b"xy".to_vec(), Vec::new()));
+    }
+
+    #[test]
+    fn a_fifo_is_rejected_with_or_without_a_reader() {
+        let directory = tempfile::tempdir().unwrap();
+        let fifo = directory.path().join("stdout");
+        nix::unistd::mkfifo(&fifo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+        let reader = OpenOptions::new().read(true).write(true).open(&fifo).unwrap();
+        assert!(open_output(&fifo).is_err());
+        drop(reader);
+        assert!(open_output(&fifo).is_err());
     }
 
     #[test]
