@@ -72,11 +72,17 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
         }
         _ => Stream::Changes,
     };
-    let mut object = if call.is_some() { Vec::new() } else { vec![quoted(&request.path()).to_string()] };
+    let mut object = if call.is_some() { Vec::new() } else { vec![normalized(&request.path())] };
     collect("", call.map_or(&body, |call| &body[call.to_ascii_lowercase()]), &mut object);
     collect("", &json!(request.query()), &mut object);
     let address = request.peer.map(|it| it.ip().to_canonical());
     Some((stream, Entry { address, ..Entry::new(account.as_deref(), action, object.join(" "), outcome) }))
+}
+
+/// Drops empty segments, as the handlers do. They could otherwise push the object out of the truncated path.
+fn normalized(path: &str) -> String {
+    let segments: Vec<_> = path.split('/').filter(|it| !it.is_empty()).collect();
+    quoted(&format!("/{}", segments.join("/"))).to_string()
 }
 
 /// Returns `None` if the client is told to ask the leader, which records the request.
@@ -216,6 +222,12 @@ mod tests {
         ] {
             assert_eq!(line(&request(method, path, body), status), expected);
         }
+    }
+
+    #[test]
+    fn extra_slashes_do_not_hide_the_object() {
+        let path = format!("/v2/apps{}eng/db", "/".repeat(2000));
+        assert_eq!(line(&request("DELETE", &path, ""), 200), "alice DELETE /v2/apps/eng/db ok");
     }
 
     #[test]
