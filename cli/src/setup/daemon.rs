@@ -55,8 +55,9 @@ impl Daemon {
     /// Creates the daemon's directories, makes it their owner, and enables its unit.
     pub(super) fn install(&self) -> anyhow::Result<()> {
         let (layout, role, user) = (&self.layout, self.role, self.user()?);
-        // Tasks must be able to reach their sandboxes.
-        let work_mode = if role == NodeRole::Agent { 0o755 } else { 0o700 };
+        // Tasks must be able to reach their sandboxes. A task that could also open the directory could take its
+        // lock, and keep the agent from restarting.
+        let work_mode = if role == NodeRole::Agent { 0o711 } else { 0o700 };
         let keys = layout.keys(role).dir().to_owned();
         for (dir, mode) in [(layout.work_dir(role), work_mode), (layout.log_dir(role), 0o700), (keys, 0o700)]
         {

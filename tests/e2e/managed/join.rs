@@ -65,6 +65,8 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     wait_for_agents(&cluster, 2);
     let keys = cluster.machine("a2").join("agent-keys");
     assert_eq!(keys.metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    let work_dir = cluster.machine("a2").join("agent").metadata().unwrap();
+    assert_eq!(work_dir.permissions().mode() & 0o777, 0o711, "a task must not be able to lock it");
     assert!(!keys.join("authority.key").exists());
     for other in [&cluster.master_keys, &cluster.agent_keys] {
         assert_ne!(fs::read(keys.join("token.key")).unwrap(), fs::read(other.join("token.key")).unwrap());
