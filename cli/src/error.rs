@@ -15,6 +15,9 @@ pub(crate) enum CommandError {
     NotAllowed(String),
     #[error("no master answered: {}; start a master, or pass the addresses of running masters with --master", .0.join("; "))]
     NoAnswer(Vec<String>),
+    /// For `mesos join` and `mesos login`, which take no addresses from `--master`.
+    #[error("no master answered: {}; check that a master runs there, and that no firewall blocks its port", .0.join("; "))]
+    AuthorityUnreachable(Vec<String>),
     #[error("no master leads: {0}; see docs/runbooks.md#the-masters-have-no-quorum")]
     NoLeader(String),
     #[error("agent {0} does not respond; check its process and its network (`mesos agents` shows its state)")]
@@ -42,6 +45,7 @@ impl CommandError {
             CommandError::NotFound(_) => 3,
             CommandError::NotAllowed(_) => 4,
             CommandError::NoAnswer(_)
+            | CommandError::AuthorityUnreachable(_)
             | CommandError::NoLeader(_)
             | CommandError::AgentUnreachable(_)
             | CommandError::SchedulerUnreachable(_)

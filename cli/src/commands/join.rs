@@ -52,7 +52,9 @@ pub(crate) fn run(flags: JoinFlags) -> anyhow::Result<ExitCode> {
     }
     keys.write("authority.crt", &authority)?;
     keys.ensure_private_key()?;
-    let mut masters = members(&keys.anonymous_client()?, &token.masters)?;
+    let mut masters = members(&keys.anonymous_client()?, &token.masters).context(
+        "could not list the masters; if their certificates are rejected, check this machine's clock",
+    )?;
     if !keys.has_joined() {
         keys.store(&keys.request_certificate(
             &masters,
@@ -75,9 +77,11 @@ fn add_master(setup: &Setup, masters: &mut Vec<HostPort>) -> anyhow::Result<()> 
         masters.push(own.clone());
     }
     setup.start_master(masters)?;
-    let path = format!("/master/masters/add?master={}", percent_encode(&own.to_string()));
-    send_to_any(&keys.client()?, masters, "POST", &path, "")
-        .with_context(|| format!("could not add {own} to the masters"))?;
+    // An interrupted join may have added the master already.
+    let path = format!("/master/masters/add?master={}&if_missing=true", percent_encode(&own.to_string()));
+    send_to_any(&keys.client()?, masters, "POST", &path, "").with_context(|| {
+        format!("could not add {own} to the masters, which must be able to connect to it")
+    })?;
     keys.mark_joined()?;
     outln!("master {} has joined, at https://{own}", setup.names.hostname);
     if masters.len() == 2 {

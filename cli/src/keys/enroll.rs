@@ -40,7 +40,7 @@ pub(crate) fn fetch_authority(masters: &[HostPort], fingerprint: Option<&str>) -
             (Ok(_), _) => return Ok(pem),
         });
     }
-    Err(refusal.map_or(CommandError::NoAnswer(failures), CommandError::NotAllowed).into())
+    Err(refusal.map_or(CommandError::AuthorityUnreachable(failures), CommandError::NotAllowed).into())
 }
 
 /// Sends an idempotent request to each master until one serves it, and returns the body. Unlike

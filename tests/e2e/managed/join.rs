@@ -55,6 +55,9 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     refused("a2", &[&token, "--master", &format!("--port={}", free_port())], "not for masters");
     refused("a2", &[&token, "--advertise_ip=192.0.2.1"], "connects from");
 
+    let unreachable = cluster.join("a2", &[&token.replace(parts[0], "127.0.0.1:1")]);
+    assert!(unreachable.code == Some(5) && !unreachable.stderr.contains("--master"), "{unreachable:?}");
+
     let joined = cluster.join("a2", &[&token]);
     assert_eq!(joined.code, Some(0), "{joined:?}");
     assert_eq!(cluster.join("a2", &[&token]).code, Some(6));
@@ -121,4 +124,16 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
     let joined = cluster.join("a1", &[&token]);
     assert_eq!(joined.code, Some(0), "{joined:?}");
     wait_for_agents(&cluster, 3);
+}
+
+#[test]
+fn a_join_that_was_interrupted_after_the_membership_change_resumes() {
+    let cluster = ManagedCluster::start();
+    let token = cluster.admin().ok(&["nodes", "token", "--role=master"]);
+    let ports = ["port", "services_port"].map(|flag| format!("--{flag}={}", free_port()));
+    for _ in 0..2 {
+        let joined = cluster.join("m2", &[&token, "--master", &ports[0], &ports[1]]);
+        assert_eq!(joined.code, Some(0), "{joined:?}");
+        fs::remove_file(cluster.machine("m2").join("master-keys/joined")).unwrap();
+    }
 }

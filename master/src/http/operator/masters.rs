@@ -125,6 +125,7 @@ pub(super) fn require_json(request: &Request) -> Option<Response> {
 fn answer(request: &Request, changed: Result<(), ChangeError>) -> Response {
     match changed {
         Ok(()) => Response::ok(),
+        Err(ChangeError::AlreadyMember(_)) if request.query.contains_key("if_missing") => Response::ok(),
         Err(ChangeError::NotLeading { leader }) => match leader.and_then(|leader| Upid::parse_ip(&leader)) {
             Some(leader) => redirect(&url_at(leader.address(), request)),
             None => no_leader(),
