@@ -54,7 +54,7 @@ pub struct NodeRecord {
     /// Whether an admin has removed the node. Its certificates are then rejected.
     #[prost(bool, tag = "1")]
     pub revoked: bool,
-    /// The hostname that the node reported. For display only.
+    /// The hostname that the node reported when it joined. For display only.
     #[prost(string, tag = "2")]
     pub hostname: String,
     /// The IP address that the node advertises.
@@ -329,7 +329,13 @@ impl Directory {
         }
         match self.nodes.get(&name) {
             Some(old) if old.revoked => return Err(NodeError::Removed),
-            Some(old) => record.expires_at = record.expires_at.max(old.expires_at),
+            Some(old) => {
+                record.expires_at = record.expires_at.max(old.expires_at);
+                // Otherwise a stolen key could hide from `mesos nodes remove HOST` by renewing.
+                if NodeRole::of(&name) == Some(NodeRole::Agent) {
+                    record.hostname.clone_from(&old.hostname);
+                }
+            }
             None if self.nodes.len() >= NODES_MAX => return Err(NodeError::TooManyNodes),
             None => {}
         }
@@ -371,6 +377,16 @@ mod tests {
         assert_eq!(hosts(other, other, &[other.to_string()]).unwrap(), "10.0.0.1");
         assert_eq!(hosts(other, own, &[]), None);
         assert_eq!(hosts([127, 0, 0, 1].into(), own, &[]), None);
+    }
+
+    #[test]
+    fn an_agent_keeps_the_hostname_with_which_it_joined() {
+        let mut directory = Directory::default();
+        for hostname in ["a1", "other"] {
+            let record = NodeRecord { hostname: hostname.to_owned(), ..NodeRecord::default() };
+            directory.put_node("agent:1".to_owned(), record, 0).unwrap();
+        }
+        assert_eq!(directory.nodes.get("agent:1").unwrap().hostname, "a1");
     }
 
     #[test]
