@@ -20,6 +20,6 @@ pub use http::{Reader, View};
 pub use leadership::Contender;
 pub use mesos_registry::{
     Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
-    RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, restore,
+    RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, is_managed, restore,
 };
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

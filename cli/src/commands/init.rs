@@ -5,7 +5,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use clap::Args;
+use clap::{ArgAction, Args};
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
 use mesos_detector::Masters;
 use nix::unistd::{User, geteuid};
@@ -26,6 +26,9 @@ use crate::setup::token::JoinToken;
 Creates the cluster's CA and the account `admin`, starts a master and an agent, signs you in, and prints the command
 that adds other machines. If it fails, correct the cause and run it again.")]
 pub(crate) struct InitFlags {
+    /// Use a restored registry although its keys are lost. Its secrets, tokens and certificates become unusable.
+    #[arg(long = "keys_lost", default_value_t = false, action = ArgAction::Set)]
+    keys_lost: bool,
     #[command(flatten)]
     setup: SetupFlags,
 }
@@ -37,6 +40,17 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     if (setup.has_registry() || keys.has_certificate()) && listed.hosts().is_ok_and(|all| all.len() > 1) {
         let why = format!(
             "this machine is one of the masters in {listed}; see docs/secure.md#convert-an-existing-cluster"
+        );
+        return Err(CommandError::Conflict(why).into());
+    }
+    let registry = setup.layout.work_dir(Master).join("registry");
+    if !flags.keys_lost && !keys.has_cluster() && setup.has_registry() && mesos_master::is_managed(&registry)?
+    {
+        let why = format!(
+            "`{}` belongs to a cluster whose keys are not in `{}`. Restore the keys, move the registry away, or pass \
+             --keys_lost; see docs/secure.md#keep-the-keys",
+            registry.display(),
+            keys.dir().display()
         );
         return Err(CommandError::Conflict(why).into());
     }

@@ -137,3 +137,33 @@ fn a_join_that_was_interrupted_after_the_membership_change_resumes() {
         fs::remove_file(cluster.machine("m2").join("master-keys/joined")).unwrap();
     }
 }
+
+#[test]
+fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
+    let cluster = ManagedCluster::start();
+    let (admin, dir) = (cluster.admin(), cluster.dir.path());
+    let backup = dir.join("backup").display().to_string();
+    admin.ok(&["masters", "backup", &backup]);
+    let token = admin.ok(&["nodes", "token"]);
+    assert_eq!(cluster.join("a2", &[&token]).code, Some(0));
+    let restore = |machine: &Path| {
+        let work_dir = format!("--work_dir={}", machine.join("master").display());
+        admin.ok(&["masters", "restore", token.split('/').next().unwrap(), "--from", &backup, &work_dir]);
+    };
+
+    let keyless = cluster.machine("m2");
+    restore(&keyless);
+    let ports = ["port", "agent_port"].map(|flag| format!("--{flag}={}", free_port()));
+    let refused = admin.run(&["init", "--ip=127.0.0.1", &dir_flag(&keyless), &ports[0], &ports[1]]);
+    assert!(refused.code == Some(6) && refused.stderr.contains("--keys_lost"), "{refused:?}");
+
+    admin.ok(&["nodes", "stop", &dir_flag(dir)]);
+    fs::remove_dir_all(dir.join("master/registry")).unwrap();
+    restore(dir);
+    admin.ok(&["nodes", "start", &dir_flag(dir)]);
+    wait_for_agents(&cluster, 2);
+    let name = certificate(&cluster.machine("a2").join("agent-keys")).name;
+    eventually(SOON, "the node is listed", || admin.run(&["nodes"]).stdout.contains(&name));
+    admin.ok(&["nodes", "remove", &name, "--yes"]);
+    wait_for_agents(&cluster, 1);
+}

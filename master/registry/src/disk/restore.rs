@@ -91,6 +91,17 @@ pub(super) fn restore_as(
     bootstrap_from(state, term, registry, own, (group, id))
 }
 
+/// Returns whether the directory `registry` belongs to a cluster that `mesos init` created. Blocks.
+///
+/// # Errors
+///
+/// Fails if the registry is unreadable or corrupt.
+pub fn is_managed(registry: &Path) -> Result<bool, RestoreError> {
+    let Some(stored) = Log::read(registry)?.filter(|stored| !stored.is_unused()) else { return Ok(false) };
+    let (state, _) = stored.replay().map_err(|what| unusable(registry, what))?;
+    Ok(!state.registry.directory.nodes.is_empty())
+}
+
 fn unusable(path: &Path, what: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
     RestoreError::Unusable { path: path.into(), what: what.into() }
 }
