@@ -8,6 +8,8 @@ use mesos_api::resources::Entry;
 use mesos_api::v1::resource::disk_info::source;
 use mesos_api::v1::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
+use super::MountDisk;
+
 /// File name of a checkpointed `Task`. The task's updates are read only if this file exists.
 pub const TASK_INFO: &str = "task.info";
 
@@ -147,9 +149,14 @@ impl Layout {
         self.mirrored("new_volumes", volume)
     }
 
-    /// The identity that the `MOUNT` disk at `root` had when a task first used it.
-    pub fn disk_identity(&self, root: &Path) -> PathBuf {
-        self.mirrored("disks", root).join("identity")
+    /// The records of the `MOUNT` disk at `root`.
+    pub fn mount_disk(&self, root: &Path) -> MountDisk {
+        let records = self.mirrored("disks", root);
+        MountDisk {
+            root: root.to_owned(),
+            identity: records.join("identity"),
+            not_erased: records.join("not_erased"),
+        }
     }
 
     fn mirrored(&self, directory: &str, path: &Path) -> PathBuf {

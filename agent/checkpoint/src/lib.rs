@@ -7,6 +7,7 @@ mod disk;
 mod files;
 pub mod journal;
 mod layout;
+mod mount;
 mod space;
 
 use std::path::{Path, PathBuf};
@@ -15,8 +16,9 @@ use std::{fs, io};
 use prost::Message;
 
 pub use self::disk::{Disk, FileSystem};
-use self::files::{append, empty, fsync_ancestors, link, parent, remove, rename, replace};
+use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace};
 pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
+pub use self::mount::MountDisk;
 pub use self::space::{Capacity, DiskSpace};
 
 /// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger
@@ -111,12 +113,12 @@ pub enum Write {
         /// The new path. Missing parents are created.
         to: PathBuf,
     },
-    /// Moves a directory's contents to another directory on the same file system, which may be a
-    /// subdirectory. On a full disk, deletes them instead.
+    /// Moves a `MOUNT` disk's contents aside for deletion. On a full disk, deletes them instead. If the disk is not at
+    /// its mount point, only creates [`MountDisk::not_erased`].
     Empty {
-        /// The directory to empty. It is not removed.
-        path: PathBuf,
-        /// The destination. Missing directories are created.
+        /// The disk to empty.
+        disk: Box<MountDisk>,
+        /// The destination, a child of the disk's [`Layout::destroyed_volumes`]. Missing directories are created.
         into: PathBuf,
     },
     /// Removes a file or link, if it exists.
@@ -172,8 +174,8 @@ impl Write {
             | Write::Link { path, .. }
             | Write::Directory { path }
             | Write::Rename { path, .. }
-            | Write::Empty { path, .. }
             | Write::Remove { path } => path,
+            Write::Empty { disk, .. } => &disk.root,
             Write::Durable(write) => write.path(),
         }
     }
@@ -205,7 +207,7 @@ impl Write {
             Write::Link { target, .. } => link(path, target),
             Write::Directory { .. } => fs::create_dir_all(path),
             Write::Rename { to, .. } => rename(path, to),
-            Write::Empty { into, .. } => empty(path, into),
+            Write::Empty { disk, into } => disk.erase(into),
             Write::Remove { .. } => remove(path),
         };
         written.map_err(|source| CheckpointError::Write { path: path.to_owned(), source })
@@ -216,7 +218,7 @@ impl Write {
         match self {
             Write::Append { path, .. } | Write::Directory { path } => fsync_ancestors(path),
             Write::Rename { path, to } => fsync_ancestors(to).and_then(|()| fsync_ancestors(parent(path))),
-            Write::Empty { path, into } => fsync_ancestors(into).and_then(|()| fsync_ancestors(path)),
+            Write::Empty { disk, into } => fsync_ancestors(into).and_then(|()| fsync_ancestors(&disk.root)),
             write => fsync_ancestors(parent(write.path())),
         }
     }

@@ -241,7 +241,7 @@ impl Agent {
                 self.write(Write::Remove { path: layout.new_volume(&path) });
             }
             self.write(match is_mount(volume) {
-                true => Write::Empty { path, into: to }.durable(),
+                true => Write::Empty { disk: Box::new(layout.mount_disk(&path)), into: to }.durable(),
                 false => Write::Rename { path, to }.durable(),
             });
         }

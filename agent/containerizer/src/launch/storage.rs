@@ -3,9 +3,7 @@
 //! The records are in the work directory and not in the volume, because programs such as PostgreSQL's `initdb`
 //! require an empty directory.
 
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
 use mesos_api::resources::Resources;
@@ -21,6 +19,8 @@ pub(crate) enum StorageError {
         "the disk `{root}` is not mounted, or was replaced; mount it, or delete `{record}` to use it as it is"
     )]
     OtherDisk { root: PathBuf, record: PathBuf },
+    #[error("the disk `{root}` still has the data of a destroyed volume; empty it, and delete `{marker}`")]
+    NotErased { root: PathBuf, marker: PathBuf },
     #[error("could not prepare a persistent volume")]
     Checkpoint(#[from] CheckpointError),
 }
@@ -57,21 +57,20 @@ fn verify_directory(layout: &Layout, path: &Path) -> Result<(), StorageError> {
     metadata(path).map(drop)
 }
 
-/// A mount point exists with or without its disk, so this compares the inode number and, where known, the birth
-/// time. Unlike the device number, both survive a reboot.
+/// A mount point exists with or without its disk, so the first use records which disk is there.
 fn verify_disk(layout: &Layout, root: &Path) -> Result<(), StorageError> {
-    let (found, record) = (metadata(root)?, layout.disk_identity(root));
-    let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-    let identity =
-        format!("{} {}", found.ino(), birth.map(|it| it.as_nanos().to_string()).unwrap_or_default());
-    match fs::read_to_string(&record) {
-        Ok(known) if known.split_whitespace().zip(identity.split_whitespace()).all(|(a, b)| a == b) => Ok(()),
-        Ok(_) => Err(StorageError::OtherDisk { root: root.to_owned(), record }),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            Ok(Write::text(record, identity).durable().perform()?)
-        }
-        Err(source) => Err(CheckpointError::Read { path: record, source }.into()),
+    let disk = layout.mount_disk(root);
+    let found = disk.identify().map_err(|source| StorageError::Missing { path: root.to_owned(), source })?;
+    if !disk.is_present().map_err(|source| CheckpointError::Read { path: disk.identity.clone(), source })? {
+        return Err(StorageError::OtherDisk { root: disk.root, record: disk.identity });
     }
+    if disk.not_erased.exists() {
+        return Err(StorageError::NotErased { root: disk.root, marker: disk.not_erased });
+    }
+    if !disk.identity.exists() {
+        Write::text(disk.identity, found).durable().perform()?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -88,8 +87,10 @@ mod tests {
         fs::rename(&root, dir.path().join("old")).unwrap();
         fs::create_dir(&root).unwrap();
         assert!(matches!(verify_disk(&layout, &root), Err(StorageError::OtherDisk { .. })));
-        fs::remove_file(layout.disk_identity(&root)).unwrap();
+        fs::remove_file(layout.mount_disk(&root).identity).unwrap();
         verify_disk(&layout, &root).unwrap();
+        Write::marker(layout.mount_disk(&root).not_erased).perform().unwrap();
+        assert!(matches!(verify_disk(&layout, &root), Err(StorageError::NotErased { .. })));
     }
 
     #[test]

@@ -154,7 +154,7 @@ fn written(write: &Write) -> String {
         Write::Replace { path, .. } => format!("write {}", path.display()),
         Write::Append { path, .. } => format!("append {}", path.display()),
         Write::Directory { path } => format!("make {}", path.display()),
-        Write::Empty { path, into } => format!("empty {} into {}", path.display(), into.display()),
+        Write::Empty { disk, into } => format!("empty {} into {}", disk.root.display(), into.display()),
         Write::Rename { path, to } => format!("rename {} to {}", path.display(), to.display()),
         Write::Remove { path } => format!("remove {}", path.display()),
         Write::Link { path, target } => format!("link {} -> {}", path.display(), target.display()),

@@ -1,0 +1,130 @@
+//! Recognizes a `MOUNT` disk, so that the agent neither uses nor erases another disk at its mount point.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+use std::{fs, io};
+
+use rustix::fs::{FsWord, statfs, statvfs};
+
+use super::files::{empty, fsync_ancestors, parent, remove, replace};
+
+// See statfs(2).
+const EXT4_SUPER_MAGIC: FsWord = 0xef53;
+const TMPFS_MAGIC: FsWord = 0x0102_1994;
+
+/// A `MOUNT` disk, and the paths of its records in the work directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountDisk {
+    /// The mount point.
+    pub root: PathBuf,
+    /// The identity that the disk had when a task first used it.
+    pub identity: PathBuf,
+    /// A marker: the disk was absent when its volume was destroyed, so it still has the data.
+    pub not_erased: PathBuf,
+}
+
+impl MountDisk {
+    /// Returns whether the recorded disk is at the mount point, or no disk is recorded. Blocks on I/O.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the record or the mount point cannot be read.
+    pub fn is_present(&self) -> io::Result<bool> {
+        let known = match fs::read_to_string(&self.identity) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
+            known => known?,
+        };
+        Ok(fs::exists(&self.root)? && is_same(&known, &self.identify()?))
+    }
+
+    /// Describes what is at the mount point, by properties that survive a reboot, as the device number does not.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the mount point cannot be read.
+    pub fn identify(&self) -> io::Result<String> {
+        let found = fs::metadata(&self.root)?;
+        let file_system = match statfs(&self.root)?.f_type {
+            // A RAM disk is new after every boot.
+            TMPFS_MAGIC if fs::metadata(self.root.join(".."))?.dev() != found.dev() => {
+                return Ok("tmpfs".to_owned());
+            }
+            // Disks formatted in the same second differ only in this ID, which ext4 derives from its UUID. Other
+            // file systems derive it from the device number.
+            EXT4_SUPER_MAGIC => statvfs(&self.root)?.f_fsid.to_string(),
+            _ => String::new(),
+        };
+        let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        let birth = birth.map(|it| it.as_nanos().to_string()).unwrap_or_default();
+        Ok(format!("{} {birth} {file_system}", found.ino()))
+    }
+
+    /// Performs [`Write::Empty`](super::Write::Empty).
+    pub(super) fn erase(&self, into: &Path) -> io::Result<()> {
+        if !self.is_present()? {
+            replace(&self.not_erased, &[], true)?;
+            return fsync_ancestors(&self.not_erased);
+        }
+        // The task owned the whole disk, so it may have put symlinks or data on the way to `into`.
+        let volumes = parent(parent(into));
+        for path in [volumes, parent(into)] {
+            if path.symlink_metadata().is_ok_and(|it| !it.is_dir()) {
+                remove(path)?;
+            }
+        }
+        if fs::exists(volumes)? {
+            empty(volumes, &into.join("volumes"))?;
+        }
+        empty(&self.root, into)?;
+        remove(&self.not_erased)
+    }
+}
+
+/// Compares the fields that both identities have.
+fn is_same(known: &str, found: &str) -> bool {
+    known.split(' ').zip(found.split(' ')).all(|(a, b)| a == b || a.is_empty() || b.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Layout, Write};
+
+    fn used_disk(dir: &Path, file: &str) -> (MountDisk, PathBuf) {
+        let disk = Layout::new(dir.join("agent")).mount_disk(&dir.join("disk"));
+        Write::marker(disk.root.join(file)).perform().unwrap();
+        fs::create_dir_all(parent(&disk.identity)).unwrap();
+        fs::write(&disk.identity, disk.identify().unwrap()).unwrap();
+        (disk, dir.join("disk/volumes/destroyed/1"))
+    }
+
+    #[test]
+    fn only_the_recorded_disk_is_erased() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, into) = used_disk(dir.path(), "volumes/own");
+        fs::rename(&disk.root, dir.path().join("away")).unwrap();
+        Write::marker(disk.root.join("other")).perform().unwrap();
+        disk.erase(&into).unwrap();
+        assert!(disk.root.join("other").exists() && disk.not_erased.exists());
+        fs::remove_dir_all(&disk.root).unwrap();
+        fs::rename(dir.path().join("away"), &disk.root).unwrap();
+        disk.erase(&into).unwrap();
+        assert!(!disk.root.join("volumes/own").exists() && !disk.not_erased.exists());
+    }
+
+    #[test]
+    fn erasing_does_not_follow_symlinks() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, into) = used_disk(dir.path(), "data");
+        std::os::unix::fs::symlink(dir.path(), disk.root.join("volumes")).unwrap();
+        disk.erase(&into).unwrap();
+        assert!(into.join("data").exists() && !dir.path().join("destroyed").exists());
+    }
+
+    #[test]
+    fn identities_differ_only_in_fields_that_both_have() {
+        assert!(is_same("2 10", "2 10 7") && is_same("2  7", "2 10 7"));
+        assert!(!is_same("2 10 7", "2 10 8") && !is_same("tmpfs", "2 10 7"));
+    }
+}
