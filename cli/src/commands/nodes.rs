@@ -149,8 +149,12 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
         }
         NodesCommand::Start(layout) => {
             for (role, mut daemon) in daemons(&layout)? {
-                daemon.start()?;
-                outln!("the {role} is running");
+                let but = if daemon.start_and_register()? {
+                    ""
+                } else {
+                    ", but has not registered yet; see `mesos status`"
+                };
+                outln!("the {role} is running{but}");
             }
         }
         NodesCommand::Stop(layout) => {

@@ -20,6 +20,8 @@ use crate::error::CommandError;
 
 /// How long a daemon may take to start, register or stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a restarted agent is watched. The masters may lack a quorum until other machines have started.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Daemon {
     layout: Layout,
@@ -89,6 +91,21 @@ impl Daemon {
         self.child =
             Some(self.spawn(settings).with_context(|| format!("could not start the {}", self.role))?);
         self.wait_until("start", listens)
+    }
+
+    /// Like [`start`](Self::start), but also waits for a new agent process to register, as its systemd unit does.
+    /// Returns false if the agent is still trying.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
+    pub(crate) fn start_and_register(&mut self) -> anyhow::Result<bool> {
+        let keys = self.layout.keys(self.role);
+        let before = keys.joined_at();
+        self.start()?;
+        if self.role == NodeRole::Master || self.child.is_none() {
+            return Ok(true);
+        }
+        let (start, has_registered) = (Instant::now(), || keys.joined_at() != before);
+        self.wait_until("register", || has_registered() || start.elapsed() > REGISTRATION_TIMEOUT)?;
+        Ok(has_registered())
     }
 
     fn spawn(&self, settings: Settings) -> anyhow::Result<Child> {

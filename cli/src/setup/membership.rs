@@ -23,14 +23,11 @@ pub(super) fn write(file: &Path, masters: &[HostPort]) -> anyhow::Result<()> {
 #[expect(clippy::disallowed_methods, reason = "a thread of its own, not an actor")]
 pub(crate) fn watch(agent: mesos_agent::Handle, keys: NodeKeys, masters: Masters) -> std::io::Result<()> {
     let run = move || {
-        while !keys.has_joined() {
-            if matches!(agent.status_line().wait(POLL_INTERVAL), Ok(Ok(_)))
-                && let Err(error) = keys.mark_joined()
-            {
-                tracing::warn!("could not record the first registration: {error:#}");
-                break;
-            }
+        while !matches!(agent.status_line().wait(POLL_INTERVAL), Ok(Ok(_))) {
             std::thread::sleep(super::POLL_INTERVAL);
+        }
+        if let Err(error) = keys.mark_joined() {
+            tracing::warn!("could not record the registration: {error:#}");
         }
         // Any other list belongs to the operator.
         let file = keys.dir().with_file_name("masters");

@@ -83,6 +83,10 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     );
     admin.ok(&["nodes", "remove", &certificate(&keys).name, "--yes"]);
     wait_for_agents(&cluster, 1);
+    let removed = dir_flag(&cluster.machine("a2"));
+    admin.ok(&["nodes", "stop", &removed]);
+    let started = admin.run(&["nodes", "start", &removed]);
+    assert!(started.code != Some(0) || started.stdout.contains("has not registered"), "{started:?}");
 }
 
 #[test]
