@@ -149,13 +149,13 @@ impl Layout {
         self.mirrored("new_volumes", volume)
     }
 
-    /// The records of the `MOUNT` disk at `root`.
-    pub fn mount_disk(&self, root: &Path) -> MountDisk {
+    /// The records of the `MOUNT` disk at `root`, for the volume with this persistence ID.
+    pub fn mount_disk(&self, root: &Path, volume_id: &str) -> MountDisk {
         let records = self.mirrored("disks", root);
         MountDisk {
             root: root.to_owned(),
             identity: records.join("identity"),
-            not_erased: records.join("not_erased"),
+            unused: records.join("unused").join(volume_id),
         }
     }
 

@@ -113,8 +113,8 @@ pub enum Write {
         /// The new path. Missing parents are created.
         to: PathBuf,
     },
-    /// Moves a `MOUNT` disk's contents aside for deletion. On a full disk, deletes them instead. If the disk is not at
-    /// its mount point, only creates [`MountDisk::not_erased`].
+    /// Moves a `MOUNT` disk's contents aside for deletion. On a full disk, deletes them instead. Does nothing if the disk
+    /// is not at its mount point, or if the volume is [unused](MountDisk::unused).
     Empty {
         /// The disk to empty.
         disk: Box<MountDisk>,
@@ -218,6 +218,7 @@ impl Write {
         match self {
             Write::Append { path, .. } | Write::Directory { path } => fsync_ancestors(path),
             Write::Rename { path, to } => fsync_ancestors(to).and_then(|()| fsync_ancestors(parent(path))),
+            Write::Empty { disk, .. } if disk.unused.exists() => Ok(()),
             Write::Empty { disk, into } => fsync_ancestors(into).and_then(|()| fsync_ancestors(&disk.root)),
             write => fsync_ancestors(parent(write.path())),
         }

@@ -7,7 +7,7 @@ use std::{fs, io};
 
 use rustix::fs::{FsWord, statfs, statvfs};
 
-use super::files::{empty, fsync_ancestors, parent, remove, replace};
+use super::files::{empty, parent, remove};
 
 // See statfs(2).
 const EXT4_SUPER_MAGIC: FsWord = 0xef53;
@@ -20,8 +20,8 @@ pub struct MountDisk {
     pub root: PathBuf,
     /// The identity that the disk had when a task first used it.
     pub identity: PathBuf,
-    /// A marker: the disk was absent when its volume was destroyed, so it still has the data.
-    pub not_erased: PathBuf,
+    /// A marker: no task has used the volume yet, so any data on the disk belongs to someone else.
+    pub unused: PathBuf,
 }
 
 impl MountDisk {
@@ -60,11 +60,21 @@ impl MountDisk {
         Ok(format!("{} {birth} {file_system}", found.ino()))
     }
 
+    /// Returns whether the disk has any files besides `lost+found` and destroyed volumes.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the disk cannot be read.
+    pub fn has_data(&self) -> io::Result<bool> {
+        let volumes = self.root.join("volumes");
+        Ok(has_other_entries(&self.root, &["lost+found", "volumes"])?
+            || fs::exists(&volumes)? && has_other_entries(&volumes, &["destroyed"])?)
+    }
+
     /// Performs [`Write::Empty`](super::Write::Empty).
     pub(super) fn erase(&self, into: &Path) -> io::Result<()> {
-        if !self.is_present()? {
-            replace(&self.not_erased, &[], true)?;
-            return fsync_ancestors(&self.not_erased);
+        if fs::exists(&self.unused)? || !self.is_present()? {
+            return Ok(());
         }
         // The task owned the whole disk, so it may have put symlinks or data on the way to `into`.
         let volumes = parent(parent(into));
@@ -76,9 +86,18 @@ impl MountDisk {
         if fs::exists(volumes)? {
             empty(volumes, &into.join("volumes"))?;
         }
-        empty(&self.root, into)?;
-        remove(&self.not_erased)
+        empty(&self.root, into)
     }
+}
+
+fn has_other_entries(directory: &Path, expected: &[&str]) -> io::Result<bool> {
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        if expected.iter().all(|it| name != *it) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Compares the fields that both identities have.
@@ -92,7 +111,7 @@ mod tests {
     use crate::{Layout, Write};
 
     fn used_disk(dir: &Path, file: &str) -> (MountDisk, PathBuf) {
-        let disk = Layout::new(dir.join("agent")).mount_disk(&dir.join("disk"));
+        let disk = Layout::new(dir.join("agent")).mount_disk(&dir.join("disk"), "v");
         Write::marker(disk.root.join(file)).perform().unwrap();
         fs::create_dir_all(parent(&disk.identity)).unwrap();
         fs::write(&disk.identity, disk.identify().unwrap()).unwrap();
@@ -106,11 +125,20 @@ mod tests {
         fs::rename(&disk.root, dir.path().join("away")).unwrap();
         Write::marker(disk.root.join("other")).perform().unwrap();
         disk.erase(&into).unwrap();
-        assert!(disk.root.join("other").exists() && disk.not_erased.exists());
+        assert!(disk.root.join("other").exists());
         fs::remove_dir_all(&disk.root).unwrap();
         fs::rename(dir.path().join("away"), &disk.root).unwrap();
         disk.erase(&into).unwrap();
-        assert!(!disk.root.join("volumes/own").exists() && !disk.not_erased.exists());
+        assert!(!disk.root.join("volumes/own").exists() && !disk.has_data().unwrap());
+    }
+
+    #[test]
+    fn an_unused_volume_erases_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, into) = used_disk(dir.path(), "volumes/data");
+        Write::marker(disk.unused.clone()).perform().unwrap();
+        Write::Empty { disk: Box::new(disk.clone()), into }.durable().perform().unwrap();
+        assert!(disk.has_data().unwrap());
     }
 
     #[test]

@@ -224,37 +224,45 @@ impl Agent {
     /// Creates and destroys persistent volumes, then checkpoints the new resources.
     fn store_resources(&mut self, resources: Vec<Resource>, ctx: &mut Context<Self>) {
         let layout = self.workload.settings.layout.clone();
-        let volumes = |resources: &[Resource]| -> BTreeMap<PathBuf, Entry> {
+        // Two volumes share a path if the size of a `MOUNT` disk was changed while it had a volume.
+        let key = |entry: &Entry| Some((layout.volume(entry)?, entry.persistence()?.id.clone()));
+        let volumes = |resources: &[Resource]| -> BTreeMap<(PathBuf, String), Entry> {
             let entries = Resources::from_checked(resources);
-            entries.iter().filter_map(|entry| Some((layout.volume(entry)?, entry.clone()))).collect()
+            entries.iter().filter_map(|entry| Some((key(entry)?, entry.clone()))).collect()
+        };
+        let unused_marker = |path: &PathBuf, id: &str, volume: &Entry| match is_mount(volume) {
+            true => layout.mount_disk(path, id).unused,
+            false => layout.new_volume(path),
         };
         let old = volumes(&self.workload.checkpointed_resources);
         let new = volumes(&resources);
         // Volume data is moved away before the resources are checkpointed. If the agent crashes in between,
         // the volume exists and is empty.
-        let mut destroyed = Vec::new();
-        for (n, (path, volume)) in old.iter().filter(|(path, _)| !new.contains_key(*path)).enumerate() {
-            let path = path.clone();
+        let (mut destroyed, mut markers) = (Vec::new(), Vec::new());
+        for (n, ((path, id), volume)) in old.iter().filter(|(key, _)| !new.contains_key(*key)).enumerate() {
+            markers.push(unused_marker(path, id, volume));
+            if new.keys().any(|key| key.0 == *path && old.contains_key(key)) {
+                continue;
+            }
             let to = layout.destroyed_volumes(volume).join(format!("{}-{n}", ctx.now().as_nanos()));
             destroyed.push(to.clone());
-            if !is_mount(volume) {
-                self.write(Write::Remove { path: layout.new_volume(&path) });
-            }
             self.write(match is_mount(volume) {
-                true => Write::Empty { disk: Box::new(layout.mount_disk(&path)), into: to }.durable(),
-                false => Write::Rename { path, to }.durable(),
+                true => Write::Empty { disk: Box::new(layout.mount_disk(path, id)), into: to }.durable(),
+                false => Write::Rename { path: path.clone(), to }.durable(),
             });
         }
         // An existing volume may be missing because its disk is not mounted. Creating it again would start its task without data.
-        for (path, volume) in new.into_iter().filter(|(path, _)| !old.contains_key(path)) {
-            if !is_mount(&volume) {
-                // If the disk is full and the agent restarts before a retry succeeds, the first launch creates the directory.
-                self.write(Write::marker(layout.new_volume(&path)).durable());
-            }
+        for ((path, id), volume) in new.into_iter().filter(|(key, _)| !old.contains_key(key)) {
+            // The first launch checks that a `MOUNT` disk is empty, and creates a directory that a full disk has prevented.
+            self.write(Write::marker(unused_marker(&path, &id, &volume)).durable());
             self.write(Write::Directory { path }.durable());
         }
         self.workload.checkpointed_resources = resources;
         self.write_resources();
+        // Only now, because destroying a volume again without its marker would erase the disk.
+        for path in markers {
+            self.write(Write::Remove { path });
+        }
         journal::then(self, move |agent, _| {
             if let Some(helpers) = agent.helpers.as_ref().filter(|_| !destroyed.is_empty()) {
                 helpers.collector.call(move |collector, ctx| collector.remove_now(destroyed, ctx));

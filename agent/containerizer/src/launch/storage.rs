@@ -19,8 +19,8 @@ pub(crate) enum StorageError {
         "the disk `{root}` is not mounted, or was replaced; mount it, or delete `{record}` to use it as it is"
     )]
     OtherDisk { root: PathBuf, record: PathBuf },
-    #[error("the disk `{root}` still has the data of a destroyed volume; empty it, and delete `{marker}`")]
-    NotErased { root: PathBuf, marker: PathBuf },
+    #[error("the disk `{root}` has data, but a new volume needs an empty disk; move the data away")]
+    NotEmpty { root: PathBuf },
     #[error("could not prepare a persistent volume")]
     Checkpoint(#[from] CheckpointError),
 }
@@ -35,7 +35,9 @@ pub(crate) fn verify_storage(
         Resources::from_checked(attached).iter().filter_map(|it| layout.volume(it)).collect();
     for volume in Resources::from_checked(resources).iter() {
         match layout.volume(volume).filter(|path| !attached.contains(path)) {
-            Some(root) if is_mount(volume) => verify_disk(layout, &root)?,
+            Some(root) if is_mount(volume) => {
+                verify_disk(layout, &root, volume.persistence().map_or("", |it| &it.id))?
+            }
             Some(path) => verify_directory(layout, &path)?,
             None => {}
         }
@@ -58,14 +60,17 @@ fn verify_directory(layout: &Layout, path: &Path) -> Result<(), StorageError> {
 }
 
 /// A mount point exists with or without its disk, so the first use records which disk is there.
-fn verify_disk(layout: &Layout, root: &Path) -> Result<(), StorageError> {
-    let disk = layout.mount_disk(root);
+fn verify_disk(layout: &Layout, root: &Path, volume_id: &str) -> Result<(), StorageError> {
+    let disk = layout.mount_disk(root, volume_id);
     let found = disk.identify().map_err(|source| StorageError::Missing { path: root.to_owned(), source })?;
     if !disk.is_present().map_err(|source| CheckpointError::Read { path: disk.identity.clone(), source })? {
         return Err(StorageError::OtherDisk { root: disk.root, record: disk.identity });
     }
-    if disk.not_erased.exists() {
-        return Err(StorageError::NotErased { root: disk.root, marker: disk.not_erased });
+    if disk.unused.exists() {
+        if disk.has_data().map_err(|source| CheckpointError::Read { path: root.to_owned(), source })? {
+            return Err(StorageError::NotEmpty { root: disk.root });
+        }
+        Write::Remove { path: disk.unused }.durable().perform()?;
     }
     if !disk.identity.exists() {
         Write::text(disk.identity, found).durable().perform()?;
@@ -82,15 +87,27 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (layout, root) = (Layout::new(dir.path().join("agent")), dir.path().join("disk"));
         fs::create_dir(&root).unwrap();
-        verify_disk(&layout, &root).unwrap();
+        verify_disk(&layout, &root, "v").unwrap();
         assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
         fs::rename(&root, dir.path().join("old")).unwrap();
         fs::create_dir(&root).unwrap();
-        assert!(matches!(verify_disk(&layout, &root), Err(StorageError::OtherDisk { .. })));
-        fs::remove_file(layout.mount_disk(&root).identity).unwrap();
-        verify_disk(&layout, &root).unwrap();
-        Write::marker(layout.mount_disk(&root).not_erased).perform().unwrap();
-        assert!(matches!(verify_disk(&layout, &root), Err(StorageError::NotErased { .. })));
+        assert!(matches!(verify_disk(&layout, &root, "v"), Err(StorageError::OtherDisk { .. })));
+        fs::remove_file(layout.mount_disk(&root, "v").identity).unwrap();
+        verify_disk(&layout, &root, "v").unwrap();
+    }
+
+    #[test]
+    fn a_new_volume_does_not_take_over_the_data_of_another() {
+        let dir = tempfile::tempdir().unwrap();
+        let (layout, root) = (Layout::new(dir.path().join("agent")), dir.path().join("disk"));
+        for id in ["db", "new"] {
+            Write::marker(layout.mount_disk(&root, id).unused).perform().unwrap();
+        }
+        fs::create_dir_all(root.join("lost+found")).unwrap();
+        verify_disk(&layout, &root, "db").unwrap();
+        fs::write(root.join("rows"), "").unwrap();
+        assert!(matches!(verify_disk(&layout, &root, "new"), Err(StorageError::NotEmpty { .. })));
+        verify_disk(&layout, &root, "db").unwrap();
     }
 
     #[test]
