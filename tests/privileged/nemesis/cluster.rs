@@ -148,6 +148,19 @@ pub(crate) fn cli_succeeds(args: &[&str]) -> String {
     })
 }
 
+/// Waits until `mesos status` exits with 0. If a fault has hit the tasks of the array, it reports them for a minute.
+#[track_caller]
+pub(crate) fn wait_until_quiet() {
+    eventually_ok(SOON + Duration::from_secs(60), "`mesos status` is quiet", || {
+        let output = cli(&["status"]);
+        if output.code != Some(0) {
+            std::thread::sleep(Duration::from_millis(300));
+            anyhow::bail!("{}{}", output.stdout, output.stderr);
+        }
+        Ok(())
+    });
+}
+
 /// Polls slowly enough to leave the CPUs to the cluster.
 #[track_caller]
 pub(crate) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> anyhow::Result<T>) -> T {

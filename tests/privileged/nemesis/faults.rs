@@ -9,7 +9,7 @@ use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, MASTERS, WORKER, apply, cli, cli_succeeds, items, wait_for};
+use crate::cluster::{Cluster, MASTERS, WORKER, apply, cli, cli_succeeds, items, wait_for, wait_until_quiet};
 use crate::machine::{Machine, Role};
 use crate::workload::{Definition, FIRST_MARKER, Workload, service_processes};
 use crate::{SeededRng, log};
@@ -186,7 +186,7 @@ impl Nemesis<'_> {
         if length != Length::Brief {
             let repaired = Instant::now();
             self.cluster.wait_for_agents();
-            cli_succeeds(&["status"]);
+            wait_until_quiet();
             log(format!("  quiet after {:.1} s", repaired.elapsed().as_secs_f64()));
         }
         self.cluster.check_daemons();

@@ -22,7 +22,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, MASTERS, Outcome, apply, cli_succeeds, get, items, request, wait_for};
+use crate::cluster::{Cluster, MASTERS, Outcome, apply, get, items, request, wait_for, wait_until_quiet};
 use crate::machine::{Machine, shell};
 use crate::{SeededRng, log};
 
@@ -120,7 +120,7 @@ impl Workload {
             }
             Ok(())
         });
-        cli_succeeds(&["status"]);
+        wait_until_quiet();
         log(format!("no violation: {}", summary.join(", ")));
     }
 }
