@@ -288,7 +288,7 @@ fn data_loss_is_announced_and_no_ops_fail() {
     std::fs::write(&file, app).expect("written");
     let file = file.display().to_string();
     world.check(&["deploy", &file], 0, "/db");
-    let deleted = "/db: the data in its persistent volumes is deleted: files (10 MB)";
+    let deleted = "/db: the data in its persistent volumes will be deleted: files (10 MB)";
     world.check(&["apps", "remove", "db", "--dry-run"], 8, deleted);
     world.check(&["apps", "remove", "db"], 2, deleted);
     world.check(&["agents", "gone", "state:active", "--dry-run"], 8, "persistent volumes is lost: db");

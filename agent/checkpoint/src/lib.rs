@@ -18,7 +18,7 @@ use prost::Message;
 pub use self::disk::{Disk, FileSystem};
 use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace};
 pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
-pub use self::mount::MountDisk;
+pub use self::mount::{DiskMatch, MountDisk};
 pub use self::space::{Capacity, DiskSpace};
 
 /// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger

@@ -24,18 +24,33 @@ pub struct MountDisk {
     pub unused: PathBuf,
 }
 
+/// How the disk at a mount point relates to the agent's record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DiskMatch {
+    /// It is the recorded disk.
+    Same,
+    /// It is another disk, or none is mounted.
+    Different,
+    /// No task has used the disk yet, or an operator has deleted the record.
+    Unrecorded,
+    /// The volume was created by an agent that kept no records.
+    Inherited,
+}
+
 impl MountDisk {
-    /// Returns whether the recorded disk is at the mount point, or no disk is recorded. Blocks on I/O.
+    /// Compares what is at the mount point with the record. Blocks on I/O.
     ///
     /// # Errors
     ///
     /// Fails if the record or the mount point cannot be read.
-    pub fn is_present(&self) -> io::Result<bool> {
-        let known = match fs::read_to_string(&self.identity) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(true),
-            known => known?,
-        };
-        Ok(fs::exists(&self.root)? && is_same(&known, &self.identify()?))
+    pub fn check(&self) -> io::Result<DiskMatch> {
+        match fs::read_to_string(&self.identity) {
+            Ok(known) if fs::exists(&self.root)? && is_same(&known, &self.identify()?) => Ok(DiskMatch::Same),
+            Ok(_) => Ok(DiskMatch::Different),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Err(_) if fs::exists(parent(&self.identity))? => Ok(DiskMatch::Unrecorded),
+            Err(_) => Ok(DiskMatch::Inherited),
+        }
     }
 
     /// Describes what is at the mount point, by properties that survive a reboot, as the device number does not.
@@ -73,7 +88,11 @@ impl MountDisk {
 
     /// Performs [`Write::Empty`](super::Write::Empty).
     pub(super) fn erase(&self, into: &Path) -> io::Result<()> {
-        if fs::exists(&self.unused)? || !self.is_present()? {
+        if fs::exists(&self.unused)? {
+            return Ok(());
+        }
+        if self.check()? != DiskMatch::Same {
+            tracing::warn!(root = %self.root.display(), "not erasing a disk that may not belong to the destroyed volume");
             return Ok(());
         }
         // The task owned the whole disk, so it may have put symlinks or data on the way to `into`.
@@ -102,7 +121,9 @@ fn has_other_entries(directory: &Path, expected: &[&str]) -> io::Result<bool> {
 
 /// Compares the fields that both identities have.
 fn is_same(known: &str, found: &str) -> bool {
-    known.split(' ').zip(found.split(' ')).all(|(a, b)| a == b || a.is_empty() || b.is_empty())
+    let known = known.trim();
+    !known.is_empty()
+        && known.split(' ').zip(found.split(' ')).all(|(a, b)| a == b || a.is_empty() || b.is_empty())
 }
 
 #[cfg(test)]
@@ -130,6 +151,19 @@ mod tests {
         fs::rename(dir.path().join("away"), &disk.root).unwrap();
         disk.erase(&into).unwrap();
         assert!(!disk.root.join("volumes/own").exists() && !disk.has_data().unwrap());
+    }
+
+    #[test]
+    fn a_disk_without_a_valid_record_is_not_erased() {
+        let dir = tempfile::tempdir().unwrap();
+        let (disk, into) = used_disk(dir.path(), "data");
+        fs::write(&disk.identity, "").unwrap();
+        disk.erase(&into).unwrap();
+        fs::remove_file(&disk.identity).unwrap();
+        disk.erase(&into).unwrap();
+        fs::remove_dir(parent(&disk.identity)).unwrap();
+        disk.erase(&into).unwrap();
+        assert!(disk.root.join("data").exists());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use mesos_api::resources::Resources;
 use mesos_api::v1::Resource;
-use mesos_checkpoint::{CheckpointError, Layout, Write, is_mount};
+use mesos_checkpoint::{CheckpointError, DiskMatch, Layout, Write, is_mount};
 
 /// Why a persistent volume cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -16,9 +16,14 @@ pub(crate) enum StorageError {
     #[error("a persistent volume is missing; mount the disk of `{path}`")]
     Missing { path: PathBuf, source: io::Error },
     #[error(
-        "the disk `{root}` is not mounted, or was replaced; mount it, or delete `{record}` to use it as it is"
+        "the disk `{root}` is not mounted, or was replaced; mount it, or delete `{record}` to start with an empty disk"
     )]
     OtherDisk { root: PathBuf, record: PathBuf },
+    #[error(
+        "the disk at `{root}` has data that may belong to another volume; mount the right disk. Only if this disk is a copy \
+         of the volume, write `{identity}` to `{record}`"
+    )]
+    UnknownData { root: PathBuf, identity: String, record: PathBuf },
     #[error("the disk `{root}` has data, but a new volume needs an empty disk; move the data away")]
     NotEmpty { root: PathBuf },
     #[error("could not prepare a persistent volume")]
@@ -63,17 +68,30 @@ fn verify_directory(layout: &Layout, path: &Path) -> Result<(), StorageError> {
 fn verify_disk(layout: &Layout, root: &Path, volume_id: &str) -> Result<(), StorageError> {
     let disk = layout.mount_disk(root, volume_id);
     let found = disk.identify().map_err(|source| StorageError::Missing { path: root.to_owned(), source })?;
-    if !disk.is_present().map_err(|source| CheckpointError::Read { path: disk.identity.clone(), source })? {
-        return Err(StorageError::OtherDisk { root: disk.root, record: disk.identity });
-    }
-    if disk.unused.exists() {
-        if disk.has_data().map_err(|source| CheckpointError::Read { path: root.to_owned(), source })? {
-            return Err(StorageError::NotEmpty { root: disk.root });
+    let state =
+        disk.check().map_err(|source| CheckpointError::Read { path: disk.identity.clone(), source })?;
+    let has_data =
+        || disk.has_data().map_err(|source| CheckpointError::Read { path: root.to_owned(), source });
+    let is_new = disk.unused.exists();
+    match state {
+        DiskMatch::Different | DiskMatch::Unrecorded if !is_new && has_data()? => {
+            return Err(StorageError::UnknownData {
+                root: disk.root,
+                identity: found,
+                record: disk.identity,
+            });
         }
-        Write::Remove { path: disk.unused }.durable().perform()?;
+        DiskMatch::Different => {
+            return Err(StorageError::OtherDisk { root: disk.root, record: disk.identity });
+        }
+        _ if is_new && has_data()? => return Err(StorageError::NotEmpty { root: disk.root }),
+        DiskMatch::Unrecorded | DiskMatch::Inherited => {
+            Write::text(disk.identity, found).durable().perform()?
+        }
+        DiskMatch::Same => {}
     }
-    if !disk.identity.exists() {
-        Write::text(disk.identity, found).durable().perform()?;
+    if is_new {
+        Write::Remove { path: disk.unused }.durable().perform()?;
     }
     Ok(())
 }
@@ -93,6 +111,23 @@ mod tests {
         fs::create_dir(&root).unwrap();
         assert!(matches!(verify_disk(&layout, &root, "v"), Err(StorageError::OtherDisk { .. })));
         fs::remove_file(layout.mount_disk(&root, "v").identity).unwrap();
+        verify_disk(&layout, &root, "v").unwrap();
+    }
+
+    #[test]
+    fn deleting_the_record_does_not_adopt_the_data_of_another_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let (layout, root) = (Layout::new(dir.path().join("agent")), dir.path().join("disk"));
+        Write::marker(root.join("inherited")).perform().unwrap();
+        verify_disk(&layout, &root, "v").unwrap();
+        fs::rename(&root, dir.path().join("old")).unwrap();
+        Write::marker(root.join("other")).perform().unwrap();
+        assert!(matches!(verify_disk(&layout, &root, "v"), Err(StorageError::UnknownData { .. })));
+        fs::remove_file(layout.mount_disk(&root, "v").identity).unwrap();
+        let Err(StorageError::UnknownData { identity, record, .. }) = verify_disk(&layout, &root, "v") else {
+            panic!("the disk was adopted");
+        };
+        fs::write(record, identity + "\n").unwrap();
         verify_disk(&layout, &root, "v").unwrap();
     }
 

@@ -19,7 +19,7 @@ pub(crate) fn deleted_with(definition: &Value) -> Option<String> {
         format!("{} ({size})", volume[name].as_str().unwrap_or_default())
     });
     let shown = shown.reduce(|all, one| format!("{all}, {one}"))?;
-    Some(format!("the data in its persistent volumes is deleted: {shown} of each instance"))
+    Some(format!("the data in its persistent volumes will be deleted: {shown} of each instance"))
 }
 
 /// Concatenates the warnings for several definitions, each as `; ID: warning`. Empty if none has persistent
@@ -44,8 +44,8 @@ mod tests {
         ];
         assert_eq!(
             warnings(all.iter()),
-            "; /db: the data in its persistent volumes is deleted: files (10 MB) of each instance\
-             ; /pod: the data in its persistent volumes is deleted: log (5 MB) of each instance"
+            "; /db: the data in its persistent volumes will be deleted: files (10 MB) of each instance\
+             ; /pod: the data in its persistent volumes will be deleted: log (5 MB) of each instance"
         );
     }
 }

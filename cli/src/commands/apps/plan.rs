@@ -310,7 +310,7 @@ mod tests {
         let plan = Plan::new(&running.unwrap(), BTreeMap::new(), &["/db".to_owned()].into());
         for text in [plan.text(), plan.short_summary()] {
             assert!(text.contains("/db"), "{text}");
-            assert!(text.contains("is deleted: files (10 MB)"), "{text}");
+            assert!(text.contains("will be deleted: files (10 MB)"), "{text}");
         }
     }
 }
