@@ -1,6 +1,6 @@
 //! The process-wide credentials and TLS configuration, which flags and contexts set once.
 
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use libprocess::Tls;
 use libprocess::tls::TlsError;
@@ -72,7 +72,9 @@ fn credentials() -> Option<&'static Credentials> {
 
 /// An HTTP client with the user's credentials. Direct requests to agents must use [`HttpClient::for_agents`].
 pub(crate) fn client() -> HttpClient {
-    let client = TLS.get().map(|(_, client)| client.clone()).unwrap_or_default();
+    // Clones share their idle connections.
+    static PLAIN: LazyLock<HttpClient> = LazyLock::new(HttpClient::new);
+    let client = TLS.get().map_or(&*PLAIN, |(_, client)| client).clone();
     match credentials() {
         Some(user) => client.with_authorization(&user.header),
         None => client,

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use libprocess::Tls;
 use libprocess::tls::TlsError;
@@ -27,6 +27,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Read timeout for updates and large documents. Masters respond only once the update is applied or the
 /// document is complete.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long after a response its connection is reused. A firewall may silently drop a connection that is idle for long.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_IDLE: usize = 8;
+const JSON: (&str, &str) = ("Content-Type", "application/json");
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 /// Maximum size of a response's headers, and of an error body.
 pub(crate) const MAX_HEAD_BYTES: u64 = 64 << 10;
@@ -37,6 +41,8 @@ pub struct HttpClient {
     tls: Option<Arc<ClientConfig>>,
     verifies_server: bool,
     pub(crate) authorization: Option<String>,
+    /// Connections of earlier `GET` requests, and when they became idle. Clones share them.
+    idle: Arc<Mutex<Vec<(Connection, Instant)>>>,
 }
 
 /// Omits the credentials.
@@ -58,7 +64,7 @@ impl HttpClient {
     /// If a certificate or key file is unusable.
     pub fn with_tls(self, tls: &Tls) -> Result<HttpClient, TlsError> {
         let verifies_server = tls.verify || tls.require_client_certificate;
-        Ok(HttpClient { tls: Some(tls.http_client()?), verifies_server, ..self })
+        Ok(HttpClient { tls: Some(tls.http_client()?), verifies_server, idle: Arc::default(), ..self })
     }
 
     /// Sends this `Authorization` header value, such as `Bearer …`, with every request.
@@ -102,21 +108,45 @@ impl HttpClient {
         Ok(Connection { agent, socket, address: to.clone(), authorization: self.authorization.clone() })
     }
 
-    /// Sends a JSON `body`, which may be empty, over a new connection. Returns the response whatever its status. The read
+    /// Sends a JSON `body`, which may be empty. Only `GET` reuses connections. Returns the response whatever its status. The read
     /// timeout is 5 s for `GET` and 60 s for other methods.
     ///
     /// # Errors
     /// [`Error::Connect`], and the errors of [`Connection::request`].
     pub fn send(&self, to: &HostPort, method: &str, path: &str, body: &str) -> Result<Response, Error> {
-        let mut connection = self.connect(to, TIMEOUT)?;
-        if method != "GET" {
-            connection
-                .socket
-                .set_timeouts(Some(CHANGE_TIMEOUT), Some(TIMEOUT))
-                .map_err(|error| Error::from_io(to, error))?;
+        if method == "GET" {
+            return self.get(to, path, body);
         }
-        let headers = [("Content-Type", "application/json"), ("Connection", "close")];
-        connection.request(method, path, &headers, body.as_bytes())?.into_text()
+        let mut connection = self.connect(to, TIMEOUT)?;
+        let timeouts = connection.socket.set_timeouts(Some(CHANGE_TIMEOUT), Some(TIMEOUT));
+        timeouts.map_err(|error| Error::from_io(to, error))?;
+        connection.request(method, path, &[JSON, ("Connection", "close")], body.as_bytes())?.into_text()
+    }
+
+    /// Repeats the request on a new connection if the server has closed the idle one (RFC 9112, section 9.3.1).
+    fn get(&self, to: &HostPort, path: &str, body: &str) -> Result<Response, Error> {
+        let get = |mut connection: Connection| {
+            let response = connection.request("GET", path, &[JSON], body.as_bytes())?.into_text()?;
+            let mut idle = lock(&self.idle);
+            if idle.len() < MAX_IDLE {
+                idle.push((connection, Instant::now()));
+            }
+            Ok(response)
+        };
+        let start = Instant::now();
+        match self.take_idle(to).map(get) {
+            // A server that is not responding gets no second timeout.
+            Some(response) if response.is_ok() || start.elapsed() > TIMEOUT / 2 => response,
+            _ => get(self.connect(to, TIMEOUT)?),
+        }
+    }
+
+    fn take_idle(&self, to: &HostPort) -> Option<Connection> {
+        let mut idle = lock(&self.idle);
+        idle.retain(|(_, since)| since.elapsed() < IDLE_TIMEOUT);
+        let index =
+            idle.iter().rposition(|(it, _)| it.address == *to && it.authorization == self.authorization)?;
+        Some(idle.remove(index).0)
     }
 
     /// Sends `GET path` and streams a body of any length. The head must arrive within 60 s; the body has no timeout.

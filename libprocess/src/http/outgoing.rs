@@ -20,6 +20,9 @@ pub struct Outgoing {
     pub whole_max: usize,
     /// If set, the request is sent only if the server's certificate has this name. Otherwise the response is a 502.
     pub server: Option<String>,
+    /// Whether to share a connection with earlier and later requests. If a reused connection fails, the request is sent
+    /// again, so it must be idempotent (RFC 9112, section 9.3.1). The default is false.
+    pub keep_alive: bool,
 }
 
 /// Default for `whole_max`. Buffered responses can be compressed.
@@ -35,6 +38,7 @@ impl Outgoing {
             body: Bytes::new(),
             whole_max: DEFAULT_BUFFERED_MAX,
             server: None,
+            keep_alive: false,
         }
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use actix_http::body::BodySize;
 use actix_http::error::{ParseError, PayloadError};
 use actix_http::h1::{ClientCodec, ClientPayloadCodec, Message, MessageType};
-use actix_http::{ConnectionType, RequestHead, Uri};
+use actix_http::{ConnectionType, RequestHead, ResponseHead, Uri};
 use bytes::{Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::sync::OwnedSemaphorePermit;
@@ -16,6 +16,7 @@ use tokio_util::codec::{Decoder, Encoder};
 
 use super::dial::dial;
 use super::handshake::ConnectError;
+use super::idle::IdleConnections;
 use super::write_all;
 use crate::access::PeerPolicy;
 use crate::http::{Body, BodyWriter, HeaderValue, Outgoing, Response, StatusCode, header};
@@ -56,10 +57,10 @@ pub(super) async fn forward(
     permit: OwnedSemaphorePermit,
     secure: Option<Arc<TlsContext>>,
     policy: Option<Arc<dyn PeerPolicy>>,
+    idle: IdleConnections,
 ) -> Response {
-    match timeout(RESPONSE_TIMEOUT, send_request(to, request, permit, secure.as_deref(), policy.as_deref()))
-        .await
-    {
+    let response = proxy(to, request, permit, secure.as_deref(), policy.as_deref(), &idle);
+    match timeout(RESPONSE_TIMEOUT, response).await {
         Ok(Ok(response)) => response,
         Ok(Err(error)) => Response::text(StatusCode::BAD_GATEWAY, format!("No answer from {to}: {error}")),
         Err(_) => {
@@ -69,14 +70,21 @@ pub(super) async fn forward(
     }
 }
 
+/// A connection on which the head of a response has arrived.
+struct Exchange {
+    stream: Socket,
+    codec: ClientCodec,
+    head: ResponseHead,
+    /// What was read after the head.
+    bytes: BytesMut,
+}
+
 async fn send_request(
+    mut stream: Socket,
     to: Address,
-    request: Outgoing,
-    permit: OwnedSemaphorePermit,
-    secure: Option<&TlsContext>,
+    request: &Outgoing,
     policy: Option<&dyn PeerPolicy>,
-) -> Result<Response, ForwardError> {
-    let mut stream = dial(to, secure).await?;
+) -> Result<Exchange, ForwardError> {
     let is_expected = match &request.server {
         Some(server) => stream.peer_name().as_deref() == Some(server.as_str()),
         None => policy.is_none_or(|policy| policy.may_serve(stream.peer_name().as_deref())),
@@ -91,7 +99,7 @@ async fn send_request(
         0 => BodySize::None,
         length => BodySize::Sized(length as u64),
     };
-    codec.encode(Message::Item((head(to, &request)?.into(), size)), &mut bytes)?;
+    codec.encode(Message::Item((head(to, request)?.into(), size)), &mut bytes)?;
     bytes.extend_from_slice(&request.body);
     write_all(&mut stream, &bytes).await?;
     bytes.clear();
@@ -103,6 +111,26 @@ async fn send_request(
             return Err(ForwardError::Closed);
         }
     };
+    Ok(Exchange { stream, codec, head, bytes })
+}
+
+async fn proxy(
+    to: Address,
+    request: Outgoing,
+    permit: OwnedSemaphorePermit,
+    secure: Option<&TlsContext>,
+    policy: Option<&dyn PeerPolicy>,
+    idle: &IdleConnections,
+) -> Result<Response, ForwardError> {
+    let Exchange { stream, codec, head, bytes } = if request.keep_alive
+        && let Some(stream) = idle.take(to)
+        && let Ok(exchange) = send_request(stream, to, &request, policy).await
+    {
+        exchange
+    } else {
+        send_request(dial(to, secure).await?, to, &request, policy).await?
+    };
+    let is_reusable = request.keep_alive && head.keep_alive();
     // Tolerate outages from here on: this may be a session whose command is killed when the connection
     // closes.
     tolerate_outages(stream.tcp());
@@ -134,6 +162,9 @@ async fn send_request(
         while let Some(piece) = upstream.next().await? {
             body.extend_from_slice(&piece);
         }
+        if is_reusable && upstream.bytes.is_empty() {
+            idle.put(to, upstream.stream);
+        }
         return Ok(response.body(body));
     }
     let (writer, reader) = BodyWriter::new();
@@ -155,6 +186,7 @@ fn head(to: Address, request: &Outgoing) -> Result<RequestHead, ForwardError> {
     }
     head.set_connection_type(match request.headers.contains_key(header::UPGRADE) {
         true => ConnectionType::Upgrade,
+        false if request.keep_alive => ConnectionType::KeepAlive,
         false => ConnectionType::Close,
     });
     Ok(head)

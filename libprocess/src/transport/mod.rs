@@ -15,6 +15,7 @@ mod forward;
 mod forward_web_socket;
 mod frame;
 mod handshake;
+mod idle;
 mod keepalive;
 mod order;
 mod outbox;
@@ -155,6 +156,7 @@ pub(crate) struct TcpTransport {
     apache: RecentAddresses,
     attempts: Semaphore,
     forwarded: Arc<Semaphore>,
+    idle: idle::IdleConnections,
     proofs: Proofs,
     aliases: Aliases,
     /// Whether this node accepts an alias from its peers.
@@ -189,6 +191,7 @@ impl TcpTransport {
             apache: RecentAddresses::default(),
             attempts: Semaphore::new(MAX_ATTEMPTS),
             forwarded: Arc::new(Semaphore::new(MAX_FORWARDED)),
+            idle: idle::IdleConnections::default(),
             proofs: Proofs::default(),
             aliases: Aliases::default(),
             is_client,
@@ -432,10 +435,10 @@ impl Transport for TcpTransport {
             return answer.set(Response::text(StatusCode::SERVICE_UNAVAILABLE, why));
         };
         let (next, secure) = (self.next_arbiter.fetch_add(1, Ordering::Relaxed), self.secure.clone());
-        let policy = self.peer_policy();
+        let (policy, idle) = (self.peer_policy(), self.idle.clone());
         self.runtime.arbiter(self.runtime.responsive_worker(next)).spawn_fn(move || {
             actix_rt::spawn(async move {
-                answer.set(forward::forward(to, request, permit, secure, policy).await)
+                answer.set(forward::forward(to, request, permit, secure, policy, idle).await)
             });
         });
     }

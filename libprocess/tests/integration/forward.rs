@@ -16,7 +16,8 @@ impl ProxyProcess {
     fn pass(&mut self, request: Request, ctx: &mut Context<Self>) -> Future<Response> {
         let path = format!("/{}?{}", request.rest.join("/"), request.query_string);
         let Request { method, headers, body, .. } = request;
-        ctx.forward(self.0, Outgoing { method, headers, body, ..Outgoing::get(path) })
+        let keep_alive = path.ends_with("?keep_alive");
+        ctx.forward(self.0, Outgoing { method, headers, body, keep_alive, ..Outgoing::get(path) })
     }
 }
 
@@ -87,5 +88,29 @@ fn truncated_response_does_not_look_complete() {
     let answer = ask(&here, "GET /gate/to/x HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
     assert!(!answer.contains("\r\n0\r\n"), "{answer}");
     serves.join().unwrap();
+    here.shutdown().wait(SOON).unwrap();
+}
+
+#[test]
+fn connection_is_reused_and_replaced_when_the_peer_closes_it() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let here = Node::builder().listen("127.0.0.1:0").start().unwrap();
+    here.spawn("gate", ProxyProcess(listener.local_addr().unwrap())).unwrap();
+    // Serves two requests on each connection, and then closes it without notice.
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            std::thread::spawn(move || {
+                for n in 1..=2 {
+                    let _ = stream.read(&mut [0; 4096]);
+                    let _ = stream
+                        .write_all(format!("HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n{n}").as_bytes());
+                }
+            });
+        }
+    });
+    let request = "GET /gate/to/x?keep_alive HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
+    let answers: Vec<_> = (0..300).map(|_| ask(&here, request)).collect();
+    assert_eq!(answers.iter().find(|it| !it.starts_with("HTTP/1.1 200 ")), None);
+    assert!(answers.iter().any(|it| it.ends_with('2')));
     here.shutdown().wait(SOON).unwrap();
 }

@@ -102,6 +102,7 @@ impl Master {
             },
             _ => return Response::new(StatusCode::NOT_FOUND).into(),
         };
+        outgoing.keep_alive = true;
         match token {
             Some(token) => token.add_to(&mut outgoing),
             None => self.add_authorization(&request, &mut outgoing.headers, ctx),
