@@ -124,6 +124,7 @@ impl HttpClient {
     }
 
     /// Repeats the request on a new connection if the server has closed the idle one (RFC 9112, section 9.3.1).
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
     fn get(&self, to: &HostPort, path: &str, body: &str) -> Result<Response, Error> {
         let get = |mut connection: Connection| {
             let response = connection.request("GET", path, &[JSON], body.as_bytes())?.into_text()?;
