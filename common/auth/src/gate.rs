@@ -22,6 +22,9 @@ use crate::session::{LOGIN, Sessions, cookie_of};
 use crate::token::{InvalidToken, Key};
 use crate::{AccountToken, Accounts, Acls, Action, Managed, Permissions, extend};
 
+/// The response header that names the account that the guard refused. The audit log gets no principal for such a request.
+pub(crate) const ACCOUNT_HEADER: &str = "mesos-account";
+
 /// A daemon's HTTP authentication and authorization policy.
 #[derive(Clone, Debug, Default)]
 pub struct AuthPolicy {
@@ -133,18 +136,29 @@ impl AuthPolicy {
         if let Some(endpoint) = endpoint(request.path)
             && !self.permissions(principal.clone()).allow(Action::GetEndpoint, Some(endpoint))
         {
-            return Err(forbidden());
+            return Err(self.deny(principal.as_ref()));
         }
         if is_restricted && !self.permissions(principal.clone()).allow(Action::ViewFlags, None) {
-            return Err(forbidden());
+            return Err(self.deny(principal.as_ref()));
         }
         if is_unfiltered_endpoint(path) {
             let permissions = self.permissions(principal.clone());
             if !VIEWS.iter().all(|view| permissions.allow_all(*view)) {
-                return Err(forbidden());
+                return Err(self.deny(principal.as_ref()));
             }
         }
         Ok(principal)
+    }
+
+    /// Refuses an authenticated client an endpoint that covers the whole cluster.
+    fn deny(&self, client: Option<&Principal>) -> Response {
+        match client.and_then(|it| it.name.as_deref()).filter(|_| self.managed.is_some()) {
+            Some(name) => {
+                Response::text(StatusCode::FORBIDDEN, "403 Forbidden: this endpoint is for cluster admins.")
+                    .header(ACCOUNT_HEADER, name)
+            }
+            None => forbidden(),
+        }
     }
 
     /// Authenticates the request from its `Authorization` header.
@@ -240,7 +254,11 @@ impl AuthPolicy {
             }
         };
         let challenges: Vec<_> = schemes.iter().map(challenge).collect();
-        let text = why.map_or("401 Unauthorized.".to_owned(), |why| format!("401 Unauthorized: {why}."));
+        let mut text = why.map_or("401 Unauthorized.".to_owned(), |why| format!("401 Unauthorized: {why}."));
+        // Agents accept no accounts, and must not be sent their tokens.
+        if self.managed.as_ref().is_some_and(|own| crate::peers::is_master(Some(&own.name))) {
+            text += " Sign in with `mesos login`, or send a bearer token from `mesos accounts token`.";
+        }
         let response = Response::text(StatusCode::UNAUTHORIZED, text);
         // With only custom authenticators there is no challenge to send.
         if challenges.is_empty() {

@@ -23,6 +23,7 @@ fn the_log_names_who_changed_something_and_who_was_refused() {
     assert_eq!(post("/login", None, r#"{"principal":"alice","secret":"s3cret"}"#), 403);
     let (code, output) = admin.run(&["execute", "--name=probe", "--command=true"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
+    assert_eq!(cluster.request(cluster.master_port, "GET", "/allocator/roles", token, "").0, 403);
     assert_ne!(alice.run(&["audit"]).into_combined().0, Some(0));
 
     let (code, log, errors) = admin.run(&["audit", "--limit=10000", "-o", "json"]).into_parts();
@@ -35,6 +36,7 @@ fn the_log_names_who_changed_something_and_who_was_refused() {
         ("alice", "DRAIN_AGENT", "agent_id=S1", Outcome::Denied),
         ("alice", "LOGIN", "/login", Outcome::Unauthenticated),
         ("admin", "LAUNCH", "task_id=probe", Outcome::Ok),
+        ("alice", "GET", "/allocator/roles", Outcome::Denied),
         ("alice", "GET", "/", Outcome::Denied),
     ] {
         let matches = |it: &Entry| {

@@ -14,7 +14,9 @@ use serde_json::{Value, json};
 
 use super::files::Stream;
 use super::{Entry, Outcome};
-use crate::token;
+use crate::authority::NodeCertificate;
+use crate::gate::ACCOUNT_HEADER;
+use crate::{AccountToken, token};
 
 /// The fields and parameters that identify an object.
 const IDENTIFIERS: &str = "account address admin agent_id container_id frameworkId framework_id hostname id ids instances \
@@ -24,7 +26,7 @@ const CONTAINERS: &str = "apps disk groups machine_ids machines persistence pods
                           reservations resources schedule volume volumes weight_infos windows";
 /// Reads that hand out the whole registry, or that change something.
 const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];
-/// Larger bodies are not parsed.
+/// A larger body is not parsed if it is invalid, anonymous or for the store. Otherwise only the limit of its route applies.
 const BODY_MAX: usize = 1 << 20;
 const IDENTIFIERS_MAX: usize = 12;
 /// A longer unverified name is more likely a token in the wrong field.
@@ -43,12 +45,15 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
     if !is_refusal && (is_read || is_protocol) {
         return None;
     }
-    let body = body(request, route).unwrap_or_default();
+    let is_parsed = request.body.len() <= BODY_MAX
+        || request.principal.is_some() && outcome != Outcome::Failed && route != "/master/store";
+    let body = if is_parsed { body(request, route).unwrap_or_default() } else { Value::Null };
     let call = body["type"].as_str().filter(|_| route.ends_with("/api/v1"));
     if !is_refusal && call.is_some_and(is_read_call) {
         return None;
     }
     let is_login = route == "/master/login";
+    let is_issuance = route == "/master/nodes/certificate";
     let action = match request.method.as_str() {
         "POST" if is_login => "LOGIN",
         "DELETE" if is_login => "LOGOUT",
@@ -56,12 +61,22 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
         method => call.unwrap_or(method),
     };
     let account = match (action, outcome) {
-        ("LOGIN", Outcome::Ok) => response.and_then(signed_in_account),
+        ("LOGIN", Outcome::Ok) => response.and_then(|it| response_field(it, "principal")),
         ("LOGIN", _) => {
             outcome = if is_refusal { Outcome::Unauthenticated } else { outcome };
             body["principal"].as_str().filter(|it| it.len() <= CLAIMED_NAME_MAX).map(str::to_owned)
         }
-        _ if is_refusal => account(request).or_else(|| claimed_account(request)),
+        // The credential is in the body, and only success proves it.
+        (_, Outcome::Ok) if is_issuance => {
+            response.and_then(|it| node_name(&response_field(it, "certificate")?))
+        }
+        _ if is_issuance && is_refusal => {
+            outcome = Outcome::Unauthenticated;
+            body["credential"]["certificate"].as_str().and_then(node_name)
+        }
+        _ if is_refusal => {
+            account(request).or_else(|| refused_account(response?)).or_else(|| claimed_account(request))
+        }
         _ => account(request),
     };
     let stream = match route {
@@ -108,7 +123,7 @@ fn is_read_call(call: &str) -> bool {
 
 fn body(request: &ObservedRequest, route: &str) -> Option<Value> {
     match route {
-        _ if request.body.len() > BODY_MAX || route.starts_with("/master/secrets") => None,
+        _ if route.starts_with("/master/secrets") => None,
         "/master/api/v1" => call::<master::Call>(request),
         _ if route.ends_with("/api/v1") => call::<agent::Call>(request),
         _ if matches!(request.body.trim_ascii_start().first(), Some(b'{' | b'[')) => {
@@ -152,9 +167,17 @@ fn account(request: &ObservedRequest) -> Option<String> {
     principal.name.clone().or_else(|| Some(format!("container:{}", principal.claims.get(token::CONTAINER)?)))
 }
 
-fn signed_in_account(response: &Response) -> Option<String> {
+fn refused_account(response: &Response) -> Option<String> {
+    Some(response.headers.get(ACCOUNT_HEADER)?.to_str().ok()?.to_owned())
+}
+
+fn node_name(certificate: &str) -> Option<String> {
+    Some(NodeCertificate::parse(certificate).ok()?.name)
+}
+
+fn response_field(response: &Response, name: &str) -> Option<String> {
     let Body::Bytes(body) = &response.body else { return None };
-    Some(serde_json::from_slice::<Value>(body).ok()?["principal"].as_str()?.to_owned())
+    Some(serde_json::from_slice::<Value>(body).ok()?[name].as_str()?.to_owned())
 }
 
 /// The name in the credentials of a request that the guard rejected.
@@ -163,6 +186,8 @@ fn claimed_account(request: &ObservedRequest) -> Option<String> {
     let (scheme, proof) = authorization.to_str().ok()?.split_once(' ')?;
     let name = if scheme.eq_ignore_ascii_case("Basic") {
         String::from_utf8(STANDARD.decode(proof.trim()).ok()?).ok()?.split_once(':')?.0.to_owned()
+    } else if let Some(token) = AccountToken::parse(proof.trim()) {
+        token.account.to_owned()
     } else {
         token::unverified_subject(proof.trim())?
     };
@@ -228,6 +253,21 @@ mod tests {
     fn extra_slashes_do_not_hide_the_object() {
         let path = format!("/v2/apps{}eng/db", "/".repeat(2000));
         assert_eq!(line(&request("DELETE", &path, ""), 200), "alice DELETE /v2/apps/eng/db ok");
+    }
+
+    #[test]
+    fn padding_does_not_hide_the_object() {
+        let padded = |path, body| request("POST", path, &(" ".repeat(BODY_MAX) + body));
+        assert_eq!(line(&padded("/v2/apps", r#"{"id":"/web"}"#), 201), "alice POST /v2/apps id=/web ok");
+        let drain = r#"{"type":"DRAIN_AGENT","drain_agent":{"agent_id":{"value":"S1"}}}"#;
+        assert_eq!(line(&padded("/api/v1", drain), 403), "alice DRAIN_AGENT agent_id=S1 denied");
+    }
+
+    #[test]
+    fn a_revoked_token_names_the_claimed_account() {
+        let authorization = Some(HeaderValue::from_static("Bearer mesos.id.1.2.bob.s3cret"));
+        let request = ObservedRequest { principal: None, authorization, ..request("GET", "/state", "") };
+        assert_eq!(line(&request, 401), "bob GET /state unauthenticated");
     }
 
     #[test]
