@@ -250,6 +250,27 @@ pub(crate) const NO_ACCOUNT: &str = "authentication is required, or the credenti
 
 const NO_KEYS: &str = "this cluster requires TLS: run `mesos login`, pass --keys, or add the keys to the context (`mesos contexts add --help`)";
 
+/// The error for a 403 response, whose body may be only the status, as in Apache Mesos. Adds the account and the remedy.
+pub(crate) fn forbidden(message: String) -> CommandError {
+    CommandError::NotAllowed(match http::principal().filter(|_| crate::tenancy::is_signed_in()) {
+        Some(account) => format!(
+            "{}\n  You are signed in as {account}. `mesos teams` shows your teams, an admin grants rights with \
+             `mesos teams set-member`, and `mesos login --account NAME` switches accounts.",
+            message.trim_end()
+        ),
+        None => message,
+    })
+}
+
+/// Like [`known`], and also turns a 403 response into an error.
+pub(crate) fn authorized(response: Response) -> anyhow::Result<Response> {
+    if response.status == 403 {
+        Err(forbidden(response.body.trim().to_owned()).into())
+    } else {
+        known(response)
+    }
+}
+
 /// Turns authentication and TLS failures into errors.
 pub(crate) fn known(response: Response) -> anyhow::Result<Response> {
     let why = match response.status {
@@ -265,7 +286,7 @@ pub(crate) fn classify(error: Error) -> anyhow::Error {
     let refusal = match error {
         Error::Api { status: 400, message, .. } => CommandError::Usage(message),
         Error::Api { status: 401, .. } => CommandError::NotAllowed(NO_ACCOUNT.to_owned()),
-        Error::Api { status: 403, message, .. } => CommandError::NotAllowed(message),
+        Error::Api { status: 403, message, .. } => forbidden(message),
         Error::Api { status: 404, message, .. } => CommandError::NotFound(message),
         Error::Api { status: 409, message, .. } => CommandError::Conflict(message),
         Error::Api { status: 426, .. } => CommandError::NotAllowed(NO_KEYS.to_owned()),

@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use crossterm::style::{Color, Stylize};
 use mesos_auth::Account;
+use mesos_client::percent_encode;
 use mesos_detector::Masters;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CommandError;
 use crate::output_file::OutputFile;
-use crate::{flags, http, keys};
+use crate::{discovery, flags, http, keys};
 
 /// The file in which a packaged installation lists the masters of this host's cluster.
 const MASTERS_FILE: &str = "/etc/mesos/masters";
@@ -100,6 +101,11 @@ pub(crate) fn file() -> anyhow::Result<PathBuf> {
     Ok(dir
         .context("neither HOME nor XDG_CONFIG_HOME is set, so the contexts file cannot be located")?
         .join("mesos/config.toml"))
+}
+
+/// Returns the directory in which `mesos login` stores the files of a context.
+pub(crate) fn login_dir(context: &str) -> anyhow::Result<PathBuf> {
+    Ok(std::path::absolute(file()?.with_file_name(format!("login-{}", percent_encode(context))))?)
 }
 
 /// The config file of the Apache Mesos CLI.
@@ -209,6 +215,11 @@ pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
         Some(name) => {
             let cluster = config.find(name)?;
             cluster.install_credentials()?;
+            if let Some(dir) = login_dir(name).ok().filter(|dir| cluster.keys.as_ref() == Some(dir)) {
+                let seeds = flags::masters(&cluster.master)?;
+                discovery::refresh(&dir, &seeds, http::client());
+                return Ok(discovery::known_masters(&dir, &seeds));
+            }
             &cluster.master
         }
         None if Path::new(MASTERS_FILE).exists() => &format!("file://{MASTERS_FILE}"),

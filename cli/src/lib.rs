@@ -13,6 +13,7 @@ mod cli;
 mod client;
 mod commands;
 mod contexts;
+mod discovery;
 mod error;
 mod extend;
 mod flags;

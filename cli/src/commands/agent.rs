@@ -19,7 +19,7 @@ use crate::{Mesos, advertise, logging, notify};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos --trusted_networks=10.0.0.0/24
+  mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/agent-keys
   mesos agent --master=file:///etc/mesos/masters --work_dir=/var/lib/mesos
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --port=5052 --resources='cpus:4;mem:8192;ports:[31000-32000]'
   mesos agent --master=m1:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
@@ -107,6 +107,9 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     if let Some(keys) = NodeKeys::of_daemon(&listen) {
         renewal::start_for_agent(keys.clone(), master.parse()?, hostname, node.address().ip())?;
         crate::setup::membership::watch(agent.clone(), keys, master.parse()?)?;
+    }
+    if let (None, Ok(masters)) = (&tls, master.parse()) {
+        crate::setup::diagnosis::watch_for_missing_keys(agent.clone(), masters)?;
     }
     let asked = agent.clone();
     notify::start(move || {

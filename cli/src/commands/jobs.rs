@@ -308,7 +308,7 @@ impl JobsClient {
         let Response { status, body, .. } = loop {
             let answer = http::send(&self.0, method, &format!("{}{path}", self.1), body)?;
             if answer.status != 503 || Instant::now() > end {
-                break answer;
+                break crate::client::known(answer)?;
             }
             std::thread::sleep(RETRY_INTERVAL);
         };
@@ -327,7 +327,7 @@ impl JobsClient {
         let why = details.reduce(|all, one| all + "; " + &one).or(error.message).unwrap_or(body);
         Err(match status {
             400 | 422 => CommandError::Usage(why),
-            401 | 403 => CommandError::NotAllowed(why),
+            403 => crate::client::forbidden(why),
             404 => CommandError::NotFound(why + " (`mesos jobs`)"),
             409 => CommandError::Conflict(why),
             _ => anyhow::bail!(why),

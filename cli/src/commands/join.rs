@@ -14,6 +14,7 @@ use crate::keys::enroll::{members, send_to_any};
 use crate::keys::fetch_authority;
 use crate::output::outln;
 use crate::setup::Setup;
+use crate::setup::diagnosis::{differing_flags, explain_handshake};
 use crate::setup::flags::SetupFlags;
 use crate::setup::token::JoinToken;
 
@@ -28,7 +29,7 @@ machine's private key never leaves it. If the command fails, correct the cause a
 pub(crate) struct JoinFlags {
     /// The join token, or `-` to read it from stdin.
     token: String,
-    /// Also run a master. Needs a token for masters.
+    /// Also run a master. Needs a token for masters. It inherits no flags, so repeat each --master_flag of `mesos init`.
     #[arg(long = "master", default_value_t = false, action = ArgAction::Set)]
     master: bool,
     #[command(flatten)]
@@ -52,9 +53,8 @@ pub(crate) fn run(flags: JoinFlags) -> anyhow::Result<ExitCode> {
     }
     keys.write("authority.crt", &authority)?;
     keys.ensure_private_key()?;
-    let mut masters = members(&keys.anonymous_client()?, &token.masters).context(
-        "could not list the masters; if their certificates are rejected, check this machine's clock",
-    )?;
+    let mut masters = members(&keys.anonymous_client()?, &token.masters)
+        .map_err(|error| explain_handshake(error, &token.masters))?;
     if !keys.has_joined() {
         keys.store(&keys.request_certificate(
             &masters,
@@ -65,9 +65,26 @@ pub(crate) fn run(flags: JoinFlags) -> anyhow::Result<ExitCode> {
     }
     if flags.master {
         setup.add_local_agent(&masters, &authority)?;
+        if let Err(error) = warn_of_differing_flags(&setup, &masters) {
+            eprintln!("mesos: warning: could not compare the flags of the masters: {error:#}");
+        }
     }
     setup.warn();
     Ok(ExitCode::SUCCESS)
+}
+
+/// Flags are not copied, because they may name files that exist only on the other machine.
+fn warn_of_differing_flags(setup: &Setup, masters: &[HostPort]) -> anyhow::Result<()> {
+    let names = differing_flags(&setup.layout.keys(Master).client()?, &setup.master_address()?, masters)?;
+    if !names.is_empty() {
+        eprintln!(
+            "mesos: warning: flags are not inherited, and a failover to this master would change --{}. Set the \
+             cluster's values (`mesos api GET_FLAGS`) in `{}`, and restart this master",
+            Vec::from_iter(names).join(", --"),
+            setup.layout.operator_settings(Master).display()
+        );
+    }
+    Ok(())
 }
 
 /// Starts this machine's master, and adds it to the Raft group and to `masters`.

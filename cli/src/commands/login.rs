@@ -9,15 +9,15 @@ use clap::Args;
 use mesos_auth::AccountToken;
 use mesos_auth::authority::fingerprint;
 use mesos_auth::directory::accounts::{AccountRow, IssuedToken, NewAccount, NewToken, SignIn};
-use mesos_client::{Error, HttpClient, percent_encode};
+use mesos_client::{Error, HttpClient};
 use mesos_detector::Masters;
 
 use crate::client::{Client, classify};
-use crate::contexts::{self, Cluster, Config, context_name};
+use crate::contexts::{self, Cluster, Config, context_name, login_dir};
 use crate::error::CommandError;
 use crate::output::outln;
 use crate::output_file::{self, OutputFile};
-use crate::{change, flags, http, keys, prompt};
+use crate::{change, discovery, flags, http, keys, prompt};
 
 /// The lifetime of the token that `mesos init` stores. The admin has no password with which to get another one.
 const ADMIN_TOKEN_SECS: u64 = 365 * 86_400;
@@ -76,13 +76,16 @@ pub(crate) fn login(flags: LoginFlags) -> anyhow::Result<ExitCode> {
         cluster.master.parse::<Masters>().is_ok_and(|it| it.to_string() == masters.to_string())
     };
     let known = selected.into_iter().chain(config.contexts.values()).find(has_masters);
-    let ca_pem = trusted_ca(&flags, &masters, known)?;
+    let all = known
+        .and_then(|it| it.keys.as_ref())
+        .map_or_else(|| masters.clone(), |dir| discovery::known_masters(dir, &masters));
+    let ca_pem = trusted_ca(&flags, &all, known)?;
     let mut ca_file = tempfile::NamedTempFile::new()?;
     ca_file.write_all(ca_pem.as_bytes())?;
     let http = HttpClient::new().with_tls(&keys::anonymous_tls(ca_file.path()))?;
     drop(ca_file);
     let token = match &flags.token_file {
-        Some(file) => checked_token(file, &masters, http)?,
+        Some(file) => checked_token(file, &all, http.clone())?,
         None => {
             let principal =
                 flags.account.or_else(|| known?.principal.clone()).unwrap_or_else(mesos_driver::user);
@@ -93,13 +96,15 @@ pub(crate) fn login(flags: LoginFlags) -> anyhow::Result<ExitCode> {
             )?;
             let body =
                 serde_json::to_string(&SignIn { principal, secret, bearer: true, ..SignIn::default() })?;
-            let response = mesos_client::Client::new(&masters, http).and_then(|client| client.sign_in(&body));
+            let response =
+                mesos_client::Client::new(&all, http.clone()).and_then(|client| client.sign_in(&body));
             let issued: IssuedToken = serde_json::from_str(&response.map_err(classify)?)
                 .context("the master issued no token; for an account in its --credentials file, use `mesos contexts add`")?;
             issued.token
         }
     };
     let (context, account) = store(flags.context, &masters, &ca_pem, &token)?;
+    discovery::refresh(&login_dir(&context)?, &masters, http);
     outln!("signed in as {account}; the current context is {context}");
     Ok(ExitCode::SUCCESS)
 }
@@ -184,10 +189,6 @@ fn store(
     config.context = Some(name.clone());
     config.write()?;
     Ok((name, account))
-}
-
-fn login_dir(context: &str) -> anyhow::Result<PathBuf> {
-    Ok(std::path::absolute(contexts::file()?.with_file_name(format!("login-{}", percent_encode(context))))?)
 }
 
 /// Deletes the token that `mesos login` stored for a context, if there is one. Does not revoke it.

@@ -19,7 +19,7 @@ use crate::{Mesos, notify, schedulers as services};
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos master --work_dir=/var/lib/mesos
-  mesos master --work_dir=/var/lib/mesos --masters=m1:5050,m2:5050,m3:5050 --trusted_networks=10.0.0.0/24
+  mesos master --work_dir=/var/lib/mesos --masters=m1:5050,m2:5050,m3:5050 --keys=/etc/mesos/master-keys
                                              one of three masters, of which any one may fail
   mesos master --registry=in_memory --port=5050 --cluster=test
   mesos master --work_dir=/var/lib/mesos --keys=/etc/mesos/keys

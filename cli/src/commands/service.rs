@@ -117,7 +117,9 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let keys = flags.cluster.keys.as_deref().map(Keys::open).transpose()?;
     // This daemon has no copy of the directory, so it would lend its own permissions to all of its clients.
     if crate::tenancy::is_signed_in() || keys.as_ref().is_some_and(Keys::is_managed) {
-        let why = "`mesos service` cannot enforce teams; in a cluster that `mesos init` created, the masters run the schedulers (--services)";
+        let why = "`mesos service` cannot enforce teams, and a cluster from `mesos init` does not need it: the masters \
+                   run the schedulers. Use `mesos run`, `mesos deploy` and `mesos jobs` directly. If the schedulers are \
+                   disabled, set MESOS_SERVICES=true in master.env on each master, and restart the masters";
         return Err(CommandError::Usage(why.to_owned()).into());
     }
     let user = default_user(flags.services_user.clone(), keys.is_some());

@@ -76,13 +76,15 @@ pub(crate) fn send_to_any(
     }
 }
 
+/// The part of the response to `/leader` that lists the Raft group.
+#[derive(Deserialize)]
+pub(crate) struct Membership {
+    pub(crate) masters: Vec<String>,
+}
+
 /// Asks the `known` masters for the current members of their Raft group.
 pub(crate) fn members(http: &HttpClient, known: &[HostPort]) -> anyhow::Result<Vec<HostPort>> {
-    #[derive(Deserialize)]
-    struct Leader {
-        masters: Vec<String>,
-    }
-    let leader: Leader = serde_json::from_str(&send_to_any(http, known, "GET", "/master/leader", "")?)?;
+    let leader: Membership = serde_json::from_str(&send_to_any(http, known, "GET", "/master/leader", "")?)?;
     Ok(leader.masters.iter().map(|master| master.parse()).collect::<Result<_, _>>()?)
 }
 

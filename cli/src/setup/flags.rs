@@ -22,7 +22,7 @@ pub(super) const ISOLATORS: [&str; 8] = [
 ];
 
 /// The daemon flags that the setup itself depends on.
-const RESERVED: [&str; 8] =
+pub(super) const RESERVED: [&str; 8] =
     ["keys", "master", "masters", "ip", "advertise_ip", "advertise_port", "port", "hostname"];
 
 #[derive(Args, Debug, Clone)]

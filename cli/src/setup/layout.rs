@@ -60,7 +60,7 @@ impl Layout {
     }
 
     /// The operator's flags, which override the generated flags.
-    pub(super) fn operator_settings(&self, role: NodeRole) -> PathBuf {
+    pub(crate) fn operator_settings(&self, role: NodeRole) -> PathBuf {
         self.config_dir().join(format!("{role}.env"))
     }
 

@@ -3,6 +3,7 @@
 //! Every step is idempotent, so running a failed or interrupted command again resumes it.
 
 pub(crate) mod daemon;
+pub(crate) mod diagnosis;
 pub(crate) mod flags;
 pub(crate) mod layout;
 pub(crate) mod membership;

@@ -143,6 +143,9 @@ pub(crate) fn exec_session(
             }
             ServerMessage::Errors(data) => std::io::stderr().write_all(&decoded(data)?),
             ServerMessage::Exit(code) => return Ok(ExitCode::from(code)),
+            ServerMessage::Refused(message) if code == Some(ErrorCode::PermissionDenied) => {
+                bail!(crate::client::forbidden(message))
+            }
             ServerMessage::Refused(message) => bail!(SessionRefused { code, message }),
             ServerMessage::ErrorCode(received) => {
                 code = Some(received);

@@ -102,6 +102,8 @@ fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
     assert_eq!(certificate(&cluster.agent_keys).name, first.name);
     let output = admin.ok(&["execute", "--command=echo renewed"]);
     assert!(output.contains("renewed"), "{output}");
+    let log = admin.ok(&["audit", "--account", &first.name, "--outcome=ok"]);
+    assert!(log.matches("/nodes/certificate").count() >= 2, "the join and the renewal: {log}");
 
     // Running daemons renew too.
     for (keys, role) in [(&cluster.agent_keys, NodeRole::Agent), (&cluster.master_keys, NodeRole::Master)] {
@@ -112,14 +114,22 @@ fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
 
 #[test]
 fn joined_masters_take_over_the_agents_and_the_ca() {
-    let cluster = ManagedCluster::start();
+    let cluster = ManagedCluster::start_with(&["--master_flag=cluster=prod"]);
+    cluster.add_team("eng");
+    let laptop = cluster.add_person("alice", "eng", "member");
     let admin = cluster.admin();
     let token = admin.ok(&["nodes", "token", "--role=master"]);
     for name in ["m2", "m3"] {
         let ports = ["port", "services_port"].map(|flag| format!("--{flag}={}", free_port()));
         let joined = cluster.join(name, &[&token, "--master", &ports[0], &ports[1]]);
         assert_eq!(joined.code, Some(0), "{joined:?}");
+        assert!(joined.stderr.contains("would change --cluster. "), "{joined:?}");
     }
+    let cache = cluster.dir.path().join("people/alice/mesos/login-alice/masters.json");
+    eventually_is(SOON, "the laptop has its seed and three members", 4, || {
+        laptop.run(&["teams"]);
+        fs::read_to_string(&cache).unwrap_or_default().matches("127.0.0.1").count()
+    });
     eventually_is(SOON, "the first machine lists all masters", 3, || {
         read(cluster.dir.path(), "masters").matches("127.0.0.1").count()
     });
@@ -128,6 +138,7 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
     let joined = cluster.join("a1", &[&token]);
     assert_eq!(joined.code, Some(0), "{joined:?}");
     wait_for_agents(&cluster, 3);
+    eventually(SOON, "the laptop finds the new leader", || laptop.run(&["teams"]).stdout.contains("eng"));
 }
 
 #[test]
@@ -152,7 +163,9 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     assert_eq!(cluster.join("a2", &[&token]).code, Some(0));
     let restore = |machine: &Path| {
         let work_dir = format!("--work_dir={}", machine.join("master").display());
-        admin.ok(&["masters", "restore", token.split('/').next().unwrap(), "--from", &backup, &work_dir]);
+        let output =
+            admin.ok(&["masters", "restore", token.split('/').next().unwrap(), "--from", &backup, &work_dir]);
+        assert!(output.contains("are valid again"), "{output}");
     };
 
     let keyless = cluster.machine("m2");
@@ -166,6 +179,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     restore(dir);
     admin.ok(&["nodes", "start", &dir_flag(dir)]);
     wait_for_agents(&cluster, 2);
+    assert!(admin.run(&["masters", "diff"]).stdout.contains("are valid again"));
     let name = certificate(&cluster.machine("a2").join("agent-keys")).name;
     eventually(SOON, "the node is listed", || admin.run(&["nodes"]).stdout.contains(&name));
     admin.ok(&["nodes", "remove", &name, "--yes"]);

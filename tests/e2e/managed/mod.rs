@@ -7,6 +7,7 @@ mod admission;
 mod audit;
 mod grants;
 mod join;
+mod refusals;
 mod secrets;
 mod stolen_agent;
 mod workloads;

@@ -127,7 +127,7 @@ impl Services {
             400 | 422 => CommandError::Usage(why).into(),
             409 if response.code() == ErrorCode::AlreadyExists => CommandError::AlreadyExists(why).into(),
             409 => CommandError::Conflict(why).into(),
-            401 | 403 => CommandError::NotAllowed(why).into(),
+            403 => crate::client::forbidden(why).into(),
             404 => CommandError::NotFound(why).into(),
             503 => CommandError::Starting(why).into(),
             _ => anyhow::anyhow!("{why}"),

@@ -16,7 +16,7 @@ use mesos_master::RestoreOptions;
 use serde::Deserialize;
 
 use crate::change::ChangeFlags;
-use crate::client::{Client, ClusterFlags, classify, known};
+use crate::client::{Client, ClusterFlags, authorized, classify, known};
 use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::ListFlags;
@@ -200,7 +200,7 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     // Membership changes are idempotent, so retrying is safe.
     let path = format!("/master/masters/{change}?master={changed}");
     let is_final = |response: &Response| response.status != 503;
-    let response = known(retry(|| request(masters, "POST", &path, is_final), is_final)?)?;
+    let response = authorized(retry(|| request(masters, "POST", &path, is_final), is_final)?)?;
     if response.status != 200 {
         bail!("{}", response.body.trim());
     }
@@ -283,6 +283,9 @@ fn print_next_steps(own: &HostPort, registry: &mesos_master::Registry) -> anyhow
             "Tasks keep running, but no app or job is started or stopped until you have reviewed `mesos masters diff` \
              and run `mesos masters accept`"
         );
+        if registry.has_accounts() {
+            outln!("{}", review::REVOCATIONS_LOST);
+        }
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -313,7 +316,7 @@ fn retry<T>(
 fn group(masters: &[HostPort]) -> anyhow::Result<Group> {
     let parsed = |response: &Response| serde_json::from_str::<Group>(&response.body);
     let has_leader = |response: &Response| parsed(response).is_ok_and(|group| group.leader.is_some());
-    let response = known(request(masters, "GET", "/master/masters", has_leader)?)?;
+    let response = authorized(request(masters, "GET", "/master/masters", has_leader)?)?;
     if response.status != 200 {
         bail!("{}", response.body.trim());
     }

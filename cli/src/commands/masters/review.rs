@@ -29,10 +29,14 @@ use crate::output::{counted, outln};
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOT_PENDING: &str = "no restore is pending";
+pub(super) const REVOCATIONS_LOST: &str = "Warning: accounts, passwords, tokens, team rights and nodes that were revoked \
+    after the backup are valid again as soon as the master runs. Review `mesos accounts`, `mesos accounts tokens`, \
+    `mesos teams`, `mesos nodes` and `mesos nodes tokens`, and revoke them again.";
 
 /// The consequences of accepting the pending restore now.
 struct Review {
     taken_at: Option<Timestamp>,
+    has_accounts: bool,
     differences: Vec<Difference>,
     /// The schedulers' writes, each with the owner of its entries.
     writes: Vec<(String, Transaction)>,
@@ -131,7 +135,12 @@ impl Review {
             }
         }
         differences.sort();
-        Ok(Some(Review { taken_at: pending.taken_at_ms.map(Timestamp), differences, writes }))
+        Ok(Some(Review {
+            taken_at: pending.taken_at_ms.map(Timestamp),
+            has_accounts: registry.has_accounts(),
+            differences,
+            writes,
+        }))
     }
 
     fn print(&self) {
@@ -140,6 +149,9 @@ impl Review {
         outln!(
             "Restored from {source}. Later changes to definitions, quotas, weights and maintenance are lost."
         );
+        if self.has_accounts {
+            outln!("{REVOCATIONS_LOST}");
+        }
         if self.differences.is_empty() {
             outln!("The tasks and volumes match the restored state.");
         }

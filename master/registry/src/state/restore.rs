@@ -21,6 +21,11 @@ pub struct PendingRestore {
 }
 
 impl Registry {
+    /// Returns whether the registry stores accounts, whose revocations a restore can undo.
+    pub fn has_accounts(&self) -> bool {
+        !self.directory.accounts.is_empty()
+    }
+
     /// The restore that awaits [`RegistryOperation::AcceptRestore`].
     pub fn pending_restore(&self) -> Option<&PendingRestore> {
         self.pending_restore.as_deref()

@@ -9,6 +9,8 @@ use crate::actor::Master;
 use crate::cluster::OperatorRequest;
 use crate::http::redirect::no_leader;
 
+const NOT_A_CLUSTER_ADMIN: &str =
+    "Backups and restores need a cluster admin (`mesos accounts add NAME --admin`)";
 const NOT_AN_ADMINISTRATOR: &str = "Backups and restores need unrestricted `view_tasks`, `deploy_services`, \
                                     `destroy_volumes` and `mark_agents_gone` in --acls";
 
@@ -80,7 +82,12 @@ impl Master {
             return elsewhere.into();
         }
         if !self.permissions(&request).is_administrator() {
-            return Response::text(StatusCode::FORBIDDEN, NOT_AN_ADMINISTRATOR).into();
+            let why = if self.setup.security.managed.is_some() {
+                NOT_A_CLUSTER_ADMIN
+            } else {
+                NOT_AN_ADMINISTRATOR
+            };
+            return Response::text(StatusCode::FORBIDDEN, why).into();
         }
         tracing::info!(path = request.path, peer = ?request.peer, "processing an administrator's request");
         let (allowed, (promise, answer)) = (self.check_admin_address(&request, ctx), Promise::new());
