@@ -33,6 +33,7 @@ pub mod parts;
 #[cfg(feature = "pattern")]
 pub mod pattern;
 pub mod problems;
+pub mod pull_progress;
 pub mod recordio;
 pub mod resources;
 pub mod roles;
