@@ -9,6 +9,7 @@
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
@@ -73,7 +74,16 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     let input = plan.input.as_deref().unwrap_or(Path::new("/dev/null"));
     let is_terminal = |path: &Path| path.starts_with("/dev/pts");
     let can_write = is_terminal(input) || std::fs::read_link(input).is_ok_and(|it| is_terminal(&it));
-    let input = OpenOptions::new().read(true).write(can_write).open(input).map_err(step("open the input"))?;
+    // A shell's job control fails if the leader of its process group is outside its PID namespace. A process that
+    // joins another container therefore acquires its terminal after the fork.
+    let defers_terminal = can_write && plan.enter.is_some();
+    let flags = if defers_terminal { nix::libc::O_NOCTTY } else { 0 };
+    let input = OpenOptions::new()
+        .read(true)
+        .write(can_write)
+        .custom_flags(flags)
+        .open(input)
+        .map_err(step("open the input"))?;
     let status =
         plan.status.as_ref().map(File::create).transpose().map_err(step("create the status file"))?;
     if let Some(score) = plan.oom_score {
@@ -101,8 +111,16 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
             }
             ForkResult::Child => status_writer = Box::new(to),
         }
+        if defers_terminal {
+            setsid().map_err(step("create a session"))?;
+        }
     } else if let Some(status) = status {
         status_writer = Box::new(status);
+    }
+    if defers_terminal {
+        rustix::process::ioctl_tiocsctty(&input)
+            .map_err(io::Error::from)
+            .map_err(step("acquire the terminal"))?;
     }
     namespaces::setup_rootfs(&plan, &mut view)?;
     // Before switching users, because the sandbox's ancestors may be accessible only to root.
