@@ -248,3 +248,16 @@ test('the actors pages show how an offer and a task travel', async () => {
     await small.stop()
   }
 })
+
+test('a notice names the trusted networks, and only if there are any', async () => {
+  const trusting = await Cluster.start({ agents: 0, flags: ['--trusted_networks=192.0.2.0/24'] })
+  try {
+    const [page, other] = [await open(browser, trusting), await open(browser, cluster)]
+    const notice = of => of.getByRole('note').filter({ hasText: '--trusted_networks' })
+    assert.match(await notice(page).textContent(), /192\.0\.2\.0\/24.*mesos init/s)
+    assert.equal(await notice(other).count(), 0)
+    for (const opened of [page, other]) await opened.context().close()
+  } finally {
+    await trusting.stop()
+  }
+})
