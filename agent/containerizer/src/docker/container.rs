@@ -15,6 +15,7 @@ use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{CommandInfo, NetworkInfo};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, EngineRequest};
@@ -149,15 +150,17 @@ fn pull(
 }
 
 /// Reads the registry credentials that a task fetched into its sandbox, from the paths that the Docker CLI
-/// uses.
+/// uses. The caller is root, so this reads only regular files, and follows no symlink out of the sandbox.
 fn read_docker_config(sandbox: &Path) -> Option<String> {
+    let sandbox = fs::File::open(sandbox).ok()?;
     [".docker/config.json", ".dockercfg"].iter().find_map(|name| {
+        // Opening a FIFO would block.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file =
+            fs::File::from(openat2(&sandbox, *name, flags, Mode::empty(), ResolveFlags::BENEATH).ok()?);
+        file.metadata().ok().filter(fs::Metadata::is_file)?;
         let mut text = String::new();
-        fs::File::open(sandbox.join(name))
-            .ok()?
-            .take(DOCKER_CONFIG_BYTES_MAX)
-            .read_to_string(&mut text)
-            .ok()?;
+        file.take(DOCKER_CONFIG_BYTES_MAX).read_to_string(&mut text).ok()?;
         Some(text)
     })
 }
@@ -387,6 +390,22 @@ fn copy(mut from: impl Read, tail: Option<&OutputTail>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn credentials_are_read_only_from_a_file_in_the_sandbox() {
+        let [sandbox, host] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let (of_root, own) = (host.path().join("config.json"), sandbox.path().join(".dockercfg"));
+        fs::write(&of_root, "of root").unwrap();
+        std::os::unix::fs::symlink(host.path(), sandbox.path().join(".docker")).unwrap();
+        std::os::unix::fs::symlink(&of_root, &own).unwrap();
+        assert_eq!(read_docker_config(sandbox.path()), None);
+        fs::remove_file(&own).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, &own, Mode::RWXU).unwrap();
+        assert_eq!(read_docker_config(sandbox.path()), None);
+        fs::remove_file(&own).unwrap();
+        fs::write(&own, "own").unwrap();
+        assert_eq!(read_docker_config(sandbox.path()).as_deref(), Some("own"));
+    }
 
     #[test]
     fn credentials_are_encoded_as_registry_auth() {

@@ -53,6 +53,13 @@ pub struct FetchRequest {
     pub(crate) stall_seconds: u64,
 }
 
+impl FetchRequest {
+    pub(crate) fn needs_hadoop(&self) -> bool {
+        let mut uncached = self.items.iter().filter(|item| item.cached.is_none());
+        uncached.any(|item| matches!(source(split_digest(&item.uri).0, None), Ok(Source::Hadoop)))
+    }
+}
+
 /// One URI to fetch, with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Item {
@@ -65,6 +72,18 @@ pub(crate) struct Item {
     pub(crate) output_file: Option<String>,
     /// The path of the file in the fetcher cache, if it is cached.
     pub(crate) cached: Option<PathBuf>,
+    /// Where [`Item::host_path`] is mounted, if the fetcher has its own root filesystem.
+    pub(crate) mounted: Option<PathBuf>,
+}
+
+impl Item {
+    /// Returns the cached or local file that the fetcher reads. `home` is the base directory of relative URIs.
+    pub(crate) fn host_path(&self, home: Option<&Path>) -> Option<PathBuf> {
+        self.cached.clone().or_else(|| match source(split_digest(&self.uri).0, home) {
+            Ok(Source::Local(path)) => std::path::absolute(path).ok(),
+            _ => None,
+        })
+    }
 }
 
 impl From<&Uri> for Item {
@@ -75,6 +94,7 @@ impl From<&Uri> for Item {
             extract: uri.extract.unwrap_or(true),
             output_file: uri.output_file.clone(),
             cached: None,
+            mounted: None,
         }
     }
 }
@@ -123,12 +143,13 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
     let (name, directory) =
         (to.file_name().unwrap_or_default().to_string_lossy(), to.parent().unwrap_or(Path::new(".")));
     let extracts = item.extract && !item.executable;
+    let visible = |path: &Path| item.mounted.clone().unwrap_or_else(|| path.to_owned());
     match (&item.cached, source) {
         // The archive itself stays in the cache.
-        (Some(cached), _) if extracts && extract(cached, &name, directory)? => return Ok(()),
+        (Some(cached), _) if extracts && extract(&visible(cached), &name, directory)? => return Ok(()),
         // `fs::copy` calls copy_file_range(2), which creates a reflink if the filesystem supports it.
-        (Some(path), _) => drop(fs::copy(path, &to).map_err(failed)?),
-        (None, Source::Local(path)) => drop(fs::copy(path, &to).map_err(failed)?),
+        (Some(path), _) => drop(fs::copy(visible(path), &to).map_err(failed)?),
+        (None, Source::Local(path)) => drop(fs::copy(visible(&path), &to).map_err(failed)?),
         (None, Source::Network) => {
             let stall = Duration::from_secs(request.stall_seconds);
             download(&item.uri, &to, stall, &|line| eprintln!("{line}"))?;
@@ -232,7 +253,14 @@ mod tests {
     use super::*;
 
     fn item(uri: &str) -> Item {
-        Item { uri: uri.into(), executable: false, extract: true, output_file: None, cached: None }
+        Item {
+            uri: uri.into(),
+            executable: false,
+            extract: true,
+            output_file: None,
+            cached: None,
+            mounted: None,
+        }
     }
 
     #[test]

@@ -1,16 +1,18 @@
 //! Starts the fetcher, confined like the container that it fetches for.
 //!
 //! The fetcher has the container's user, cgroups, rlimits, capabilities and seccomp profiles, and private PID and IPC
-//! namespaces. It sees the host's filesystem and network, because it needs the cache, the CA certificates and the
-//! Hadoop client. A task must therefore have no say in which programs the fetcher runs.
+//! namespaces. In a managed cluster, its root filesystem has only the sandbox, its sources and [`SYSTEM_PATHS`].
+//! It never enters the task's image and it uses the host's network, so a task must have no say in which programs it runs.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use nix::unistd::geteuid;
 
 use super::sandbox::{SandboxError, chown_to, failed, make_private, outputs, owner_of};
 use super::start::{launch, plan};
-use super::{Capabilities, LaunchPlan, Mount, Namespace, Preparation, ProcessLimit, Profile, Run};
+use super::{Access, Capabilities, LaunchPlan, Mount, Namespace, Preparation, ProcessLimit, Profile, Run};
 use crate::environment::DEFAULT_PATH;
 use crate::fetcher::{FetchRequest, Item};
 use crate::{ContainerConfig, ContainerizerSettings};
@@ -31,6 +33,29 @@ const TASK_VARIABLES: &[&str] = &[
     "SSL_CERT_DIR",
     "SSL_CERT_FILE",
 ];
+
+/// What name resolution, TLS and `curl` need from the host.
+const SYSTEM_PATHS: &[&str] = &[
+    "/bin",
+    "/dev/null",
+    "/dev/urandom",
+    "/etc/ca-certificates",
+    "/etc/crypto-policies",
+    "/etc/gai.conf",
+    "/etc/hosts",
+    "/etc/ld.so.cache",
+    "/etc/nsswitch.conf",
+    "/etc/pki",
+    "/etc/resolv.conf",
+    "/etc/ssl",
+    "/lib",
+    "/lib64",
+    "/usr",
+    "/var/lib/ca-certificates",
+];
+
+/// The sandbox's path in the fetcher's own root filesystem.
+const SANDBOX: &str = "/sandbox";
 
 /// The restrictions of a container that also apply to its fetcher.
 #[derive(Debug, Clone, Default)]
@@ -64,7 +89,7 @@ pub(crate) fn fetch(
     let owner = owner_of(config)?;
     let cached = cached.iter().cloned().chain(std::iter::repeat(None));
     let items = config.command.uris.iter().zip(cached);
-    let request = FetchRequest {
+    let mut request = FetchRequest {
         items: items.map(|(uri, cached)| Item { cached, ..Item::from(uri) }).collect(),
         // The fetcher's working directory is the sandbox. Its user may be unable to traverse the absolute
         // path.
@@ -73,6 +98,12 @@ pub(crate) fn fetch(
         hadoop_home: settings.fetcher.hadoop_home.clone(),
         stall_seconds: settings.fetcher.stall.as_secs().max(1),
     };
+    // The Hadoop client, which is a privilege, may have its JVM and its configuration anywhere on the host.
+    let has_own_root = settings.separates_teams
+        && settings.has("filesystem/linux")
+        && geteuid().is_root()
+        && !request.needs_hadoop();
+    let own_root = has_own_root.then(|| mounts(settings, config, &mut request));
     let mut plan = LaunchPlan {
         environment: environment(&settings.fetcher.environment, &config.environment),
         cgroups,
@@ -82,6 +113,13 @@ pub(crate) fn fetch(
         no_new_privileges: true,
         ..plan(settings, config, owner.as_ref(), Run::Fetch(request))
     };
+    if let Some(mounts) = own_root {
+        // The launcher covers this directory with a tmpfs, in its own namespace. No source is below it.
+        plan.root = Some(settings.layout.meta());
+        plan.directory = SANDBOX.into();
+        plan.namespaces.push(Namespace::Mount);
+        plan.mounts = mounts;
+    }
     if settings.has("namespaces/pid") {
         plan.namespaces.extend([Namespace::Pid, Namespace::Mount]);
         plan.mounts.push(Mount::file_system("proc", "/proc", "").read_only());
@@ -111,6 +149,31 @@ pub(crate) fn fetch_to_cache(
     make_private(&config.sandbox)?;
     chown_to(&config.sandbox, owner.as_ref())?;
     fetch(settings, config, Confinement::default(), &[], errors)
+}
+
+/// Returns the contents of the fetcher's own root filesystem, and points `request` to the mounted sources.
+fn mounts(
+    settings: &ContainerizerSettings,
+    config: &ContainerConfig,
+    request: &mut FetchRequest,
+) -> Vec<Mount> {
+    let of_operator = ["SSL_CERT_DIR", "SSL_CERT_FILE"]
+        .into_iter()
+        .filter_map(|name| settings.fetcher.environment.get(name));
+    let certificates = of_operator.flat_map(|paths| paths.split(':'));
+    let system = SYSTEM_PATHS.iter().copied().chain(certificates).map(Path::new);
+    let mut mounts: Vec<_> = system
+        .filter(|path| path.is_absolute() && path.exists())
+        .map(|path| Mount::bind(path, path).read_only())
+        .collect();
+    mounts.push(Mount::bind(&config.sandbox, SANDBOX));
+    for (n, item) in request.items.iter_mut().enumerate() {
+        let Some(source) = item.host_path(request.frameworks_home.as_deref()) else { continue };
+        let target = Path::new("/sources").join(n.to_string()).join(source.file_name().unwrap_or_default());
+        mounts.push(Mount { access: Access::User, ..Mount::bind(source, &target).read_only() });
+        item.mounted = Some(target);
+    }
+    mounts
 }
 
 fn environment(

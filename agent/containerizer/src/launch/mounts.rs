@@ -22,7 +22,7 @@ use rustix::process::fchdir;
 use super::error::{LaunchError, step};
 use super::launcher::Identity;
 use super::secret::{Secret, SecretFile};
-use super::{Access, FileId, LaunchPlan, Mount, Overlay};
+use super::{Access, FileId, LaunchPlan, Mount, Namespace, Overlay, Run};
 
 const NONE: Option<&str> = None;
 
@@ -142,6 +142,15 @@ impl<'a> MountView<'a> {
         let Some(path) = &self.plan.root else { return Ok(open(Path::new("/"))?) };
         match &self.plan.overlay {
             Some(overlay) => overlay.mount(path)?,
+            None if matches!(self.plan.run, Run::Fetch(_)) => {
+                // The fetcher's user must be able to traverse the directories above its mounts.
+                rustix::process::umask(Mode::from_raw_mode(0o022));
+                if self.plan.namespaces.contains(&Namespace::Pid) {
+                    // A local URI must not lead to the processes of other containers.
+                    mount(Some("proc"), "/proc", Some("proc"), MsFlags::MS_NOSUID, NONE)?;
+                }
+                mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::MS_NOSUID, Some("mode=755"))?;
+            }
             // pivot_root(2) requires the new root to be a mount point.
             None => mount(Some(path), path, NONE, MsFlags::MS_BIND, NONE)?,
         }
