@@ -76,7 +76,7 @@ fn is_granted(layout: &Layout, grant: &Grant, path: &str) -> bool {
             let parts = path.strip_prefix(layout.work_dir().join("slaves")).unwrap_or(path).iter().skip(1);
             parts.take(4).eq(["frameworks", framework_id.as_str(), "executors", executor_id.as_str()])
         }
-        Grant::Exec { .. } => false,
+        Grant::Exec { .. } | Grant::Standalone { .. } => false,
     }
 }
 

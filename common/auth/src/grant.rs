@@ -22,7 +22,7 @@ const EXPIRY: &str = "exp";
 /// What the holder of the token may do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
-#[allow(missing_docs)] // The fields are Mesos IDs.
+#[allow(missing_docs)] // Each variant describes its fields.
 pub enum Grant {
     /// Read the agent's log.
     Log,
@@ -30,6 +30,8 @@ pub enum Grant {
     Sandbox { framework_id: String, executor_id: String },
     /// Run commands in one task's container, and attach to its terminal.
     Exec { framework_id: String, task_id: String },
+    /// Launch and manage a team's standalone containers, with the team's users and privileges.
+    Standalone { team: String, users: Vec<String>, privileges: Vec<String> },
 }
 
 impl Grant {
@@ -65,6 +67,7 @@ impl Grant {
     pub fn covers_route(&self, path: &str) -> bool {
         match self {
             Grant::Exec { .. } => path == "/slave(1)/exec",
+            Grant::Standalone { .. } => path == "/slave(1)/api/v1",
             Grant::Log | Grant::Sandbox { .. } => {
                 matches!(path, "/files/browse" | "/files/read" | "/files/download" | "/slave(1)/api/v1")
             }

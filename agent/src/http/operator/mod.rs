@@ -5,11 +5,13 @@
 
 mod containers;
 mod reads;
+mod standalone;
 
 use libprocess::http::{Answer, Method, Principal, Request, Response, StatusCode};
 use libprocess::{Context, Future, Upid};
 use mesos_api::v1::ContainerId;
 use mesos_api::v1::agent::{Call, Response as Said, call};
+use mesos_auth::directory::teams::Team;
 use mesos_auth::gate::forbidden;
 use mesos_auth::grant::Grant;
 use mesos_auth::{Action, Permissions};
@@ -45,12 +47,20 @@ pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Ag
         }
         return sessions::attach_input(request, body, permissions, ctx);
     }
-    let (call, wanted) = match check(&request) {
+    let (mut call, wanted) = match check(&request) {
         Ok(checked) => checked,
         Err(refused) => return refused.into(),
     };
     let client = request.principal.clone();
     let is_authorized = match Grant::of(client.as_ref()) {
+        Some(Grant::Standalone { team: name, users, privileges }) => {
+            let team = Team { users, privileges, ..Team::default() };
+            let switches_user = agent.flags.switch_user && nix::unistd::geteuid().is_root();
+            if let Err(why) = standalone::admit(&mut call, &name, &team, switches_user) {
+                return Response::text(StatusCode::FORBIDDEN, why.to_string()).into();
+            }
+            true
+        }
         // `may_read` checks the path.
         Some(_) => matches!(call.r#type(), call::Type::ReadFile | call::Type::ListFiles),
         None => authorize_call(agent, &agent.security.permissions(client.clone()), &call),

@@ -40,6 +40,8 @@ pub enum Privilege {
     Docker,
     /// `docker-option=privileged`: pass this option of `docker run`, with any value.
     DockerOption(String),
+    /// `standalone`: launch containers through an agent's API, outside roles and quotas.
+    Standalone,
 }
 
 impl Privilege {
@@ -65,8 +67,8 @@ pub(super) fn absolute(path: &str) -> Option<PathBuf> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "`{}` is not a privilege; use host-path=/PATH, file-uri=/PATH, uri-scheme=SCHEME, capability=NAME, \
-     device=/dev/NAME, host-namespace=pid|ipc, seccomp=PROFILE|unconfined, rlimit=memlock|nice|rtprio, docker or \
-     docker-option=NAME",
+     device=/dev/NAME, host-namespace=pid|ipc, seccomp=PROFILE|unconfined, rlimit=memlock|nice|rtprio, docker, \
+     docker-option=NAME or standalone",
     quoted(.0)
 )]
 pub struct InvalidPrivilege(String);
@@ -81,6 +83,7 @@ impl FromStr for Privilege {
             is_word.then(|| word.to_owned())
         };
         let parsed = match text.split_once('=') {
+            None if text == "standalone" => Some(Self::Standalone),
             None if text == "docker" => Some(Self::Docker),
             Some(("host-path", path)) => {
                 absolute(path).filter(|it| !it.starts_with("/dev")).map(Self::HostPath)
@@ -121,6 +124,7 @@ impl fmt::Display for Privilege {
             Self::HostIpc => f.write_str("host-namespace=ipc"),
             Self::Seccomp(profile) => write!(f, "seccomp={profile}"),
             Self::Rlimit(name) => write!(f, "rlimit={name}"),
+            Self::Standalone => f.write_str("standalone"),
             Self::Docker => f.write_str("docker"),
             Self::DockerOption(name) => write!(f, "docker-option={name}"),
         }

@@ -7,6 +7,7 @@
 //! | `/relay/files/AGENT/download?path=…` | a whole file |
 //! | `/relay/exec/AGENT?framework_id=…&task_id=…` | a WebSocket for an exec session, or for the task's terminal |
 //! | `/relay/agents/AGENT/containers?…`, `…/flags`, `…/metrics`, `…/state` | the same endpoint of the agent |
+//! | `/relay/agents/AGENT/standalone/token?team=…` | a grant for the team's standalone containers |
 //! | `/relay/masters/HOST:PORT/flags` | the flags of another master |
 //! | `/relay/agents/AGENT/activity`, `/relay/masters/HOST:PORT/activity` | one second of that daemon's `/__processes__/activity` |
 //!
@@ -24,6 +25,7 @@ use libprocess::{Context, Future, Promise, quoted};
 use mesos_api::error::ErrorCode;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
 use mesos_auth::Action;
+use mesos_auth::admission::{Needs, Privilege, admit_to_team};
 use mesos_auth::directory::teams::Level;
 use mesos_auth::gate::forbidden;
 use mesos_auth::grant::{Grant, LIFETIME};
@@ -132,6 +134,7 @@ impl Master {
                     || is_in_team && self.setup.security.managed.is_some();
                 ("/containers", may_list && permissions.allow_owned(Action::ViewContainer, None, role))
             }
+            "standalone/token" => return self.standalone_token(&id, &request, ctx).into(),
             "flags" => ("/flags", may_inspect),
             "audit" => ("/audit", permissions.allow(Action::AccessLog, None)),
             "version" => ("/version", may_inspect),
@@ -157,6 +160,26 @@ impl Master {
             None => self.add_authorization(&request, &mut outgoing.headers, ctx),
         }
         ctx.forward(to, outgoing).map(sanitize_response).into()
+    }
+
+    fn standalone_token(&self, id: &AgentId, request: &Request, ctx: &Context<Self>) -> Response {
+        let Some(name) = request.query.get("team").filter(|_| !request.query.contains_key("jsonp")) else {
+            return Response::text(StatusCode::BAD_REQUEST, "Expecting only `team` in the query");
+        };
+        let permissions = self.permissions(request);
+        let directory = permissions.directory().filter(|_| permissions.has_level(name, Level::Member));
+        let Some(team) = directory.as_ref().and_then(|it| it.teams.get(name)) else { return forbidden() };
+        let needs = Needs { privileges: [Privilege::Standalone].into(), ..Needs::default() };
+        if let Err(refusal) = admit_to_team(name, team, &needs) {
+            return Response::text(StatusCode::FORBIDDEN, refusal.to_string());
+        }
+        let mut users = team.users.clone();
+        users.retain(|user| self.cluster.config.root_submissions || user != "root");
+        let grant = Grant::Standalone { team: name.clone(), users, privileges: team.privileges.clone() };
+        match self.reachable(id) {
+            Ok(agent) => token_response(self.sign(Some(grant), agent, ctx), agent, request),
+            Err(refused) => refused,
+        }
     }
 
     /// `/relay/masters/HOST:PORT/…`
