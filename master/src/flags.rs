@@ -188,7 +188,8 @@ pub struct Flags {
     /// Offer agents with GPUs only to frameworks with the capability GPU_RESOURCES.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub filter_gpu_resources: bool,
-    /// Rescind offers that are not answered within this time. By default, offers do not expire.
+    /// Rescind offers that are not answered within this time. By default, only offers to the frameworks of team
+    /// members expire, after 10secs.
     #[arg(long, value_name = "DURATION")]
     pub offer_timeout: Option<flag::Duration>,
     /// Let frameworks run tasks as root.

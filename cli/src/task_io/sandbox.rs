@@ -99,6 +99,13 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
         tasks.reverse();
         return Ok(tasks);
     }
+    // The ID of an app or pod wins over a task's name, which any framework can choose.
+    if filter.starts_with('/') {
+        let instances = tasks(client, &format!("app:{filter}"))?;
+        if !instances.is_empty() {
+            return Ok(instances);
+        }
+    }
     let mut tasks = page(filter)?;
     // The page is full of substring matches, so better matches may be on a later page.
     if tasks.len() == ROWS && !filter.contains([':', '"', ',']) {
@@ -175,7 +182,10 @@ pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Re
             let why = format!("no {what} matches `{wanted}`; `mesos tasks` lists them");
             Err(CommandError::NotFound(why).into())
         }
-        several if is_workload(wanted) && several.iter().all(|task| task.name == several[0].name) => {
+        several
+            if (is_workload(wanted) || wanted.starts_with('/'))
+                && several.iter().all(|task| task.name == several[0].name) =>
+        {
             let chosen = several.iter().position(|task| task.state == "running").unwrap_or(0);
             eprintln!("mesos: {wanted} has {} tasks; using {}", several.len(), several[chosen].id);
             Ok(found.remove(chosen))

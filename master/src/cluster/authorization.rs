@@ -1,5 +1,7 @@
 //! Authorizes framework and operator requests against the ACLs.
 
+use std::sync::Arc;
+
 use libprocess::quoted;
 use mesos_api::resources::{Conversion, Entry, upgrade_all};
 use mesos_api::v1::offer::{Operation, operation};
@@ -7,6 +9,7 @@ use mesos_api::v1::{
     AgentId, ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskId, TaskInfo, container_info,
 };
 use mesos_auth::admission::{Needs, Refusal, admit};
+use mesos_auth::directory::Directory;
 use mesos_auth::directory::teams::SCHEDULERS;
 use mesos_auth::{Action, Permissions};
 
@@ -50,6 +53,11 @@ const ROOT: &str = "root";
 const SERVICES: &str = "services";
 
 impl Cluster {
+    /// Returns the current directory, or `None` if the cluster is not managed.
+    pub(crate) fn directory(&self) -> Option<Arc<Directory>> {
+        Permissions::named(self.config.acls.clone(), None).directory()
+    }
+
     pub(super) fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
         Permissions::named(self.config.acls.clone(), info.principal.as_deref())
     }
@@ -75,7 +83,9 @@ impl Cluster {
             return Ok(());
         }
         let id = info.id.as_ref().map_or("", |id| id.as_str());
-        Err(AuthorizationError::Roles { id: id.to_string(), roles: roles.join(", ") })
+        // The roles in use may be those of other teams.
+        let requested = roles_of(info, FrameworkCapabilities::of(&info.capabilities));
+        Err(AuthorizationError::Roles { id: id.to_string(), roles: requested.join(", ") })
     }
 
     /// Authorizes the users that a task and its executor run as in `role`, their privileges and their persistent volumes.

@@ -1,6 +1,8 @@
-//! A hostile member tries the fields of tasks, apps, pods and jobs that name a path, a user or a program.
+//! A hostile member tries the fields of tasks, apps, pods and jobs that name a path, a user, a program or an address.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -75,6 +77,16 @@ fn a_member_gets_no_other_user_and_no_privilege() {
         (json!({"check": {"type": "COMMAND", "command": {"command": fetches("/etc/a")}}}), "file-uri=/etc/a"),
         (json!({"command": fetches("file:///etc/a")}), "file-uri=/etc/a"),
         (json!({"command": fetches("hdfs://store/a")}), "uri-scheme=hdfs"),
+        (json!({"command": fetches("FILE:///etc/a")}), "uri-scheme=FILE"),
+        (json!({"command": fetches("gopher://127.0.0.1:25/a")}), "uri-scheme=gopher"),
+        (
+            json!({"health_check": {"type": "HTTP", "http": {"port": 80, "path": "@10.0.0.1/"}}}),
+            "must start with '/'",
+        ),
+        (
+            json!({"check": {"type": "HTTP", "http": {"port": 80, "path": "@10.0.0.1/"}}}),
+            "must start with '/'",
+        ),
         (executor(json!({"command": as_root})), "user `root`"),
         (executor(volume.clone()), "host-path=/etc"),
         (json!({"container": host_volume("/dev/sda".as_ref())}), "device=/dev/sda"),
@@ -136,6 +148,12 @@ fn a_member_gets_no_other_user_and_no_privilege() {
     ] {
         let (status, body) = post(&request);
         assert!(status == 403 && body.contains(reason), "{}: {status} {body}", request.1);
+    }
+    // The scheduler would send these checks from a master's machine.
+    for protocol in ["HTTP", "HTTPS", "TCP"] {
+        let (status, body) =
+            post(&app(json!({"healthChecks": [{"protocol": protocol, "port": cluster.master_port}]})));
+        assert_eq!(status, 422, "{protocol}: {body}");
     }
     cluster.admin().ok(&["teams", "allow", "eng", "host-path=/etc"]);
     assert_eq!(post(&with_volume).0, 201);
@@ -244,5 +262,116 @@ fn fetchers_checks_and_nested_containers_stay_confined() {
         let (status, body) =
             cluster.request(cluster.agent_port, "POST", "/api/v1", Some(token), &call.to_string());
         assert_eq!(status, expected, "{fields}: {body}");
+    }
+}
+
+/// Serves HTTP on loopback until the tests exit. `respond` maps a path to a status line and headers.
+fn serve(respond: impl Fn(&str) -> String + Send + 'static) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("its address").port();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let response = respond(head.split(' ').nth(1).unwrap_or_default());
+            let _ = write!(stream, "HTTP/1.1 {response}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+        }
+    });
+    port
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn uris_and_registries_lead_to_no_file_or_identity_of_the_host() {
+    let cluster = ManagedCluster::start();
+    cluster.add_team("eng");
+    let mallory = cluster.add_person("mallory", "eng", "member");
+    let marker = directory(&cluster, "open", 0o755).join("marker");
+    fs::write(&marker, MARKER).unwrap();
+    let (first, (seen, sightings)) = (format!("first-{}", cluster.agent_port), std::sync::mpsc::channel());
+    let (in_sandbox, on_host) = (format!("cwd/{first}"), marker.display().to_string());
+    let port = serve(move |path| match path {
+        "/look" => {
+            // The fetcher is the process whose working directory has the first download.
+            let processes = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
+            for fetcher in processes.filter(|it| it.join(&in_sandbox).exists()) {
+                seen.send(fetcher.join(format!("root{on_host}")).exists()).unwrap();
+            }
+            "200 OK".to_owned()
+        }
+        "/redirect" => format!("302 Found\r\nLocation: file://{on_host}"),
+        _ if path.starts_with("/v2/") => "404 Not Found".to_owned(),
+        _ => "200 OK".to_owned(),
+    });
+    let fetches = |uris: Value| as_task(&json!({"command": {"value": "true", "uris": uris}}));
+    let url = |path: &str| format!("http://localhost:{port}/{path}");
+    mallory
+        .ok(&["execute", &fetches(json!([{"value": url(&first), "cache": true}, {"value": url("look")}]))]);
+    assert_eq!(sightings.try_iter().collect::<Vec<_>>(), [false], "whether the fetcher sees the host");
+
+    // The agent serves plaintext to its own machine.
+    for uri in [url("redirect"), format!("http://127.0.0.1:{}/state", cluster.agent_port)] {
+        assert_fails(&mallory, &fetches(json!([{"value": uri}])), "fetching its URIs failed");
+    }
+    for image in [
+        format!("localhost:{port}/i"),
+        format!("localhost:{}/../state?", cluster.agent_port),
+        format!("file://{}", marker.display()),
+    ] {
+        let container =
+            json!({"type": "MESOS", "mesos": {"image": {"type": "DOCKER", "docker": {"name": image}}}});
+        assert_fails(&mallory, &as_task(&json!({"container": container})), &image);
+    }
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn standalone_containers_are_a_privilege_and_pass_admission() {
+    let cluster = ManagedCluster::start();
+    cluster.add_team("eng");
+    let mallory = cluster.add_person("mallory", "eng", "member");
+    let out = directory(&cluster, "out", 0o777).join("uid");
+    let get = |path: &str| cluster.request(cluster.master_port, "GET", path, Some(&mallory.token), "");
+    let field = |path: &str, pointer: &str| {
+        let body: Value = serde_json::from_str(&get(path).1).unwrap();
+        body.pointer(pointer).unwrap().as_str().unwrap().to_owned()
+    };
+    let path = format!("/relay/agents/{}/standalone/token?team=eng", field("/slaves", "/slaves/0/id"));
+    let (status, body) = get(&path);
+    assert!(status == 403 && body.contains("`standalone`"), "{status} {body}");
+    cluster.admin().ok(&["teams", "allow", "eng", "standalone"]);
+
+    let command = json!({"value": format!("id -u > {}; sleep 600", out.display())});
+    let plain = json!({"container_id": {"value": "eng_a"}, "command": command, "resources": task(&json!({}))["resources"]});
+    let secret = json!({"name": "S", "type": "SECRET", "secret": {"type": "REFERENCE", "reference": {"name": "ops/s"}}});
+    for (kind, fields, expected) in [
+        ("LAUNCH_CONTAINER", json!({"container_id": {"value": "ops_a"}}), 403),
+        ("LAUNCH_CONTAINER", json!({"container_id": {"value": "eng_a", "parent": {"value": "p"}}}), 403),
+        ("LAUNCH_CONTAINER", json!({"command": {"value": "true", "user": "root"}}), 403),
+        (
+            "LAUNCH_CONTAINER",
+            json!({"command": {"value": "true", "environment": {"variables": [secret]}}}),
+            403,
+        ),
+        ("LAUNCH_CONTAINER", json!({"container": host_volume("/etc".as_ref())}), 403),
+        (
+            "LAUNCH_CONTAINER",
+            json!({"resources": [{"name": "disk", "type": "SCALAR", "scalar": {"value": 1}}]}),
+            403,
+        ),
+        ("LAUNCH_NESTED_CONTAINER_SESSION", json!({}), 403),
+        ("GET_CONTAINERS", json!({}), 403),
+        ("KILL_CONTAINER", json!({"container_id": {"value": "ops_a"}}), 403),
+        ("LAUNCH_CONTAINER", json!({}), 200),
+        ("KILL_CONTAINER", json!({}), 200),
+        ("WAIT_CONTAINER", json!({}), 200),
+    ] {
+        let call = json!({"type": kind, kind.to_lowercase(): merge(plain.clone(), &fields)}).to_string();
+        let (status, body) =
+            cluster.request(cluster.agent_port, "POST", "/api/v1", Some(&field(&path, "/token")), &call);
+        assert_eq!(status, expected, "{call}: {body}");
+        if status == 200 {
+            assert!(line_in(&out).parse::<u32>().unwrap() >= 1_900_000_000);
+        }
     }
 }

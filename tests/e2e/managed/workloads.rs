@@ -205,7 +205,32 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
     alice.ok(&["run", "web", "--cpus=0.1", "--", &command]);
     alice.ok(&["jobs", "add", "eng.nightly", "--command", &command]);
     create(&cluster, &alice, &format!("{JOBS}/eng.nightly/runs"), &Value::Null);
-    for task in ["web.eng", "eng.nightly"] {
+    for task in ["web.eng", "/eng/web", "eng.nightly"] {
         eventually(SOON, task, || alice.run(&["logs", task]).stdout.contains("as-the-team"));
+    }
+
+    for (id, owner) in [
+        ("ops_db.instance-1f3c9ab2-77de-4d61-9e0f-000000000000._app.1", "app:/ops/db"),
+        ("ops.report_20160715130259A34HX.1", "job:ops.report"),
+    ] {
+        let resources = [("cpus", 0.1), ("mem", 128.0)]
+            .map(|(name, value)| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}}));
+        let forged = json!({"name": "ops.report", "task_id": {"value": id}, "resources": resources, "command": {"value": "true"}});
+        alice.ok(&["execute", &format!("--task={forged}")]);
+        for view in ["tasks", "events"] {
+            let finds = |filter: &str| {
+                send(
+                    &cluster,
+                    &cluster.admin(),
+                    "GET",
+                    &format!("/views/{view}?filter={filter}"),
+                    &Value::Null,
+                )
+                .1
+                .contains(id)
+            };
+            eventually(SOON, id, || finds("ops.report"));
+            assert!(!finds(owner), "{view} of {owner}");
+        }
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use mesos_allocator::AgentAllocation;
 use mesos_api::internal::ResourceOffersMessage;
 use mesos_api::resources::downgrade_all;
-use mesos_api::v1::{FrameworkId, Offer, OfferId};
+use mesos_api::v1::{FrameworkId, FrameworkInfo, Offer, OfferId};
+use mesos_auth::directory::teams::SCHEDULERS;
 
 use crate::cluster::Cluster;
 use crate::cluster::capabilities::FrameworkCapabilities;
@@ -17,6 +18,8 @@ use crate::cluster::offers::OfferRecord;
 pub(crate) const OFFERS_MAX: usize = 2_000;
 /// The pause between offer batches to one framework.
 const PAUSE: Duration = Duration::from_millis(20);
+/// How long a member's framework may hold an offer without `--offer_timeout`. Other teams wait meanwhile.
+const MEMBER_OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Cluster {
     /// Offers allocated resources to a framework: one offer for each agent and role.
@@ -72,8 +75,9 @@ impl Cluster {
                 shown.offers.push(for_framework(offer.to_offer(agent), framework.capabilities));
             }
         }
+        let timeout = self.offer_timeout(&framework.info);
         self.count_of(id, "offers/sent", shown.offers.len());
-        if let Some(after) = self.config.offer_timeout {
+        if let Some(after) = timeout {
             for offer in &shown.offers {
                 self.push(Effect::Delay { after, then: Timeout::Offer(offer.id.clone()) });
             }
@@ -87,6 +91,13 @@ impl Cluster {
             self.push(Effect::Delay { after: PAUSE, then });
             self.unsent_offers.insert(id.clone(), unsent);
         }
+    }
+
+    fn offer_timeout(&self, framework: &FrameworkInfo) -> Option<Duration> {
+        let is_of_member = self.config.managed.is_some()
+            && !SCHEDULERS.contains(&framework.principal())
+            && !self.permissions_of(framework).is_administrator();
+        self.config.offer_timeout.or(is_of_member.then_some(MEMBER_OFFER_TIMEOUT))
     }
 
     /// Rescinds an offer or inverse offer that timed out.

@@ -10,7 +10,7 @@ use mesos_api::views::{self, OTHER_EVENTS_MAX, TASK_EVENTS_MAX};
 use mesos_auth::{Action, Permissions};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::owner::{app_of, job_of};
+use super::owner::{app_of, is_forged, job_of};
 use super::rows::state_name;
 use super::value::{Row, columns, non_empty};
 use crate::cluster::frameworks::Framework;
@@ -43,6 +43,8 @@ pub(crate) struct Event {
     /// The users of the framework and the task, against which the event is authorized.
     framework_user: Option<String>,
     task_user: Option<String>,
+    /// See [`is_forged`].
+    is_forged: bool,
 }
 
 impl Events {
@@ -129,6 +131,11 @@ impl Event {
             };
             Event {
                 reason: reason.to_owned(),
+                is_forged: is_forged(
+                    task,
+                    framework.map_or("", |it| it.info.principal()),
+                    cluster.directory().as_deref(),
+                ),
                 framework: framework.map(|it| it.info.name.clone()).unwrap_or_default(),
                 framework_id: task.framework_id.to_string(),
                 roles: task.resources().allocation_role().map(str::to_owned).into_iter().collect(),
@@ -204,8 +211,8 @@ impl<'a> Row<'a> for &'a Event {
         name: Text = Cow::from(&*row.name);
         state: Text = Cow::from(row.state);
         reason: Text = non_empty(&row.reason);
-        app: Text = app_of(&row.id).map(Cow::from);
-        job: Text = job_of(&row.id, &row.name).map(Cow::from);
+        app: Text = app_of(&row.id).filter(|_| !row.is_forged).map(Cow::from);
+        job: Text = job_of(&row.id, &row.name).filter(|_| !row.is_forged).map(Cow::from);
         framework: Text = non_empty(&row.framework);
         role: Texts = (!row.roles.is_empty()).then(|| row.roles.iter().map(Cow::from).collect::<Vec<_>>());
         agent: Text = non_empty(&row.agent);

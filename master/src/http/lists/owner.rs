@@ -1,5 +1,10 @@
 //! Derives the app or job that a task belongs to from the task ID, which outlives the scheduler's records.
 
+use mesos_auth::directory::Directory;
+use mesos_auth::directory::teams::SCHEDULERS;
+
+use crate::cluster::tasks::TaskRecord;
+
 /// The length of the timestamp that a run ID starts with.
 const TIMESTAMP_DIGITS: usize = 14;
 
@@ -19,6 +24,18 @@ pub(super) fn job_of<'a>(task_id: &str, task_name: &'a str) -> Option<&'a str> {
     let replaced =
         task_name.chars().map(|c| if c.is_ascii_alphanumeric() || "-.".contains(c) { c } else { '_' });
     (is_run && replaced.eq(job.chars())).then_some(task_name)
+}
+
+/// Returns whether a team's task has the ID of an app or job outside that team. Any framework can choose such an ID.
+/// `principal` is that of the task's framework.
+pub(super) fn is_forged(task: &TaskRecord, principal: &str, directory: Option<&Directory>) -> bool {
+    let Some(directory) = directory.filter(|_| !SCHEDULERS.contains(&principal)) else { return false };
+    let team = task.resources().allocation_role().and_then(|role| directory.team_of_role(role));
+    let id = task.task_id.as_str();
+    team.is_some_and(|(team, _)| {
+        app_of(id).is_some_and(|app| !app.starts_with(&format!("/{team}/")))
+            || job_of(id, &task.brief().name).is_some_and(|job| !job.starts_with(&format!("{team}.")))
+    })
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use libprocess::access::Network;
 use libprocess::{Time, Upid};
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
 use mesos_auth::Permissions;
+use mesos_auth::directory::Directory;
 use mesos_registry::{AgentAdminState, ByAge, LineageConflict, Registry};
 
 use crate::actor::Master;
@@ -21,6 +22,8 @@ use crate::cluster::offers::{InverseOffers, Offers};
 pub(crate) struct Snapshot {
     /// The permissions that this snapshot was filtered by. See [`Snapshot::limited_to`].
     pub(crate) permissions: Permissions,
+    /// The teams of a managed cluster. Not filtered, so never rendered.
+    pub(crate) directory: Option<Arc<Directory>>,
     /// The unfiltered snapshot. A client that may view a role sees its total usage, including hidden
     /// frameworks.
     pub(crate) whole: Option<Arc<Snapshot>>,
@@ -65,6 +68,7 @@ impl Snapshot {
         let cluster = &master.cluster;
         Snapshot {
             permissions: Permissions::default(),
+            directory: cluster.directory(),
             whole: None,
             version: master.version,
             info: cluster.info.clone(),

@@ -31,7 +31,7 @@ pub(super) fn missing_rows(scene: &Scene, of_master: &[Row], of_agent: &[Row]) -
 }
 
 /// The routes that no row reaches. As in libprocess, the longest matching route gets a request.
-fn unreached(routes: &[String], rows: &[Row]) -> Vec<String> {
+pub(super) fn unreached(routes: &[String], rows: &[Row]) -> Vec<String> {
     let route_of = |row: &Row| {
         let matching = routes.iter().filter(|route| {
             row.target
@@ -44,7 +44,7 @@ fn unreached(routes: &[String], rows: &[Row]) -> Vec<String> {
     routes.iter().filter(|route| !reached.contains(route)).cloned().collect()
 }
 
-fn routes(scene: &Scene, port: u16) -> Vec<String> {
+pub(super) fn routes(scene: &Scene, port: u16) -> Vec<String> {
     let help: Value =
         serde_json::from_str(&scene.send(Client::Admin, port, "GET", "/help?format=json", "").1).unwrap();
     let mut routes = Vec::new();

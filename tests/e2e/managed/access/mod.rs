@@ -3,6 +3,7 @@
 //! `master.txt` and `agent.txt` have one row for each request: `AUDIENCE METHOD PATH [BODY]`, or `AUDIENCE CALL TYPE
 //! [FIELD]` for the operator API. The [audience](is_in) must be served, and everyone else must be refused. The
 //! objects belong to the team `alpha`, and no response to a client outside that team may mention them.
+//! The services port gets the rows of services and jobs, and those of `services.txt`.
 //! A route, view or call without a row fails the test.
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
@@ -70,8 +71,9 @@ fn violations(scene: &Scene, port: u16, row: &Row) -> Vec<String> {
         method => (method, target.as_str(), body),
     };
     // The schedulers do not reveal whether another team's app or job exists.
-    let hides = path.starts_with("/services/") || path.starts_with("/jobs/");
-    let not_found = if path == "/services/v2/tasks/delete" { 400 } else { 404 };
+    let hides =
+        port == scene.cluster.services_port || path.starts_with("/services/") || path.starts_with("/jobs/");
+    let not_found = if path.ends_with("/v2/tasks/delete") { 400 } else { 404 };
     let violation = |client| {
         let must_serve = is_in(row.audience, client)?;
         let (status, response) = scene.send(client, port, method, path, &body);
@@ -113,6 +115,34 @@ fn every_route_and_call_serves_only_its_audience() {
     }
 }
 
+#[test]
+fn the_services_port_serves_only_the_same_audiences() {
+    let mut scene = Scene::start();
+    scene.populate();
+    let port = scene.cluster.services_port;
+    let mut all = rows("services.txt");
+    let mut wrong = coverage::unreached(&coverage::routes(&scene, port), &all);
+    wrong.iter_mut().for_each(|route| route.push_str(" has no row"));
+    all.extend(rows("master.txt").into_iter().filter_map(|row| {
+        // Paths such as `/info` and `/leader` are not part of a job API on this port.
+        let of_jobs = row.target.strip_prefix("/jobs").filter(|path| path.matches('/').count() > 1);
+        Some(Row { target: row.target.strip_prefix("/services").or(of_jobs)?, ..row })
+    }));
+    wrong.extend(all.iter().flat_map(|row| violations(&scene, port, row)));
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn an_offer_that_a_member_holds_goes_to_another_team() {
+    let scene = Scene::start();
+    let _holders = [(Client::Member, "alpha"), (Client::Outsider, "omega")].map(|(client, role)| {
+        let (_, _, mut events) = subscribe(&scene, client, json!({ "name": "holder", "roles": [role] }));
+        // Heartbeats end the wait. The cluster has one agent.
+        assert!((0..6).any(|_| next_record(&mut events).contains("OFFERS")), "{role} gets no offer");
+        events
+    });
+}
+
 /// Subscribes a scheduler. Returns its first event, its stream ID and the open stream.
 fn subscribe(scene: &Scene, client: Client, mut info: Value) -> (Value, String, impl BufRead) {
     info["user"] = "".into();
@@ -129,9 +159,10 @@ fn subscribe(scene: &Scene, client: Client, mut info: Value) -> (Value, String, 
 fn a_framework_is_controlled_only_by_its_team() {
     let scene = Scene::start();
     let port = scene.cluster.master_port;
-    let (event, stream, _events) =
+    let (event, stream, mut events) =
         subscribe(&scene, Client::Member, json!({ "name": "f", "roles": ["alpha/ml"] }));
     let id = &event["subscribed"]["framework_id"];
+    while !next_record(&mut events).contains("OFFERS") {}
     for (client, info) in [
         (Client::Viewer, json!({ "name": "f", "roles": ["alpha"] })),
         (Client::Outsider, json!({ "name": "f", "roles": ["omega", "alpha"] })),
@@ -140,7 +171,9 @@ fn a_framework_is_controlled_only_by_its_team() {
         (Client::Outsider, json!({ "name": "f", "roles": ["omega"], "id": id })),
         (Client::Outsider, json!({ "name": "f", "roles": ["omega"], "id": { "value": "forgotten" } })),
     ] {
-        assert_eq!(subscribe(&scene, client, info.clone()).0["type"], "ERROR", "{client:?} {info}");
+        let refusal = subscribe(&scene, client, info.clone()).0;
+        assert_eq!(refusal["type"], "ERROR", "{client:?} {info}");
+        assert_eq!(leak(&info.to_string(), &refusal.to_string()), None, "{refusal}");
     }
 
     // Even with the stream ID. One body is valid for all calls, because unknown fields are ignored.

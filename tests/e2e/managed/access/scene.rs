@@ -103,6 +103,7 @@ impl Scene {
             let run = post(client, &format!("/jobs/v1/jobs/{team}.job/runs"), json!({}));
             [text(&app["deployments"][0]["id"]), text(&run["id"])]
         };
+        self.cluster.admin().ok(&["teams", "allow", "alpha", "standalone"]);
         waiting(Client::Outsider, "omega", "true");
         let [deployment, run] = waiting(Client::Member, "alpha", "classified");
         let [agent, framework, task, container] = self.run_app(Client::Member, "/alpha/web");

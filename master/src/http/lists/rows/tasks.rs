@@ -8,7 +8,7 @@ use mesos_api::views;
 use super::{amount, attribute};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
-use crate::http::lists::owner::{app_of, job_of};
+use crate::http::lists::owner::{app_of, is_forged, job_of};
 use crate::http::lists::value::{Row, Value, columns, non_empty, time};
 use crate::http::views::Snapshot;
 
@@ -64,6 +64,10 @@ impl<'a> TaskRow<'a> {
             && self.snapshot.agents.get(&self.task.agent_id).is_some_and(|agent| agent.is_absent())
     }
 
+    fn is_forged(&self) -> bool {
+        is_forged(self.task, self.framework.info.principal(), self.snapshot.directory.as_deref())
+    }
+
     fn agent(&self) -> Option<&'a AgentInfo> {
         self.snapshot.agent_info(&self.task.agent_id)
     }
@@ -94,8 +98,8 @@ impl<'a> Row<'a> for TaskRow<'a> {
     columns!(row => views::TaskRow<'a> {
         id: Text = Cow::from(row.task.task_id.as_str());
         name: Text = non_empty(&row.task.brief().name);
-        app: Text = app_of(row.task.task_id.as_str()).map(Cow::from);
-        job: Text = job_of(row.task.task_id.as_str(), &row.task.brief().name).map(Cow::from);
+        app: Text = app_of(row.task.task_id.as_str()).filter(|_| !row.is_forged()).map(Cow::from);
+        job: Text = job_of(row.task.task_id.as_str(), &row.task.brief().name).filter(|_| !row.is_forged()).map(Cow::from);
         state: Text = Cow::from(if row.is_disconnected() { "disconnected" } else { state_name(row.task.state()) });
         since: Time = time(row.task.brief().since);
         started: Time = time(row.task.brief().started);
