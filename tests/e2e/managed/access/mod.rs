@@ -124,9 +124,10 @@ fn the_services_port_serves_only_the_same_audiences() {
     let mut wrong = coverage::unreached(&coverage::routes(&scene, port), &all);
     wrong.iter_mut().for_each(|route| route.push_str(" has no row"));
     all.extend(rows("master.txt").into_iter().filter_map(|row| {
-        // Paths such as `/info` and `/leader` are not part of a job API on this port.
-        let of_jobs = row.target.strip_prefix("/jobs").filter(|path| path.matches('/').count() > 1);
-        Some(Row { target: row.target.strip_prefix("/services").or(of_jobs)?, ..row })
+        // This port serves only the versioned paths of the job APIs.
+        let target: &str = row.target.replace("/jobs/scheduler/", "/jobs/v1/scheduler/").leak();
+        let of_jobs = target.strip_prefix("/jobs").filter(|path| path.starts_with("/v"));
+        Some(Row { target: target.strip_prefix("/services").or(of_jobs)?, ..row })
     }));
     wrong.extend(all.iter().flat_map(|row| violations(&scene, port, row)));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));

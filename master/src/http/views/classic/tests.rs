@@ -67,6 +67,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
     framework.completed_tasks = (n_tasks..2 * n_tasks).map(|n| task(n, n_agents)).collect();
     framework.used = (0..n_agents).map(agent).map(|it| (it.id.clone(), it.total_used())).collect();
     Snapshot {
+        directory: None,
         permissions: Default::default(),
         whole: None,
         version: 1,
