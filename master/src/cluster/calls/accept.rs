@@ -322,6 +322,7 @@ impl Cluster {
             task: for_agent,
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),
+            trusts_image_users: None,
         };
         let (pid, info) = (agent.pid.clone(), framework.info.clone());
         if let Some(executor) = task.executor.clone().filter(|_| launch_executor) {
@@ -372,6 +373,7 @@ impl Cluster {
             task_group: for_agent,
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),
+            trusts_image_users: None,
         };
         let pid = agent.pid.clone();
         if launch_executor {
