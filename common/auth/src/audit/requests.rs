@@ -37,7 +37,9 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
     let mut outcome = response.map_or(Some(Outcome::Unknown), outcome)?;
     let route = request.route.as_deref().unwrap_or_default();
     let is_refusal = matches!(outcome, Outcome::Unauthenticated | Outcome::Denied);
-    let is_exec = route.ends_with("/exec");
+    // A token for a team's standalone containers also runs commands, and the agent does not learn the account.
+    let is_exec =
+        route.ends_with("/exec") || route == "/master/relay/agents" && request.query().contains_key("team");
     let is_read = request.method.is_safe() && !is_exec && !AUDITED_READS.iter().any(|it| route.ends_with(it));
     // The master records the calls of schedulers. Executors only report.
     let is_protocol =
@@ -227,6 +229,7 @@ mod tests {
         let app = r#"{"id":"/web","cmd":"s3cret","env":{"name":"s3cret"}}"#;
         for (method, path, body, status, expected) in [
             ("GET", "/state", "", 200, ""),
+            ("GET", "/relay/agents?team=eng", "", 200, "alice EXEC /relay/agents team=eng ok"),
             ("GET", "/state?token=s3cret", "", 403, "alice GET /state denied"),
             ("GET", "/masters/backup", "", 200, "alice GET /masters/backup ok"),
             ("GET", "/relay/exec?task_id=t", "", 101, "alice EXEC /relay/exec task_id=t ok"),
