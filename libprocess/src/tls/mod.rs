@@ -10,6 +10,7 @@ mod secure;
 mod subject;
 mod verifier;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub use configuration::{TlsError, subject_alt_names};
@@ -23,6 +24,7 @@ pub(crate) use subject::CertificateSubject;
 ///
 /// The same certificate is used as both server and client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(unpredictable_function_pointer_comparisons, reason = "a clone has the same pointer")]
 pub struct Tls {
     /// The node's own certificate. Only a [client](crate::NodeBuilder::client) can do without one.
     pub identity: Option<Identity>,
@@ -40,6 +42,9 @@ pub struct Tls {
     pub support_downgrade: bool,
     /// Like `support_downgrade`, but only for connections within this machine.
     pub allow_local_plaintext: bool,
+    /// Extends `allow_local_plaintext` to peers in other network namespaces of this machine. Called with the peer's
+    /// address for each connection, so it must not block. The access policy still treats such a peer as remote.
+    pub is_local_container: Option<fn(IpAddr) -> bool>,
     /// The TLS 1.2 cipher suites, as colon-separated OpenSSL names. Defaults to all secure suites.
     pub ciphers: Option<String>,
     /// Whether TLS 1.2 is enabled.
@@ -79,6 +84,7 @@ impl Tls {
             require_client_certificate: false,
             support_downgrade: false,
             allow_local_plaintext: false,
+            is_local_container: None,
             ciphers: None,
             tls_1_2: true,
             tls_1_3: true,

@@ -184,7 +184,12 @@ impl TlsContext {
     }
 
     fn allows_plaintext(&self, stream: &TcpStream) -> bool {
-        self.settings.support_downgrade || self.settings.allow_local_plaintext && is_within_machine(stream)
+        let is_container = || match (self.settings.is_local_container, stream.peer_addr()) {
+            (Some(is_local_container), Ok(peer)) => is_local_container(peer.ip().to_canonical()),
+            _ => false,
+        };
+        self.settings.support_downgrade
+            || self.settings.allow_local_plaintext && (is_within_machine(stream) || is_container())
     }
 
     /// Reloads the files if they have changed. If the new files are invalid, the old certificates stay in
