@@ -155,6 +155,7 @@ impl Layout {
         MountDisk {
             root: root.to_owned(),
             identity: records.join("identity"),
+            mounted: records.join("mounted"),
             unused: records.join("unused").join(volume_id),
         }
     }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 use std::{fs, io};
 
-use rustix::fs::{FsWord, statfs, statvfs};
+use rustix::fs::{FsWord, XattrFlags, getxattr, setxattr, statfs, statvfs};
 
 use super::files::{empty, parent, remove};
 
@@ -22,6 +22,8 @@ pub struct MountDisk {
     pub identity: PathBuf,
     /// A marker: no task has used the volume yet, so any data on the disk belongs to someone else.
     pub unused: PathBuf,
+    /// A marker: a file system was mounted at `root`, so a plain directory there means that the disk is missing.
+    pub mounted: PathBuf,
 }
 
 /// How the disk at a mount point relates to the agent's record.
@@ -62,7 +64,7 @@ impl MountDisk {
         let found = fs::metadata(&self.root)?;
         let file_system = match statfs(&self.root)?.f_type {
             // A RAM disk is new after every boot.
-            TMPFS_MAGIC if fs::metadata(self.root.join(".."))?.dev() != found.dev() => {
+            TMPFS_MAGIC if self.is_mounted()? => {
                 return Ok("tmpfs".to_owned());
             }
             // Disks formatted in the same second differ only in this ID, which ext4 derives from its UUID. Other
@@ -72,7 +74,45 @@ impl MountDisk {
         };
         let birth = found.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         let birth = birth.map(|it| it.as_nanos().to_string()).unwrap_or_default();
-        Ok(format!("{} {birth} {file_system}", found.ino()))
+        let label = self.read_label().map_or_else(|| "unlabeled".to_owned(), |(id, _)| id);
+        Ok(format!("{} {birth} {file_system} {label}", found.ino()))
+    }
+
+    /// Returns whether `root` is on another file system than its parent.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the mount point cannot be read.
+    pub fn is_mounted(&self) -> io::Result<bool> {
+        Ok(fs::metadata(self.root.join(".."))?.dev() != fs::metadata(&self.root)?.dev())
+    }
+
+    /// Labels the disk with the unique `id`, which has no spaces, and with the path of its record. Only the label tells clones
+    /// of one image apart. Does nothing on a file system that refuses extended attributes; see xattr(7).
+    ///
+    /// # Errors
+    ///
+    /// Fails if the label cannot be fsynced.
+    pub fn write_label(&self, id: &str) -> io::Result<()> {
+        let label = format!("{id} {}", self.identity.display());
+        if let Err(error) = setxattr(&self.root, label_attribute(), label.as_bytes(), XattrFlags::empty()) {
+            tracing::warn!(root = %self.root.display(), %error, "cannot label the disk, so a clone would be taken for it");
+            return Ok(());
+        }
+        fs::File::open(&self.root)?.sync_all()
+    }
+
+    fn read_label(&self) -> Option<(String, PathBuf)> {
+        let mut buffer = [0; 4096];
+        let length = getxattr(&self.root, label_attribute(), &mut buffer[..]).ok()?;
+        let (id, record) = str::from_utf8(&buffer[..length]).ok()?.split_once(' ')?;
+        Some((id.to_owned(), record.into()))
+    }
+
+    /// Returns the record of another mount point that expects this disk.
+    pub fn other_record(&self) -> Option<PathBuf> {
+        let (id, record) = self.read_label().filter(|(_, record)| *record != self.identity)?;
+        fs::read_to_string(&record).ok()?.trim().ends_with(&id).then_some(record)
     }
 
     /// Returns whether the disk has any files besides `lost+found` and destroyed volumes.
@@ -107,6 +147,11 @@ impl MountDisk {
         }
         empty(&self.root, into)
     }
+}
+
+/// Tasks own the disk's root directory, but cannot change its `trusted` attributes.
+fn label_attribute() -> &'static str {
+    if rustix::process::geteuid().is_root() { "trusted.mesos.disk" } else { "user.mesos.disk" }
 }
 
 fn has_other_entries(directory: &Path, expected: &[&str]) -> io::Result<bool> {

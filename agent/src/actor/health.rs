@@ -66,7 +66,9 @@ impl Agent {
         ctx.then(probed, |agent, probed, ctx| agent.disk_probed(probed.unwrap_or_default(), ctx));
     }
 
-    fn disk_probed(&mut self, probe: DiskProbe, ctx: &mut Context<Self>) {
+    fn disk_probed(&mut self, mut probe: DiskProbe, ctx: &mut Context<Self>) {
+        // The probe misses a write that keeps failing on a data disk, such as the erasure of a volume.
+        probe.error = probe.error.or_else(|| self.checkpoints.refusal().map(str::to_owned));
         let usage = probe.spaces.iter().map(|space| space.usage()).fold(0.0, f64::max);
         self.update_health(ctx, |health| health.probe_finished(probe));
         if let Some(helpers) = self.helpers.as_ref().filter(|_| self.health.is_disk_full()) {

@@ -24,6 +24,10 @@ pub(crate) enum StorageError {
          of the volume, write `{identity}` to `{record}`"
     )]
     UnknownData { root: PathBuf, identity: String, record: PathBuf },
+    #[error("the disk `{root}` is not mounted; mount it")]
+    NotMounted { root: PathBuf },
+    #[error("the disk at `{root}` belongs at another mount point, according to `{record}`; mount it there")]
+    Misplaced { root: PathBuf, record: PathBuf },
     #[error("the disk `{root}` has data, but a new volume needs an empty disk; move the data away")]
     NotEmpty { root: PathBuf },
     #[error("could not prepare a persistent volume")]
@@ -68,10 +72,17 @@ fn verify_directory(layout: &Layout, path: &Path) -> Result<(), StorageError> {
 fn verify_disk(layout: &Layout, root: &Path, volume_id: &str) -> Result<(), StorageError> {
     let disk = layout.mount_disk(root, volume_id);
     let found = disk.identify().map_err(|source| StorageError::Missing { path: root.to_owned(), source })?;
-    let state =
-        disk.check().map_err(|source| CheckpointError::Read { path: disk.identity.clone(), source })?;
-    let has_data =
-        || disk.has_data().map_err(|source| CheckpointError::Read { path: root.to_owned(), source });
+    let unreadable = |source| CheckpointError::Read { path: root.to_owned(), source };
+    let (state, is_mounted) = (disk.check().map_err(unreadable)?, disk.is_mounted().map_err(unreadable)?);
+    if state != DiskMatch::Same {
+        if !is_mounted && disk.mounted.exists() {
+            return Err(StorageError::NotMounted { root: disk.root });
+        }
+        if let Some(record) = disk.other_record() {
+            return Err(StorageError::Misplaced { root: disk.root, record });
+        }
+    }
+    let has_data = || disk.has_data().map_err(unreadable);
     let is_new = disk.unused.exists();
     match state {
         DiskMatch::Different | DiskMatch::Unrecorded if !is_new && has_data()? => {
@@ -86,9 +97,14 @@ fn verify_disk(layout: &Layout, root: &Path, volume_id: &str) -> Result<(), Stor
         }
         _ if is_new && has_data()? => return Err(StorageError::NotEmpty { root: disk.root }),
         DiskMatch::Unrecorded | DiskMatch::Inherited => {
-            Write::text(disk.identity, found).durable().perform()?
+            let labeled = disk.write_label(&uuid::Uuid::new_v4().to_string());
+            labeled.map_err(|source| CheckpointError::Write { path: root.to_owned(), source })?;
+            Write::text(disk.identity.clone(), disk.identify().map_err(unreadable)?).durable().perform()?;
         }
         DiskMatch::Same => {}
+    }
+    if is_mounted && !disk.mounted.exists() {
+        Write::marker(disk.mounted).durable().perform()?;
     }
     if is_new {
         Write::Remove { path: disk.unused }.durable().perform()?;
@@ -129,6 +145,24 @@ mod tests {
         };
         fs::write(record, identity + "\n").unwrap();
         verify_disk(&layout, &root, "v").unwrap();
+    }
+
+    #[test]
+    #[ignore = "needs root: cargo xtask privileged"]
+    fn deleting_the_record_adopts_neither_a_swapped_disk_nor_the_bare_mount_point() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path().join("agent"));
+        let [a, b] = ["a", "b"].map(|name| dir.path().join(name));
+        for root in [&a, &b] {
+            fs::create_dir(root).unwrap();
+            verify_disk(&layout, root, "v").unwrap();
+        }
+        fs::rename(&b, &a).unwrap();
+        let disk = layout.mount_disk(&a, "v");
+        fs::remove_file(disk.identity).unwrap();
+        assert!(matches!(verify_disk(&layout, &a, "v"), Err(StorageError::Misplaced { .. })));
+        Write::marker(disk.mounted).perform().unwrap();
+        assert!(matches!(verify_disk(&layout, &a, "v"), Err(StorageError::NotMounted { .. })));
     }
 
     #[test]

@@ -187,6 +187,10 @@ fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer
     let (resource, needed) = match reason {
         "InsufficientCpus" => ("cpus", app.cpus),
         "InsufficientMemory" => ("mem", app.mem),
+        "InsufficientDisk" if super::data::deleted_with(&json!(app)).is_some() => {
+            let advice = "`mesos volumes` lists the volumes that occupy the disks";
+            return ("no free disk fits its volumes".to_owned(), advice.to_owned());
+        }
         "InsufficientDisk" => ("disk", app.disk),
         "InsufficientGpus" => ("gpus", f64::from(app.gpus)),
         "InsufficientPorts" => return ("no suitable port is free".to_owned(), String::new()),
