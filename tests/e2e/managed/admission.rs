@@ -292,9 +292,12 @@ fn uris_and_registries_lead_to_no_file_or_identity_of_the_host() {
     let (in_sandbox, on_host) = (format!("cwd/{first}"), marker.display().to_string());
     let port = serve(move |path| match path {
         "/look" => {
-            // The fetcher is the process whose working directory has the first download.
+            // The fetcher's working directory has the first download. So does the logger's, in our PID namespace.
+            let pids = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
             let processes = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
-            for fetcher in processes.filter(|it| it.join(&in_sandbox).exists()) {
+            for fetcher in processes
+                .filter(|it| it.join(&in_sandbox).exists() && pids(it) != pids(Path::new("/proc/self")))
+            {
                 seen.send(fetcher.join(format!("root{on_host}")).exists()).unwrap();
             }
             "200 OK".to_owned()
