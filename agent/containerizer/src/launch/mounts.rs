@@ -103,7 +103,9 @@ impl<'a> MountView<'a> {
         let plan = self.plan;
         let root = self.mount_root().map_err(step("mount the root file system"))?;
         for each in &plan.mounts {
-            self.mount(each, &root).map_err(step(format!("mount `{}`", each.target.display())))?;
+            // A task names the sources of its fetcher, and the targets of its volumes.
+            let named = if matches!(plan.run, Run::Fetch(_)) { &each.source } else { &each.target };
+            self.mount(each, &root).map_err(step(format!("mount `{}`", named.display())))?;
             self.is_altered |= each.is_requested;
         }
         if let Some(path) = &plan.root {
