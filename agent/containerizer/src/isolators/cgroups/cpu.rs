@@ -15,6 +15,8 @@ const WEIGHTS: [f64; 2] = [1024.0, 100.0];
 const LOW_WEIGHTS: [f64; 2] = [10.0, 1.0];
 /// The kernel's minimum weights.
 const WEIGHT_MIN: [i64; 2] = [2, 1];
+/// The kernel's maximum weights. Cgroups v2 rejects a larger one.
+const WEIGHT_MAX: [i64; 2] = [262_144, 10_000];
 const PERIOD_MICROS: f64 = 100_000.0;
 const QUOTA_MIN_MICROS: i64 = 1000;
 
@@ -45,9 +47,7 @@ impl Controller for Cpu {
         let version = usize::from(group.v2());
         let is_low = self.revocable_is_low
             && resources.iter().any(|resource| resource.name == "cpus" && resource.revocable.is_some());
-        let of_one = if is_low { LOW_WEIGHTS[version] } else { WEIGHTS[version] };
-        let weight = amount(resources, "cpus", of_one).max(WEIGHT_MIN[version]);
-        cpu.set_shares(weight as u64)?;
+        cpu.set_shares(weight(resources, version, is_low))?;
         let quota = match limits.cpus {
             // -1 removes any previous quota.
             Some(cpus) if cpus.is_infinite() => -1,
@@ -80,5 +80,25 @@ impl Controller for Cpu {
         usage.cpus_throttled_time_secs = throttled;
         usage.cpus_user_time_secs = user.or(usage.cpus_user_time_secs);
         usage.cpus_system_time_secs = system.or(usage.cpus_system_time_secs);
+    }
+}
+
+/// Returns the CPU weight. `version` is 0 for cgroups v1 and 1 for v2.
+fn weight(resources: &[Resource], version: usize, is_low: bool) -> u64 {
+    let of_one = if is_low { LOW_WEIGHTS[version] } else { WEIGHTS[version] };
+    amount(resources, "cpus", of_one).clamp(WEIGHT_MIN[version], WEIGHT_MAX[version]) as u64
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_api::v1::value::Scalar;
+
+    use super::*;
+
+    #[test]
+    fn the_weight_stays_in_the_range_of_the_kernel() {
+        let cpus =
+            |value| [Resource { name: "cpus".into(), scalar: Some(Scalar { value }), ..Resource::default() }];
+        assert_eq!([0.001, 2.0, 128.0].map(|it| weight(&cpus(it), 1, false)), [1, 200, 10_000]);
     }
 }

@@ -33,6 +33,8 @@ pub(super) fn freeze_and_kill(group: &Path) -> io::Result<()> {
         // The process may have exited already.
         let _ = kill(pid, Signal::SIGKILL);
     }
+    // A child cgroup that was frozen by itself does not thaw with its parent.
+    thaw_descendants(group);
     fs::write(&state, "THAWED")
 }
 
