@@ -10,7 +10,7 @@ use std::time::UNIX_EPOCH;
 use libprocess::Time;
 use rustix::fs::{Mode, OFlags, fcntl_setfl};
 
-use super::{CheckpointError, DiskSpace, Layout, Write};
+use super::{CheckpointError, DiskSpace, Layout, Write, remove_tree};
 
 /// Size of the probe write: roughly what a task launch writes.
 const PROBE_BYTES: usize = 64 << 10;
@@ -98,7 +98,7 @@ impl FileSystem {
             self.list(&meta).unwrap_or_default().iter().filter(|name| name.starts_with(REMOVED_PREFIX))
         {
             // Retried on the next start.
-            let _ = fs::remove_dir_all(meta.join(name));
+            let _ = remove_tree(meta.join(name));
         }
     }
 }
@@ -162,7 +162,7 @@ impl Disk for FileSystem {
                 return Err(io::Error::other("a symlink in the path leads to another directory"));
             }
             let place = place.join(name);
-            fs::remove_dir_all(self.rename_for_removal(directory, &place).unwrap_or(place))
+            remove_tree(self.rename_for_removal(directory, &place).unwrap_or(place))
         };
         match remove() {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -96,8 +96,7 @@ pub(super) fn rename(path: &Path, to: &Path) -> io::Result<()> {
     use io::ErrorKind::{NotFound, QuotaExceeded, StorageFull};
     let moved = fs::create_dir_all(parent(to)).and_then(|()| fs::rename(path, to));
     let gone = moved.or_else(|error| match error.kind() {
-        StorageFull | QuotaExceeded if path.symlink_metadata()?.is_dir() => fs::remove_dir_all(path),
-        StorageFull | QuotaExceeded => fs::remove_file(path),
+        StorageFull | QuotaExceeded => crate::remove_tree(path),
         _ => Err(error),
     });
     match gone {

@@ -9,6 +9,7 @@ pub mod journal;
 mod layout;
 mod mount;
 mod space;
+mod tree;
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -20,6 +21,7 @@ use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace
 pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
 pub use self::mount::{DiskMatch, MountDisk};
 pub use self::space::{Capacity, DiskSpace};
+pub use self::tree::{allocated_bytes, remove_tree};
 
 /// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger
 /// length prefix indicates corruption.
