@@ -1,6 +1,7 @@
 //! Agent flags, with Mesos's names and defaults. `--port`, `--ip` and the logging flags are defined in
 //! `src/`.
 
+mod auto;
 mod containerizers;
 mod disk;
 #[cfg(test)]
@@ -25,6 +26,7 @@ use mesos_api::v1::CapabilityInfo;
 use mesos_checkpoint::Layout;
 use mesos_containerizer::flags::IsolationFlags;
 use mesos_containerizer::images::{ImageGcConfig, ImageSettings};
+use mesos_containerizer::isolators::auto::LeftOut;
 use mesos_containerizer::isolators::privileges::AllowedCapabilities;
 use mesos_containerizer::isolators::secrets::Secrets;
 use mesos_containerizer::isolators::{Isolator, cgroups, cni, gpu, ports, seccomp};
@@ -38,6 +40,9 @@ use serde::{Serialize, Serializer};
 
 use crate::resources::oversubscription::MakeEstimator;
 use crate::resources::{self, Machine};
+
+/// The default of `--cgroups_root`, as in Apache Mesos.
+const CGROUPS_ROOT: &str = "mesos";
 
 /// The agent's configuration. Each field is a flag of the same name, and its doc comment is the help text.
 #[derive(Debug, Clone, Parser, Serialize)]
@@ -149,9 +154,13 @@ pub struct Flags {
     #[command(flatten)]
     #[serde(flatten)]
     pub containerizers: ContainerizerFlags,
-    /// Comma-separated list of isolators. --help lists them.
+    /// Comma-separated list of isolators. `auto` selects what the machine supports. --help lists them.
     #[arg(long, default_value = "posix/cpu,posix/mem", long_help = isolators::needs::help())]
     pub isolation: String,
+    /// The isolators that [`Flags::resolve_isolation`] left out.
+    #[arg(skip)]
+    #[serde(serialize_with = "left_out")]
+    pub isolation_left_out: LeftOut,
     /// Container defaults and restrictions.
     #[command(flatten)]
     #[serde(flatten)]
@@ -160,11 +169,11 @@ pub struct Flags {
     #[command(flatten)]
     #[serde(flatten)]
     pub disk: DiskFlags,
-    /// Directory of seccomp profiles in Docker's format. Required by `linux/seccomp`.
+    /// Directory of seccomp profiles in Docker's format.
     #[arg(long, value_name = "DIR")]
     pub seccomp_config_dir: Option<PathBuf>,
-    /// Default seccomp profile, a file in --seccomp_config_dir. Without it, containers that name no profile
-    /// are unconfined.
+    /// Default seccomp profile: a file in --seccomp_config_dir, or `builtin`, the default with --isolation=auto.
+    /// Without it, containers that name no profile are unconfined.
     #[arg(long, value_name = "NAME")]
     pub seccomp_profile_name: Option<String>,
     /// Directory of secrets, which tasks reference as `NAME` or `NAME/KEY`. Every framework can read all of
@@ -189,9 +198,15 @@ pub struct Flags {
     /// With network/cni: include network traffic in container statistics.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub network_cni_metrics: bool,
-    /// Parent cgroup of all containers. Agents that share a machine each need their own.
-    #[arg(long, value_name = "NAME", default_value = "mesos")]
-    pub cgroups_root: String,
+    /// Parent cgroup of all containers. Agents that share a machine each need their own. Defaults to `mesos`,
+    /// or with --isolation=auto to a name that is unique to the work directory.
+    #[arg(long, value_name = "NAME")]
+    #[serde(serialize_with = "cgroups_root")]
+    pub cgroups_root: Option<String>,
+    /// Whether [`Flags::use_unique_cgroups_root`] has set `cgroups_root`.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub has_unique_cgroups_root: bool,
     /// With cgroups/cpu: enforce a hard CPU limit (CFS quota), even when CPUs are idle.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub cgroups_enable_cfs: bool,
@@ -225,24 +240,24 @@ pub struct Flags {
     #[arg(long, alias = "allowed_capabilities", value_name = "JSON", value_parser = capabilities)]
     pub effective_capabilities: Option<CapabilityInfo>,
     /// With linux/capabilities: the capability bounding set of containers. It grants nothing to non-root
-    /// users.
+    /// users. With --isolation=auto, defaults to Docker's set.
     #[arg(long, value_name = "JSON", value_parser = capabilities)]
     pub bounding_capabilities: Option<CapabilityInfo>,
-    /// Rotate a container's `stdout` to `stdout.1` at this size, such as 10MB. Unlimited by default. Tasks
-    /// can set their own limit with the environment variable CONTAINER_LOGGER_MAX_STDOUT_SIZE.
+    /// Rotate a container's `stdout` to `stdout.1` at this size. Unlimited by default, or 10MB with --isolation=auto.
+    /// Tasks can set their own limit with the environment variable CONTAINER_LOGGER_MAX_STDOUT_SIZE.
     #[arg(long, value_name = "SIZE", value_parser = log_size)]
     pub max_stdout_size: Option<Bytes>,
     /// Like --max_stdout_size, for `stderr`.
     #[arg(long, value_name = "SIZE", value_parser = log_size)]
     pub max_stderr_size: Option<Bytes>,
-    /// Number of rotated `stdout` files to keep, written as `rotate N`.
-    #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::parse_rotate_count)]
+    /// Number of rotated `stdout` files to keep, written as `rotate N`. Defaults to 1, or 9 with --isolation=auto.
+    #[arg(long, value_name = "OPTIONS", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
-    pub logrotate_stdout_options: u32,
-    /// Number of rotated `stderr` files to keep, written as `rotate N`.
-    #[arg(long, value_name = "OPTIONS", default_value = "rotate 1", value_parser = rotation::parse_rotate_count)]
+    pub logrotate_stdout_options: Option<u32>,
+    /// Number of rotated `stderr` files to keep, written as `rotate N`. Defaults to 1, or 9 with --isolation=auto.
+    #[arg(long, value_name = "OPTIONS", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
-    pub logrotate_stderr_options: u32,
+    pub logrotate_stderr_options: Option<u32>,
     /// What to do with executors left running by the previous agent. `reconnect` recovers them. `cleanup`
     /// kills them and exits, after which the agent may start with any configuration.
     #[arg(long, default_value = "reconnect")]
@@ -320,7 +335,8 @@ impl Flags {
     pub(crate) fn isolators(&self) -> isolators::Settings {
         isolators::Settings {
             cgroups: cgroups::Settings {
-                root: self.cgroups_root.clone(),
+                root: self.cgroups_root.as_deref().unwrap_or(CGROUPS_ROOT).to_owned(),
+                removes_root: self.has_unique_cgroups_root,
                 limits_cpu: self.cgroups_enable_cfs,
                 limits_swap: self.cgroups_limit_swap,
                 revocable_is_low: self.oversubscription.revocable_cpu_low_priority,
@@ -397,7 +413,9 @@ impl Flags {
 
     /// Returns the rotation limits for stdout and stderr.
     pub(crate) fn log_limits(&self) -> Limits {
-        let limit = |size: Option<Bytes>, kept| size.map(|size| Limit { bytes: *size, kept });
+        let limit = |size: Option<Bytes>, kept: Option<u32>| {
+            size.map(|size| Limit { bytes: *size, kept: kept.unwrap_or(1) })
+        };
         [
             limit(self.max_stdout_size, self.logrotate_stdout_options),
             limit(self.max_stderr_size, self.logrotate_stderr_options),
@@ -470,8 +488,16 @@ fn log_size(text: &str) -> Result<Bytes, LimitError> {
 }
 
 /// Serializes a file count as a logrotate option.
-fn rotate<S: Serializer>(kept: &u32, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(&format_args!("rotate {kept}"))
+fn rotate<S: Serializer>(kept: &Option<u32>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("rotate {}", kept.unwrap_or(1)))
+}
+
+fn cgroups_root<S: Serializer>(root: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(root.as_deref().unwrap_or(CGROUPS_ROOT))
+}
+
+fn left_out<S: Serializer>(left_out: &LeftOut, serializer: S) -> Result<S::Ok, S::Error> {
+    Some(left_out.lines().join("\n")).filter(|text| !text.is_empty()).serialize(serializer)
 }
 
 #[cfg(test)]

@@ -45,9 +45,10 @@ pub use mesos_checkpoint::{CheckpointError, Disk, Records, Write, read_records};
 pub use mesos_containerizer::dns::DefaultDns;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::images::ImageGcConfig;
-pub use mesos_containerizer::isolators::needs::supports_isolator;
+pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
 pub use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Limitation};
 pub use mesos_containerizer::launch::Preparation;
+pub use mesos_containerizer::rotation::counter_file as rotation_counter_file;
 pub use mesos_containerizer::tracker::Stat;
 pub use mesos_containerizer::{
     ContainerConfig, Containerizer, Report, ReportKind, ResourceLimits, Termination, Usage,

@@ -126,6 +126,8 @@ pub struct Handle {
     failure: Arc<OnceLock<String>>,
     has_shut_down: Arc<AtomicBool>,
     ended: Arc<dyn Fn() -> Future<()> + Send + Sync>,
+    work_dir: PathBuf,
+    isolators: Isolators,
 }
 
 impl Handle {
@@ -183,6 +185,14 @@ impl Handle {
     /// Returns a future that resolves when the agent has terminated.
     pub fn ended(&self) -> Future<()> {
         (self.ended)()
+    }
+
+    /// Removes the agent's cgroups and networks from the host, unless containers still use them. Call it after the
+    /// node has shut down. Does nothing if an agent uses the work directory. Blocks.
+    pub fn release_host(&self) {
+        if let Ok(_lock) = lock(&self.work_dir) {
+            self.isolators.iter().for_each(|isolator| isolator.shut_down());
+        }
     }
 }
 
@@ -252,7 +262,7 @@ fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
 /// left unchanged.
 pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     let work_dir = flags.work_dir.clone();
-    let Prepared { agent, failure } = prepare_local(node.address(), flags)?;
+    let (Prepared { agent, failure }, isolators) = prepare_local(node.address(), flags)?;
     let files = Files::new(agent.path_resolver(), agent.may_read(), agent.virtual_paths());
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
@@ -265,7 +275,14 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     // already started it.
     let _ = node.spawn("files", files);
     let (waiting, upid) = (node.clone(), pid.upid().clone());
-    Ok(Handle { pid, failure, has_shut_down, ended: Arc::new(move || waiting.wait(&upid)) })
+    Ok(Handle {
+        pid,
+        failure,
+        has_shut_down,
+        ended: Arc::new(move || waiting.wait(&upid)),
+        work_dir,
+        isolators,
+    })
 }
 
 /// Opens the binary that containers execute through a read-only mount. Only needed as root, because only root
@@ -279,10 +296,12 @@ fn own_program(launcher: &Path) -> Option<OwnedFd> {
 }
 
 /// Creates an agent that runs on this machine.
-fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, StartError> {
+fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Isolators), StartError> {
     // Executors need absolute paths, because they start in another directory.
     fs::create_dir_all(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
+    let lock = lock(&flags.work_dir)?;
+    flags.resolve_isolation()?;
     let launcher = isolators::needs::launcher(flags.containers.launcher, &flags.isolation);
     flags.containers.launcher =
         Some(launcher.map_err(|error| StartError::Flag { flag: "launcher", reason: error.to_string() })?);
@@ -311,6 +330,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Star
         own_program: own_program(&flags.launcher),
         fork_server: Some(launch::ForkServer::default()),
         isolators: isolators.clone(),
+        left_out: flags.isolation_left_out.clone(),
         docker: docker.clone(),
         runs_processes: flags.containerizers.names("mesos"),
         separates_teams: flags.security.http.managed.is_some(),
@@ -326,7 +346,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Star
         boot_id: boot_id.clone(),
         disk: Arc::new(FileSystem { directory: flags.work_dir.clone() }),
         containerizer: Box::new(move |ctx| Ok(Arc::new(MesosContainerizer::start(settings, ctx)?))),
-        lock: Some(lock(&flags.work_dir)?),
+        lock: Some(lock),
     };
     if orphans::has_apache_containers(&layout, &boot_id) {
         return Err(StartError::ApacheTasksRunning(flags.work_dir));
@@ -344,7 +364,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<Prepared, Star
     }
     let docker = docker.iter().flat_map(|docker| docker.iter());
     isolators.iter().chain(docker).try_for_each(|isolator| isolator.recover(&running))?;
-    Ok(prepared)
+    Ok((prepared, isolators))
 }
 
 fn no_docker(error: EngineError) -> StartError {

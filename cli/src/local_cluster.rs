@@ -41,11 +41,15 @@ pub(crate) struct ClusterOptions {
     /// Resources of each agent. Defaults to the host's resources.
     pub(crate) resources: Option<String>,
     pub(crate) attributes: Option<String>,
+    /// The agents' `--isolation`. `None` only measures resource usage.
+    pub(crate) isolation: Option<String>,
     /// Whether masters will be killed and restarted. If so, even a single master keeps its registry on disk.
     pub(crate) restarts: bool,
     /// The first master's port for the service scheduler, or 0 for ephemeral ports. `None` disables the
     /// scheduler.
     pub(crate) services: Option<u16>,
+    /// The Unix user of apps and jobs that name none.
+    pub(crate) services_user: Option<String>,
     /// The first master's DNS port.
     pub(crate) dns_port: Option<u16>,
     /// The extensions to run in each daemon.
@@ -176,7 +180,15 @@ impl Cluster {
                 let dns_address = plan.dns_port.and_then(|port| port.checked_add(u16::try_from(n).ok()?));
                 let dns_address = dns_address.map(|port| SocketAddr::new(plan.ip, port));
                 let at = SocketAddr::new(plan.ip, port);
-                let url = serve_services(&node, &master, at, dns_address, tls.clone(), &access)?;
+                let url = serve_services(
+                    &node,
+                    &master,
+                    at,
+                    dns_address,
+                    plan.services_user.clone(),
+                    tls.clone(),
+                    &access,
+                )?;
                 cluster.services.get_or_insert(url);
             }
             let address = node.address();
@@ -186,8 +198,13 @@ impl Cluster {
         let all = all.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",");
         let tls = cluster.keys.as_ref().map(Keys::of_agent).transpose()?;
         let has_own_ips = !agent_ips.iter().skip(1).any(|ip| *ip == plan.ip);
+        let mut common = mesos_agent::Flags::new(all, &work_dir);
+        common.isolation = plan.isolation.unwrap_or(common.isolation);
+        common.resources = plan.resources.clone();
+        common.resolve_isolation()?;
         for (n, ip) in (1..).zip(&agent_ips) {
-            let mut flags = mesos_agent::Flags::new(all.clone(), agent_dir(&work_dir, n));
+            let mut flags = mesos_agent::Flags { work_dir: agent_dir(&work_dir, n), ..common.clone() };
+            flags.use_unique_cgroups_root()?;
             flags.resources = task_ports::agent_resources(plan.resources.as_deref(), n - 1, plan.agents)?;
             flags.attributes = plan.attributes.clone();
             // Use a hostname that clients can resolve and that is unique per agent.
@@ -341,7 +358,8 @@ impl Cluster {
         }
         for (node, agent) in self.agents.drain(..).filter_map(|agent| agent.running) {
             let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
-            shut_down(Some((node, agent)));
+            shut_down(Some((node, &agent)));
+            agent.release_host();
         }
         self.masters.drain(..).for_each(|master| shut_down(master.running));
     }
@@ -371,17 +389,18 @@ fn serve_services(
     master: &mesos_master::Handle,
     at: SocketAddr,
     dns_address: Option<SocketAddr>,
+    user: Option<String>,
     tls: Option<Tls>,
     access: &AccessPolicy,
 ) -> anyhow::Result<anyhow::Result<String>> {
     let url = match listen(at, mesos_services::ID, tls.clone(), access) {
         Ok(port) => {
             let url = services::url(&port, &tls);
-            services::start(node, master, Some((port, url.clone())), dns_address, None, None)?;
+            services::start(node, master, Some((port, url.clone())), dns_address, None, user)?;
             Ok(url)
         }
         Err(error) => {
-            services::start(node, master, None, dns_address, None, None)?;
+            services::start(node, master, None, dns_address, None, user)?;
             Err(error)
         }
     };

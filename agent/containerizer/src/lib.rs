@@ -123,6 +123,8 @@ pub struct ContainerizerSettings {
     pub fork_server: Option<ForkServer>,
     /// The isolators of the Mesos containerizer, in the order in which they are called.
     pub isolators: Isolators,
+    /// The isolators that `--isolation=auto` left out.
+    pub left_out: isolators::auto::LeftOut,
     /// The isolator for Docker containers. `None` if the Docker containerizer is disabled.
     pub docker: Option<Isolators>,
     /// Whether the Mesos containerizer is enabled.

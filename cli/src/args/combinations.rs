@@ -48,8 +48,8 @@ const REFUSED: &[Rule] = &[
     (&["particles"], &["count", "seed"], Without(&["input"])),
     (&["simulate"], &["compare", "sweep", "plot"], With(&["scenario"])),
     (&["join"], &["port", "services_port", "master_flag"], With(&["master"])),
-    (&["local"], &["services_port", "dns_port"], With(&["services"])),
-    (&["local"], &["services", "services_port", "dns_port"], Without(&["chaos"])),
+    (&["local"], &["services_port", "services_user", "dns_port"], With(&["services"])),
+    (&["local"], &["services", "services_port", "services_user", "dns_port"], Without(&["chaos"])),
     (&["master"], &["services_port", "services_role", "dns_port", "metronome_port", "chronos_port"], With(&["services"])),
     (AGENT, &["cgroups_enable_cfs"], Isolator(&["cgroups/cpu", "cgroups/all", "cgroups", "docker"])),
     (AGENT, &["cgroups_limit_swap"], Isolator(&["cgroups/mem", "cgroups/all", "cgroups"])),
@@ -139,8 +139,12 @@ impl Invocation<'_> {
             }
             Isolator(names) => {
                 let lists = [self.value("isolation"), self.value("containerizers")];
-                let has =
-                    lists.iter().flatten().flat_map(|it| it.split(',')).any(|it| names.contains(&it.trim()));
+                let enables = |given: &str| match given.trim() {
+                    // The agent refuses a restriction whose isolator it has to leave out.
+                    mesos_agent::AUTO => names.iter().any(|name| mesos_agent::AUTO_ISOLATORS.contains(name)),
+                    given => names.contains(&given),
+                };
+                let has = lists.iter().flatten().flat_map(|it| it.split(',')).any(enables);
                 let flag = |name: &&str| match *name {
                     "docker" => Some("--containerizers=docker".to_owned()),
                     // Deprecated aliases.
@@ -250,6 +254,7 @@ mod tests {
                 "--enforce_container_ports has no effect without --isolation=network/ports",
             ),
             ("agent --enforce_container_ports=false", ""),
+            ("agent --isolation=auto --cgroups_enable_cfs --docker_registry=/images", ""),
             ("agent --cgroups_enable_cfs --containerizers=docker,mesos", ""),
             (
                 "agent --docker_socket=/s",

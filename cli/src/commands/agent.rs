@@ -20,7 +20,7 @@ use crate::{Mesos, advertise, logging, notify};
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos agent --master=m1:5050,m2:5050,m3:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/agent-keys
-  mesos agent --master=file:///etc/mesos/masters --work_dir=/var/lib/mesos
+  mesos agent --master=file:///etc/mesos/masters --work_dir=/var/lib/mesos --isolation=auto
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --port=5052 --resources='cpus:4;mem:8192;ports:[31000-32000]'
   mesos agent --master=m1:5050 --work_dir=/var/lib/mesos --keys=/etc/mesos/keys
   mesos agent --master=m1:5050 --work_dir=/tmp/a1 --attributes='rack:a1;os:linux'
@@ -76,6 +76,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         }
         None => Tls::from_env()?.map(|tls| Tls { allow_local_plaintext: true, ..tls }),
     };
+    agent.resolve_isolation()?;
     let access = agent.access_policy();
     agent.security.http.access.log(agent.security.http.authenticates_operators());
     // The agent itself reports an invalid --master, and waits for a missing file.
@@ -134,6 +135,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     }
     let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
     let _ = node.shutdown().wait(SHUTDOWN_TIMEOUT);
+    agent.release_host();
     if let Some(Stop::AddressChanged(ip)) = stop {
         return restart(ip);
     }

@@ -62,7 +62,29 @@ pub(crate) fn show<R>(
             Err(why) => format!("\nsandbox  {why}\n"),
         });
     }
+    // An agent may be unreachable, and not every client may see its flags.
+    if list.view == "agents"
+        && let Ok(text) = isolation(&client.clone().without_leader_wait(), &text(row, "id"))
+    {
+        print(&text);
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Formats an agent's isolators, and the isolators that `--isolation=auto` left out.
+fn isolation(client: &Client, agent_id: &str) -> anyhow::Result<String> {
+    #[derive(Deserialize)]
+    struct Response {
+        flags: BTreeMap<String, String>,
+    }
+    let Response { flags } = client.get_json(&format!("/relay/agents/{agent_id}/flags"))?;
+    let mut text = "\n".to_owned();
+    for (label, flag) in [("isolation", "isolation"), ("left out", "isolation_left_out")] {
+        for line in flags.get(flag).into_iter().flat_map(|value| value.lines()) {
+            text += &format!("{label:9}  {}\n", line.replace(char::is_control, " "));
+        }
+    }
+    Ok(text)
 }
 
 /// The parts of the master's `/tasks` response that `mesos tasks show` prints. The format is Apache Mesos's.

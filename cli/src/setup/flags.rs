@@ -9,18 +9,6 @@ use super::layout::{Layout, LayoutFlags};
 use super::settings::{Settings, variable};
 use crate::error::CommandError;
 
-/// The isolators that an agent gets, as far as its machine supports them.
-pub(super) const ISOLATORS: [&str; 8] = [
-    "filesystem/linux",
-    "namespaces/pid",
-    "namespaces/ipc",
-    "cgroups/all",
-    "linux/nnp",
-    "linux/capabilities",
-    "docker/runtime",
-    "volume/secret",
-];
-
 /// The daemon flags that the setup itself depends on.
 pub(super) const RESERVED: [&str; 8] =
     ["keys", "master", "masters", "ip", "advertise_ip", "advertise_port", "port", "hostname"];
@@ -84,7 +72,7 @@ impl SetupFlags {
             }
             NodeRole::Agent => {
                 settings.set("master", masters);
-                set_isolation(&mut settings);
+                settings.set("isolation", mesos_agent::AUTO);
                 &self.agent_flag
             }
         };
@@ -106,19 +94,6 @@ impl SetupFlags {
         }
         Ok(settings)
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "not an actor")]
-fn set_isolation(settings: &mut Settings) {
-    let mut isolators: Vec<_> =
-        ISOLATORS.into_iter().filter(|it| mesos_agent::supports_isolator(it)).collect();
-    if isolators.contains(&"cgroups/all") {
-        // An agent kills the unknown containers in its cgroup, and several agents may share a kernel.
-        settings.set("cgroups_root", format!("mesos-{:08x}", rand::random::<u32>()));
-    } else {
-        isolators.extend(["posix/cpu", "posix/mem"]);
-    }
-    settings.set("isolation", isolators.join(","));
 }
 
 /// Parses `NAME=VALUE`. Checks the name, because a daemon ignores unknown environment variables.

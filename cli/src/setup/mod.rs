@@ -16,12 +16,13 @@ use std::time::Duration;
 
 use anyhow::Context;
 use daemon::Daemon;
-use flags::{ISOLATORS, SetupFlags};
+use flags::SetupFlags;
 use layout::Layout;
 use libprocess::access::{AccessPolicy, Senders};
 use mesos_auth::directory::nodes::{CertificateResponse, NodeCredential, NodeRole, is_host};
 use mesos_detector::HostPort;
 use nix::sys::stat::{Mode, umask};
+use settings::Settings;
 use token::JoinToken;
 
 use crate::error::CommandError;
@@ -177,19 +178,27 @@ impl Setup {
         self.start_agent(masters)
     }
 
+    /// Returns the isolators that the agent leaves out on this machine, with the reasons.
+    fn left_out_isolators(&self) -> anyhow::Result<Vec<String>> {
+        let overrides = Settings::read(&self.layout.operator_settings(NodeRole::Agent))?;
+        let generated = Settings::read(&self.layout.generated_settings(NodeRole::Agent))?;
+        let setting = |flag| overrides.get(flag).or(generated.get(flag)).map(str::to_owned);
+        let mut flags = mesos_agent::Flags::new("", setting("work_dir").unwrap_or_default());
+        (flags.isolation, flags.resources) = (setting("isolation").unwrap_or_default(), setting("resources"));
+        flags.resolve_isolation()?;
+        Ok(flags.isolation_left_out.lines())
+    }
+
     /// Prints what this machine lacks.
     pub(crate) fn warn(&self) {
-        let missing: Vec<_> =
-            ISOLATORS.into_iter().filter(|it| !mesos_agent::supports_isolator(it)).collect();
         if !nix::unistd::geteuid().is_root() {
             eprintln!(
                 "mesos: warning: without root, tasks run as your user and can read this machine's keys"
             );
-        } else if !missing.is_empty() {
-            eprintln!(
-                "mesos: warning: this machine cannot isolate tasks with {}; see docs/containers.md",
-                missing.join(", ")
-            );
+        }
+        // The agent has started with the same settings, so they are valid.
+        for line in self.left_out_isolators().unwrap_or_default() {
+            eprintln!("mesos: warning: tasks on this machine run without {line}");
         }
         if !Daemon::new(&self.layout, NodeRole::Agent).has_unit() {
             let dir = match &self.layout {

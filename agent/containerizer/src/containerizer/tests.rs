@@ -52,6 +52,7 @@ impl Fixture {
             own_program: None,
             fork_server: None,
             isolators: isolators.into(),
+            left_out: Default::default(),
             docker: None,
             runs_processes: true,
             separates_teams: false,

@@ -2,6 +2,7 @@
 //!
 //! Each isolator has its own file. Register a new isolator in [`named`].
 
+pub mod auto;
 pub mod cgroups;
 pub mod cni;
 mod disk;
@@ -173,6 +174,10 @@ pub trait Isolator: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Called after the agent has terminated, while no other agent uses its work directory. Removes what the isolator
+    /// has set up on the host, unless containers still use it.
+    fn shut_down(&self) {}
+
     /// Releases the container's state after all of its processes have exited.
     ///
     /// # Errors
@@ -267,26 +272,28 @@ fn disks<M: DiskMeter>(
     Ok(Arc::new(started.map_err(|error| SetupError::Thread(M::NAME, error))?))
 }
 
-/// The isolators that `--isolation` names.
+/// Returns the isolators that one element of `--isolation` stands for.
+fn expand_alias(name: &str) -> Vec<&str> {
+    match name.trim() {
+        "" => Vec::new(),
+        "process" => vec!["posix/cpu", "posix/mem"],
+        "cgroups" => vec!["cgroups/cpu", "cgroups/mem"],
+        "posix/disk" => vec!["disk/du"],
+        name => vec![name],
+    }
+}
+
+/// The isolators that `--isolation` names, after [`auto::resolve`].
 ///
 /// # Errors
 /// [`IsolationError`] for the first isolator that is unknown, repeated or unusable on this machine.
 pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, IsolationError> {
     let mut names: Vec<String> = Vec::new();
-    for name in isolation.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-        // Expand legacy aliases.
-        let full: &[&str] = match name {
-            "process" => &["posix/cpu", "posix/mem"],
-            "cgroups" => &["cgroups/cpu", "cgroups/mem"],
-            "posix/disk" => &["disk/du"],
-            name => &[name],
-        };
-        for name in full {
-            if names.iter().any(|other| other == name) {
-                return Err(IsolationError::Twice((*name).to_owned()));
-            }
-            names.push((*name).to_owned());
+    for name in isolation.split(',').flat_map(expand_alias) {
+        if names.iter().any(|other| other == name) {
+            return Err(IsolationError::Twice(name.to_owned()));
         }
+        names.push(name.to_owned());
     }
     names.sort_by_key(|name| match name.as_str() {
         // First, because other mounts go into the root filesystem.

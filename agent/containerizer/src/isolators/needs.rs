@@ -24,6 +24,11 @@ const MOUNTS: Prerequisite = Other("filesystem/linux");
 
 /// Each isolator with its description and prerequisites.
 const NEEDS: &[(&str, &str, &[Prerequisite])] = &[
+    (
+        "auto",
+        "namespaces, cgroups, images, networks, Docker's capabilities and seccomp, as far as they work here; rotates logs",
+        &[],
+    ),
     ("cgroups/all", "all cgroups/* that the host supports", &[Root]),
     ("cgroups/blkio", "reports block I/O", &[Root, Other("the blkio or io controller")]),
     ("cgroups/cpu", "limits CPU time", &[Root, Other("the cpu controller")]),
@@ -45,7 +50,7 @@ const NEEDS: &[(&str, &str, &[Prerequisite])] = &[
     (
         "linux/seccomp",
         "limits system calls",
-        &[Kernel("sys/kernel/seccomp/actions_avail", "SECCOMP_FILTER"), Other("--seccomp_config_dir")],
+        &[Kernel("sys/kernel/seccomp/actions_avail", "SECCOMP_FILTER"), Other("a profile")],
     ),
     ("namespaces/ipc", "a private IPC namespace", &[Namespaces, Kernel("self/ns/ipc", "IPC_NS"), MOUNTS]),
     ("namespaces/pid", "a private PID namespace", &[Namespaces, Kernel("self/ns/pid", "PID_NS"), MOUNTS]),
@@ -78,15 +83,6 @@ fn of(isolator: &str) -> &'static [Prerequisite] {
 /// Returns whether the launcher creates namespaces for this isolator.
 pub(super) fn namespaces(isolator: &str) -> bool {
     of(isolator).iter().any(|need| matches!(need, Administrator | Namespaces))
-}
-
-/// Returns whether this process has the privileges and the kernel features that an isolator needs.
-pub fn supports_isolator(isolator: &str) -> bool {
-    // An unprivileged container has its cgroups mounted read-only. The paths are for cgroups v2 and v1.
-    let has_cgroups = ["/sys/fs/cgroup/cgroup.procs", "/sys/fs/cgroup/memory/cgroup.procs"]
-        .into_iter()
-        .any(|path| nix::unistd::access(path, nix::unistd::AccessFlags::W_OK).is_ok());
-    Host::this().lacks(isolator).is_none() && (has_cgroups || !isolator.starts_with("cgroups/"))
 }
 
 /// The launcher that `--launcher` selects does not work on this machine.

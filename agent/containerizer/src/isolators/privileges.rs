@@ -42,7 +42,7 @@ impl Isolator for Limits {
 enum PrivilegeError {
     #[error("an rlimit needs both a soft and a hard value, with soft at most hard, or neither")]
     InvalidRlimit,
-    #[error("containers on this agent may not have {}", name_of(*.0))]
+    #[error("containers on this agent may not have {}: its --bounding_capabilities do not include it", name_of(*.0))]
     OutsideBoundingSet(u8),
     #[error("only root may have {}: the agent's --effective_capabilities do not include it", name_of(*.0))]
     RootOnly(u8),
@@ -71,6 +71,31 @@ pub struct AllowedCapabilities {
     pub effective: Option<CapabilityInfo>,
     /// `--bounding_capabilities`: the largest set that a container may request. See capabilities(7).
     pub bounding: Option<CapabilityInfo>,
+}
+
+/// Returns the capabilities that Docker grants by default, as far as the agent has them itself. MKNOD needs the devices
+/// cgroup, without which root in a container could create and open the device file of the host's disk.
+pub fn default_bounding_set(limits_devices: bool) -> CapabilityInfo {
+    use Capability::*;
+    let always = [
+        AuditWrite,
+        Chown,
+        DacOverride,
+        Fowner,
+        Fsetid,
+        Kill,
+        NetBindService,
+        NetRaw,
+        Setfcap,
+        Setgid,
+        Setpcap,
+        Setuid,
+        SysChroot,
+    ];
+    let held = caps::read(None, caps::CapSet::Permitted).unwrap_or_default();
+    let is_held = |number: &i32| held.iter().any(|it| i32::from(it.index()) + API_OFFSET == *number);
+    let wanted = always.into_iter().chain(limits_devices.then_some(Mknod));
+    CapabilityInfo { capabilities: wanted.map(|it| it as i32).filter(is_held).collect() }
 }
 
 pub(super) struct LinuxCapabilities {

@@ -2,7 +2,7 @@
 //! seccomp(2).
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesos_api::error::with_causes;
 use mesos_api::v1::ContainerId;
@@ -11,6 +11,9 @@ use super::inherited::Inherited;
 use super::{Isolator, IsolatorError, ReadFileError, SetupError, operator_files};
 use crate::ContainerConfig;
 use crate::launch::{IsolationFeature, Preparation, Profile};
+
+/// The name of the built-in profile.
+pub const BUILTIN: &str = "builtin";
 
 /// The seccomp settings from the agent's flags.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +25,7 @@ pub struct Settings {
 }
 
 pub(super) struct Seccomp {
-    directory: PathBuf,
+    directory: Option<PathBuf>,
     default: Option<Profile>,
     inherited: Inherited<Confinement>,
 }
@@ -36,6 +39,9 @@ pub enum SeccompError {
     /// `SeccompInfo` sets both of its fields, or neither.
     #[error("`seccomp` must have either a `profile_name` or `unconfined`")]
     AmbiguousRequest,
+    /// This profile is not built in, and `--seccomp_config_dir` is not set.
+    #[error("the profile `{0}` needs an agent with --seccomp_config_dir")]
+    NoDirectory(String),
     /// The file of the profile cannot be read.
     #[error(transparent)]
     Read(#[from] ReadFileError),
@@ -47,7 +53,11 @@ pub enum SeccompError {
     Compile(String, #[source] seccompiler::BackendError),
 }
 
-fn read(directory: &std::path::Path, name: &str) -> Result<Profile, SeccompError> {
+fn read(directory: Option<&Path>, name: &str) -> Result<Profile, SeccompError> {
+    if name == BUILTIN {
+        return Ok(Profile::builtin());
+    }
+    let directory = directory.ok_or_else(|| SeccompError::NoDirectory(name.to_owned()))?;
     let text = operator_files::read(directory, &[name])?;
     let profile: Profile =
         serde_json::from_slice(&text).map_err(|error| SeccompError::Parse(name.to_owned(), error))?;
@@ -60,8 +70,11 @@ fn read(directory: &std::path::Path, name: &str) -> Result<Profile, SeccompError
 impl Seccomp {
     /// Loads the default profile. An error explains what is missing.
     pub(super) fn new(settings: &Settings) -> Result<Seccomp, SetupError> {
-        let directory = settings.directory.clone().ok_or(SetupError::NoSeccompDirectory)?;
-        let default = settings.default.as_deref().map(|name| read(&directory, name)).transpose();
+        let directory = settings.directory.clone();
+        if directory.is_none() && settings.default.is_none() {
+            return Err(SetupError::NoSeccompDirectory);
+        }
+        let default = settings.default.as_deref().map(|name| read(directory.as_deref(), name)).transpose();
         let default = default.map_err(SetupError::SeccompProfile)?;
         Ok(Seccomp { directory, default, inherited: Inherited::default() })
     }
@@ -71,7 +84,9 @@ impl Seccomp {
         let linux = config.container.as_ref().and_then(|container| container.linux_info.as_ref());
         match linux.and_then(|linux| linux.seccomp.as_ref()) {
             Some(requested) => match (&requested.profile_name, requested.unconfined()) {
-                (Some(name), false) => read(&self.directory, name).map(|profile| Some(Some(profile))),
+                (Some(name), false) => {
+                    read(self.directory.as_deref(), name).map(|profile| Some(Some(profile)))
+                }
                 (None, true) => Ok(Some(None)),
                 _ => Err(SeccompError::AmbiguousRequest),
             },

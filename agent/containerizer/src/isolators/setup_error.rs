@@ -19,6 +19,9 @@ pub enum SetupError {
         /// The privilege, kernel option, flag or other isolator that is missing.
         requirement: String,
     },
+    /// This operation failed when `--isolation=auto` tried it.
+    #[error("cannot {0}: {1}")]
+    Probe(&'static str, io::Error),
     /// The monitoring thread of this isolator could not be started.
     #[error("{0}: {1}")]
     Thread(&'static str, io::Error),
@@ -79,7 +82,9 @@ pub enum SetupError {
     #[error("cannot read `{0}`: {1}")]
     VolumeGidState(PathBuf, io::Error),
     /// `--seccomp_config_dir` is not set.
-    #[error("`linux/seccomp` needs --seccomp_config_dir, a directory with profiles")]
+    #[error(
+        "`linux/seccomp` needs --seccomp_config_dir, a directory with profiles, or --seccomp_profile_name=builtin"
+    )]
     NoSeccompDirectory,
     /// The default seccomp profile cannot be loaded.
     #[error("`linux/seccomp`: {}", with_causes(.0))]

@@ -109,7 +109,7 @@ pub(super) fn refuse_unsupported(
             IsolationFeature::Cgroups,
             asks(|it| it.share_cgroups == Some(false)),
             "its own cgroup",
-            "`cgroups/cpu` or others",
+            "cgroups/cpu",
         ),
         (IsolationFeature::Seccomp, asks(|it| it.seccomp.is_some()), "a seccomp profile", "linux/seccomp"),
     ];

@@ -13,6 +13,7 @@ mod namespaces;
 mod own_program;
 pub(crate) mod plan;
 mod privileges;
+pub(crate) mod probe;
 mod sandbox;
 mod seccomp;
 mod secret;

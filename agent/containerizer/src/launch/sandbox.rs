@@ -15,6 +15,7 @@ use super::error::LaunchError;
 use super::launcher::look_up;
 use super::mounts::{open_path, path_of};
 use crate::ContainerConfig;
+use crate::isolators::auto::LeftOut;
 use crate::rotation::LimitError;
 
 /// Why a container could not be launched.
@@ -24,6 +25,8 @@ pub(crate) enum SandboxError {
     NoProgram,
     #[error("this agent cannot create the container: {0} needs {1}, which its --isolation does not name")]
     MissingIsolator(&'static str, &'static str),
+    #[error("this agent cannot create the container: {0} needs {1}, which --isolation=auto left out: {2}")]
+    IsolatorLeftOut(&'static str, &'static str, String),
     #[error("this agent cannot create the container: {0} is not supported")]
     Unsupported(&'static str),
     #[error("the container's `{field}` would have no effect: {why}")]
@@ -48,6 +51,16 @@ pub(crate) enum SandboxError {
     NotRoot { user: String },
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
+}
+
+impl SandboxError {
+    /// Adds the reason why `--isolation=auto` left out a missing isolator.
+    pub(super) fn explained(self, left_out: &LeftOut) -> SandboxError {
+        let SandboxError::MissingIsolator(what, isolator) = self else { return self };
+        left_out
+            .reason(isolator)
+            .map_or(self, |why| SandboxError::IsolatorLeftOut(what, isolator, why.to_owned()))
+    }
 }
 
 /// Returns the user who will own the sandbox, or `None` for the agent's own user.

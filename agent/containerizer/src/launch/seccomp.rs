@@ -1,5 +1,7 @@
 //! Parses seccomp profiles in Docker's JSON format and compiles them to BPF filters. See seccomp(2).
 
+mod builtin;
+
 use std::collections::BTreeMap;
 use std::env::consts::ARCH;
 use std::io;
@@ -9,9 +11,10 @@ use std::sync::Arc;
 
 use caps::CapsHashSet;
 use nix::errno::Errno;
+use nix::libc;
 use seccompiler::{
     BackendError, BpfProgram, Error, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition,
-    SeccompFilter, SeccompRule, TargetArch, apply_filter,
+    SeccompFilter, SeccompRule, TargetArch, apply_filter, sock_filter,
 };
 use serde::{Deserialize, Serialize};
 use syscalls::Sysno;
@@ -27,6 +30,8 @@ pub(crate) struct Profile {
     default_errno_ret: Option<u32>,
     #[serde(default)]
     syscalls: Vec<Rule>,
+    /// System calls with a higher number fail with ENOSYS. That includes the x32 ABI. Not in Docker's format.
+    newest_syscall: Option<u32>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -189,6 +194,17 @@ fn add(calls: &mut SyscallRules, number: i64, alternatives: &[SeccompRule]) {
     }
 }
 
+/// Returns BPF instructions that fail system calls above `number` with ENOSYS, and otherwise fall through.
+fn deny_above(number: u32) -> [sock_filter; 3] {
+    let instruction = |code: u32, k, jf| sock_filter { code: code as u16, jt: 0, jf, k };
+    [
+        // The number is the first field of `seccomp_data`.
+        instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        instruction(libc::BPF_JMP | libc::BPF_JGT | libc::BPF_K, number, 1),
+        instruction(libc::BPF_RET | libc::BPF_K, libc::SECCOMP_RET_ERRNO | Errno::ENOSYS as u32, 0),
+    ]
+}
+
 /// Compiled filters, in installation order. The kernel applies the most restrictive result.
 #[derive(Clone)]
 pub(crate) struct Filters(Arc<[BpfProgram]>);
@@ -211,7 +227,7 @@ impl Profile {
             excludes: None,
         };
         let syscalls = calls.iter().map(rule).collect();
-        Profile { default_action: Action::Allow, default_errno_ret: None, syscalls }
+        Profile { default_action: Action::Allow, default_errno_ret: None, syscalls, newest_syscall: None }
     }
 
     /// Compiles the filters for a process that holds these capabilities and cannot gain more.
@@ -242,13 +258,16 @@ impl Profile {
         }
         // A filter has only a match action and a mismatch action. One filter therefore allows every call that
         // the profile names, and additional filters apply the stricter actions.
-        let mut filters = Vec::new();
+        let mut filters: Vec<BpfProgram> = Vec::new();
         for (action, calls) in others {
             filters.push(SeccompFilter::new(calls, SeccompAction::Allow, action, target)?.try_into()?);
         }
         if default != SeccompAction::Allow {
             // Install this one last, because it may forbid installing more.
             filters.push(SeccompFilter::new(named, default, SeccompAction::Allow, target)?.try_into()?);
+        }
+        if let Some((newest, first)) = self.newest_syscall.zip(filters.first_mut()) {
+            first.splice(..0, deny_above(newest));
         }
         Ok(Filters(filters.into()))
     }
@@ -308,6 +327,19 @@ mod tests {
 
     const ALLOW: u32 = 0x7fff_0000;
     const ERRNO: u32 = 0x0005_0000;
+
+    #[test]
+    fn the_builtin_profile_denies_namespaces_and_unreviewed_calls() {
+        let profile = serde_json::to_string(&Profile::builtin()).unwrap();
+        let plain = |name, first| answer(&profile, &[], name, [first, 0, 0, 0, 0, 0]);
+        assert_eq!(["read", "ptrace", "mseal"].map(|it| plain(it, 0)), [ALLOW; 3]);
+        assert_eq!(["mount", "unshare", "keyctl"].map(|it| plain(it, 0)), [ERRNO | 1; 3]);
+        assert_eq!(["clone3", "open_tree_attr"].map(|it| plain(it, 0)), [ERRNO | 38; 2]);
+        assert_eq!([0x11, 0x1000_0011].map(|it| plain("clone", it)), [ALLOW, ERRNO | 1]);
+        assert_eq!([2, 40, 40 | 1 << 32].map(|it| plain("socket", it)), [ALLOW, ERRNO | 1, ERRNO | 1]);
+        let admin = |name| answer(&profile, &[Capability::CAP_SYS_ADMIN], name, [0; 6]);
+        assert_eq!(["mount", "clone3", "keyctl"].map(admin), [ALLOW, ALLOW, ERRNO | 1]);
+    }
 
     #[test]
     fn rules_depend_on_arguments_capabilities_and_the_kernel() {

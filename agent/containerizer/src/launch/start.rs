@@ -64,7 +64,8 @@ pub(crate) fn start(
         if !settings.runs_processes {
             return Err(SandboxError::Containerizer("a container of the type MESOS"));
         }
-        refuse_unsupported(config.container.as_ref(), &preparation.grants)?;
+        refuse_unsupported(config.container.as_ref(), &preparation.grants)
+            .map_err(|error| error.explained(&settings.left_out))?;
     }
     let own = config.command.environment.as_ref();
     let owner = owner_of(config)?;

@@ -62,6 +62,9 @@ pub(crate) struct LocalFlags {
         hide_default_value = true
     )]
     services_port: u16,
+    /// Unix user of new apps and jobs that name none.
+    #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    services_user: Option<String>,
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web. Additional
     /// masters use consecutive ports.
     #[arg(long = "dns_port", value_name = "PORT")]
@@ -77,6 +80,9 @@ pub(crate) struct LocalFlags {
     /// Attributes of each agent, e.g. rack:a1;os:linux.
     #[arg(long = "attributes", value_name = "KEY:VALUE;…")]
     attributes: Option<String>,
+    /// Isolators of each agent; see `mesos agent --help`. With posix/cpu,posix/mem, tasks are ordinary processes.
+    #[arg(long = "isolation", value_name = "NAME,…", default_value = mesos_agent::AUTO)]
+    isolation: String,
     /// Enable TLS and authentication, with keys generated in the work directory.
     #[arg(long = "secure", default_value_t = false, action = clap::ArgAction::Set, conflicts_with = "chaos")]
     secure: bool,
@@ -129,8 +135,10 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         work_dir: flags.work_dir,
         resources: flags.resources,
         attributes: flags.attributes,
+        isolation: Some(flags.isolation),
         restarts: flags.chaos.is_some(),
         services: (flags.services && flags.chaos.is_none()).then_some(flags.services_port),
+        services_user: flags.services_user,
         dns_port: flags.dns_port,
         mesos: mesos.clone(),
         access: flags.access,

@@ -16,10 +16,10 @@ use crate::isolators::{IsolatorError, gpu};
 
 pub(super) const NAME: &str = "cgroups/devices";
 
-/// The allowed character devices as `(major, minor)`, where -1 is a wildcard: terminals, `/dev/net/tun`,
-/// `null`, `zero`, `full`, `random` and `urandom`.
-const ALLOWED: [(i64, i64); 12] =
-    [(5, 1), (4, 0), (4, 1), (136, -1), (5, 2), (10, 200), (1, 3), (1, 5), (1, 7), (5, 0), (1, 9), (1, 8)];
+/// The allowed character devices as `(major, minor)`, where -1 is a wildcard: pseudoterminals, `/dev/net/tun`,
+/// `null`, `zero`, `full`, `random` and `urandom`. Unlike in Apache Mesos, the host's consoles are not allowed.
+const ALLOWED: [(i64, i64); 9] =
+    [(136, -1), (5, 2), (10, 200), (1, 3), (1, 5), (1, 7), (5, 0), (1, 9), (1, 8)];
 
 pub(super) struct Devices;
 

@@ -18,6 +18,7 @@ mod plain;
 mod teardown;
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -47,6 +48,8 @@ const FREEZER: &str = "freezer";
 pub struct Settings {
     /// `--cgroups_root`
     pub root: String,
+    /// Whether the agent removes the empty root cgroup when it exits.
+    pub removes_root: bool,
     /// `--cgroups_enable_cfs`
     pub limits_cpu: bool,
     /// `--cgroups_limit_swap`
@@ -105,12 +108,28 @@ pub(crate) struct Cgroups {
     /// The names of the kernel controllers in use.
     kernel: Vec<String>,
     is_v2: bool,
+    removes_root: bool,
     oom: OomWatch,
 }
 
 /// Returns whether `name` is a cgroup isolator or `cgroups/all`.
 pub(super) fn is_cgroup_isolator(name: &str) -> bool {
     name == "cgroups/all" || all(&Settings::default()).iter().any(|it| it.name() == name)
+}
+
+/// Tests a cgroup isolator by creating, limiting and removing a cgroup.
+pub(super) fn probe(name: &str, settings: &Settings) -> Result<(), SetupError> {
+    // Process IDs are not unique among agents in different PID namespaces.
+    let root = format!("{}-probe-{:x}", settings.root.trim_matches('/'), RandomState::new().hash_one(name));
+    let cgroups = Cgroups::new(&[name.to_owned()], Settings { root, ..settings.clone() }).map_err(
+        |error| match error {
+            SetupError::CgroupRoot(_, error) => SetupError::Probe("create a cgroup in /sys/fs/cgroup", error),
+            error => error,
+        },
+    )?;
+    let prepared = cgroups.prepare(&ContainerConfig { id: "probe".into(), ..ContainerConfig::default() });
+    cgroups.directories().for_each(|root| remove(root));
+    prepared.map(drop).map_err(|error| SetupError::Probe("limit a cgroup", error.source))
 }
 
 fn all(settings: &Settings) -> Vec<Box<dyn Controller>> {
@@ -170,7 +189,16 @@ impl Cgroups {
             .filter(|it| it.controller == FREEZER)
             .for_each(|it| teardown::thaw_descendants(&it.path));
         let oom = OomWatch::start().map_err(SetupError::OomWatch)?;
-        Ok(Cgroups { hierarchy, root, roots, controllers, kernel, is_v2, oom })
+        Ok(Cgroups {
+            hierarchy,
+            root,
+            roots,
+            controllers,
+            kernel,
+            is_v2,
+            removes_root: settings.removes_root,
+            oom,
+        })
     }
 
     /// Returns whether `cgroups/devices` is enabled.
@@ -191,6 +219,12 @@ impl Cgroups {
     fn has_own_cgroup(&self, container: &ContainerId) -> bool {
         let is_there = || self.directories().any(|it| it.join(name_of(container)).is_dir());
         container.parent.as_deref().is_none_or(|outer| outer.parent.is_none() && is_there())
+    }
+
+    /// Returns whether the container has its own cgroup in every hierarchy. A container that an agent with fewer
+    /// isolators launched does not, and keeps running with the limits that it has.
+    fn is_limited(&self, container: &ContainerId) -> bool {
+        self.has_own_cgroup(container) && self.directories().all(|it| it.join(name_of(container)).is_dir())
     }
 
     /// Returns the launcher's steps to join the cgroup of `owner`, which is the container itself or an
@@ -354,7 +388,7 @@ impl Isolator for Cgroups {
         resources: &[Resource],
         limits: ResourceLimits,
     ) -> Result<(), IsolatorError> {
-        if self.has_own_cgroup(container) { self.limit(container, resources, limits, false) } else { Ok(()) }
+        if self.is_limited(container) { self.limit(container, resources, limits, false) } else { Ok(()) }
     }
 
     fn usage(&self, container: &ContainerId, _: &[Stat], usage: &mut ResourceStatistics) {
@@ -383,6 +417,14 @@ impl Isolator for Cgroups {
             }
         }
         Ok(())
+    }
+
+    fn shut_down(&self) {
+        // An operator may have set limits on a root that the agent did not name.
+        for root in self.directories().filter(|_| self.removes_root) {
+            // Fails while containers are running.
+            let _ = fs::remove_dir(root);
+        }
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {

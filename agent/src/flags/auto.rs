@@ -1,0 +1,124 @@
+//! The flags that `--isolation=auto` stands for.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use mesos_api::flag::Bytes;
+use mesos_containerizer::isolators::{auto, privileges, seccomp};
+
+use super::Flags;
+use crate::StartError;
+
+/// With [`ROTATED_LOGS`], each stream of a container keeps its last 100 MB.
+const LOG_SIZE: Bytes = Bytes(10 << 20);
+const ROTATED_LOGS: u32 = 9;
+
+impl Flags {
+    /// Replaces `auto` in `--isolation` with the isolators that work on this machine, sets the defaults of their flags,
+    /// and logs the result. Does nothing without `auto`. Call it before [`Flags::access_policy`]. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the work directory cannot be created, or if a flag needs an isolator that was left out.
+    pub fn resolve_isolation(&mut self) -> Result<(), StartError> {
+        let Some((isolation, left_out)) = auto::resolve(&self.isolation, &self.isolators()) else {
+            return Ok(());
+        };
+        for (flag, _, isolator) in self.restrictions().into_iter().filter(|(_, is_set, _)| *is_set) {
+            if let Some(why) = left_out.reason(isolator) {
+                let reason = format!("it needs {isolator}, which --isolation=auto left out: {why}");
+                return Err(StartError::Flag { flag, reason });
+            }
+        }
+        tracing::info!("--isolation=auto selected {isolation}");
+        left_out.lines().iter().for_each(|line| tracing::warn!("--isolation=auto left out {line}"));
+        (self.isolation, self.isolation_left_out) = (isolation, left_out);
+        if self.cgroups_root.is_none() {
+            self.use_unique_cgroups_root()?;
+        }
+        self.set_auto_defaults();
+        Ok(())
+    }
+
+    /// Sets a `--cgroups_root` that belongs to the work directory, which it creates. An agent removes the unknown
+    /// cgroups below its root, and agents in different mount namespaces can have the same path.
+    ///
+    /// # Errors
+    ///
+    /// [`StartError::WorkDir`] if the directory cannot be created.
+    pub fn use_unique_cgroups_root(&mut self) -> Result<(), StartError> {
+        let found = fs::create_dir_all(&self.work_dir).and_then(|()| fs::metadata(&self.work_dir));
+        let found = found.map_err(|source| StartError::WorkDir { path: self.work_dir.clone(), source })?;
+        self.cgroups_root = Some(format!("mesos-{:x}-{:x}", found.dev(), found.ino()));
+        self.has_unique_cgroups_root = true;
+        Ok(())
+    }
+
+    /// Returns the flags that restrict containers: the name, whether it is set, and the isolator that enforces it.
+    fn restrictions(&self) -> [(&'static str, bool, &'static str); 8] {
+        let (containers, defaults) = (&self.containers, Flags::new("", "").containers);
+        let (pid, ipc) = (
+            containers.disallow_sharing_agent_pid_namespace,
+            containers.disallow_sharing_agent_ipc_namespace,
+        );
+        [
+            ("cgroups_enable_cfs", self.cgroups_enable_cfs, "cgroups/cpu"),
+            ("cgroups_limit_swap", self.cgroups_limit_swap, "cgroups/mem"),
+            ("cgroups_pids_max", containers.cgroups_pids_max != defaults.cgroups_pids_max, "cgroups/pids"),
+            ("effective_capabilities", self.effective_capabilities.is_some(), "linux/capabilities"),
+            ("bounding_capabilities", self.bounding_capabilities.is_some(), "linux/capabilities"),
+            ("seccomp_profile_name", self.seccomp_profile_name.is_some(), "linux/seccomp"),
+            ("disallow_sharing_agent_pid_namespace", pid, "namespaces/pid"),
+            ("disallow_sharing_agent_ipc_namespace", ipc, "namespaces/ipc"),
+        ]
+    }
+
+    fn set_auto_defaults(&mut self) {
+        let has = |isolator| self.isolation_left_out.reason(isolator).is_none();
+        // `--effective_capabilities` alone is also the bounding set.
+        if has("linux/capabilities") && self.effective_capabilities.is_none() {
+            self.bounding_capabilities
+                .get_or_insert(privileges::default_bounding_set(has("cgroups/devices")));
+        }
+        if has("linux/seccomp") {
+            self.seccomp_profile_name.get_or_insert_with(|| seccomp::BUILTIN.to_owned());
+        }
+        if has("docker/runtime") {
+            self.image_providers.get_or_insert_with(|| "DOCKER".to_owned());
+        }
+        self.max_stdout_size.get_or_insert(LOG_SIZE);
+        self.max_stderr_size.get_or_insert(LOG_SIZE);
+        self.logrotate_stdout_options.get_or_insert(ROTATED_LOGS);
+        self.logrotate_stderr_options.get_or_insert(ROTATED_LOGS);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_containerizer::flags::LauncherKind;
+
+    use super::*;
+
+    #[test]
+    fn explicit_flags_override_the_defaults_of_auto() {
+        let mut flags = Flags::new("m", "/w");
+        (flags.max_stdout_size, flags.logrotate_stdout_options) = (Some(Bytes(4096)), Some(1));
+        flags.seccomp_profile_name = Some("strict.json".into());
+        flags.set_auto_defaults();
+        let limits = flags.log_limits().map(|limit| limit.map(|it| (it.bytes, it.kept)));
+        assert_eq!(limits, [Some((4096, 1)), Some((10 << 20, 9))]);
+        assert_eq!(flags.seccomp_profile_name.as_deref(), Some("strict.json"));
+    }
+
+    #[test]
+    fn a_restriction_is_refused_if_its_isolator_was_left_out() {
+        let mut flags = Flags { isolation: "auto".into(), ..Flags::new("m", "/dev/null/w") };
+        flags.containers.launcher = Some(LauncherKind::Posix);
+        flags.containers.disallow_sharing_agent_pid_namespace = true;
+        let error = flags.resolve_isolation().unwrap_err();
+        assert!(
+            matches!(error, StartError::Flag { flag: "disallow_sharing_agent_pid_namespace", .. }),
+            "{error}"
+        );
+    }
+}
