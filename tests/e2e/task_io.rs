@@ -318,6 +318,24 @@ fn output_is_followed_from_before_the_start_to_the_end_even_if_the_agent_restart
 }
 
 #[test]
+fn execute_follows_output_across_rotations_or_reports_the_gap() {
+    let cluster = Cluster::start();
+    let execute = |kept: u32| {
+        let limits = serde_json::json!({
+            "CONTAINER_LOGGER_MAX_STDOUT_SIZE": "4KB",
+            "CONTAINER_LOGGER_LOGROTATE_STDOUT_OPTIONS": format!("rotate {kept}"),
+        });
+        let command = "--command=seq 10; sleep 0.3; seq 11 20000";
+        cluster.run(&["execute", "--name=talks", &format!("--env={limits}"), command])
+    };
+    let expected: String = (1..=20_000).map(|n| format!("{n}\n")).collect();
+    let whole = execute(100);
+    assert!(whole.stdout == expected, "{} of {} bytes: {}", whole.stdout.len(), expected.len(), whole.stderr);
+    let part = execute(1);
+    assert!(part.stdout == expected || part.stderr.contains("log rotation deleted"), "{}", part.stderr);
+}
+
+#[test]
 fn output_is_kept_in_files_of_limited_size_and_read_as_one() {
     let mut cluster = Cluster::start();
     cluster.agent.signal("-USR1");

@@ -80,6 +80,12 @@ pub(crate) fn limits_of(agent: Limits, config: &ContainerConfig) -> Result<Limit
     Ok([limit(agent[0], "STDOUT")?, limit(agent[1], "STDERR")?])
 }
 
+/// Returns the name of the file that lets a reader follow `log` across rotations. It appears with the first rotation.
+/// Its size is a sequence lock: twice the number of rotations, plus 1 while files are being renamed.
+pub fn counter_file(log: &str) -> String {
+    format!(".{log}.rotations")
+}
+
 /// An output file in the current directory.
 pub(super) struct LogFile {
     name: &'static str,
@@ -87,13 +93,23 @@ pub(super) struct LogFile {
     /// `None` if it cannot be written. The output is then lost, but the container keeps running.
     to: Option<File>,
     size: u64,
+    rotations: u64,
+    /// See [`counter_file`].
+    counter: Option<File>,
 }
 
 impl LogFile {
     /// `file` is the file `name`, open for appending.
     pub(super) fn new(name: &'static str, file: File, limit: Option<Limit>) -> LogFile {
         let size = file.metadata().map_or(0, |it| it.len());
-        LogFile { name, limit: limit.unwrap_or(Limit { bytes: u64::MAX, kept: 0 }), to: Some(file), size }
+        LogFile {
+            name,
+            limit: limit.unwrap_or(Limit { bytes: u64::MAX, kept: 0 }),
+            to: Some(file),
+            size,
+            rotations: 0,
+            counter: None,
+        }
     }
 
     pub(super) fn write(&mut self, mut bytes: &[u8]) {
@@ -119,7 +135,20 @@ impl LogFile {
         }
     }
 
+    fn set_counter(&mut self, sequence: u64) {
+        if self.counter.is_none() {
+            // Never open what the container has put there.
+            let path = counter_file(self.name);
+            let _ = fs::remove_file(&path);
+            self.counter = File::create_new(path).ok();
+        }
+        if let Some(counter) = &self.counter {
+            let _ = counter.set_len(sequence);
+        }
+    }
+
     fn rotate(&mut self) {
+        self.set_counter(2 * self.rotations + 1);
         let numbered = |n: u32| if n == 0 { self.name.to_owned() } else { format!("{}.{n}", self.name) };
         for n in (0..self.limit.kept).rev() {
             let _ = fs::rename(numbered(n), numbered(n + 1));
@@ -132,6 +161,8 @@ impl LogFile {
         self.to =
             OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(flags).open(self.name).ok();
         self.size = 0;
+        self.rotations += 1;
+        self.set_counter(2 * self.rotations);
     }
 }
 

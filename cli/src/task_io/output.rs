@@ -1,6 +1,7 @@
 //! Tails the output files of a task or daemon, across log rotation.
 
 use std::io::Write;
+use std::time::{Duration, Instant};
 
 use super::sandbox::Sandbox;
 use crate::error::CLOSED_PIPE;
@@ -8,6 +9,9 @@ use crate::framework::exit_after_teardown;
 
 /// How many bytes at the end of a file `--tail` searches.
 const TAIL_BYTES: u64 = 1 << 20;
+
+/// The most reads of one file in a row, so that a busy file does not starve the other files.
+const READS_MAX: usize = 64;
 
 /// A task's output files.
 pub(crate) const TASK_OUTPUT_FILES: [&str; 2] = ["stdout", "stderr"];
@@ -26,6 +30,12 @@ pub(crate) enum StartAt {
 struct Stream {
     name: &'static str,
     offset: u64,
+    /// The last known size of the rotation counter: twice the number of rotations.
+    sequence: u64,
+    /// The number of rotations before the file that `offset` refers to.
+    generation: u64,
+    /// Whether to report output that was deleted before it was read. A reader that starts late expects such a gap.
+    reports_gaps: bool,
     /// Whether nothing has been read yet.
     begins: bool,
     /// A buffered partial line.
@@ -47,6 +57,9 @@ impl Output {
         let stream = |name: &&'static str| Stream {
             name,
             offset: 0,
+            sequence: 0,
+            generation: 0,
+            reports_gaps: false,
             begins: true,
             rest: Vec::new(),
             closed_pipe_code: 0,
@@ -55,9 +68,11 @@ impl Output {
     }
 
     /// Makes a closed pipe a failure, for a command whose exit kills the task. By default it is not, as in
-    /// `mesos logs web | head`.
+    /// `mesos logs web | head`. Such a command also expects the output from its first byte.
     pub(crate) fn fail_on_closed_pipe(mut self) -> Output {
-        self.streams.iter_mut().for_each(|stream| stream.closed_pipe_code = CLOSED_PIPE);
+        for stream in &mut self.streams {
+            (stream.closed_pipe_code, stream.reports_gaps) = (CLOSED_PIPE, true);
+        }
         self
     }
 
@@ -67,11 +82,17 @@ impl Output {
         let mut has_read = false;
         for stream in &mut self.streams {
             if stream.begins {
+                stream.sequence = stream.read_sequence(sandbox)?;
+                stream.generation = stream.sequence / 2;
                 match begin {
                     StartAt::Start => {
-                        for older in rotated_files(sandbox, stream.name)? {
-                            stream.print_rest(sandbox, &older, 0, label)?;
+                        let rotated = rotated_files(sandbox, stream.name)?;
+                        if !rotated.is_empty() && stream.read_sequence(sandbox)? == 0 {
+                            rotated
+                                .iter()
+                                .try_for_each(|older| stream.print_rest(sandbox, older, 0, label))?;
                         }
+                        stream.generation = 0;
                     }
                     StartAt::Tail(lines) => stream.skip_to_tail(sandbox, lines, label)?,
                     StartAt::Since(time) => {
@@ -83,17 +104,12 @@ impl Output {
                 }
                 stream.begins = false;
             }
-            let Some((size, data)) = sandbox.read(stream.name, stream.offset)? else { continue };
-            if size < stream.offset {
-                // The file was rotated.
-                let full = format!("{}.1", stream.name);
-                stream.print_rest(sandbox, &full, stream.offset, label)?;
-                (stream.offset, has_read) = (0, true);
-                continue;
+            for _ in 0..READS_MAX {
+                if !stream.advance(sandbox, label)? {
+                    break;
+                }
+                has_read = true;
             }
-            has_read |= !data.is_empty();
-            stream.offset += data.len() as u64;
-            stream.print(data, label);
         }
         Ok(has_read)
     }
@@ -180,6 +196,63 @@ fn rewind_lines(text: &[u8], mut ends: usize) -> Result<usize, usize> {
 }
 
 impl Stream {
+    /// Returns the size of the rotation counter, after waiting for a rotation in progress. Daemons and older agents
+    /// write no counter, so the size stays 0.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the logger")]
+    fn read_sequence(&self, sandbox: &Sandbox) -> anyhow::Result<u64> {
+        if !TASK_OUTPUT_FILES.contains(&self.name) {
+            return Ok(0);
+        }
+        let counter = mesos_agent::rotation_counter_file(self.name);
+        // The logger may have been killed during a rotation.
+        let deadline = Instant::now() + Duration::from_secs(5);
+        loop {
+            let size = sandbox.read(&counter, u64::MAX >> 1)?.map_or(0, |(size, _)| size);
+            if size.is_multiple_of(2) || size <= self.sequence || Instant::now() > deadline {
+                return Ok(size);
+            }
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Prints the next chunk, or moves on to the next file. Returns false at the end of the output.
+    fn advance(&mut self, sandbox: &Sandbox, label: Option<&str>) -> anyhow::Result<bool> {
+        let rotations = self.sequence / 2;
+        let age = rotations.saturating_sub(self.generation);
+        let file = if age == 0 { self.name.to_owned() } else { format!("{}.{age}", self.name) };
+        let chunk = sandbox.read(&file, self.offset)?;
+        let sequence = self.read_sequence(sandbox)?;
+        if sequence > self.sequence {
+            // The chunk may be from another file.
+            self.sequence = sequence;
+            return Ok(true);
+        }
+        match chunk {
+            Some((_, data)) if !data.is_empty() => {
+                (self.offset, self.reports_gaps) = (self.offset + data.len() as u64, true);
+                self.print(data, label);
+            }
+            Some(_) if age > 0 => (self.generation, self.offset) = (self.generation + 1, 0),
+            None if age > 0 => {
+                let oldest = rotations.saturating_sub(rotated_files(sandbox, self.name)?.len() as u64);
+                (self.generation, self.offset) = (oldest.max(self.generation + 1), 0);
+                if std::mem::take(&mut self.reports_gaps) {
+                    eprintln!(
+                        "mesos: warning: log rotation deleted part of `{}` before it was read",
+                        self.name
+                    );
+                }
+            }
+            // The file was rotated without a counter.
+            Some((size, _)) if size < self.offset => {
+                self.print_rest(sandbox, &format!("{}.1", self.name), self.offset, label)?;
+                self.offset = 0;
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
     /// Prints a file from `offset` to EOF.
     fn print_rest(
         &mut self,
