@@ -28,6 +28,8 @@ impl AppsFixture {
     /// Runs `mesos WORDS`. Returns the exit code and the combined stdout and stderr.
     fn run(&self, words: &[&str]) -> (i32, String) {
         let mut command = mesos_testkit::mesos();
+        // `apps update` would take it as a change. Apps get their user from the scheduler.
+        command.env_remove("MESOS_USER");
         command.args(words).env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
         if self.base.is_empty() {
             command.env("MESOS_SERVICE", format!("127.0.0.1:{}", self.port));

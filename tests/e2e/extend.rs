@@ -65,7 +65,7 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
     framework.launch("check", "test \"$OWNER\" = root");
     framework.until("web", "TASK_RUNNING");
     framework.until("check", "TASK_FINISHED");
-    eventually(SOON, "the process counts", || get_json(port, "/tasks-per-user") == json!({ "root": 1 }));
+    eventually(SOON, "the process counts", || get_json(port, "/tasks-per-user") == json!({ "nobody": 1 }));
     framework.launch_group(vec![mesos_testkit::framework::task("grouped", "true")]);
     framework.until("grouped", "TASK_FINISHED");
     let tasks = get_json(port, "/tasks")["tasks"].clone();

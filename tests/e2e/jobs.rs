@@ -18,7 +18,7 @@ fn command(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> Comm
 
 #[test]
 fn jobs_run_by_schedule_after_others_and_by_hand() {
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = mesos_testkit::shared_dir();
     let path = directory.path();
     let cluster = Local::start(&["--resources=cpus:4;mem:2048", "--services=false"]);
     let port = free_port();
@@ -95,7 +95,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
 
 #[test]
 fn killed_array_resumes_and_dependents_wait_for_it() {
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = mesos_testkit::shared_dir();
     let path = directory.path();
     let cluster = Local::start(&["--resources=cpus:2;mem:2048"]);
     let submit = |words: &[&str], command_line: &str| {

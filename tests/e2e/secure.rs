@@ -55,6 +55,7 @@ impl Secure {
 
     fn daemon(&mut self, kind: &str, port: u16, flags: &[&str], environment: &[(&str, &str)]) {
         let mut command = mesos();
+        command.env_remove("MESOS_SERVICES_USER");
         let dir = self.dir.path().join(format!("{kind}-{port}"));
         command.args([kind, "--ip=127.0.0.1", "--logging_level=WARNING"]).args(flags);
         command.args([format!("--port={port}"), format!("--work_dir={}", dir.display())]);

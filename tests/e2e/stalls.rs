@@ -53,7 +53,7 @@ fn checked(mut task: TaskInfo) -> TaskInfo {
 
 #[expect(clippy::disallowed_methods, reason = "the pause is the fault")]
 fn stall(victim: Victim) {
-    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
     let (master, agent) = (
         mesos_testkit::master_with_long_agent_timeout(port, dir.path()),
         mesos_testkit::agent(port, dir.path()),
@@ -129,7 +129,7 @@ fn a_check_that_is_cut_short_by_the_exit_of_its_task_does_not_count() {
 
 #[test]
 fn execute_prints_the_final_output_after_a_stall_of_the_agent() {
-    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
     let master = mesos_testkit::master_with_long_agent_timeout(port, dir.path());
     let cluster = Cluster { port, master, agent: mesos_testkit::agent(port, dir.path()), dir };
     let stderr = cluster.dir.path().join("stderr");

@@ -59,7 +59,7 @@ impl Framework {
         let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
         let shared = Arc::<Mutex<Shared>>::default();
         let info: FrameworkInfo = read(&json!({
-            "user": "root", "name": "a database", "roles": ["db"], "checkpoint": true, "principal": "dba",
+            "user": "nobody", "name": "a database", "roles": ["db"], "checkpoint": true, "principal": "dba",
             "capabilities": [{"type": "MULTI_ROLE"}, {"type": "RESERVATION_REFINEMENT"}, {"type": "SHARED_RESOURCES"}],
         }));
         let masters: mesos_detector::Masters = format!("127.0.0.1:{port}").parse().expect("a master");

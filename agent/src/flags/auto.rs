@@ -1,7 +1,8 @@
 //! The flags that `--isolation=auto` stands for.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::{fs, io};
 
 use mesos_api::flag::Bytes;
 use mesos_containerizer::isolators::{auto, privileges, seccomp};
@@ -41,15 +42,19 @@ impl Flags {
     }
 
     /// Sets a `--cgroups_root` that belongs to the work directory, which it creates. An agent removes the unknown
-    /// cgroups below its root, and agents in different mount namespaces can have the same path.
+    /// cgroups below its root, so agents cannot share a root.
     ///
     /// # Errors
     ///
     /// [`StartError::WorkDir`] if the directory cannot be created.
     pub fn use_unique_cgroups_root(&mut self) -> Result<(), StartError> {
-        let found = fs::create_dir_all(&self.work_dir).and_then(|()| fs::metadata(&self.work_dir));
-        let found = found.map_err(|source| StartError::WorkDir { path: self.work_dir.clone(), source })?;
-        self.cgroups_root = Some(format!("mesos-{:x}-{:x}", found.dev(), found.ino()));
+        let identity = identify(&self.work_dir)
+            .map_err(|source| StartError::WorkDir { path: self.work_dir.clone(), source })?;
+        // FNV-1a, because the name must not change with the version of the standard library.
+        let hash = identity.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+        });
+        self.cgroups_root = Some(format!("mesos-{hash:016x}"));
         self.has_unique_cgroups_root = true;
         Ok(())
     }
@@ -91,6 +96,14 @@ impl Flags {
         self.logrotate_stdout_options.get_or_insert(ROTATED_LOGS);
         self.logrotate_stderr_options.get_or_insert(ROTATED_LOGS);
     }
+}
+
+/// Creates a directory and returns its identity. Different mount namespaces can have the same path, and inode numbers
+/// are reused.
+fn identify(directory: &Path) -> io::Result<String> {
+    fs::create_dir_all(directory)?;
+    let found = fs::metadata(directory)?;
+    Ok(format!("{}:{}:{}", found.dev(), found.ino(), fs::canonicalize(directory)?.display()))
 }
 
 #[cfg(test)]

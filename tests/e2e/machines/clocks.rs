@@ -11,7 +11,7 @@ use serde_json::json;
 #[test]
 #[ignore = "needs libfaketime: cargo xtask privileged"]
 fn a_schedule_continues_after_the_date_is_corrected() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = mesos_testkit::shared_dir();
     let path = |name: &str| dir.path().join(name).display().to_string();
     let set_clock = |offset: &str| {
         std::fs::write(path("clock.new"), offset).expect("written");

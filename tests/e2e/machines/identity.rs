@@ -71,7 +71,7 @@ fn agent(master_port: u16, work_dir: &Path, n: u8, mem: u32) -> Command {
 
 impl Fixture {
     fn start() -> Fixture {
-        let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+        let (port, dir) = (free_port(), mesos_testkit::shared_dir());
         let master = Daemon::start(mesos().args([
             "master",
             "--ip=127.0.0.1",
@@ -256,7 +256,7 @@ fn a_machine_that_dies_during_maintenance_can_be_marked_gone() {
 
 #[test]
 fn a_local_cluster_restarts_with_its_agents_apps_and_data() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = mesos_testkit::shared_dir();
     let work_dir = format!("--work_dir={}", dir.path().join("cluster").display());
     let flags = ["--agents=2", &work_dir, "--services_port=0", "--resources=cpus:1;mem:512;disk:100"];
     let of_agents = |port: u16, pointer: &str| -> BTreeSet<String> {
@@ -276,7 +276,7 @@ fn a_local_cluster_restarts_with_its_agents_apps_and_data() {
 
 #[test]
 fn a_local_cluster_answers_its_first_request() {
-    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (port, dir) = (free_port(), mesos_testkit::shared_dir());
     let mut command = mesos();
     command
         .args(["local", "--quiet", "--services=false", &format!("--port={port}"), "--work_dir"])
@@ -323,7 +323,7 @@ fn volumes_that_the_registry_does_not_know_are_reported() {
 
 #[test]
 fn an_app_waits_for_its_mount_disk() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = mesos_testkit::shared_dir();
     let [root, unmounted, work_dir] = ["disk", "unmounted", "cluster"].map(|name| dir.path().join(name));
     fs::create_dir(&root).expect("created");
     let mut resources = [("cpus", 1), ("mem", 512), ("disk", 100)]

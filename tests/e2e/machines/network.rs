@@ -23,7 +23,7 @@ fn run_unreachable(masters: Masters, task: TaskInfo) {
 
 #[test]
 fn two_unreachable_drivers_with_the_same_address_run_tasks_at_once() {
-    let (cluster, dir) = (Cluster::start(), tempfile::tempdir().unwrap());
+    let (cluster, dir) = (Cluster::start(), mesos_testkit::shared_dir());
     std::thread::scope(|scope| {
         for (own, other) in [("a", "b"), ("b", "a")] {
             let command =

@@ -44,7 +44,7 @@ fn restore(port: u16, dir: &Path) {
 
 #[test]
 fn a_restore_changes_nothing_until_it_is_accepted() {
-    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let dir = temporary.path().to_owned();
     let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
     let mut cluster = Cluster { port, master: start(&dir), agent: agent(port, &dir), dir: temporary };
@@ -99,7 +99,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
 
 #[test]
 fn the_outcomes_and_logs_of_jobs_survive_a_restore_and_a_restart() {
-    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let dir = temporary.path().to_owned();
     let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
     let mut cluster = Cluster { port, master: start(&dir), agent: agent(port, &dir), dir: temporary };
@@ -147,7 +147,7 @@ fn the_outcomes_and_logs_of_jobs_survive_a_restore_and_a_restart() {
 
 #[test]
 fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
-    let temporary = tempfile::tempdir().expect("a directory");
+    let temporary = mesos_testkit::shared_dir();
     let (dir, [old_port, new_port, agent_port]) = (temporary.path(), [(); 3].map(|()| free_port()));
     let start_agent = |master_port| Daemon::start(&mut agent_command_at(agent_port, master_port, dir));
     let old = master(old_port, dir, &[]);
@@ -184,7 +184,7 @@ fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
 
 #[test]
 fn a_failing_scheduled_backup_is_reported_until_it_succeeds() {
-    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let (dir, backups) = (temporary.path(), temporary.path().join("backups"));
     fs::write(&backups, "not a directory").expect("written");
     let _daemons = (master(port, dir, &[&format!("--backup_dir={}", backups.display())]), agent(port, dir));
@@ -198,7 +198,7 @@ fn a_failing_scheduled_backup_is_reported_until_it_succeeds() {
 
 #[test]
 fn only_an_administrator_downloads_a_backup_or_accepts_a_restore() {
-    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (port, dir) = (free_port(), mesos_testkit::shared_dir());
     let accounts = ["admin", "alice"].map(|name| json!({"principal": name, "secret": "s"}));
     let file = dir.path().join("accounts");
     fs::write(&file, json!({"credentials": accounts}).to_string()).expect("written");
@@ -221,7 +221,7 @@ fn only_an_administrator_downloads_a_backup_or_accepts_a_restore() {
 
 #[test]
 fn a_backup_to_a_dash_goes_to_stdout() {
-    let (port, temporary) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let dir = temporary.path();
     let _master = master(port, dir, &[]);
     wait_for_master(port);

@@ -12,7 +12,7 @@ fn create(port: u16, app: &Value) {
 
 #[test]
 fn an_old_instance_runs_until_the_new_one_is_ready() {
-    let dir = tempfile::tempdir().expect("a directory");
+    let dir = mesos_testkit::shared_dir();
     let cluster = Local::start(&["--resources=cpus:1;mem:512;ports:[29400-29499]", "--services_port=0"]);
     let port = cluster.port;
     let deployments = || get_json(port, "/services/v2/deployments");
@@ -40,7 +40,7 @@ fn an_old_instance_runs_until_the_new_one_is_ready() {
 #[test]
 fn a_secret_reaches_its_task_and_never_the_masters() {
     const SECRET: &str = "swordfish-4711";
-    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
     let (secrets, seen) = (dir.path().join("secrets"), dir.path().join("seen"));
     std::fs::create_dir_all(secrets.join("db")).expect("a directory");
     std::fs::write(secrets.join("db/password"), SECRET).expect("it is written");
@@ -90,17 +90,18 @@ fn local_cluster_warns_if_the_services_port_is_in_use() {
 
 #[test]
 fn a_scheduler_with_a_principal_makes_uses_and_frees_a_volume() {
-    let seen = tempfile::NamedTempFile::new().expect("a file");
+    let dir = mesos_testkit::shared_dir();
+    let seen = dir.path().join("seen");
     let cluster = Local::start(&["--resources=cpus:1;mem:512;disk:100", "--services_port=0"]);
     let port = cluster.port;
-    let cmd = format!("printf x >> data/log; cat data/log > {}; exec sleep 1000", seen.path().display());
+    let cmd = format!("printf x >> data/log; cat data/log > {}; exec sleep 1000", seen.display());
     let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
     create(
         port,
         &json!({"id": "db", "cmd": cmd, "cpus": 0.1, "container": {"type": "MESOS", "volumes": [volume]}}),
     );
     let has_written = |text: &str| {
-        std::fs::read_to_string(seen.path()).is_ok_and(|it| it == text)
+        std::fs::read_to_string(&seen).is_ok_and(|it| it == text)
             && get_json(port, "/services/v2/deployments") == json!([])
     };
     eventually(SOON, "it runs", || has_written("x"));

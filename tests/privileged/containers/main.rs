@@ -1,6 +1,7 @@
 //! End-to-end tests of the isolators that need root.
 
 mod cgroups;
+mod defaults;
 mod docker;
 mod escapes;
 mod gpus;

@@ -26,6 +26,7 @@ pub fn program(path: &Path) -> Command {
     for (name, _) in std::env::vars().filter(|(name, _)| name.to_ascii_uppercase().starts_with("MESOS_")) {
         command.env_remove(name);
     }
+    crate::defaults::apply(&mut command);
     command
 }
 
@@ -273,7 +274,7 @@ impl Cluster {
     /// Starts both and waits until the agent is registered. The master times out unresponsive agents after 4
     /// s.
     pub fn start() -> Cluster {
-        Cluster::start_in(tempfile::tempdir().expect("a directory"))
+        Cluster::start_in(crate::shared_dir())
     }
 
     /// Like `start`, with the work directories in `dir`.
@@ -430,6 +431,7 @@ pub fn after(first: &str, command: &Command) -> Command {
     shell
         .args(["-c", &format!("{first}; exec \"$@\""), "sh"])
         .arg(command.get_program())
-        .args(command.get_args());
+        .args(command.get_args())
+        .envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     shell
 }

@@ -133,7 +133,7 @@ impl Framework {
         let capabilities = aware.iter().chain(capabilities);
         let capabilities = capabilities.map(|it| Capability { r#type: Some(*it as i32) }).collect();
         let info = FrameworkInfo {
-            user: "root".into(),
+            user: crate::task_user().into(),
             name: "a test".into(),
             checkpoint: Some(modern),
             capabilities,

@@ -8,6 +8,8 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 #[cfg(feature = "cluster")]
+mod defaults;
+#[cfg(feature = "cluster")]
 pub mod emulated;
 #[cfg(feature = "cluster")]
 pub mod framework;
@@ -17,6 +19,8 @@ mod wait;
 
 #[cfg(feature = "cluster")]
 pub use cluster::*;
+#[cfg(feature = "cluster")]
+pub use defaults::{shared_dir, task_user};
 #[cfg(feature = "cluster")]
 pub use managed::{ManagedCluster, Person};
 pub use wait::{SOON, eventually, eventually_is, eventually_ok, eventually_some};

@@ -43,6 +43,8 @@ impl Person {
     pub fn command(&self) -> Command {
         let mut command = mesos();
         command.env("XDG_CONFIG_HOME", &self.config).env_remove("SUDO_USER");
+        // The master chooses the users.
+        command.env_remove("MESOS_USER").env_remove("MESOS_SERVICES_USER");
         command
     }
 
@@ -62,19 +64,14 @@ impl Person {
 }
 
 /// The flags for a machine whose agent has 4 CPUs and 2 GB of memory.
-fn machine_flags(dir: &Path, agent_port: u16) -> [String; 6] {
+fn machine_flags(dir: &Path, agent_port: u16) -> [String; 5] {
     [
         format!("--dir={}", dir.display()),
         "--ip=127.0.0.1".to_owned(),
         format!("--agent_port={agent_port}"),
         "--agent_flag=resources=cpus:4;mem:2048;disk:1024;ports:[31000-31100]".to_owned(),
         "--agent_flag=registration_backoff_factor=100ms".to_owned(),
-        format!("--agent_flag=cgroups_root={}", cgroup(dir)),
     ]
-}
-
-fn cgroup(dir: &Path) -> String {
-    format!("mesos-test{}", dir.to_string_lossy().replace(|c: char| !c.is_ascii_alphanumeric(), "-"))
 }
 
 impl ManagedCluster {
@@ -178,10 +175,6 @@ impl Drop for ManagedCluster {
             // SIGUSR1 also kills the tasks.
             stop(&dir, "agent", "-USR1");
             stop(&dir, "master", "-KILL");
-            let hierarchies = fs::read_dir("/sys/fs/cgroup").into_iter().flatten().flatten();
-            for hierarchy in hierarchies.map(|entry| entry.path()).chain(["/sys/fs/cgroup".into()]) {
-                let _ = fs::remove_dir(hierarchy.join(cgroup(&dir)));
-            }
         }
     }
 }

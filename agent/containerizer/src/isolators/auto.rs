@@ -6,9 +6,11 @@
 use std::collections::BTreeMap;
 
 use caps::{CapSet, Capability};
+use nix::unistd::geteuid;
 
 use super::{Settings, SetupError, cgroups, cni, expand_alias, needs};
 use crate::flags::LauncherKind;
+use crate::launch::has_sys_admin;
 use crate::launch::probe::{self, Probe};
 
 /// The value in `--isolation`.
@@ -99,6 +101,12 @@ fn check(name: &str, selected: &[&str], settings: &Settings) -> Result<(), Setup
     if needs::namespaces(name) {
         if settings.flags.launcher == Some(LauncherKind::Posix) {
             return requires("--launcher=linux");
+        }
+        // A user namespace would map only root, so tasks could not run as other users.
+        if geteuid().is_root() && !has_sys_admin() {
+            return requires(
+                "the capability SYS_ADMIN: if the agent is in a container, the container must be privileged",
+            );
         }
         if selected.contains(&"filesystem/posix") {
             return requires("--isolation without `filesystem/posix`");
