@@ -10,14 +10,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use libprocess::{Future, Promise};
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use rustix::event::{EventfdFlags, eventfd};
-use rustix::fs::inotify;
 
 use crate::isolators::Limitation;
 
 type Describe = Box<dyn FnOnce() -> Limitation + Send>;
 
 struct Watched {
-    /// An eventfd in cgroups v1, or an inotify instance in v2.
+    /// An eventfd in cgroups v1, or `memory.events.local` in v2.
     event: OwnedFd,
     group: PathBuf,
     is_v2: bool,
@@ -64,13 +63,10 @@ impl OomWatch {
         is_v2: bool,
         describe: impl FnOnce() -> Limitation + Send + 'static,
     ) -> io::Result<Future<Limitation>> {
-        // Drop the watches of removed v2 cgroups: only v1 notifies on removal, and inotify instances are
-        // limited per user.
+        // Drop the watches of removed v2 cgroups: only v1 notifies on removal.
         self.0.watched().1.retain(|_, it| !it.is_v2 || it.group.exists());
         let event = if is_v2 {
-            let changes = inotify::init(inotify::CreateFlags::CLOEXEC | inotify::CreateFlags::NONBLOCK)?;
-            inotify::add_watch(&changes, group.join("memory.events.local"), inotify::WatchFlags::MODIFY)?;
-            changes
+            File::open(group.join("memory.events.local"))?.into()
         } else {
             let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
             let control = File::open(group.join("memory.oom_control"))?;
@@ -82,7 +78,9 @@ impl OomWatch {
         let mut watched = self.0.watched();
         watched.0 += 1;
         let key = watched.0;
-        epoll::add(&self.0.epoll, event.as_fd(), EventData::new_u64(key), EventFlags::IN)?;
+        // A cgroup file is always readable, and reports a change as EPOLLPRI until it is read again.
+        let flags = if is_v2 { EventFlags::PRI } else { EventFlags::IN };
+        epoll::add(&self.0.epoll, event.as_fd(), EventData::new_u64(key), flags)?;
         let exceeded_by = Some((promise, Box::new(describe) as Describe));
         let entry = Watched { event, group: group.to_owned(), is_v2, exceeded: exceeded_by };
         watched.1.insert(key, entry);
@@ -99,7 +97,10 @@ impl Shared {
         let mut watched = self.watched();
         let Some(entry) = watched.1.get_mut(&key) else { return };
         let mut told = [0; 4096];
-        let _ = rustix::io::read(&entry.event, &mut told);
+        let _ = match entry.is_v2 {
+            true => rustix::io::pread(&entry.event, &mut told, 0),
+            false => rustix::io::read(&entry.event, &mut told),
+        };
         // The kernel also notifies when a cgroup is removed.
         let is_there = entry.group.exists();
         if is_there && !has_reached_limit(&entry.group, entry.is_v2) {
