@@ -198,6 +198,10 @@ pub struct Flags {
     /// With network/cni: include network traffic in container statistics.
     #[arg(long, default_value_t = true, action = ArgAction::Set)]
     pub network_cni_metrics: bool,
+    /// With network/cni: IPv4 networks for the built-in network `mesos-bridge`. The agent takes the first /21 that
+    /// its machine does not use.
+    #[arg(long, value_name = "CIDR,…", default_value = "172.29.0.0/16,10.229.0.0/16,192.168.224.0/19")]
+    pub network_bridge_pool: cni::AddressPool,
     /// Parent cgroup of all containers. Agents that share a machine each need their own. Defaults to `mesos`,
     /// or with --isolation=auto to a name that is unique to the work directory.
     #[arg(long, value_name = "NAME")]
@@ -357,6 +361,8 @@ impl Flags {
                 configurations: self.network_cni_config_dir.clone(),
                 state: self.work_dir.join("networks"),
                 has_metrics: self.network_cni_metrics,
+                pool: self.network_bridge_pool.clone(),
+                agent: None,
                 dns: self.containers.default_container_dns.clone().unwrap_or_default(),
             },
             store: self.images().store,

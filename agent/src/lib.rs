@@ -46,6 +46,7 @@ pub use mesos_containerizer::dns::DefaultDns;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
+pub use mesos_containerizer::isolators::cni::{AddressPool, is_on_bridge};
 pub use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Limitation};
 pub use mesos_containerizer::launch::Preparation;
 pub use mesos_containerizer::rotation::counter_file as rotation_counter_file;

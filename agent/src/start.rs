@@ -221,6 +221,7 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
+    isolators::cni::clean_up(&flags.isolators().cni);
     Write::Remove { path: layout.latest_agent() }.durable().perform()?;
     Ok(n_ended)
 }
@@ -305,7 +306,9 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let launcher = isolators::needs::launcher(flags.containers.launcher, &flags.isolation);
     flags.containers.launcher =
         Some(launcher.map_err(|error| StartError::Flag { flag: "launcher", reason: error.to_string() })?);
-    let isolators = isolators::named(&flags.isolation, &flags.isolators())?;
+    let mut isolator_settings = flags.isolators();
+    isolator_settings.cni.agent = Some(address);
+    let isolators = isolators::named(&flags.isolation, &isolator_settings)?;
     let isolators: Isolators = isolators.iter().chain(flags.own_isolators.iter()).cloned().collect();
     let layout = Layout::new(&flags.work_dir);
     let fetcher = FetcherSettings {

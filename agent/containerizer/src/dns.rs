@@ -1,4 +1,4 @@
-//! `--default_container_dns`: DNS configuration for containers that have their own network namespace.
+//! DNS configuration for containers that have their own network namespace: `--default_container_dns`, or the host's.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -76,9 +76,51 @@ impl DefaultDns {
     }
 }
 
+/// The host's resolv.conf(5), then the files in which local stub resolvers list their upstream servers.
+const RESOLV_CONFS: [&str; 4] = [
+    "/etc/resolv.conf",
+    "/run/systemd/resolve/resolv.conf",
+    "/run/NetworkManager/no-stub-resolv.conf",
+    "/run/dnsmasq/resolv.conf",
+];
+
+/// Returns the host's `resolv.conf` with the name servers that another network namespace can reach.
+pub(crate) fn host_resolv_conf(has_ipv6: bool) -> String {
+    let mut files = RESOLV_CONFS.iter().filter_map(|path| std::fs::read_to_string(path).ok());
+    files.find_map(|text| with_reachable_servers(&text, has_ipv6)).unwrap_or_else(|| {
+        let problem = "containers can reach none of the host's name servers; start the agent with --default_container_dns";
+        tracing::warn!("{problem}");
+        format!("# {problem}\n")
+    })
+}
+
+/// Parses a `nameserver` line.
+pub(crate) fn name_server(line: &str) -> Option<IpAddr> {
+    line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok()
+}
+
+/// Removes the unreachable name servers from a `resolv.conf`. Returns `None` if no server is left.
+fn with_reachable_servers(text: &str, has_ipv6: bool) -> Option<String> {
+    let is_reachable = |line: &str| {
+        name_server(line)
+            .is_some_and(|it| !it.is_loopback() && !it.is_unspecified() && (has_ipv6 || it.is_ipv4()))
+    };
+    let kept = text.lines().filter(|line| !line.starts_with("nameserver") || is_reachable(line));
+    text.lines().any(is_reachable).then(|| kept.flat_map(|line| [line, "\n"]).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unreachable_name_servers_are_removed() {
+        let stub = "nameserver 127.0.0.53\nnameserver ::1\nnameserver fe80::1%2\nsearch lan\n";
+        assert_eq!(with_reachable_servers(stub, true), None);
+        let mixed = format!("{stub}nameserver\t192.0.2.1\nnameserver 2001:db8::1");
+        assert_eq!(with_reachable_servers(&mixed, false).unwrap(), "search lan\nnameserver\t192.0.2.1\n");
+        assert!(with_reachable_servers(&mixed, true).unwrap().ends_with("2001:db8::1\n"));
+    }
 
     #[test]
     fn the_entry_of_a_network_wins_over_the_default() {

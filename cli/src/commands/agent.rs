@@ -74,7 +74,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
             agent.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Agent)?;
             Some(keys.of_agent()?)
         }
-        None => Tls::from_env()?.map(|tls| Tls { allow_local_plaintext: true, ..tls }),
+        None => Tls::from_env()?.map(crate::keys::admit_executors),
     };
     agent.resolve_isolation()?;
     let access = agent.access_policy();

@@ -33,6 +33,11 @@ use crate::http;
 #[derive(Debug, Clone)]
 pub(crate) struct Keys(PathBuf);
 
+/// Allows plaintext within the machine and from its built-in container network, because executors have no certificates.
+pub(crate) fn admit_executors(tls: Tls) -> Tls {
+    Tls { allow_local_plaintext: true, is_local_container: Some(mesos_agent::is_on_bridge), ..tls }
+}
+
 impl Keys {
     pub(crate) fn open(dir: &Path) -> anyhow::Result<Keys> {
         let dir = std::path::absolute(dir)?;
@@ -80,10 +85,9 @@ impl Keys {
         self.tls("daemon")
     }
 
-    /// Returns the TLS configuration for an agent. Local connections may be plaintext, because executors have
-    /// no certificates.
+    /// Returns the TLS configuration for an agent.
     pub(crate) fn of_agent(&self) -> anyhow::Result<Tls> {
-        Ok(Tls { allow_local_plaintext: true, ..self.tls("daemon")? })
+        self.tls("daemon").map(admit_executors)
     }
 
     /// Requires authentication everywhere. Uses this directory's credentials and ACLs unless flags name

@@ -1,5 +1,6 @@
 //! End-to-end tests of the isolators that need root.
 
+mod bridge;
 mod cgroups;
 mod defaults;
 mod docker;

@@ -151,9 +151,11 @@ fn cni_del_waits_for_the_plugin_of_a_killed_agent() {
     eventually(SOON, "the next agent has found the network", || {
         read("log").contains("waiting for a network plugin") || read("calls").contains("DEL")
     });
-    fs::write(path("go"), "").expect("written");
+    // The hung plugin does not hold up the agent's start.
     framework.until_it("waits", "has ended", |status| status.state().is_terminal());
-    assert_eq!(read("calls"), "ADD begins\nADD ends\nDEL begins\nDEL ends\n");
+    assert_eq!(read("calls"), "ADD begins\n");
+    fs::write(path("go"), "").expect("written");
+    eventually(SOON, "DEL follows ADD", || read("calls") == "ADD begins\nADD ends\nDEL begins\nDEL ends\n");
 }
 
 #[test]

@@ -63,7 +63,7 @@ const NEEDS: &[(&str, &str, &[Prerequisite])] = &[
             Kernel("self/ns/net", "NET_NS"),
             Kernel("self/ns/uts", "UTS_NS"),
             MOUNTS,
-            Other("CNI plugins"),
+            Other("nftables or CNI plugins"),
         ],
     ),
     ("network/ports", "enforces allocated ports", &[]),

@@ -55,9 +55,6 @@ pub enum SetupError {
     /// The listener for OOM events could not be started.
     #[error("cannot watch for OOM events: {0}")]
     OomWatch(io::Error),
-    /// None of these directories contains the `loopback` plugin.
-    #[error("`network/cni` needs the CNI plugins, and there are none in {}. Debian has them in the package containernetworking-plugins; set their location with --network_cni_plugins_dir", .0.iter().map(|it| it.display().to_string()).collect::<Vec<_>>().join(" and "))]
-    NoCniPlugins(Vec<PathBuf>),
     /// Project quotas cannot be queried in the work directory.
     #[error(
         "`disk/xfs` needs --work_dir on an XFS that is mounted with the option prjquota, and Linux 5.14: {0}"

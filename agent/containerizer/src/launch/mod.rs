@@ -30,6 +30,7 @@ pub(super) use self::early::open_stderr;
 pub(super) use self::fetch::{Confinement, fetch, fetch_to_cache};
 pub use self::fork_server::ForkServer;
 pub(super) use self::mounts::open_path;
+pub(crate) use self::namespaces::raise_loopback;
 pub use self::own_program::read_only;
 pub use self::plan::{
     Access, Capabilities, FileId, IsolationFeature, LaunchPlan, Mount, Namespace, Overlay, Preparation,

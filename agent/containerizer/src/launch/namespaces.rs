@@ -114,7 +114,7 @@ pub(super) fn setup_rootfs(plan: &LaunchPlan, view: &mut MountView<'_>) -> Resul
     view.mount_all()
 }
 
-fn raise_loopback() -> io::Result<()> {
+pub(crate) fn raise_loopback() -> io::Result<()> {
     let socket = std::os::unix::net::UnixDatagram::unbound()?;
     // SAFETY: `ifreq` has only integer fields and a nullable pointer, so all zeroes is valid.
     let mut request: libc::ifreq = unsafe { std::mem::zeroed() };

@@ -1,23 +1,16 @@
 //! Network traffic statistics of a container.
 
-use std::fs::File;
 use std::io;
 use std::path::Path;
 
 use mesos_api::v1::ResourceStatistics;
-use nix::sched::{CloneFlags, setns};
 use procfs::FromRead;
 use procfs::net::{DeviceStatus, InterfaceDeviceStatus};
 
 /// Returns the content of `/proc/net/dev` in a network namespace.
 pub(super) fn read(namespace: &Path) -> io::Result<InterfaceDeviceStatus> {
-    let namespace = File::open(namespace)?;
-    // Enter the namespace on a short-lived thread.
-    let read = std::thread::spawn(move || -> io::Result<InterfaceDeviceStatus> {
-        setns(namespace, CloneFlags::CLONE_NEWNET)?;
-        InterfaceDeviceStatus::from_file("/proc/thread-self/net/dev").map_err(io::Error::other)
-    });
-    read.join().map_err(|_| io::Error::other("the namespace thread panicked"))?
+    let read = || InterfaceDeviceStatus::from_file("/proc/thread-self/net/dev");
+    super::namespace::enter(namespace, read)?.map_err(io::Error::other)
 }
 
 /// Sums the counters of `interfaces` into `usage`.

@@ -1,5 +1,5 @@
-//! `network/cni`: attaches containers to networks with Container Network Interface plugins. See the CNI
-//! specification.
+//! `network/cni`: attaches containers to the built-in network `mesos-bridge`, and to networks with Container Network
+//! Interface plugins. See the CNI specification.
 //!
 //! Each container that names networks gets its own network namespace, which a bind mount keeps alive. The
 //! same directory holds the state that the agent needs to detach the container, even after a crash:
@@ -11,26 +11,32 @@
 //!                             hosts …   mounted into the container
 //! ```
 
+mod bridge;
 mod counters;
+mod namespace;
 mod plugins;
 mod result;
 
-use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder};
 use std::io;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
 use mesos_checkpoint::Write;
-use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use nix::sched::{CloneFlags, unshare};
+use nix::mount::{MntFlags, umount2};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub use self::bridge::{AddressPool, InvalidPool, is_on_bridge};
+use self::bridge::{Bridge, Endpoint};
 use self::plugins::{CniCommand, Network, Plugins};
 use super::{Isolator, IsolatorError, SetupError};
 use crate::dns::DefaultDns;
@@ -51,6 +57,10 @@ pub struct Settings {
     pub has_metrics: bool,
     /// `--default_container_dns`: name servers for networks that configure none.
     pub dns: DefaultDns,
+    /// `--network_bridge_pool`
+    pub pool: AddressPool,
+    /// The address at which executors reach the agent. `None` until the agent listens.
+    pub agent: Option<SocketAddr>,
 }
 
 /// A network that a container is attached to, or was being attached to when the agent stopped.
@@ -60,12 +70,35 @@ struct Attachment {
     interface: String,
     /// The CNI result. Null until ADD has succeeded.
     result: Value,
+    /// Set for the built-in network.
+    #[serde(default)]
+    endpoint: Option<Endpoint>,
+}
+
+/// Returns whether leaving these networks runs a plugin.
+fn has_plugins(joined: &[Attachment]) -> bool {
+    joined.iter().any(|it| it.endpoint.is_none())
+}
+
+/// Reads the checkpoint in a container's directory.
+fn checkpointed(directory: &Path) -> Vec<Attachment> {
+    serde_json::from_slice(&fs::read(directory.join("joined")).unwrap_or_default()).unwrap_or_default()
 }
 
 pub(super) struct Cni {
     settings: Settings,
     plugins: Plugins,
     containers: Mutex<BTreeMap<ContainerId, Vec<Attachment>>>,
+    bridge: Bridge,
+    /// The directories of an earlier agent's containers. The agent does not wait for their plugins, because it
+    /// registers only after it has cleaned up the containers that exited in its absence.
+    inherited: Mutex<BTreeSet<PathBuf>>,
+    /// The directories whose containers are being detached in the background.
+    detaching: Arc<Mutex<BTreeSet<PathBuf>>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn failed(what: impl Into<String>) -> impl FnOnce(io::Error) -> IsolatorError {
@@ -81,9 +114,11 @@ enum NetworkError {
     #[error("an executor cannot reach its agent from the network `none`; launch the task in a task group")]
     ExecutorWithoutNetwork,
     #[error(
-        "its executor could not reach this agent, which listens on 127.0.0.1 only; start it with another --ip"
+        "its executor could not reach this agent, which listens on 127.0.0.1 only; start it with another --ip, or use the network `mesos-bridge`"
     )]
     AgentOnLoopback,
+    #[error("an earlier container with this ID is still leaving its networks; try again later")]
+    Detaching,
     #[error("host port {0} is not in the container's `ports` resource")]
     PortNotAllocated(u32),
     #[error("it names the network `{0}` twice")]
@@ -95,14 +130,19 @@ enum NetworkError {
 impl Cni {
     pub(super) fn new(settings: Settings) -> Result<Cni, SetupError> {
         let plugins = Plugins { directories: settings.plugins.clone() };
-        if plugins.find("loopback").is_none() {
-            return Err(SetupError::NoCniPlugins(settings.plugins));
-        }
-        Ok(Cni { settings, plugins, containers: Mutex::default() })
+        let bridge = Bridge::new(&settings);
+        Ok(Cni {
+            settings,
+            plugins,
+            containers: Mutex::default(),
+            bridge,
+            inherited: Mutex::default(),
+            detaching: Arc::default(),
+        })
     }
 
     fn containers(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Vec<Attachment>>> {
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.containers)
     }
 
     fn directory(&self, container: &ContainerId) -> PathBuf {
@@ -110,26 +150,27 @@ impl Cni {
     }
 
     /// Checkpoints the attachments before they are made, so that they can be undone. The write is atomic, and
-    /// it is fsynced because plugins keep their address allocations across a power loss.
+    /// it is fsynced for plugins, which keep their address allocations across a power loss.
     fn checkpoint(&self, container: &ContainerId, joined: &[Attachment]) -> io::Result<()> {
         let path = self.directory(container).join("joined");
-        Write::Replace { path, bytes: serde_json::to_vec(joined)? }
-            .durable()
-            .perform()
-            .map_err(io::Error::other)
+        let write = Write::Replace { path, bytes: serde_json::to_vec(joined)? };
+        let write = if has_plugins(joined) { write.durable() } else { write };
+        write.perform().map_err(io::Error::other)
     }
 
-    fn join(&self, id: &ContainerId, wanted: &[&NetworkInfo]) -> io::Result<Vec<Attachment>> {
-        let directory = self.directory(id);
-        fs::create_dir_all(&directory)?;
-        let ns = directory.join("ns");
-        make_namespace(&ns)?;
-        let networks = plugins::read(&self.settings.configurations)?;
-        let loopback = Network::one(json!({ "cniVersion": "0.3.1", "name": "lo", "type": "loopback" }));
-        self.plugins.run(CniCommand::Add, &loopback, id, &ns, "lo", Value::Null).map_err(io::Error::other)?;
-        let mut joined: Vec<Attachment> = Vec::new();
+    /// Returns the configuration of each network, or `None` for the built-in network. An operator's configuration
+    /// with that name replaces the built-in network.
+    fn configurations(
+        &self,
+        config: &ContainerConfig,
+        wanted: &[&NetworkInfo],
+    ) -> io::Result<Vec<Option<Network>>> {
+        let configured = plugins::read(&self.settings.configurations)?;
+        let mut networks = BTreeMap::from([(bridge::NAME.to_owned(), None)]);
+        networks.extend(configured.into_iter().map(|(name, network)| (name, Some(network))));
+        let mut found = Vec::new();
         for (n, info) in wanted.iter().enumerate() {
-            if joined.iter().any(|it| it.network.name == info.name()) {
+            if wanted[..n].iter().any(|it| it.name == info.name) {
                 return Err(io::Error::other(NetworkError::Duplicate(info.name().to_owned())));
             }
             let Some(network) = networks.get(info.name()) else {
@@ -139,13 +180,41 @@ impl Cni {
                     known: networks.into_keys().collect(),
                 }));
             };
-            let (network, interface) = (network.clone().for_container(info), format!("eth{n}"));
-            joined.push(Attachment { network, interface, result: Value::Null });
-            self.checkpoint(id, &joined)?;
-            if let Some(last) = joined.last_mut() {
+            found.push(network.clone().map(|it| it.for_container(info)));
+        }
+        let needs_loopback =
+            config.environment.get("MESOS_AGENT_ENDPOINT").is_some_and(|it| it.starts_with("127."));
+        if needs_loopback && found.first().is_some_and(Option::is_some) {
+            return Err(io::Error::other(NetworkError::AgentOnLoopback));
+        }
+        Ok(found)
+    }
+
+    fn join(&self, config: &ContainerConfig, wanted: &[&NetworkInfo]) -> io::Result<Vec<Attachment>> {
+        let networks = self.configurations(config, wanted)?;
+        let (id, directory) = (&config.id, self.directory(&config.id));
+        if lock(&self.detaching).contains(&directory) {
+            return Err(io::Error::other(NetworkError::Detaching));
+        }
+        // Private, because root in an image could turn its `/etc/hosts` into a setuid program.
+        DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        let ns = directory.join("ns");
+        namespace::create(&ns)?;
+        let mut joined: Vec<Attachment> = Vec::new();
+        for (n, (info, network)) in wanted.iter().zip(networks).enumerate() {
+            let interface = format!("eth{n}");
+            if let Some(network) = network {
+                joined.push(Attachment { network, interface, result: Value::Null, endpoint: None });
+                self.checkpoint(id, &joined)?;
+                let last = &mut joined[n];
                 let added =
                     self.plugins.run(CniCommand::Add, &last.network, id, &ns, &last.interface, Value::Null);
                 last.result = added.map_err(io::Error::other)?;
+            } else {
+                let endpoint = self.bridge.join(id, info, &ns, &interface).map_err(io::Error::other)?;
+                let result = json!({ "ips": [{ "address": endpoint.address }] });
+                let network = Network::built_in(bridge::NAME);
+                joined.push(Attachment { network, interface, result, endpoint: Some(endpoint) });
             }
             self.checkpoint(id, &joined)?;
         }
@@ -154,43 +223,76 @@ impl Cni {
 
     fn leave(&self, id: &ContainerId) -> io::Result<()> {
         let directory = self.directory(id);
-        if !directory.exists() {
+        if lock(&self.detaching).contains(&directory) || !directory.exists() {
             return Ok(());
         }
-        let ns = directory.join("ns");
-        plugins::wait_for_orphaned_plugin(id, &ns);
-        // After a reboot, `ns` is a regular file. Plugins reject that, but release the address if the file is
-        // missing.
-        if statfs(&ns).is_ok_and(|it| it.filesystem_type() != NSFS_MAGIC) {
-            fs::remove_file(&ns)?;
+        let unpublished = self.bridge.leave(id).map_err(io::Error::other);
+        if !lock(&self.inherited).remove(&directory) || !has_plugins(&checkpointed(&directory)) {
+            return detach(&self.plugins, id, &directory).and(unpublished);
         }
-        let joined = fs::read(directory.join("joined")).unwrap_or_default();
-        let joined: Vec<Attachment> = serde_json::from_slice(&joined).unwrap_or_default();
-        for it in joined.into_iter().rev() {
-            let left = self.plugins.run(CniCommand::Delete, &it.network, id, &ns, &it.interface, it.result);
-            // On failure, keep the state for a retry at the next agent start.
-            left.map_err(io::Error::other)?;
-        }
-        match umount2(&ns, MntFlags::MNT_DETACH) {
-            // EINVAL and ENOENT mean that it was not mounted yet.
-            Ok(()) | Err(nix::Error::EINVAL | nix::Error::ENOENT) => {}
-            Err(error) => return Err(error.into()),
-        }
-        fs::remove_dir_all(&directory)
+        lock(&self.detaching).insert(directory.clone());
+        let (plugins, id, detaching) = (self.plugins.clone(), id.clone(), self.detaching.clone());
+        std::thread::Builder::new().name("cni".to_owned()).spawn(move || {
+            if let Err(error) = detach(&plugins, &id, &directory) {
+                tracing::warn!(container = %id, error = with_causes(&error), "cannot detach a container from its networks");
+            }
+            lock(&detaching).remove(&directory);
+        })?;
+        unpublished
+    }
+
+    /// Returns the mounts that give a nested container with an image the network files of its nearest ancestor that
+    /// has networks. The host's files, which it would get otherwise, are wrong there.
+    fn ancestor_files(&self, config: &ContainerConfig) -> Vec<Mount> {
+        let mut ancestors = std::iter::successors(config.id.parent.as_deref(), |id| id.parent.as_deref());
+        let owner = ancestors.find(|id| config.image.is_some() && self.containers().contains_key(*id));
+        let Some(directory) = owner.map(|id| self.directory(id)) else { return Vec::new() };
+        let names =
+            ["hostname", "hosts", "resolv.conf"].into_iter().filter(|name| directory.join(name).exists());
+        names
+            .map(|name| Mount::bind(directory.join(name), Path::new("/etc").join(name)).read_only())
+            .collect()
     }
 }
 
-/// Creates a network namespace and pins it with a bind mount on `file`.
-fn make_namespace(file: &Path) -> io::Result<()> {
-    File::create(file)?;
-    let file = file.to_owned();
-    // Unshare on a short-lived thread, so that all other threads keep their namespace.
-    let made = std::thread::spawn(move || -> io::Result<()> {
-        unshare(CloneFlags::CLONE_NEWNET)?;
-        let own = "/proc/thread-self/ns/net";
-        Ok(mount(Some(own), &file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
-    });
-    made.join().map_err(|_| io::Error::other("the namespace thread panicked"))?
+/// Runs the plugins' DEL, then deletes the container's network namespace and its directory.
+fn detach(plugins: &Plugins, id: &ContainerId, directory: &Path) -> io::Result<()> {
+    let ns = directory.join("ns");
+    plugins::wait_for_orphaned_plugin(id, &ns);
+    // After a reboot, `ns` is a regular file. Plugins reject that, but release the address if the file is
+    // missing.
+    if statfs(&ns).is_ok_and(|it| it.filesystem_type() != NSFS_MAGIC) {
+        fs::remove_file(&ns)?;
+    }
+    for it in checkpointed(directory).into_iter().rev() {
+        let left = plugins.run(CniCommand::Delete, &it.network, id, &ns, &it.interface, it.result);
+        // On failure, keep the state for a retry at the next agent start.
+        left.map_err(io::Error::other)?;
+    }
+    match umount2(&ns, MntFlags::MNT_DETACH) {
+        // EINVAL and ENOENT mean that it was not mounted yet.
+        Ok(()) | Err(nix::Error::EINVAL | nix::Error::ENOENT) => {}
+        Err(error) => return Err(error.into()),
+    }
+    fs::remove_dir_all(directory)
+}
+
+/// Removes the built-in network of an agent whose containers have all been killed. Failures are logged. Networks with
+/// plugins are left to the next agent.
+pub fn clean_up(settings: &Settings) {
+    let plugins = Plugins { directories: Vec::new() };
+    let bridged = directories(settings).filter(|(_, directory)| !has_plugins(&checkpointed(directory)));
+    let detached = bridged.map(|(id, directory)| detach(&plugins, &id, &directory));
+    let removed = Bridge::new(settings).recover(Vec::new()).map_err(io::Error::other);
+    for error in detached.chain([removed]).filter_map(Result::err) {
+        tracing::warn!(%error, "cannot remove the network `{}`", bridge::NAME);
+    }
+}
+
+/// Lists the containers that have a directory. A nested container's ID is flattened into one value.
+fn directories(settings: &Settings) -> impl Iterator<Item = (ContainerId, PathBuf)> {
+    let entries = fs::read_dir(&settings.state).into_iter().flatten().flatten();
+    entries.map(|it| (ContainerId::from(it.file_name().to_string_lossy().into_owned()), it.path()))
 }
 
 /// Prepares the network `none`, which has only a loopback interface.
@@ -221,14 +323,17 @@ impl Isolator for Cni {
         let infos = config.container.iter().flat_map(|container| &container.network_infos);
         let wanted: Vec<&NetworkInfo> = infos.filter(|info| info.name.is_some()).collect();
         if wanted.is_empty() {
-            return Ok(Preparation { joins: config.id.parent.is_some(), grants, ..Preparation::default() });
+            let mounts = self.ancestor_files(config);
+            return Ok(Preparation {
+                joins: config.id.parent.is_some(),
+                grants,
+                mounts,
+                ..Preparation::default()
+            });
         }
         let what = "join the networks of the container";
         if wanted.iter().any(|info| info.name() == "none") {
             return without_network(config, &wanted).map_err(|why| failed(what)(io::Error::other(why)));
-        }
-        if config.environment.get("MESOS_AGENT_ENDPOINT").is_some_and(|it| it.starts_with("127.")) {
-            return Err(failed(what)(io::Error::other(NetworkError::AgentOnLoopback)));
         }
         let own = Resources::from_checked(&config.resources).ports();
         let has = |port: u32| own.iter().any(|it| (it.begin..=it.end).contains(&u64::from(port)));
@@ -237,7 +342,7 @@ impl Isolator for Cni {
             // Mapping it could hijack the traffic of a service on the host.
             return Err(failed(what)(io::Error::other(NetworkError::PortNotAllocated(port))));
         }
-        let joined = self.join(&config.id, &wanted).map_err(failed(what))?;
+        let joined = self.join(config, &wanted).map_err(failed(what))?;
         let directory = self.directory(&config.id);
         let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
         let hostname = hostname.unwrap_or_else(|| config.id.value.clone());
@@ -252,7 +357,8 @@ impl Isolator for Cni {
             fs::write(&source, text).map_err(failed(format!("write {name}")))?;
             // Never create a mount point on the host's filesystem.
             if config.image.is_some() || target.exists() {
-                mounts.push(Mount { source, target, read_only: true, ..Mount::default() });
+                // Entrypoints that were written for Docker append to these files.
+                mounts.push(Mount { source, target, read_only: config.image.is_none(), ..Mount::default() });
             }
         }
         let mut environment = BTreeMap::new();
@@ -272,15 +378,20 @@ impl Isolator for Cni {
     }
 
     fn usage(&self, container: &ContainerId, _processes: &[Stat], usage: &mut ResourceStatistics) {
-        let interfaces =
-            |joined: &Vec<Attachment>| joined.iter().map(|it| it.interface.clone()).collect::<Vec<_>>();
-        let Some(interfaces) = self.containers().get(container).map(interfaces) else { return };
-        if !self.settings.has_metrics || interfaces.is_empty() {
+        if !self.settings.has_metrics {
             return;
         }
-        match counters::read(&self.directory(container).join("ns")) {
-            Ok(counters) => counters::sum(&counters, &interfaces, usage),
-            Err(error) => tracing::debug!(%container, %error, "cannot read the network statistics"),
+        let describe = |it: &Attachment| (it.interface.clone(), it.endpoint.clone());
+        let (interfaces, endpoints): (Vec<_>, Vec<_>) =
+            self.containers().get(container).into_iter().flatten().map(describe).unzip();
+        let measured = match endpoints.as_slice() {
+            [] => return,
+            [Some(endpoint)] => endpoint.usage(usage),
+            _ => counters::read(&self.directory(container).join("ns"))
+                .map(|it| counters::sum(&it, &interfaces, usage)),
+        };
+        if let Err(error) = measured {
+            tracing::debug!(%container, %error, "cannot read the network statistics");
         }
     }
 
@@ -300,12 +411,15 @@ impl Isolator for Cni {
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
-        for entry in fs::read_dir(&self.settings.state).into_iter().flatten().flatten() {
-            let id = ContainerId::from(entry.file_name().to_string_lossy().into_owned());
+        let mut endpoints = Vec::new();
+        for (id, directory) in directories(&self.settings) {
+            lock(&self.inherited).insert(directory.clone());
             match running.iter().find(|it| it.to_string() == id.value) {
                 Some(container) => {
-                    let joined = fs::read(entry.path().join("joined")).unwrap_or_default();
-                    let joined = serde_json::from_slice(&joined).unwrap_or_default();
+                    let joined = checkpointed(&directory);
+                    endpoints.extend(
+                        joined.iter().filter_map(|it| Some((container.clone(), it.endpoint.clone()?))),
+                    );
                     self.containers().insert(container.clone(), joined);
                 }
                 None => {
@@ -315,7 +429,16 @@ impl Isolator for Cni {
                 }
             }
         }
+        if let Err(error) = self.bridge.recover(endpoints) {
+            tracing::warn!(%error, "cannot recover the network `{}`", bridge::NAME);
+        }
         Ok(())
+    }
+
+    fn shut_down(&self) {
+        if let Err(error) = self.bridge.shut_down() {
+            tracing::warn!(%error, "cannot remove the network `{}`", bridge::NAME);
+        }
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {

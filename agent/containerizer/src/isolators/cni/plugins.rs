@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use libprocess::Backoff;
 use mesos_api::v1::{ContainerId, NetworkInfo};
 use mesos_checkpoint::Write;
 use nix::fcntl::{Flock, FlockArg};
+use rustix::fs::MemfdFlags;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -35,8 +36,13 @@ pub(super) enum CniCommand {
 }
 
 impl Network {
+    /// Returns a network without plugins.
+    pub(super) fn built_in(name: &str) -> Network {
+        Network { name: name.to_owned(), version: Value::Null, plugins: Vec::new() }
+    }
+
     /// Returns a network with a single plugin.
-    pub(super) fn one(plugin: Value) -> Network {
+    fn one(plugin: Value) -> Network {
         let name = plugin["name"].as_str().unwrap_or_default().to_owned();
         Network { name, version: plugin["cniVersion"].clone(), plugins: vec![plugin] }
     }
@@ -75,6 +81,9 @@ impl Network {
 
 /// Reads the network configurations in a directory, by name. Skips invalid files.
 pub(super) fn read(directory: &Path) -> io::Result<BTreeMap<String, Network>> {
+    if !fs::exists(directory)? {
+        return Ok(BTreeMap::new());
+    }
     let mut paths: Vec<_> = fs::read_dir(directory)?.flatten().map(|entry| entry.path()).collect();
     paths.sort();
     let mut networks = BTreeMap::new();
@@ -99,7 +108,9 @@ pub(super) struct PluginError {
 /// Why one invocation of a plugin failed.
 #[derive(Debug, thiserror::Error)]
 enum CallError {
-    #[error("it is not in --network_cni_plugins_dir")]
+    #[error(
+        "it is not in --network_cni_plugins_dir; Debian has the standard plugins in the package containernetworking-plugins"
+    )]
     NotFound,
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -113,12 +124,13 @@ enum CallError {
     Reported { message: String },
 }
 
+#[derive(Clone)]
 pub(super) struct Plugins {
     pub(super) directories: Vec<PathBuf>,
 }
 
 impl Plugins {
-    pub(super) fn find(&self, kind: &str) -> Option<PathBuf> {
+    fn find(&self, kind: &str) -> Option<PathBuf> {
         let is_name = !kind.is_empty() && !kind.contains('/');
         self.directories.iter().map(|directory| directory.join(kind)).find(|path| is_name && path.is_file())
     }
@@ -173,6 +185,9 @@ impl Plugins {
         let path = self.find(kind).ok_or(CallError::NotFound)?;
         let places: Vec<_> = self.directories.iter().map(|it| it.display().to_string()).collect();
         let request = request(ns, config)?;
+        // Not a pipe, which a process that the plugin leaves behind could keep open.
+        let mut stdout =
+            File::from(rustix::fs::memfd_create("result", MemfdFlags::CLOEXEC).map_err(io::Error::from)?);
         let mut child = Command::new(path)
             .env_clear()
             .env("CNI_COMMAND", if verb == CniCommand::Add { "ADD" } else { "DEL" })
@@ -182,7 +197,7 @@ impl Plugins {
             .env("CNI_PATH", places.join(":"))
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .stdin(request.try_clone()?)
-            .stdout(Stdio::piped())
+            .stdout(stdout.try_clone()?)
             .stderr(Stdio::null())
             .spawn()?;
         let Some(status) = poll_with_timeout(|| child.try_wait().transpose()) else {
@@ -192,7 +207,8 @@ impl Plugins {
         };
         let status = status?;
         let mut output = String::new();
-        child.stdout.take().map(|mut it| it.read_to_string(&mut output)).transpose()?;
+        stdout.rewind()?;
+        stdout.read_to_string(&mut output)?;
         let response: Value = serde_json::from_str(&output).unwrap_or_default();
         if status.success() {
             return Ok(response);

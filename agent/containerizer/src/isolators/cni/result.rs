@@ -31,11 +31,11 @@ pub(super) fn files(results: &[&Value], hostname: &str) -> Vec<(&'static str, St
         resolv.extend(texts("nameservers").map(|server| format!("nameserver {server}\n")));
     }
     // Fall back to the host's `resolv.conf` if no result has a name server.
-    if resolv.contains("nameserver") {
-        files.push(("resolv.conf", resolv));
-    } else if let Ok(host) = std::fs::read_to_string("/etc/resolv.conf") {
-        files.push(("resolv.conf", host));
+    if !resolv.contains("nameserver") {
+        let has_ipv6 = results.iter().flat_map(|result| addresses(result)).any(|it| it.is_ipv6());
+        resolv = crate::dns::host_resolv_conf(has_ipv6);
     }
+    files.push(("resolv.conf", resolv));
     files
 }
 

@@ -1,0 +1,136 @@
+//! Configures interfaces, addresses and routes, as ip(8) does. See rtnetlink(7).
+
+use std::fs::File;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::fd::AsRawFd;
+
+use nix::libc;
+
+use super::netlink::{Netlink, Payload, attribute, field};
+
+// From `linux/veth.h`, `linux/if_link.h` and `linux/fib_rules.h`.
+const VETH_INFO_PEER: u16 = 1;
+const IFLA_STATS_LINK_64: u16 = 1;
+const FRA_DST: u16 = 1;
+const FRA_PRIORITY: u16 = 6;
+const FRA_IP_PROTO: u16 = 22;
+const FRA_DPORT_RANGE: u16 = 24;
+const FR_ACT_TO_TBL: u8 = 1;
+
+const INET: u8 = libc::AF_INET as u8;
+
+pub(super) type Mac = [u8; 6];
+
+/// Returns an `ifinfomsg` that sets `flags` on the interface `name`.
+fn link(name: &str, flags: libc::c_int) -> Payload {
+    let header = [0, 0, flags, flags].map(i32::to_ne_bytes);
+    Payload::new(header.as_flattened()).with(libc::IFLA_IFNAME, format!("{name}\0"))
+}
+
+/// Returns an `rtmsg` for the main table.
+fn route(prefix_len: u8, scope: u8) -> Payload {
+    let kind = [libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, scope, libc::RTN_UNICAST];
+    Payload::new([[INET, prefix_len, 0, 0], kind, [0; 4]].as_flattened())
+}
+
+/// Returns a `fib_rule_hdr` that looks up `table`.
+fn rule(priority: u32, prefix_len: u8, table: u8) -> Payload {
+    let header = [[INET, prefix_len, 0, 0], [table, 0, 0, FR_ACT_TO_TBL], [0; 4]];
+    Payload::new(header.as_flattened()).with(FRA_PRIORITY, priority.to_ne_bytes())
+}
+
+/// The interfaces of the network namespace in which it was opened. Adding what exists fails with `EEXIST`.
+pub(super) struct Links(Netlink);
+
+impl Links {
+    pub(super) fn open() -> io::Result<Links> {
+        Netlink::open(None).map(Links)
+    }
+
+    fn create(&self, kind: u16, payload: Payload) -> io::Result<()> {
+        self.0.request(kind, libc::NLM_F_CREATE | libc::NLM_F_EXCL, payload, |_| {})
+    }
+
+    fn get<T>(&self, kind: u16, payload: Payload, parse: fn(&[u8]) -> Option<T>) -> io::Result<T> {
+        let mut parsed = None;
+        self.0.request(kind, 0, payload, |reply| parsed = parse(reply))?;
+        parsed.ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
+    pub(super) fn add_bridge(&self, name: &str, mac: Mac) -> io::Result<()> {
+        let info = Payload::default().with(libc::IFLA_INFO_KIND, "bridge");
+        self.create(
+            libc::RTM_NEWLINK,
+            link(name, 0).with(libc::IFLA_ADDRESS, mac).nest(libc::IFLA_LINKINFO, info),
+        )
+    }
+
+    /// Creates a veth pair whose `peer` is in `namespace`. The pair needs no ARP: with `IFF_NOARP`, an interface
+    /// sends all frames to its own MAC address, and both ends have the same address.
+    pub(super) fn add_veth(&self, name: &str, peer: &str, namespace: &File, mac: Mac) -> io::Result<()> {
+        // By default, the kernel allocates a queue for each CPU and waits for an RCU grace period to disable them.
+        let end = |name| {
+            link(name, libc::IFF_NOARP)
+                .with(libc::IFLA_ADDRESS, mac)
+                .with(libc::IFLA_NUM_TX_QUEUES, 1u32.to_ne_bytes())
+                .with(libc::IFLA_NUM_RX_QUEUES, 1u32.to_ne_bytes())
+        };
+        let peer = end(peer).with(libc::IFLA_NET_NS_FD, namespace.as_raw_fd().to_ne_bytes());
+        let data = Payload::default().nest(VETH_INFO_PEER, peer);
+        let info = Payload::default().with(libc::IFLA_INFO_KIND, "veth").nest(libc::IFLA_INFO_DATA, data);
+        self.create(libc::RTM_NEWLINK, end(name).nest(libc::IFLA_LINKINFO, info))
+    }
+
+    pub(super) fn delete(&self, name: &str) -> io::Result<()> {
+        self.0.request(libc::RTM_DELLINK, 0, link(name, 0), |_| {})
+    }
+
+    /// Brings an interface up, and returns its index.
+    pub(super) fn set_up(&self, name: &str) -> io::Result<u32> {
+        self.0.request(libc::RTM_SETLINK, 0, link(name, libc::IFF_UP), |_| {})?;
+        self.get(libc::RTM_GETLINK, link(name, 0), |reply| field(reply, 4).map(u32::from_ne_bytes))
+    }
+
+    pub(super) fn add_address(&self, index: u32, address: Ipv4Addr, prefix_len: u8) -> io::Result<()> {
+        let header = Payload::new([[INET, prefix_len, 0, 0], index.to_ne_bytes()].as_flattened());
+        self.create(libc::RTM_NEWADDR, header.with(libc::IFA_LOCAL, address.octets()))
+    }
+
+    pub(super) fn add_host_route(&self, index: u32, to: Ipv4Addr, source: Ipv4Addr) -> io::Result<()> {
+        let route = route(32, libc::RT_SCOPE_LINK)
+            .with(libc::RTA_DST, to.octets())
+            .with(libc::RTA_PREFSRC, source.octets())
+            .with(libc::RTA_OIF, index.to_ne_bytes());
+        self.create(libc::RTM_NEWROUTE, route)
+    }
+
+    pub(super) fn add_default_route(&self, gateway: Ipv4Addr) -> io::Result<()> {
+        self.create(
+            libc::RTM_NEWROUTE,
+            route(0, libc::RT_SCOPE_UNIVERSE).with(libc::RTA_GATEWAY, gateway.octets()),
+        )
+    }
+
+    /// Sends TCP packets for `to` along the default route, although the address is local. See ip-rule(8).
+    pub(super) fn bypass_local_table(&self, to: SocketAddrV4) -> io::Result<()> {
+        let exception = rule(1, 32, libc::RT_TABLE_MAIN)
+            .with(FRA_DST, to.ip().octets())
+            .with(FRA_IP_PROTO, [libc::IPPROTO_TCP as u8])
+            .with(FRA_DPORT_RANGE, [to.port().to_ne_bytes(); 2].as_flattened());
+        self.create(libc::RTM_NEWRULE, exception)?;
+        // No rule can precede priority 0, so the rule for the local table has to move.
+        self.create(libc::RTM_NEWRULE, rule(2, 0, libc::RT_TABLE_LOCAL))?;
+        self.0.request(libc::RTM_DELRULE, 0, rule(0, 0, libc::RT_TABLE_LOCAL), |_| {})
+    }
+
+    /// Returns the packets, bytes, errors and drops of an interface, each as `[received, sent]`.
+    pub(super) fn counters(&self, index: u32) -> io::Result<[[u64; 2]; 4]> {
+        let header = [0, index, 1 << (IFLA_STATS_LINK_64 - 1)].map(u32::to_ne_bytes);
+        self.get(libc::RTM_GETSTATS, Payload::new(header.as_flattened()), |reply| {
+            let counters = attribute(reply.get(12..)?, IFLA_STATS_LINK_64)?;
+            let pair = |at| Some([field(counters, at)?, field(counters, at + 8)?].map(u64::from_ne_bytes));
+            Some([pair(0)?, pair(16)?, pair(32)?, pair(48)?])
+        })
+    }
+}
