@@ -73,7 +73,7 @@ impl FromStr for AddressPool {
         let parse = |text: &str| {
             let (address, prefix_len) = text.trim().split_once('/')?;
             let (address, prefix_len): (Ipv4Addr, u8) = (address.parse().ok()?, prefix_len.parse().ok()?);
-            let is_unicast = matches!(address.octets()[0], 1..127 | 128..224);
+            let is_unicast = matches!(address.octets()[0], 1..=126 | 128..=223);
             (is_unicast && (8..=PREFIX_LEN).contains(&prefix_len))
                 .then(|| Subnet::around(address, prefix_len))
         };
