@@ -303,8 +303,8 @@ fn uris_and_registries_lead_to_no_file_or_identity_of_the_host() {
             "200 OK".to_owned()
         }
         "/redirect" => format!("302 Found\r\nLocation: file://{on_host}"),
-        _ if path.starts_with("/v2/") => "404 Not Found".to_owned(),
-        _ => "200 OK".to_owned(),
+        _ if path.starts_with("/first-") => "200 OK".to_owned(),
+        _ => "404 Not Found".to_owned(),
     });
     let fetches = |uris: Value| as_task(&json!({"command": {"value": "true", "uris": uris}}));
     let url = |path: &str| format!("http://localhost:{port}/{path}");
