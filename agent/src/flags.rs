@@ -25,7 +25,7 @@ use mesos_api::parts::Extensions;
 use mesos_api::v1::CapabilityInfo;
 use mesos_checkpoint::Layout;
 use mesos_containerizer::flags::IsolationFlags;
-use mesos_containerizer::images::{ImageGcConfig, ImageSettings};
+use mesos_containerizer::images::{DockerConfig, ImageGcConfig, ImageSettings};
 use mesos_containerizer::isolators::auto::LeftOut;
 use mesos_containerizer::isolators::privileges::AllowedCapabilities;
 use mesos_containerizer::isolators::secrets::Secrets;
@@ -88,8 +88,8 @@ pub struct Flags {
     /// a shorter one. The backoff doubles with each attempt, up to 1mins.
     #[arg(long, default_value = "1secs")]
     pub registration_backoff_factor: Duration,
-    /// Timeout from an executor's launch to its registration, including fetching its URIs and pulling its
-    /// image.
+    /// Timeout from an executor's launch to its registration, including fetching its URIs. It starts again
+    /// after an image pull.
     #[arg(long, default_value = "1mins")]
     pub executor_registration_timeout: Duration,
     /// Maximum backoff between an executor's attempts to reconnect to the agent.
@@ -129,6 +129,9 @@ pub struct Flags {
     /// Abort a download that receives no data for this long.
     #[arg(long, default_value = "1mins")]
     pub fetcher_stall_timeout: Duration,
+    /// Keep a URL's query in the name of the fetched file, as Apache Mesos does.
+    #[arg(long, default_value_t = false, action = ArgAction::Set)]
+    pub fetcher_query_in_file_names: bool,
     /// How long to keep the directories of terminated executors.
     #[arg(long, default_value = "1weeks")]
     pub gc_delay: Duration,
@@ -227,10 +230,14 @@ pub struct Flags {
     /// directory.
     #[arg(long, value_name = "DIR")]
     pub docker_store_dir: Option<PathBuf>,
-    /// Registry credentials in the format that `docker login` writes: a file path, or the JSON itself.
+    /// Registry credentials in the format that `docker login` writes: a file path, or the JSON itself. The file
+    /// is read for each pull.
     #[arg(long, value_name = "FILE", value_parser = accounts)]
     #[serde(serialize_with = "redacted")]
-    pub docker_config: Option<String>,
+    pub docker_config: Option<DockerConfig>,
+    /// Fail a task if downloading and unpacking its image takes longer than this.
+    #[arg(long, default_value = "30mins")]
+    pub image_pull_timeout: Duration,
     /// Garbage collect unused images when free disk space falls below the headroom:
     /// {"image_disk_headroom":0.1,
     /// "image_disk_watch_interval":{"nanoseconds":3600000000000},"excluded_images":[{"docker":{"name":"alpine:3"}}]}.
@@ -395,6 +402,7 @@ impl Flags {
             accounts: self.docker_config.clone(),
             secrets: Secrets(self.secret_dir.clone()),
             stall: *self.fetcher_stall_timeout,
+            pull_timeout: *self.image_pull_timeout,
             provisioned: Layout::new(&self.work_dir).all_provisioned(),
             gc: self.image_gc_config.clone(),
         }
@@ -472,16 +480,21 @@ fn variables(json: &str) -> Result<BTreeMap<String, String>, FlagError> {
 }
 
 /// Parses `--docker_config`: inline JSON, or the path of a file to read.
-fn accounts(text: &str) -> Result<String, FlagError> {
+fn accounts(text: &str) -> Result<DockerConfig, FlagError> {
     if text.trim_start().starts_with('{') {
-        return Ok(text.to_owned());
+        return Ok(DockerConfig::Inline(text.to_owned()));
     }
     let path = text.strip_prefix("file://").unwrap_or(text);
-    std::fs::read_to_string(path).map_err(|source| FlagError::Read { path: path.to_owned(), source })
+    let readable = std::fs::read_to_string(path).and_then(|json| match std::fs::metadata(path)?.is_file() {
+        true => std::path::absolute(path).map(DockerConfig::File),
+        // A pipe can be read only once.
+        false => Ok(DockerConfig::Inline(json)),
+    });
+    readable.map_err(|source| FlagError::Read { path: path.to_owned(), source })
 }
 
 /// Redacts a secret in `/flags`.
-fn redacted<S: Serializer>(value: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+fn redacted<S: Serializer>(value: &Option<DockerConfig>, serializer: S) -> Result<S::Ok, S::Error> {
     value.as_ref().map(|_| "(hidden)").serialize(serializer)
 }
 

@@ -24,6 +24,7 @@ use mesos_detector::{HostPort, InvalidMasters, Masters};
 use mesos_http::files::Files;
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 
 use crate::actor::oversubscription::Oversubscription;
@@ -298,6 +299,10 @@ fn own_program(launcher: &Path) -> Option<OwnedFd> {
 
 /// Creates an agent that runs on this machine.
 fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Isolators), StartError> {
+    if geteuid().is_root() {
+        // Tasks of other users must be able to traverse the directories that lead to their sandboxes and mounts.
+        umask(Mode::from_bits_truncate(0o022));
+    }
     // Executors need absolute paths, because they start in another directory.
     fs::create_dir_all(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
@@ -314,7 +319,8 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let fetcher = FetcherSettings {
         frameworks_home: flags.frameworks_home.clone(),
         hadoop_home: flags.hadoop_home.clone(),
-        environment: flags.executor_environment_variables.clone(),
+        environment: mesos_containerizer::fetcher::base_environment(&flags.executor_environment_variables),
+        keeps_query: flags.fetcher_query_in_file_names,
         stall: *flags.fetcher_stall_timeout,
         // The cache is cleared on every start, so use a subdirectory of the operator's directory.
         cache: flags

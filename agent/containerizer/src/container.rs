@@ -54,6 +54,9 @@ const START_TIME: Duration = Duration::from_millis(50);
 /// How long a container may hold its launch permit during preparation. Bounded because a CNI plugin or a disk
 /// may hang.
 const PREPARE_TIME: Duration = Duration::from_secs(1);
+/// The interval between progress reports of a pull doubles from the first value to the second.
+const PULL_REPORT_MIN: Duration = Duration::from_millis(500);
+const PULL_REPORT_MAX: Duration = Duration::from_secs(4);
 
 /// The lifecycle of a container, in order. The module documentation lists the transitions.
 enum State {
@@ -118,6 +121,10 @@ pub(super) struct Container {
     launcher: Option<Arc<Launcher>>,
     /// The cache entries that the fetcher is using.
     cached: Vec<Option<Arc<CachedFile>>>,
+    /// The images that the container is waiting for.
+    awaited_images: Vec<mesos_api::v1::Image>,
+    /// Whether a `Pulling` report was sent.
+    has_reported_pull: bool,
     /// Whether the fetcher is being spawned.
     starts_fetcher: bool,
     /// The wait status of the first process, if it exited while the fetcher was being spawned.
@@ -158,6 +165,8 @@ impl Container {
             permit: None,
             launcher: None,
             cached: Vec::new(),
+            awaited_images: Vec::new(),
+            has_reported_pull: false,
             starts_fetcher: false,
             exited: None,
             forked: None,
@@ -196,6 +205,8 @@ impl Container {
         let Some(images) = self.helpers.images.as_ref().filter(|_| !wanted.is_empty()) else {
             return self.begin(ctx);
         };
+        self.awaited_images.clone_from(&wanted);
+        ctx.delay(PULL_REPORT_MIN, |container, ctx| container.report_pull(PULL_REPORT_MIN, ctx));
         let pulled = wanted.into_iter().map(|image| {
             let config = self.config.clone();
             let errors = Box::new(move || launch::open_stderr(&config).ok());
@@ -204,12 +215,31 @@ impl Container {
         ctx.then(Future::all(pulled), Self::pulled);
     }
 
+    /// Reports the progress of the pull until the images are in the store.
+    fn report_pull(&mut self, interval: Duration, ctx: &mut Context<Self>) {
+        let awaited = self.awaited_images.clone();
+        let Some(images) = self.helpers.images.as_ref().filter(|_| !awaited.is_empty()) else { return };
+        let progress = images.dispatch(move |images, _| awaited.iter().find_map(|it| images.progress(it)));
+        ctx.then(progress, move |container, progress, ctx| {
+            if let Some(progress) = progress.ok().flatten().filter(|_| !container.awaited_images.is_empty()) {
+                container.has_reported_pull = true;
+                container.send_report(ReportKind::Pulling(progress));
+            }
+            let interval = PULL_REPORT_MAX.min(2 * interval);
+            ctx.delay(interval, move |container, ctx| container.report_pull(interval, ctx));
+        });
+    }
+
     fn pulled(&mut self, images: Result<Vec<PullResult>, FutureError>, ctx: &mut Context<Self>) {
+        self.awaited_images.clear();
         if !matches!(self.state, State::Queued) {
             return;
         }
         match images.map(|images| images.into_iter().collect::<Result<Vec<_>, _>>()) {
             Ok(Ok(mut volume_images)) => {
+                if self.has_reported_pull {
+                    self.send_report(ReportKind::Pulled);
+                }
                 let image = image_of(self.config.container.as_ref()).and_then(|_| volume_images.pop());
                 self.config = Arc::new(ContainerConfig { image, volume_images, ..(*self.config).clone() });
                 self.begin(ctx);

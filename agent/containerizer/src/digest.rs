@@ -9,10 +9,11 @@ use ring::digest::{Context as Hash, Digest, SHA256};
 /// The number of hex digits in a layer's name. Full digests would not fit in the overlayfs mount options.
 pub(crate) const NAME_LENGTH: usize = 24;
 
-/// Returns the layer name for a digest, or `None` if it is not a SHA-256 digest.
-pub(crate) fn name_of(digest: &str) -> Option<&str> {
-    let hash = digest.strip_prefix("sha256:")?;
-    hash.bytes().all(|byte| byte.is_ascii_hexdigit()).then(|| hash.get(..NAME_LENGTH))?
+/// Returns whether a digest has the form `sha256:HEX`.
+pub(crate) fn is_sha256(digest: &str) -> bool {
+    digest
+        .strip_prefix("sha256:")
+        .is_some_and(|hex| hex.len() == 64 && hex.bytes().all(|it| it.is_ascii_hexdigit()))
 }
 
 /// Returns the SHA-256 of a file in hex.

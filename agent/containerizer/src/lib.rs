@@ -5,6 +5,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
 
+mod compression;
 mod container;
 mod containerizer;
 mod digest;
@@ -14,6 +15,7 @@ pub mod environment;
 pub mod fetcher;
 pub mod flags;
 pub mod gc;
+mod http;
 pub mod images;
 pub mod isolators;
 pub mod launch;
@@ -229,6 +231,10 @@ pub struct Report {
 /// The kind of a container lifecycle event.
 #[derive(Debug, Clone)]
 pub enum ReportKind {
+    /// The container waits for an image. Repeated every few seconds, with a description of the progress.
+    Pulling(String),
+    /// The images are in the store. Sent only after `Pulling`.
+    Pulled,
     /// The container's first process has started.
     Forked {
         /// The pid of the first process.

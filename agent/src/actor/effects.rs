@@ -167,6 +167,19 @@ impl Agent {
     fn apply_container_report(&mut self, report: Report, ctx: &mut Context<Self>) {
         let container_id = report.container_id;
         match report.kind {
+            ReportKind::Pulling(progress) => {
+                // A pull has its own timeout. The only timer of a registering executor is for its registration.
+                if self.workload.is_registering(&container_id) {
+                    for timer in self.timers.remove(&container_id).into_iter().flatten() {
+                        timer.cancel();
+                    }
+                }
+                self.report_pull(&container_id, Some(&progress), ctx);
+            }
+            ReportKind::Pulled => {
+                self.act(ctx, |workload| workload.pulled(&container_id));
+                self.report_pull(&container_id, None, ctx);
+            }
             ReportKind::Forked { pid, networks } => self.workload.forked(&container_id, pid, networks),
             ReportKind::Terminated(termination) => {
                 ctx.metrics().counter("slave/executors_terminated").inc();

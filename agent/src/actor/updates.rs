@@ -3,6 +3,7 @@
 
 use libprocess::Context;
 use mesos_api::internal::{StatusUpdate, StatusUpdateMessage};
+use mesos_api::v1::ContainerId;
 use mesos_checkpoint::journal;
 
 use super::Agent;
@@ -20,6 +21,19 @@ impl Agent {
         if let Some(master) = self.registration.registered_with() {
             let pid = Some(ctx.upid().to_string());
             ctx.send(master, StatusUpdateMessage { update, pid });
+        }
+    }
+
+    /// Sends the progress of a pull, or `None` for its end. Reports are not retried, because the next update replaces them.
+    pub(super) fn report_pull(
+        &mut self,
+        container_id: &ContainerId,
+        progress: Option<&str>,
+        ctx: &mut Context<Self>,
+    ) {
+        let Some(master) = self.registration.registered_with().cloned() else { return };
+        for update in self.act(ctx, |workload| workload.pull_reports(container_id, progress)) {
+            ctx.send(&master, StatusUpdateMessage { update, pid: None });
         }
     }
 

@@ -182,8 +182,9 @@ impl Workload {
         }
         warn!(%container_id, waited, "an executor did not register in time");
         let has_uris = executor.info.command.as_ref().is_some_and(|it| !it.uris.is_empty());
-        let advice = match has_uris || executor.info.container.is_some() {
-            true => "; downloads and image pulls count against the agent's --executor_registration_timeout",
+        let advice = match has_uris || executor.info.container.as_ref().is_some_and(|it| it.docker.is_some())
+        {
+            true => "; downloads count against the agent's --executor_registration_timeout",
             false => "",
         };
         executor.state = ExecutorState::Terminating;

@@ -15,6 +15,7 @@ mod history;
 mod kill;
 mod launch;
 mod master;
+mod pulls;
 mod record;
 mod recovery;
 pub(crate) mod task_state;

@@ -77,7 +77,7 @@ enum FileUrl {
 }
 
 /// Flags that keep the URL, because the file is re-read at run time.
-const KEEP_FILE_URL: &[&str] = &["master"];
+const KEEP_FILE_URL: &[&str] = &["master", "docker_config"];
 
 /// Normalizes a command's arguments and adds the flags set in `env`, the environment. Flags in `given` take
 /// precedence, and unknown variables are ignored. Flags specific to the Apache Mesos daemons are dropped or

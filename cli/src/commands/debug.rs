@@ -51,7 +51,8 @@ const LEADER_ENDPOINTS: [(&str, &str); 8] = [
 ];
 
 /// Fields that may contain secrets.
-const SECRETS: [&str; 7] = ["environment", "secret", "secrets", "credential", "credentials", "token", "data"];
+const SECRETS: [&str; 8] =
+    ["environment", "secret", "secrets", "credential", "credentials", "token", "data", "uris"];
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:

@@ -17,6 +17,9 @@ pub struct AppRow {
     pub id: String,
     /// `unknown`, `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
+    /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_progress: Option<String>,
     /// Desired number of instances.
     pub instances: usize,
     /// Number of running instances, without those on `disconnected_agents`.

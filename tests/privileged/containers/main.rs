@@ -11,6 +11,7 @@ mod images;
 mod isolation_features;
 mod many;
 mod oversubscription;
+mod pulls;
 mod registries;
 mod restarts;
 mod tenants;

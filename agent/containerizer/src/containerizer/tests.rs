@@ -60,6 +60,7 @@ impl Fixture {
             fetcher: FetcherSettings {
                 frameworks_home: None,
                 hadoop_home: None,
+                keeps_query: false,
                 environment: Default::default(),
                 stall: Duration::from_secs(60),
                 cache: directory.path().join("fetch"),

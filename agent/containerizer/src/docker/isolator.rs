@@ -21,6 +21,7 @@ use super::description::{LABEL, bind, shares};
 use super::engine::{Engine, EngineError, EngineRequest};
 use super::{AgentConfig, ContainerRequest, SupervisorConfig};
 use crate::dns::DefaultDns;
+use crate::images::DockerConfig;
 use crate::isolators::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Program};
 use crate::tracker::{Stat, process_tree};
@@ -39,7 +40,7 @@ pub struct Settings {
     /// `--docker_socket`: the engine's Unix socket.
     pub socket: PathBuf,
     /// `--docker_config`: registry credentials, as the JSON that `docker login` writes.
-    pub accounts: Option<String>,
+    pub accounts: Option<DockerConfig>,
     /// The path of the `mesos` binary.
     pub launcher: PathBuf,
     /// The paths below the agent's work directory.
@@ -271,7 +272,8 @@ impl Isolator for Docker {
             }
             _ => (None, None),
         };
-        let (socket, accounts) = (settings.socket.clone(), settings.accounts.clone());
+        let accounts = settings.accounts.as_ref().map(DockerConfig::read).transpose();
+        let (socket, accounts) = (settings.socket.clone(), accounts.map_err(failed("read --docker_config"))?);
         let json = serde_json::to_string(&SupervisorConfig { socket, accounts, agent_config, executor });
         let json = json.map_err(|error| preparing()(error.to_string()))?;
         self.0.known().insert(config.id.clone(), kind);

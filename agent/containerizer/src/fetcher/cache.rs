@@ -14,6 +14,7 @@ use mesos_api::error::with_causes;
 use mesos_api::v1::CommandInfo;
 use mesos_api::v1::command_info::Uri;
 
+use crate::http::RedactedUri;
 use crate::{ContainerConfig, ContainerizerSettings, ResourceLimits, launch};
 
 /// The number of characters kept from each end of a long file name. The extension identifies the archive
@@ -126,7 +127,7 @@ impl Cache {
                 });
             }
             Ok(Err(error)) => {
-                tracing::warn!(uri, error = %with_causes(&error), "cannot download to the cache");
+                tracing::warn!(uri = %RedactedUri::from(uri.as_str()), error = %with_causes(&error), "cannot download to the cache");
                 cache.downloaded(key, None);
             }
             Err(_) => cache.downloaded(key, None),
@@ -171,8 +172,7 @@ impl Cache {
 
     /// Returns the config of a pseudo-container, without a command, for the download process.
     fn download_of(&self, key: &CacheKey, uri: &str) -> ContainerConfig {
-        let name: Vec<char> =
-            super::split_digest(uri).0.rsplit('/').next().unwrap_or_default().chars().collect();
+        let name: Vec<char> = super::base_name(uri).chars().collect();
         let name: String = match name.len() {
             0..=20 => name.iter().collect(),
             length => {

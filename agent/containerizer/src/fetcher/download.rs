@@ -8,13 +8,12 @@ use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ureq::Agent;
 use ureq::http::{HeaderMap, StatusCode};
-use ureq::tls::{RootCerts, TlsConfig, TlsConfigBuilder};
+use ureq::tls::{TlsConfig, TlsConfigBuilder};
 
 use super::{FetchError, run};
+use crate::http::{self, HttpClient, Proxies, RedactedUri, RequestError};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of consecutive attempts without progress.
 const TRIES: u32 = 4;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -28,7 +27,7 @@ pub(crate) enum DownloadError {
     #[error("{0}")]
     File(io::Error),
     #[error("{0}")]
-    Request(Box<ureq::Error>),
+    Request(RequestError),
     #[error("the server answered {0}")]
     Status(StatusCode),
     #[error("the download was interrupted: {0}")]
@@ -45,11 +44,8 @@ impl DownloadError {
     /// Whether a retry may succeed.
     fn is_transient(&self) -> bool {
         match self {
-            Self::Request(error) => matches!(
-                **error,
-                ureq::Error::Io(_) | ureq::Error::Timeout(_) | ureq::Error::ConnectionFailed
-            ),
-            Self::Status(status) => status.is_server_error() || *status == StatusCode::TOO_MANY_REQUESTS,
+            Self::Request(error) => error.is_transient(),
+            Self::Status(status) => http::is_transient(*status),
             Self::Body(_) | Self::Truncated { .. } => true,
             Self::File(_) | Self::Spawn { .. } | Self::Exit { .. } => false,
         }
@@ -61,14 +57,15 @@ pub(crate) fn download(
     uri: &str,
     to: &Path,
     stall: Duration,
+    proxies: Proxies,
     report: &dyn Fn(&str),
 ) -> Result<(), FetchError> {
-    let failed = |reason| FetchError::Download { uri: uri.to_owned(), reason };
+    let failed = |reason| FetchError::Download { uri: uri.into(), reason };
     if !uri.starts_with("http") {
         return ftp(uri, to, stall).map_err(failed);
     }
     let mut file = File::create(to).map_err(|error| failed(DownloadError::File(error)))?;
-    let mut download = Download { agent: agent(stall), uri, version: None, report };
+    let mut download = Download { client: HttpClient::new(stall, proxies), uri, version: None, report };
     let (mut tries, mut reached) = (0, 0);
     loop {
         let why = match download.resume(&mut file) {
@@ -84,22 +81,10 @@ pub(crate) fn download(
         if tries == TRIES {
             return Err(failed(why));
         }
-        report(&format!("fetching `{uri}`: {why}; trying again"));
+        report(&format!("fetching `{}`: {why}; trying again", RedactedUri::from(uri)));
         #[expect(clippy::disallowed_methods, reason = "runs in the fetcher process, not on an actor")]
         std::thread::sleep(RETRY_DELAY);
     }
-}
-
-pub(crate) fn agent(stall: Duration) -> Agent {
-    // Use the system trust store, which may include an organization's own CA.
-    let tls = tls().root_certs(RootCerts::PlatformVerifier).build();
-    let config = Agent::config_builder()
-        .tls_config(tls)
-        .http_status_as_error(false)
-        .timeout_connect(Some(CONNECT_TIMEOUT))
-        .timeout_recv_response(Some(stall))
-        .timeout_per_read(Some(stall));
-    Agent::new_with_config(config.build())
 }
 
 /// A TLS configuration for ureq that uses the `ring` provider of rustls.
@@ -110,7 +95,7 @@ pub fn tls() -> TlsConfigBuilder {
 }
 
 struct Download<'a> {
-    agent: Agent,
+    client: HttpClient,
     uri: &'a str,
     /// The `ETag` or `Last-Modified` validator, sent as `If-Range` so that parts of two versions are never
     /// mixed.
@@ -122,11 +107,12 @@ impl Download<'_> {
     /// Downloads the part of the file that is still missing.
     fn resume(&mut self, file: &mut File) -> Result<(), DownloadError> {
         let mut have = file.seek(io::SeekFrom::End(0)).map_err(DownloadError::File)?;
-        let mut request = self.agent.get(self.uri);
-        if let Some(version) = self.version.as_ref().filter(|_| have > 0) {
-            request = request.header("Range", format!("bytes={have}-")).header("If-Range", version);
-        }
-        let response = request.call().map_err(|error| DownloadError::Request(Box::new(error)))?;
+        let range = format!("bytes={have}-");
+        let headers = match self.version.as_deref().filter(|_| have > 0) {
+            Some(version) => vec![("Range", range.as_str()), ("If-Range", version)],
+            None => Vec::new(),
+        };
+        let response = self.client.get(self.uri, None, &headers).map_err(DownloadError::Request)?;
         match response.status() {
             StatusCode::PARTIAL_CONTENT if have > 0 => {}
             StatusCode::OK => {
@@ -168,8 +154,8 @@ fn version_of(headers: &HeaderMap) -> Option<String> {
 }
 
 /// Reports the progress of a download.
-pub(crate) struct Progress<'a> {
-    uri: &'a str,
+struct Progress<'a> {
+    uri: RedactedUri,
     total: Option<u64>,
     started: Instant,
     reported: Instant,
@@ -178,12 +164,12 @@ pub(crate) struct Progress<'a> {
 
 #[expect(clippy::disallowed_methods, reason = "reports wall-clock time, and does not run on an actor")]
 impl<'a> Progress<'a> {
-    pub(crate) fn new(uri: &'a str, total: Option<u64>, report: &'a dyn Fn(&str)) -> Progress<'a> {
+    fn new(uri: &str, total: Option<u64>, report: &'a dyn Fn(&str)) -> Progress<'a> {
         let now = Instant::now();
-        Progress { uri, total, started: now, reported: now, report }
+        Progress { uri: uri.into(), total, started: now, reported: now, report }
     }
 
-    pub(crate) fn reached(&mut self, have: u64) {
+    fn reached(&mut self, have: u64) {
         if self.reported.elapsed() >= REPORT_INTERVAL {
             self.reported = Instant::now();
             let part = self.total.filter(|total| *total > 0).map(|total| format!(" of {}", megabytes(total)));
@@ -192,7 +178,7 @@ impl<'a> Progress<'a> {
         }
     }
 
-    pub(crate) fn done(&self, have: u64) {
+    fn done(&self, have: u64) {
         let seconds = self.started.elapsed().as_secs_f64();
         (self.report)(&format!("fetched `{}`: {} in {seconds:.1} s", self.uri, megabytes(have)));
     }
@@ -209,7 +195,7 @@ fn ftp(uri: &str, to: &Path, stall: Duration) -> Result<(), DownloadError> {
     // `--disable` skips `.curlrc`, which a task of the same user can write.
     curl.args(["--disable", "--silent", "--show-error", "--fail", "--location", "--globoff"]);
     curl.args(["--connect-timeout", "60", "--speed-limit", "1", "--speed-time", &stall, "--output"]);
-    run(curl.arg(to).arg("--").arg(uri))
+    run(curl.arg(to).arg("--").arg(uri), uri)
 }
 
 #[cfg(test)]
@@ -250,7 +236,7 @@ mod tests {
         let answers =
             vec![answer("200 OK", 10, "01234"), answer("503 Busy", 0, ""), answer("206 Partial", 5, "56789")];
         let (uri, ranges) = serve(answers);
-        download(&uri, &to, Duration::from_secs(20), &|_| ()).unwrap();
+        download(&uri, &to, Duration::from_secs(20), Proxies::default(), &|_| ()).unwrap();
         assert_eq!(std::fs::read_to_string(&to).unwrap(), "0123456789");
         let ranges: Vec<_> = ranges.join().unwrap().iter().map(|it| it.to_lowercase()).collect();
         assert_eq!(ranges, ["", "range: bytes=5-", "range: bytes=5-"]);
@@ -260,8 +246,14 @@ mod tests {
     fn client_error_is_reported_without_retry() {
         let directory = tempfile::tempdir().unwrap();
         let (uri, _) = serve(vec![answer("404 Not Found", 0, "")]);
-        let error =
-            download(&uri, &directory.path().join("file"), Duration::from_secs(20), &|_| ()).unwrap_err();
+        let error = download(
+            &uri,
+            &directory.path().join("file"),
+            Duration::from_secs(20),
+            Proxies::default(),
+            &|_| (),
+        )
+        .unwrap_err();
         assert!(error.to_string().ends_with("the server answered 404 Not Found"), "{error}");
     }
 
@@ -270,8 +262,14 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let uri = format!("http://{}/file", silent.local_addr().unwrap());
-        let error =
-            download(&uri, &directory.path().join("file"), Duration::from_millis(50), &|_| ()).unwrap_err();
+        let error = download(
+            &uri,
+            &directory.path().join("file"),
+            Duration::from_millis(50),
+            Proxies::default(),
+            &|_| (),
+        )
+        .unwrap_err();
         assert!(error.to_string().contains("timeout"), "{error}");
     }
 }

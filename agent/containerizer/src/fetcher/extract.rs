@@ -2,14 +2,13 @@
 //! the disk.
 
 use std::fs::File;
-use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 
-use bzip2::read::MultiBzDecoder;
 use flate2::read::MultiGzDecoder;
-use lzma_rust2::XzReader;
 
 use super::FetchError;
+use crate::compression::Compression;
 
 /// The fraction of the disk that extraction must leave free.
 const FREE_MIN: f64 = 0.02;
@@ -21,8 +20,8 @@ const BLOCK_BYTES: f64 = 4096.0;
 /// Returns how many more bytes may be written.
 type Spare<'a> = &'a dyn Fn() -> f64;
 
-/// Extracts an archive into a directory. The extension of `name` selects the format. Returns false if the
-/// file is not an archive.
+/// Extracts an archive into a directory. Returns false if `name` lacks the extension of an archive. The content
+/// selects the format, as in libarchive.
 pub(super) fn extract(archive: &Path, name: &str, directory: &Path) -> Result<bool, FetchError> {
     extract_within(archive, name, directory, &|| spare_bytes(directory))
 }
@@ -36,16 +35,14 @@ fn extract_within(
     let lower = name.to_lowercase();
     let ends = |suffixes: &[&str]| suffixes.iter().any(|suffix| lower.ends_with(suffix));
     let open = || File::open(archive).map(BufReader::new);
-    let extracted = if ends(&[".tar"]) {
-        open().and_then(|file| unpack(file, directory, spare))
-    } else if ends(&[".tgz", ".tar.gz"]) {
-        open().and_then(|file| unpack(MultiGzDecoder::new(file), directory, spare))
-    } else if ends(&[".tbz2", ".tar.bz2"]) {
-        open().and_then(|file| unpack(MultiBzDecoder::new(file), directory, spare))
-    } else if ends(&[".txz", ".tar.xz"]) {
-        open().and_then(|file| unpack(XzReader::new(file, true), directory, spare))
-    } else if ends(&[".zip"]) {
-        open().and_then(|file| unzip(file, directory, spare))
+    let extracted = if ends(&[".tar", ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"]) {
+        open().and_then(|mut file| match Compression::detect(&mut file)? {
+            // A self-extracting zip file starts with a program.
+            Compression::None if ends(&[".zip"]) || file.fill_buf()?.starts_with(b"PK\x03\x04") => {
+                unzip(file, directory, spare)
+            }
+            compression => unpack(compression.decoder(file), directory, spare),
+        })
     } else if ends(&[".gz"]) {
         open().and_then(|file| {
             let to = directory.join(&name[..name.len() - ".gz".len()]);

@@ -20,6 +20,24 @@ use serde::{Deserialize, Serialize};
 
 use self::download::{DownloadError, download};
 use self::extract::extract;
+use crate::environment;
+use crate::http::{Proxies, RedactedUri, redact_in};
+
+/// The variables of the agent that its fetchers inherit, in either case.
+const INHERITED_VARIABLES: &[&str] =
+    &["ALL_PROXY", "FTP_PROXY", "HTTPS_PROXY", "HTTP_PROXY", "NO_PROXY", "SSL_CERT_DIR", "SSL_CERT_FILE"];
+
+/// Returns the agent's proxy and CA variables, overridden by `--executor_environment_variables`.
+pub fn base_environment(of_executors: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let is_inherited = |name: &str| {
+        INHERITED_VARIABLES.iter().any(|it| it.eq_ignore_ascii_case(name))
+            && !of_executors.keys().any(|it| it.eq_ignore_ascii_case(name))
+    };
+    environment::of_this_process()
+        .filter(|(name, _)| is_inherited(name))
+        .chain(of_executors.clone())
+        .collect()
+}
 
 /// The fetcher settings from the agent's flags.
 #[derive(Debug, Clone)]
@@ -34,7 +52,9 @@ pub struct FetcherSettings {
     pub cache: PathBuf,
     /// The maximum size of the cache.
     pub cache_bytes: u64,
-    /// `--executor_environment_variables`
+    /// `--fetcher_query_in_file_names`
+    pub keeps_query: bool,
+    /// See [`base_environment`].
     pub environment: BTreeMap<String, String>,
 }
 
@@ -51,6 +71,9 @@ pub struct FetchRequest {
     pub(crate) hadoop_home: Option<PathBuf>,
     /// The idle timeout of downloads.
     pub(crate) stall_seconds: u64,
+    /// Whether the query of a URL is part of its file's name.
+    #[serde(default)]
+    pub(crate) keeps_query: bool,
 }
 
 impl FetchRequest {
@@ -89,7 +112,7 @@ impl Item {
 impl From<&Uri> for Item {
     fn from(uri: &Uri) -> Item {
         Item {
-            uri: uri.value.clone(),
+            uri: uri.value.trim_start().to_owned(),
             executable: uri.executable.unwrap_or(false),
             extract: uri.extract.unwrap_or(true),
             output_file: uri.output_file.clone(),
@@ -103,19 +126,19 @@ impl From<&Uri> for Item {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FetchError {
     #[error("`{0}` is not a valid URI: it is empty or contains a backslash, a single quote or a NUL")]
-    Characters(String),
+    Characters(RedactedUri),
     #[error("`{0}` has no path")]
-    NoPath(String),
+    NoPath(RedactedUri),
     #[error("`{0}` is a relative path, and the agent was started without --frameworks_home")]
-    Relative(String),
+    Relative(RedactedUri),
     #[error("the output file `{0}` is empty, absolute or leaves the sandbox")]
     Output(String),
     #[error("could not fetch `{uri}` to `{to}`")]
-    Copy { uri: String, to: PathBuf, source: io::Error },
+    Copy { uri: RedactedUri, to: PathBuf, source: io::Error },
     #[error("could not download `{uri}`: {reason}")]
-    Download { uri: String, reason: DownloadError },
+    Download { uri: RedactedUri, reason: DownloadError },
     #[error("`{uri}` has the SHA-256 digest {actual}, not {expected}")]
-    Digest { uri: String, expected: String, actual: String },
+    Digest { uri: RedactedUri, expected: String, actual: String },
     #[error("could not extract `{archive}`{reason}")]
     Extract { archive: PathBuf, reason: String, source: io::Error },
 }
@@ -132,16 +155,19 @@ pub fn main(request: &FetchRequest) -> ExitCode {
 }
 
 fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
+    // A shipped program comes from within the cluster.
+    let is_shipped = mesos_api::shipping::digest_of(&item.uri).is_some();
+    let proxies = if is_shipped { Proxies::default() } else { Proxies::from_environment() };
+    let keeps_query = request.keeps_query || has_ambiguous_name(item, &request.items);
     let (uri, digest) = split_digest(&item.uri);
     let item = &Item { uri: uri.to_owned(), ..item.clone() };
     let source = source(&item.uri, request.frameworks_home.as_deref())?;
-    let to = request.sandbox.join(target(item)?);
-    let failed = |source| FetchError::Copy { uri: item.uri.clone(), to: to.clone(), source };
+    let to = request.sandbox.join(target(item, keeps_query)?);
+    let failed = |source| FetchError::Copy { uri: item.uri.as_str().into(), to: to.clone(), source };
     if let Some(parent) = to.parent() {
         fs::create_dir_all(parent).map_err(failed)?;
     }
-    let (name, directory) =
-        (to.file_name().unwrap_or_default().to_string_lossy(), to.parent().unwrap_or(Path::new(".")));
+    let (name, directory) = (to.file_name().unwrap_or_default().to_string_lossy(), request.sandbox.as_path());
     let extracts = item.extract && !item.executable;
     let visible = |path: &Path| item.mounted.clone().unwrap_or_else(|| path.to_owned());
     match (&item.cached, source) {
@@ -152,13 +178,13 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
         (None, Source::Local(path)) => drop(fs::copy(visible(&path), &to).map_err(failed)?),
         (None, Source::Network) => {
             let stall = Duration::from_secs(request.stall_seconds);
-            download(&item.uri, &to, stall, &|line| eprintln!("{line}"))?;
+            download(&item.uri, &to, stall, proxies, &|line| eprintln!("{line}"))?;
         }
         (None, Source::Hadoop) => {
             let program =
                 request.hadoop_home.as_ref().map_or("hadoop".into(), |home| home.join("bin/hadoop"));
-            let copied = run(Command::new(program).args(["fs", "-copyToLocal", &item.uri]).arg(&to));
-            copied.map_err(|reason| FetchError::Download { uri: item.uri.clone(), reason })?;
+            let copied = run(Command::new(program).args(["fs", "-copyToLocal", &item.uri]).arg(&to), uri);
+            copied.map_err(|reason| FetchError::Download { uri: item.uri.as_str().into(), reason })?;
         }
     }
     // A cached file was verified when it was downloaded.
@@ -166,7 +192,11 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
         let actual = crate::digest::hash(&to).map_err(failed)?;
         if !actual.eq_ignore_ascii_case(expected) {
             fs::remove_file(&to).map_err(failed)?;
-            return Err(FetchError::Digest { uri: item.uri.clone(), expected: expected.to_owned(), actual });
+            return Err(FetchError::Digest {
+                uri: item.uri.as_str().into(),
+                expected: expected.to_owned(),
+                actual,
+            });
         }
     }
     if item.executable {
@@ -194,21 +224,18 @@ enum Source {
 
 /// Validates a URI and returns its source.
 fn source(uri: &str, home: Option<&Path>) -> Result<Source, FetchError> {
-    if uri.is_empty() || uri.contains(['\\', '\'', '\0']) {
-        return Err(FetchError::Characters(uri.escape_debug().to_string()));
+    // Signed URLs have single quotes, as in `filename*=UTF-8''a.txt`.
+    if uri.is_empty() || uri.contains(['\\', '\0']) || uri.contains('\'') && !is_http(uri) {
+        return Err(FetchError::Characters(uri.into()));
     }
     if let Some(rest) = uri.strip_prefix("file://") {
         let path = rest.strip_prefix("localhost").unwrap_or(rest);
         let absolute = path.starts_with('/');
-        return if absolute {
-            Ok(Source::Local(path.into()))
-        } else {
-            Err(FetchError::NoPath(uri.to_owned()))
-        };
+        return if absolute { Ok(Source::Local(path.into())) } else { Err(FetchError::NoPath(uri.into())) };
     }
     if let Some((scheme, rest)) = uri.split_once("://") {
         if !rest.contains('/') {
-            return Err(FetchError::NoPath(uri.to_owned()));
+            return Err(FetchError::NoPath(uri.into()));
         }
         let is_network = ["http", "https", "ftp", "ftps"].contains(&scheme);
         return Ok(if is_network { Source::Network } else { Source::Hadoop });
@@ -216,26 +243,47 @@ fn source(uri: &str, home: Option<&Path>) -> Result<Source, FetchError> {
     if uri.starts_with('/') {
         return Ok(Source::Local(uri.into()));
     }
-    home.map(|home| Source::Local(home.join(uri))).ok_or_else(|| FetchError::Relative(uri.to_owned()))
+    home.map(|home| Source::Local(home.join(uri))).ok_or_else(|| FetchError::Relative(uri.into()))
+}
+
+fn is_http(uri: &str) -> bool {
+    uri.starts_with("http://") || uri.starts_with("https://")
+}
+
+/// Returns the last segment of a URI's path.
+fn base_name(uri: &str) -> &str {
+    let uri = split_digest(uri.trim_start()).0;
+    let path = uri.split_once(['?', '#']).filter(|_| is_http(uri)).map_or(uri, |(path, _)| path);
+    path.rsplit('/').next().unwrap_or_default()
+}
+
+/// Returns whether only the query identifies an item's file, as with `get?id=1` and `get?id=2`.
+fn has_ambiguous_name(item: &Item, all: &[Item]) -> bool {
+    let name = base_name(&item.uri);
+    name.is_empty()
+        || all
+            .iter()
+            .any(|it| it.uri != item.uri && it.output_file.as_deref().unwrap_or(base_name(&it.uri)) == name)
 }
 
 /// Returns the destination path, relative to the sandbox.
-fn target(item: &Item) -> Result<PathBuf, FetchError> {
+fn target(item: &Item, keeps_query: bool) -> Result<PathBuf, FetchError> {
     let name = match &item.output_file {
         Some(name) => name.as_str(),
-        None => item.uri.rsplit('/').next().unwrap_or_default(),
+        None if keeps_query => item.uri.rsplit('/').next().unwrap_or_default(),
+        None => base_name(&item.uri),
     };
     let path = Path::new(name);
     let stays = path.components().all(|component| matches!(component, Component::Normal(_)));
     match (name.is_empty(), stays, &item.output_file) {
         (false, true, _) => Ok(path.to_owned()),
         (_, _, Some(_)) => Err(FetchError::Output(name.to_owned())),
-        (_, _, None) => Err(FetchError::NoPath(item.uri.clone())),
+        (_, _, None) => Err(FetchError::NoPath(item.uri.as_str().into())),
     }
 }
 
-/// Runs a program to completion. On failure, the error includes its stderr.
-fn run(command: &mut Command) -> Result<(), DownloadError> {
+/// Runs a program to completion. On failure, the error includes its stderr, without the secrets of `uri`.
+fn run(command: &mut Command, uri: &str) -> Result<(), DownloadError> {
     let program = command.get_program().to_string_lossy().into_owned();
     let child = command.stdin(Stdio::null()).stderr(Stdio::piped()).spawn();
     let output = child
@@ -244,7 +292,8 @@ fn run(command: &mut Command) -> Result<(), DownloadError> {
     if output.status.success() {
         return Ok(());
     }
-    let message: String = String::from_utf8_lossy(&output.stderr).trim().chars().take(500).collect();
+    let message: String =
+        redact_in(&String::from_utf8_lossy(&output.stderr), uri).trim().chars().take(500).collect();
     Err(DownloadError::Exit { program, status: output.status, stderr: message })
 }
 
@@ -284,13 +333,22 @@ mod tests {
 
     #[test]
     fn a_file_never_lands_outside_the_sandbox() {
-        assert_eq!(target(&item("/a/b.tar")).unwrap(), Path::new("b.tar"));
-        assert!(matches!(target(&item("/a/")), Err(FetchError::NoPath(_))));
-        assert!(matches!(target(&item("/a/..")), Err(FetchError::NoPath(_))));
+        assert_eq!(target(&item("/a/b.tar"), false).unwrap(), Path::new("b.tar"));
+        assert!(matches!(target(&item("/a/"), false), Err(FetchError::NoPath(_))));
+        assert!(matches!(target(&item("/a/.."), false), Err(FetchError::NoPath(_))));
         for name in ["", "/etc/x", "../x", "a/../../x"] {
             let item = Item { output_file: Some(name.into()), ..item("/a/b") };
-            assert!(matches!(target(&item), Err(FetchError::Output(_))), "{name}");
+            assert!(matches!(target(&item, false), Err(FetchError::Output(_))), "{name}");
         }
+    }
+
+    #[test]
+    fn a_query_is_part_of_the_name_only_if_files_would_collide() {
+        let all =
+            ["https://h/a.tgz?sig=x/y", "http://h/get?id=1", "http://h/get?id=2", "http://h/?f", "/b?c"]
+                .map(item);
+        let names = all.each_ref().map(|it| target(it, has_ambiguous_name(it, &all)).unwrap());
+        assert_eq!(names, ["a.tgz", "get?id=1", "get?id=2", "?f", "b?c"].map(PathBuf::from));
     }
 
     #[test]
@@ -316,12 +374,18 @@ mod tests {
             frameworks_home: None,
             hadoop_home: None,
             stall_seconds: 60,
+            keeps_query: false,
         };
         request.items.iter().try_for_each(|item| fetch(item, &request)).unwrap();
         let mode = fs::metadata(sandbox.path().join("bin/run")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o755);
         assert_eq!(fs::read_to_string(sandbox.path().join("inner")).unwrap(), "inside");
         assert!(sandbox.path().join("x.tar.gz").exists(), "the archive stays");
+        // Neither a leading space, a wrong extension nor a directory changes the result.
+        fs::remove_file(sandbox.path().join("inner")).unwrap();
+        let (value, output_file) = (format!(" {}", path("x.tar.gz")), Some("below/x.tar".into()));
+        fetch(&Item::from(&Uri { value, output_file, ..Uri::default() }), &request).unwrap();
+        assert!(sandbox.path().join("inner").exists());
         let error = fetch(&item(&path("absent")), &request).unwrap_err();
         assert!(error.to_string().starts_with("could not fetch"), "{error}");
     }

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use ureq::http::StatusCode;
 
 use super::InvalidReference;
+use super::store::LAYERS_MAX;
+use crate::http::{self, RedactedUri, RequestError};
 use crate::isolators::secrets::SecretError;
 
 /// An image could not be pulled into the store.
@@ -16,7 +18,7 @@ pub(crate) enum PullError {
     #[error("the image's `config`")]
     Credentials(#[from] CredentialsError),
     #[error("cannot pull the image `{image}` from {url}")]
-    Registry { image: String, url: String, source: RegistryError },
+    Registry { image: String, url: RedactedUri, source: RegistryError },
     #[error("cannot store the image `{image}`")]
     Store { image: String, source: io::Error },
     #[error("cannot unpack the image `{image}`")]
@@ -33,8 +35,12 @@ pub(crate) enum PullError {
     EmptyArchive { archive: PathBuf },
     #[error("the archive has no image `{image}`")]
     NotInArchive { image: String },
-    #[error("the image `{image}` has too many layers")]
+    #[error("the image `{image}` has more than {LAYERS_MAX} layers")]
     TooManyLayers { image: String },
+    #[error(
+        "pulling the image `{image}` timed out after {timeout} ({progress}); see the agent's --image_pull_timeout"
+    )]
+    TimedOut { image: String, timeout: String, progress: String },
     #[error("agent failed")]
     ShuttingDown,
 }
@@ -53,20 +59,24 @@ pub(crate) enum CredentialsError {
 /// A request to a registry failed, or its response is unusable.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RegistryError {
-    #[error("{0}")]
-    Transport(Box<ureq::Error>),
-    #[error("{0}")]
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    #[error("the download was interrupted: {0}")]
     Download(io::Error),
+    #[error("cannot write to the image store: {0}")]
+    Write(io::Error),
+    #[error("cannot read --docker_config: {0}")]
+    DockerConfig(io::Error),
     #[error(transparent)]
     Json(serde_json::Error),
-    #[error("the registry answered {0}")]
-    Status(StatusCode),
+    #[error("the registry answered {status}")]
+    Status { status: StatusCode, retry_after_secs: Option<u64> },
     #[error("there is no such image")]
     NotFound,
     #[error("it has no manifest for this platform")]
     NoMatchingPlatform,
-    #[error("a layer has no SHA-256 digest")]
-    InvalidLayerDigest,
+    #[error("its manifest has a digest other than SHA-256")]
+    InvalidDigest,
     #[error("digest mismatch: expected {digest}, found sha256:{found}")]
     DigestMismatch { digest: String, found: String },
     #[error("the registry requires credentials; set the image's `config` or --docker_config")]
@@ -77,8 +87,20 @@ pub(crate) enum RegistryError {
     InsecureRealm,
     #[error("the registry returned no token; set credentials in the image's `config` or --docker_config")]
     NoToken,
-    #[error("the registry does not accept its own token")]
-    TokenRejected,
+    #[error("the pull was cancelled")]
+    Cancelled,
     #[error("a download thread panicked")]
     ThreadPanicked,
+}
+
+impl RegistryError {
+    /// Whether a retry may succeed.
+    pub(super) fn is_transient(&self) -> bool {
+        match self {
+            Self::Request(error) => error.is_transient(),
+            Self::Status { status, .. } => http::is_transient(*status),
+            Self::Download(_) => true,
+            _ => false,
+        }
+    }
 }

@@ -11,6 +11,8 @@ use super::Runtime;
 #[derive(Debug, Clone, Deserialize)]
 pub(super) struct Descriptor {
     pub(super) digest: String,
+    /// In bytes.
+    pub(super) size: Option<u64>,
     #[serde(default)]
     pub(super) platform: Option<Platform>,
 }

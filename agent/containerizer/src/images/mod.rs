@@ -2,7 +2,9 @@
 //! own writable layer.
 
 mod address;
+mod attributes;
 mod copy;
+mod credentials;
 mod error;
 mod layer;
 mod manifest;
@@ -10,14 +12,12 @@ mod progress;
 mod prune;
 mod reference;
 mod registry;
+mod stack;
 mod store;
-mod stream;
-mod zstd;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use libprocess::metrics::TimerMetric;
@@ -28,6 +28,8 @@ use prost::Message;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::copy::copy;
+pub use self::credentials::DockerConfig;
+pub(super) use self::credentials::account;
 use self::error::{CredentialsError, PullError};
 pub(super) use self::manifest::architecture;
 use self::progress::{Open, Progress};
@@ -36,7 +38,6 @@ pub(super) use self::prune::LAYERS;
 pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
 pub use self::reference::InvalidReference;
 pub(super) use self::reference::Reference;
-pub(super) use self::registry::account;
 use self::store::Store;
 pub(super) use self::store::make_private;
 use super::isolators::secrets::Secrets;
@@ -56,12 +57,14 @@ pub struct ImageSettings {
     pub registry: String,
     /// `--docker_registry_mirrors`
     pub mirrors: String,
-    /// `--docker_config`: the JSON with credentials.
-    pub accounts: Option<String>,
+    /// `--docker_config`
+    pub accounts: Option<DockerConfig>,
     /// Resolves the registry credentials that tasks pass as secrets.
     pub secrets: Secrets,
     /// `--fetcher_stall_timeout`: how long a registry may send no data.
     pub stall: Duration,
+    /// `--image_pull_timeout`
+    pub pull_timeout: Duration,
     /// The directory that holds the containers' root filesystems.
     pub provisioned: PathBuf,
     /// `--image_gc_config`. With `None`, images are only pruned on request.
@@ -89,6 +92,7 @@ impl ImageSettings {
             accounts: None,
             secrets: Secrets::default(),
             stall: Duration::from_secs(60),
+            pull_timeout: Duration::from_secs(600),
             provisioned: directory.join("provisioned"),
             gc: None,
         }
@@ -134,6 +138,12 @@ pub(super) fn image_of(container: Option<&ContainerInfo>) -> Option<&mesos_api::
 /// another container's.
 type PullKey = (String, Option<Vec<u8>>);
 
+fn key_of(image: &mesos_api::v1::Image) -> PullKey {
+    let key =
+        image.docker.as_ref().map(|it| (it.name.clone(), it.config.as_ref().map(Message::encode_to_vec)));
+    key.unwrap_or_default()
+}
+
 /// The actor that manages an agent's images. Concurrent requests for an image share one pull.
 pub(super) struct Images {
     store: Store,
@@ -144,8 +154,7 @@ pub(super) struct Images {
 /// The containers that wait for one image.
 struct PendingPull {
     promises: Vec<Promise<PullResult>>,
-    /// Sends each container's stderr to the pull, for progress messages.
-    listeners: Sender<Open>,
+    progress: Arc<Progress>,
 }
 
 impl Images {
@@ -161,23 +170,24 @@ impl Images {
         errors: Open,
         ctx: &mut Context<Self>,
     ) -> Future<PullResult> {
-        let fresh = !image.cached();
+        let (key, fresh) = (key_of(&image), !image.cached());
         let docker = image.docker.unwrap_or_default();
         let reference = match docker.name.parse::<Reference>() {
             Ok(reference) => reference,
             Err(error) => return Future::ready(Err(Arc::new(error.into()))),
         };
         let (promise, pulled) = Promise::new();
-        let key = (reference.to_string(), docker.config.as_ref().map(Message::encode_to_vec));
         if let Some(waiting) = self.waiting.get_mut(&key) {
             waiting.promises.push(promise);
-            // Sending fails only if the pull has already finished.
-            let _ = waiting.listeners.send(errors);
+            waiting.progress.state().listeners.push(errors);
             return pulled;
         }
-        let (listeners, listening) = channel();
-        let _ = listeners.send(errors);
-        self.waiting.insert(key.clone(), PendingPull { promises: vec![promise], listeners });
+        let progress = Arc::new(Progress::default());
+        progress.state().listeners.push(errors);
+        self.waiting.insert(key.clone(), PendingPull { promises: vec![promise], progress: progress.clone() });
+        let overdue = key.clone();
+        let deadline =
+            ctx.timeout(self.store.settings.pull_timeout, move |images, _| images.time_out(&overdue));
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         let timer = pull_timer(ctx);
         let done = on_own_thread(ctx, move || -> PullResult {
@@ -187,7 +197,7 @@ impl Images {
                     docker.config.as_ref().map(|config| store.settings.resolve_credentials(config));
                 let accounts = accounts.transpose()?;
                 let stopwatch = timer.start();
-                let pulled = store.pull(&reference, accounts.as_deref(), &Progress::new(listening));
+                let pulled = store.pull(&reference, accounts.as_deref(), &progress);
                 stopwatch.stop();
                 pulled
             };
@@ -197,12 +207,33 @@ impl Images {
             Ok(image)
         });
         ctx.then(done, move |images, done, _| {
-            let outcome = done.unwrap_or_else(|_| Err(Arc::new(PullError::ShuttingDown)));
-            for promise in images.waiting.remove(&key).into_iter().flat_map(|it| it.promises) {
-                promise.set(outcome.clone());
+            // After a timeout, the key may belong to a newer pull.
+            if deadline.cancel() {
+                images.complete(&key, &done.unwrap_or_else(|_| Err(Arc::new(PullError::ShuttingDown))));
             }
         });
         pulled
+    }
+
+    fn time_out(&mut self, key: &PullKey) {
+        let Some(PendingPull { progress, .. }) = self.waiting.get(key) else { return };
+        progress.state().is_cancelled = true;
+        let timeout = mesos_api::duration::format(self.store.settings.pull_timeout);
+        let error = PullError::TimedOut { image: key.0.clone(), timeout, progress: progress.summary() };
+        self.complete(key, &Err(Arc::new(error)));
+    }
+
+    fn complete(&mut self, key: &PullKey, result: &PullResult) {
+        for promise in self.waiting.remove(key).into_iter().flat_map(|it| it.promises) {
+            promise.set(result.clone());
+        }
+    }
+
+    /// Describes the pull of an image, or returns `None` if the image is not being pulled.
+    pub(super) fn progress(&self, image: &mesos_api::v1::Image) -> Option<String> {
+        let key = key_of(image);
+        let pull = self.waiting.get(&key).filter(|it| it.progress.state().has_started)?;
+        Some(format!("pulling {}: {}", key.0, pull.progress.summary()))
     }
 
     /// Removes every image that is neither excluded nor used by a container.

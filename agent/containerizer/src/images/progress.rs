@@ -1,29 +1,71 @@
-//! Writes pull progress to the sandbox `stderr` of every container that waits for the image.
+//! The state that the threads of a pull share with the [`Images`](super::Images) actor: progress and cancellation.
 
 use std::fs::File;
-use std::io::Write;
-use std::sync::mpsc::Receiver;
-use std::sync::{Mutex, PoisonError};
+use std::io::{self, Read, Write};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Opens a container's `stderr`. Called lazily, because most images need no pull.
 pub(crate) type Open = Box<dyn FnOnce() -> Option<File> + Send>;
 
-/// Shared by the threads that fetch the layers of an image.
-pub(super) struct Progress(Mutex<(Receiver<Open>, Vec<File>)>);
+#[derive(Default)]
+pub(super) struct Progress {
+    /// Never held during I/O, because the actor locks it.
+    state: Mutex<PullState>,
+    /// The `stderr` of every container that waits for the image.
+    files: Mutex<Vec<File>>,
+}
+
+#[derive(Default)]
+pub(super) struct PullState {
+    pub(super) listeners: Vec<Open>,
+    /// False while the image is being looked up in the store.
+    pub(super) has_started: bool,
+    pub(super) is_cancelled: bool,
+    pub(super) downloaded_bytes: u64,
+    /// The compressed size of the missing layers.
+    pub(super) total_bytes: u64,
+    pub(super) n_unpacked: usize,
+    pub(super) n_layers: usize,
+}
 
 impl Progress {
-    pub(super) fn new(waiting: Receiver<Open>) -> Progress {
-        Progress(Mutex::new((waiting, Vec::new())))
+    pub(super) fn state(&self) -> MutexGuard<'_, PullState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns a summary such as `12.0 of 80.5 MB, 1 of 5 layers`.
+    pub(super) fn summary(&self) -> String {
+        let state = self.state();
+        let [have, total] = [state.downloaded_bytes, state.total_bytes].map(|bytes| bytes as f64 / 1e6);
+        let layers = format!("{} of {} layers", state.n_unpacked, state.n_layers);
+        match (state.n_layers, state.total_bytes) {
+            (0, _) => "waiting for the manifest".to_owned(),
+            (_, 0) => layers,
+            _ => format!("{have:.1} of {total:.1} MB, {layers}"),
+        }
+    }
+
+    /// Writes a line to the agent's log and to the waiting containers' `stderr`.
     pub(super) fn log(&self, line: &str) {
         tracing::info!("{line}");
-        let mut shared = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let (waiting, files) = &mut *shared;
-        files.extend(waiting.try_iter().filter_map(|open| open()));
+        let listeners = std::mem::take(&mut self.state().listeners);
+        let mut files = self.files.lock().unwrap_or_else(PoisonError::into_inner);
+        files.extend(listeners.into_iter().filter_map(|open| open()));
         for file in files.iter_mut() {
             // Ignore write errors. A full disk fails the container elsewhere.
             let _ = writeln!(file, "{line}");
         }
+    }
+}
+
+/// A reader that fails once the pull is cancelled.
+pub(super) struct Cancellable<'a>(pub(super) File, pub(super) &'a Progress);
+
+impl Read for Cancellable<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.1.state().is_cancelled {
+            return Err(io::Error::other("the pull was cancelled"));
+        }
+        self.0.read(buffer)
     }
 }

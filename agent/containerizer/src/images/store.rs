@@ -8,19 +8,48 @@ use std::path::{Path, PathBuf};
 
 use mesos_api::error::with_causes;
 use mesos_checkpoint::Write;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use super::error::PullError;
 use super::manifest::{ArchiveManifest, ImageConfig, Manifest};
-use super::progress::Progress;
+use super::progress::{Cancellable, Progress};
 use super::reference::Reference;
 use super::registry::ImageRegistry;
 use super::{Image, ImageSettings, address, layer};
-use crate::digest::{NAME_LENGTH, hash};
+use crate::compression::Compression;
+use crate::digest::{NAME_LENGTH, hash, hash_of};
 
 /// The most layers that an image may have for the kernel to mount it.
-const LAYERS_MAX: usize = 128;
+pub(super) const LAYERS_MAX: usize = 128;
+/// The version of the store's contents. An image of another version is pulled again. Version 1, which had no such field,
+/// unpacked each layer on its own and kept only a part of the image's config.
+const FORMAT: u32 = 2;
+
+/// The content of `images/NAME`.
+#[derive(Serialize, Deserialize)]
+struct ImageRecord {
+    format: u32,
+    #[serde(flatten)]
+    image: Image,
+}
+
+/// Returns the names of the layers with these digests. Like a chain ID of the OCI image spec, a name also covers the
+/// lower layers, on which the unpacked files depend.
+pub(super) fn layer_names(
+    reference: &Reference,
+    digests: &[impl AsRef<str>],
+) -> Result<Vec<String>, PullError> {
+    if digests.len() > LAYERS_MAX {
+        return Err(PullError::TooManyLayers { image: reference.to_string() });
+    }
+    let mut chain = FORMAT.to_string();
+    let names = digests.iter().map(|digest| {
+        chain = hash_of(format!("{chain} {}", digest.as_ref()).as_bytes());
+        chain[..NAME_LENGTH].to_owned()
+    });
+    Ok(names.collect())
+}
 
 #[derive(Clone)]
 pub(super) struct Store {
@@ -54,8 +83,8 @@ impl Store {
 
     /// Returns an image if it and all of its layers are in the store.
     pub(super) fn find(&self, reference: &Reference) -> Option<Image> {
-        let image: Image = read(&self.image(reference)).ok()?;
-        image.layers.iter().all(|name| self.layer(name).is_dir()).then_some(image)
+        let ImageRecord { format, image } = read(&self.image(reference)).ok()?;
+        (format == FORMAT && image.layers.iter().all(|name| self.has(name))).then_some(image)
     }
 
     /// Pulls an image into the store, blocking until done. The credentials in `accounts` take precedence over
@@ -68,18 +97,23 @@ impl Store {
     ) -> Result<Image, PullError> {
         let failed = |source| PullError::Store { image: reference.to_string(), source };
         let store = &self.settings.store;
+        progress.state().has_started = true;
         for part in ["layers", "images", "staging"] {
             make_private(&store.join(part)).map_err(failed)?;
         }
         let staging = tempfile::tempdir_in(store.join("staging")).map_err(failed)?;
         let (layers, config) = if self.settings.registry.starts_with('/') {
             let (blobs, config) = self.archive(reference, staging.path())?;
-            let layers = blobs.iter().map(|blob| self.add(blob, staging.path()));
-            let layers: io::Result<Vec<String>> = layers.collect();
-            (layers.map_err(|source| PullError::Unpack { image: reference.to_string(), source })?, config)
+            let digests: io::Result<Vec<_>> =
+                blobs.iter().map(|blob| hash(blob).map(|hex| format!("sha256:{hex}"))).collect();
+            let names = layer_names(reference, &digests.map_err(failed)?)?;
+            self.add_layers(reference, &names, staging.path(), progress, |n| {
+                File::open(&blobs[n]).map_err(failed)
+            })?;
+            (names, config)
         } else {
             let pull = |address: &str| {
-                // Use a fresh directory, because a failed attempt leaves unverified files.
+                // Use a fresh directory, because a failed attempt may leave a partial layer.
                 let own = tempfile::tempdir_in(staging.path()).map_err(failed)?;
                 ImageRegistry::new(&self.settings, address, reference, accounts, progress)
                     .pull(self, own.path())
@@ -91,10 +125,11 @@ impl Store {
             mirrored.map_or_else(|| pull(&address::of(&self.settings, reference)), Ok)?
         };
         let image = Image { layers, runtime: config.config.unwrap_or_default() };
-        let text = serde_json::to_vec(&image).map_err(|error| failed(error.into()))?;
+        let record = ImageRecord { format: FORMAT, image };
+        let text = serde_json::to_vec(&record).map_err(|error| failed(error.into()))?;
         let index = Write::Replace { path: self.image(reference), bytes: text };
         index.durable().perform().map_err(|error| failed(io::Error::other(error)))?;
-        Ok(image)
+        Ok(record.image)
     }
 
     /// Returns whether a layer is in the store.
@@ -102,28 +137,50 @@ impl Store {
         self.layer(name).is_dir()
     }
 
-    /// Unpacks a layer from an archive unless it is already in the store. Returns its name.
-    fn add(&self, blob: &Path, staging: &Path) -> io::Result<String> {
-        let name = hash(blob)?[..NAME_LENGTH].to_owned();
-        if !self.has(&name) {
-            let unpacked = staging.join("layer");
-            layer::unpack(File::open(blob)?, &unpacked)?;
-            self.commit_layer(&unpacked, &name)?;
-        }
-        Ok(name)
+    /// Unpacks the layers that are not in the store yet, lowest first. `blob` returns the blob of the nth layer.
+    pub(super) fn add_layers(
+        &self,
+        reference: &Reference,
+        names: &[String],
+        staging: &Path,
+        progress: &Progress,
+        mut blob: impl FnMut(usize) -> Result<File, PullError>,
+    ) -> Result<(), PullError> {
+        let failed = |source| PullError::Unpack { image: reference.to_string(), source };
+        let (mut lower, mut staged) = (Vec::new(), Vec::new());
+        progress.state().n_layers = names.len();
+        let unpacked = names.iter().enumerate().try_for_each(|(n, name)| -> Result<(), PullError> {
+            if self.has(name) {
+                lower.push(self.layer(name));
+            } else {
+                progress.log(&format!("the image `{reference}`: layer {} of {}", n + 1, names.len()));
+                layer::unpack(Cancellable(blob(n)?, progress), &lower, &staging.join(name))
+                    .map_err(failed)?;
+                lower.push(staging.join(name));
+                staged.push(name.as_str());
+            }
+            progress.state().n_unpacked = n + 1;
+            Ok(())
+        });
+        // Keep the complete layers of a failed pull, so that the next attempt gets further.
+        unpacked.and(self.commit_layers(staging, &staged).map_err(failed))
     }
 
-    /// Moves an unpacked layer into the store. Stored layers are never verified again, so the files are
+    /// Moves unpacked layers into the store. Stored layers are never verified again, so the files are
     /// synced to disk first.
-    pub(super) fn commit_layer(&self, unpacked: &Path, name: &str) -> io::Result<()> {
-        // One syncfs(2) is much faster than thousands of fsyncs. Open the store's directory, because the
-        // layer's own mode may deny reading.
-        rustix::fs::syncfs(File::open(self.settings.store.join("layers"))?)?;
-        match fs::rename(unpacked, self.layer(name)) {
-            // A concurrent pull stored this layer first.
-            Err(_) if self.has(name) => fs::remove_dir_all(unpacked),
-            done => done,
+    fn commit_layers(&self, staging: &Path, names: &[&str]) -> io::Result<()> {
+        if !names.is_empty() {
+            // One syncfs(2) is much faster than thousands of fsyncs.
+            rustix::fs::syncfs(File::open(staging)?)?;
         }
+        // rename(2) would replace an empty layer, which a container may have mounted.
+        names.iter().filter(|name| !self.has(name)).try_for_each(|name| {
+            match fs::rename(staging.join(name), self.layer(name)) {
+                // A concurrent pull stored this layer first.
+                Err(_) if self.has(name) => Ok(()),
+                done => done,
+            }
+        })
     }
 
     /// Returns the layers and the config of an image in a `docker save` or OCI layout archive.
@@ -137,9 +194,10 @@ impl Store {
         let empty = || PullError::EmptyArchive { archive: archive.clone() };
         let files = staging.join("archive");
         fs::create_dir(&files).map_err(failed)?;
-        let file = File::open(&archive).map_err(failed)?;
+        let mut file = io::BufReader::new(File::open(&archive).map_err(failed)?);
+        let compression = Compression::detect(&mut file).map_err(failed)?;
         // `unpack` does not write outside the directory.
-        tar::Archive::new(io::BufReader::new(file)).unpack(&files).map_err(failed)?;
+        tar::Archive::new(compression.decoder(file)).unpack(&files).map_err(failed)?;
         let below = |path: &str| -> Result<PathBuf, PullError> {
             let path = files.join(path).canonicalize().map_err(failed)?;
             let is_inside = path.starts_with(files.canonicalize().map_err(failed)?);
@@ -244,7 +302,7 @@ mod tests {
         let store =
             Store::new(ImageSettings { registry, ..ImageSettings::in_directory(&disk.0.path().join("mnt")) });
         let reference = "app:1".parse().unwrap();
-        store.pull(&reference, None, &Progress::new(std::sync::mpsc::channel().1)).unwrap();
+        store.pull(&reference, None, &Progress::default()).unwrap();
         disk.cut_power();
         let image = store.find(&reference).unwrap();
         assert_eq!(fs::read_to_string(store.layer(&image.layers[0]).join("file")).unwrap(), "whole\n");

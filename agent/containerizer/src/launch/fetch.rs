@@ -96,6 +96,7 @@ pub(crate) fn fetch(
         sandbox: ".".into(),
         frameworks_home: settings.fetcher.frameworks_home.clone(),
         hadoop_home: settings.fetcher.hadoop_home.clone(),
+        keeps_query: settings.fetcher.keeps_query,
         stall_seconds: settings.fetcher.stall.as_secs().max(1),
     };
     // The Hadoop client, which is a privilege, may have its JVM and its configuration anywhere on the host.
@@ -184,6 +185,8 @@ fn environment(
     all.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
     let passed =
         of_task.iter().filter(|(name, _)| TASK_VARIABLES.iter().any(|it| it.eq_ignore_ascii_case(name)));
+    // The task's `HTTP_PROXY` also overrides the agent's `http_proxy`.
+    all.retain(|name, _| !passed.clone().any(|(it, _)| it.eq_ignore_ascii_case(name)));
     all.extend(passed.map(|(name, value)| (name.clone(), value.clone())));
     all
 }

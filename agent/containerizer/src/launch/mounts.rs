@@ -409,8 +409,9 @@ impl Overlay {
         let layers: Vec<_> = self.layers.iter().rev().map(String::as_str).collect();
         let (upper, work) = (self.upper.display(), self.work.display());
         let options = format!("lowerdir={},upperdir={upper},workdir={work}", layers.join(":"));
+        // An image may contain a node for any device of the host.
         let mount =
-            |options: &str| mount(Some("overlay"), root, Some("overlay"), MsFlags::empty(), Some(options));
+            |options: &str| mount(Some("overlay"), root, Some("overlay"), MsFlags::MS_NODEV, Some(options));
         // `volatile` skips syncing, because the upper layer is not needed after a host crash. Otherwise every
         // unmount would wait for a sync of the whole disk.
         match mount(&format!("{options},volatile")) {

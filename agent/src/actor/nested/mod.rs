@@ -281,6 +281,8 @@ impl Agent {
     fn nested_report(&mut self, report: Report, ctx: &mut Context<Self>) {
         let Some(inner) = self.nested.0.get_mut(&report.container_id) else { return };
         match report.kind {
+            ReportKind::Pulling(progress) => self.report_pull(&report.container_id, Some(&progress), ctx),
+            ReportKind::Pulled => self.report_pull(&report.container_id, None, ctx),
             ReportKind::Forked { pid, .. } => {
                 inner.pid = Some(pid);
                 if let Some(launched) = inner.launched.take() {

@@ -160,7 +160,7 @@ fn poll_progress(services: &Services, all: &[StartedChange], shown: &mut Progres
                 Some(queue) => queue,
                 none => none.insert(services.get_json("/queue?embed=lastUnusedOffers")?),
             };
-            why::short_summary(queue, app)
+            why::short_summary(queue, app).or_else(|| super::list::row(services, app).ok()?.pull_progress)
         } else {
             None
         };

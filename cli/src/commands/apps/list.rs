@@ -47,7 +47,7 @@ static APPS: List<AppRow> = List {
         amount("CPUS", |row| number(row.cpus)),
         amount("MEM", |row| megabytes(row.mem)),
         column("CHANGED", |row| age(Some(row.since))),
-        column("RUNS", |row| row.runs.clone()),
+        column("RUNS", |row| row.pull_progress.as_ref().unwrap_or(&row.runs).clone()),
     ],
 };
 

@@ -50,6 +50,7 @@ fn facts(app: &App, row: &AppRow) -> String {
         ("runs", row.runs.clone()),
         ("per instance", format!("cpus {}, {}", number(app.spec.cpus), megabytes(app.spec.mem))),
     ];
+    facts.extend(row.pull_progress.clone().map(|it| ("progress", it)));
     if let Some(TaskFailure { host, message, timestamp: at, .. }) = &app.status.last_task_failure {
         facts.push(("last failure", format!("{}, on {host}: {message}", ago(at))));
     }

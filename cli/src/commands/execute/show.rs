@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
+use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch::execute::Event;
 
@@ -36,6 +37,8 @@ pub(super) struct EventPrinter {
     running: BTreeMap<String, Output>,
     /// The error from reading a task's output, if any.
     problem: Option<String>,
+    /// The last line about an image pull.
+    pull_progress: String,
 }
 
 impl EventPrinter {
@@ -48,6 +51,7 @@ impl EventPrinter {
             launched: BTreeMap::new(),
             running: BTreeMap::new(),
             problem: None,
+            pull_progress: String::new(),
         }
     }
 
@@ -80,6 +84,12 @@ impl EventPrinter {
                 let framework = self.framework.clone();
                 let task = Task::running(id.clone(), framework, agent.to_string(), executor.to_string());
                 self.launched.insert(id, task);
+            }
+            Event::Update(status) if pull_progress::is_report(&status) => {
+                if let Some(line) = status.message.filter(|it| *it != self.pull_progress) {
+                    eprintln!("{line}");
+                    self.pull_progress = line;
+                }
             }
             Event::Update(status) => self.on_update(&status),
             Event::NoMaster(why) => eprintln!("{why}; trying again"),

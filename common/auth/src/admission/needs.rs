@@ -231,7 +231,7 @@ fn of_host_path(path: &str, is_docker: bool) -> Option<Privilege> {
 
 /// Classifies a URI as the fetcher does.
 fn of_uri(uri: &str) -> Option<Privilege> {
-    let uri = uri.rsplit_once("#sha256=").map_or(uri, |(uri, _)| uri);
+    let uri = uri.rsplit_once("#sha256=").map_or(uri, |(uri, _)| uri).trim_start();
     match uri.split_once("://") {
         Some(("http" | "https" | "ftp" | "ftps", _)) => None,
         Some(("file", path)) => {

@@ -8,7 +8,7 @@ use libprocess::{Node, Promise, SpawnError};
 use mesos_api::resources::{ParseError, ResourceError, Resources};
 use mesos_api::v1::framework_info::{Capability, capability};
 use mesos_api::v1::{
-    AgentId, CommandInfo, ExecutorId, FrameworkId, FrameworkInfo, TaskId, TaskInfo, TaskStatus,
+    AgentId, CommandInfo, ExecutorId, FrameworkId, FrameworkInfo, Labels, TaskId, TaskInfo, TaskStatus,
 };
 use mesos_auth::Account;
 use mesos_detector::Masters;
@@ -143,6 +143,7 @@ pub fn run(
         capabilities: capabilities.into_iter().map(|it| Capability { r#type: Some(it as i32) }).collect(),
         // Tasks survive agent restarts.
         checkpoint: Some(true),
+        labels: Some(Labels { labels: vec![mesos_api::pull_progress::label()] }),
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         ..Default::default()
     };

@@ -107,6 +107,11 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, app: &App, no
     AppRow {
         id: id.as_str().to_owned(),
         state: state.to_owned(),
+        pull_progress: managed
+            .instances
+            .values()
+            .flat_map(|it| &it.tasks)
+            .find_map(|it| it.pull_progress.clone()),
         instances: app.instances,
         running: running().count(),
         healthy: (!app.health_checks.is_empty()).then(|| is_alive(true)),

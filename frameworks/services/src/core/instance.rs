@@ -126,6 +126,9 @@ pub(crate) struct Task {
     /// check, or `None` for the readiness check.
     #[serde(skip)]
     pub(crate) failing_checks: BTreeMap<Option<usize>, CheckFailure>,
+    /// The progress of the image pull that the task waits for.
+    #[serde(skip)]
+    pub(crate) pull_progress: Option<String>,
 }
 
 /// A container's IP address and the name of its network.
@@ -193,6 +196,7 @@ impl Task {
             health: BTreeMap::new(),
             check: None,
             failing_checks: BTreeMap::new(),
+            pull_progress: None,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use serde_json::{Value, json};
 
@@ -57,6 +58,16 @@ impl Services {
             // A task from an earlier launch, whose agent was unreachable.
             return self.handle_orphan(status, now);
         };
+        if pull_progress::is_report(status) {
+            task.pull_progress.clone_from(&status.message);
+            // The agent has a timeout for the pull. Postpone the launch timeout, but not with a write for each report.
+            if now.secs_since(instance.staged_at) >= LAUNCH_TIMEOUT / 2 {
+                instance.staged_at = now;
+                self.dirty.instances.insert(instance_id);
+            }
+            return;
+        }
+        task.pull_progress = None;
         let state = status.state();
         let is_new = task.state != Some(state);
         if is_new {

@@ -388,7 +388,9 @@ impl<S: Hosted> Host<S> {
             roles,
             capabilities: S::CAPABILITIES.iter().copied().map(capability).collect(),
             checkpoint: Some(true),
-            labels: Some(Labels { labels: vec![mesos_api::problems::label(S::ID)] }),
+            labels: Some(Labels {
+                labels: vec![mesos_api::problems::label(S::ID), mesos_api::pull_progress::label()],
+            }),
             failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
             webui_url: Some(self.options.url.clone()).filter(|url| !url.is_empty()),
             principal,

@@ -36,6 +36,25 @@ fn check_timeout(
 }
 
 #[test]
+fn a_pull_postpones_the_launch_timeout() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([{"id": "web", "cmd": "a"}]), false).unwrap();
+    let report = mesos_api::v1::TaskStatus {
+        task_id: world.offer().remove(0).into(),
+        state: TaskState::TaskStaging.into(),
+        source: Some(mesos_api::v1::task_status::Source::Agent.into()),
+        ..Default::default()
+    };
+    for (wait, is_killed) in [(200, false), (200, false), (200, false), (tasks::LAUNCH_TIMEOUT, true)] {
+        world.services.status(&report, world.now);
+        world.now = world.now.after_secs(wait);
+        world.services.tick(world.now);
+        world.act();
+        assert_eq!(!world.killed().is_empty(), is_killed);
+    }
+}
+
+#[test]
 fn the_launch_timeout_keeps_its_length() {
     check_timeout(tasks::LAUNCH_TIMEOUT, |_, _| {}, |world| !world.killed().is_empty());
 }

@@ -1,0 +1,91 @@
+//! The owner, mode, modification time and extended attributes of a file in an image.
+
+use std::fs::{self, Metadata, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
+use std::path::Path;
+
+use nix::unistd::geteuid;
+use rustix::buffer::spare_capacity;
+use rustix::fs::{
+    AtFlags, CWD, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lremovexattr, lsetxattr, utimensat,
+};
+use rustix::io::Errno;
+
+/// The kernel's limit for a value and for the list of names, in bytes. See xattr(7).
+const XATTR_MAX: usize = 64 << 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Attributes {
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+    pub(super) mode: u32,
+    pub(super) mtime: Timespec,
+    /// Names and values.
+    pub(super) xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Attributes {
+    pub(super) fn read(path: &Path, metadata: &Metadata) -> io::Result<Attributes> {
+        let mut xattrs = Vec::new();
+        for name in xattr_names(path)? {
+            let mut value = Vec::with_capacity(XATTR_MAX);
+            lgetxattr(path, &name[..], spare_capacity(&mut value))?;
+            xattrs.push((name, value));
+        }
+        let (uid, gid, mode) = (metadata.uid(), metadata.gid(), metadata.mode());
+        Ok(Attributes { uid, gid, mode, mtime: mtime_of(metadata), xattrs })
+    }
+
+    /// Replaces the attributes of `path`, without following a symlink.
+    pub(super) fn apply(&self, path: &Path) -> io::Result<()> {
+        let (kind, mut mode) = (fs::symlink_metadata(path)?.file_type(), self.mode & 0o7777);
+        if geteuid().is_root() {
+            // First, because chown(2) clears the setuid and setgid bits and the file capabilities.
+            lchown(path, Some(self.uid), Some(self.gid))?;
+        } else {
+            // The agent must be able to copy and delete its files.
+            mode |= if kind.is_dir() { 0o700 } else { 0o400 };
+        }
+        // These are from an earlier entry, or from the parent's default ACL.
+        for name in xattr_names(path)? {
+            lremovexattr(path, &name[..])?;
+        }
+        for (name, value) in self.xattrs.iter().filter(|(name, _)| is_allowed(name)) {
+            match lsetxattr(path, &name[..], value, XattrFlags::empty()) {
+                // Like Docker, skip what the filesystem, the file type or the agent's privileges rule out.
+                Err(Errno::NOTSUP | Errno::PERM) => {}
+                result => result?,
+            }
+        }
+        if !kind.is_symlink() {
+            fs::set_permissions(path, Permissions::from_mode(mode))?;
+        }
+        set_mtime(path, self.mtime)
+    }
+}
+
+/// Returns whether an image may set an extended attribute. The others control overlayfs or the host's security modules.
+fn is_allowed(name: &[u8]) -> bool {
+    name == b"security.capability"
+        || name.starts_with(b"system.posix_acl_")
+        || name.starts_with(b"user.") && !name.starts_with(b"user.overlay.")
+}
+
+fn xattr_names(path: &Path) -> io::Result<Vec<Vec<u8>>> {
+    let mut list = Vec::with_capacity(XATTR_MAX);
+    match llistxattr(path, spare_capacity(&mut list)) {
+        Ok(_) | Err(Errno::NOTSUP) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(list.split(|byte| *byte == 0).filter(|name| is_allowed(name)).map(<[u8]>::to_vec).collect())
+}
+
+pub(super) fn mtime_of(metadata: &Metadata) -> Timespec {
+    Timespec { tv_sec: metadata.mtime(), tv_nsec: metadata.mtime_nsec() }
+}
+
+pub(super) fn set_mtime(path: &Path, time: Timespec) -> io::Result<()> {
+    let times = Timestamps { last_access: time, last_modification: time };
+    Ok(utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
+}

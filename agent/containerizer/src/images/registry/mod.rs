@@ -1,0 +1,226 @@
+//! Pulls images over the Docker Registry HTTP API V2. See the OCI distribution spec.
+
+mod session;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read, Seek, Write};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use ring::digest::{Context as Hash, SHA256};
+use serde::de::DeserializeOwned;
+use ureq::Body;
+use ureq::http::{Response, StatusCode};
+
+use self::session::RegistrySession;
+use super::ImageSettings;
+use super::error::{PullError, RegistryError};
+use super::manifest::{Descriptor, ImageConfig, Manifest};
+use super::progress::Progress;
+use super::reference::Reference;
+use super::store::{Store, layer_names};
+use crate::digest::{digits, hash_of, is_sha256};
+
+const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
+    application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
+    application/vnd.oci.image.index.v1+json";
+/// The maximum size of a manifest or an image config, in bytes.
+const DOCUMENT_MAX: u64 = 8 << 20;
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// The number of layers that are downloaded concurrently.
+const CONCURRENT_LAYERS: usize = 3;
+/// The backoff before each retry of a request, in milliseconds.
+const RETRY_DELAYS_MS: [u64; 4] = [100, 400, 1000, 2000];
+/// A registry that asks for a longer pause fails the pull.
+const RETRY_AFTER_MAX_SECS: u64 = 60;
+
+pub(super) struct ImageRegistry<'a> {
+    reference: &'a Reference,
+    progress: &'a Progress,
+    session: RegistrySession<'a>,
+    /// Stops the remaining downloads after a failure.
+    is_done: AtomicBool,
+}
+
+/// The downloaded part of a blob.
+struct PartialBlob {
+    file: File,
+    hash: Hash,
+    length: u64,
+}
+
+impl<'a> ImageRegistry<'a> {
+    pub(super) fn new(
+        settings: &'a ImageSettings,
+        address: &'a str,
+        reference: &'a Reference,
+        accounts: Option<&'a str>,
+        progress: &'a Progress,
+    ) -> ImageRegistry<'a> {
+        let session = RegistrySession::new(settings, address, reference, accounts);
+        ImageRegistry { reference, progress, session, is_done: AtomicBool::new(false) }
+    }
+
+    /// Pulls the missing layers into the store. Returns the names of all layers, and the image config.
+    pub(super) fn pull(self, store: &Store, staging: &Path) -> Result<(Vec<String>, ImageConfig), PullError> {
+        let (blobs, config) = self.describe().map_err(|error| self.failed(error))?;
+        Ok((self.layers(&blobs, store, staging)?, config))
+    }
+
+    fn describe(&self) -> Result<(Vec<Descriptor>, ImageConfig), RegistryError> {
+        let version = self.reference.digest.as_deref().or(self.reference.tag.as_deref());
+        let mut manifest: Manifest = self.document("manifests", version.unwrap_or("latest"))?;
+        while let Some(inner) = manifest.for_host_platform() {
+            manifest = self.document("manifests", digest_of(inner)?)?;
+        }
+        let config = manifest.config.as_ref().ok_or(RegistryError::NoMatchingPlatform)?;
+        Ok((manifest.layers, self.document("blobs", digest_of(config)?)?))
+    }
+
+    /// Downloads the layers concurrently, while this thread unpacks them in order.
+    fn layers(&self, blobs: &[Descriptor], store: &Store, staging: &Path) -> Result<Vec<String>, PullError> {
+        let digests: Result<Vec<_>, _> = blobs.iter().map(digest_of).collect();
+        let names = layer_names(self.reference, &digests.map_err(|error| self.failed(error))?)?;
+        let missing: Vec<_> = blobs.iter().enumerate().filter(|(n, _)| !store.has(&names[*n])).collect();
+        self.progress.state().downloaded_bytes = 0;
+        self.progress.state().total_bytes =
+            missing.iter().filter_map(|it| it.1.size).fold(0, u64::saturating_add);
+        let (missing, next) = (&missing, &AtomicUsize::new(0));
+        std::thread::scope(|scope| {
+            let (sender, downloads) = channel();
+            for sender in vec![sender; CONCURRENT_LAYERS.min(missing.len())] {
+                scope.spawn(move || {
+                    while let Some(&(n, blob)) = missing.get(next.fetch_add(1, Ordering::Relaxed)) {
+                        // Sending fails only if the pull is over.
+                        let _ = sender.send((n, self.download(blob, staging)));
+                    }
+                });
+            }
+            let mut downloaded = BTreeMap::new();
+            let added = store.add_layers(self.reference, &names, staging, self.progress, |wanted| {
+                loop {
+                    if let Some(result) = downloaded.remove(&wanted) {
+                        return result;
+                    }
+                    let (n, result) =
+                        downloads.recv().map_err(|_| self.failed(RegistryError::ThreadPanicked))?;
+                    downloaded.insert(n, result.map_err(|error| self.failed(error)));
+                }
+            });
+            self.is_done.store(true, Ordering::Relaxed);
+            added
+        })?;
+        Ok(names)
+    }
+
+    /// Downloads a blob into an unnamed file, and verifies its digest.
+    fn download(&self, blob: &Descriptor, staging: &Path) -> Result<File, RegistryError> {
+        let file = tempfile::tempfile_in(staging).map_err(RegistryError::Write)?;
+        let mut partial = PartialBlob { file, hash: Hash::new(&SHA256), length: 0 };
+        let mut attempt = || {
+            let before = partial.length;
+            match self.resume(blob, &mut partial) {
+                // An attempt that made progress does not count against the retries.
+                Err(RegistryError::Download(_)) if partial.length > before => Ok(false),
+                result => result.map(|()| true),
+            }
+        };
+        while !self.with_retries(&mut attempt)? {}
+        verify(&blob.digest, digits(partial.hash.finish()))?;
+        partial.file.rewind().map_err(RegistryError::Write)?;
+        Ok(partial.file)
+    }
+
+    /// Downloads the rest of a blob. Each attempt starts at the registry, because a signed redirect may have expired.
+    fn resume(&self, blob: &Descriptor, partial: &mut PartialBlob) -> Result<(), RegistryError> {
+        let range = format!("bytes={}-", partial.length);
+        let range = (partial.length > 0).then_some(("Range", range.as_str()));
+        let response = self.session.get(&format!("blobs/{}", blob.digest), range.as_slice())?;
+        // If the server ignores the range, skip the bytes already read. Blobs are immutable.
+        let skipped = if response.status() == StatusCode::OK { partial.length } else { 0 };
+        let mut body = response.into_body().into_reader();
+        io::copy(&mut body.by_ref().take(skipped), &mut io::sink()).map_err(RegistryError::Download)?;
+        let (mut buffer, size) = (vec![0; CHUNK_BYTES], blob.size.filter(|size| *size > 0));
+        while let n @ 1.. = body.read(&mut buffer).map_err(RegistryError::Download)? {
+            self.check_cancelled()?;
+            partial.file.write_all(&buffer[..n]).map_err(RegistryError::Write)?;
+            partial.hash.update(&buffer[..n]);
+            partial.length += n as u64;
+            self.progress.state().downloaded_bytes += n as u64;
+            if size.is_some_and(|size| partial.length >= size) {
+                return Ok(());
+            }
+        }
+        size.map_or(Ok(()), |_| Err(RegistryError::Download(io::ErrorKind::UnexpectedEof.into())))
+    }
+
+    /// Fetches a manifest or config blob by tag or digest, and verifies the digest.
+    fn document<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Result<T, RegistryError> {
+        let path = format!("{kind}/{name}");
+        let text = self.with_retries(|| read_document(self.session.get(&path, &[("Accept", MANIFESTS)])?))?;
+        // Only digests contain a colon.
+        if name.contains(':') {
+            verify(name, hash_of(&text))?;
+        }
+        serde_json::from_slice(&text).map_err(RegistryError::Json)
+    }
+
+    /// Retries with backoff after transient errors.
+    #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
+    fn with_retries<T>(
+        &self,
+        mut attempt: impl FnMut() -> Result<T, RegistryError>,
+    ) -> Result<T, RegistryError> {
+        for delay in RETRY_DELAYS_MS.map(Duration::from_millis) {
+            let error = match self.check_cancelled().and_then(|()| attempt()) {
+                Err(error) if error.is_transient() => error,
+                result => return result,
+            };
+            let requested_secs = match error {
+                RegistryError::Status { retry_after_secs: Some(secs), .. } => secs,
+                _ => 0,
+            };
+            if requested_secs > RETRY_AFTER_MAX_SECS {
+                return Err(error);
+            }
+            self.progress.log(&format!("pulling {}: {error}; trying again", self.reference));
+            std::thread::sleep(delay.max(Duration::from_secs(requested_secs)));
+        }
+        attempt()
+    }
+
+    fn check_cancelled(&self) -> Result<(), RegistryError> {
+        let is_cancelled = self.is_done.load(Ordering::Relaxed) || self.progress.state().is_cancelled;
+        if is_cancelled { Err(RegistryError::Cancelled) } else { Ok(()) }
+    }
+
+    fn failed(&self, source: RegistryError) -> PullError {
+        PullError::Registry {
+            image: self.reference.to_string(),
+            url: self.session.url().as_str().into(),
+            source,
+        }
+    }
+}
+
+fn read_document(mut response: Response<Body>) -> Result<Vec<u8>, RegistryError> {
+    let body = response.body_mut().with_config().limit(DOCUMENT_MAX).read_to_vec();
+    body.map_err(|error| RegistryError::Download(error.into_io()))
+}
+
+fn digest_of(descriptor: &Descriptor) -> Result<&str, RegistryError> {
+    if is_sha256(&descriptor.digest) { Ok(&descriptor.digest) } else { Err(RegistryError::InvalidDigest) }
+}
+
+fn verify(digest: &str, found: String) -> Result<(), RegistryError> {
+    if digest.strip_prefix("sha256:") == Some(found.as_str()) {
+        return Ok(());
+    }
+    Err(RegistryError::DigestMismatch { digest: digest.to_owned(), found })
+}
