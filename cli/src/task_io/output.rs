@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::time::{Duration, Instant};
 
-use super::sandbox::Sandbox;
+use super::sandbox::{File, Sandbox};
 use crate::error::CLOSED_PIPE;
 use crate::framework::exit_after_teardown;
 
@@ -80,7 +80,16 @@ impl Output {
     pub(crate) fn read(&mut self, begin: StartAt) -> anyhow::Result<bool> {
         let (sandbox, label) = (&self.sandbox, self.label.as_deref());
         let mut has_read = false;
+        // One listing saves four requests for each stream that is still empty.
+        let is_first =
+            matches!(begin, StartAt::Start) && self.streams.iter().all(|it| it.begins && it.reports_gaps);
+        let listing = if is_first { sandbox.list("")? } else { None };
         for stream in &mut self.streams {
+            let has_output = |file: &File| file.size > 0 && file.path.contains(stream.name);
+            if listing.as_ref().is_some_and(|files| !files.iter().any(has_output)) {
+                stream.begins = false;
+                continue;
+            }
             if stream.begins {
                 stream.sequence = stream.read_sequence(sandbox)?;
                 stream.generation = stream.sequence / 2;
