@@ -266,7 +266,7 @@ impl Containers {
     fn forward_report(&mut self, news: Report) {
         let Some(entry) = self.containers.get_mut(&news.container_id) else { return };
         match &news.kind {
-            ReportKind::Pulling(_) | ReportKind::Pulled => entry.report.call(news),
+            ReportKind::Pulling(_) | ReportKind::Pulled => _ = entry.report.call(news),
             ReportKind::Forked { .. } => {
                 entry.was_forked = true;
                 entry.report.call(news);
