@@ -174,3 +174,18 @@ fn an_executor_on_the_bridge_reaches_an_agent_with_tls() {
     eventually(SOON, "it answers", || answers("10.214.0.31:31075"));
     assert!(succeeds("apps remove web --yes"));
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn another_agent_removes_the_network_of_a_killed_agent() {
+    let test = "another_agent_removes_the_network_of_a_killed_agent";
+    let (mut killed, _) = cluster(test, &[ISOLATION, "--network_bridge_pool=10.234.0.0/21"]);
+    let framework = Framework::plain(killed.port);
+    launch(&framework, "web", SERVE, Some(31_076));
+    framework.until("web", "TASK_RUNNING");
+    killed.agent.signal("-KILL");
+    killed.agent.wait(SOON);
+    eventually(SOON, "the container has exited", || !sh("ip link").contains("mesosbr0aea0002"));
+    let _next = cluster(test, &[ISOLATION]);
+    eventually(SOON, "the network is gone", || !sh("ip link; nft list tables").contains("mesosbr0aea"));
+}

@@ -1,8 +1,8 @@
 //! `network/cni`: attaches containers to the built-in network `mesos-bridge`, and to networks with Container Network
 //! Interface plugins. See the CNI specification.
 //!
-//! Each container that names networks gets its own network namespace, which a bind mount keeps alive. The
-//! same directory holds the state that the agent needs to detach the container, even after a crash:
+//! Each container that names networks gets its own network namespace. For plugins, a bind mount keeps it alive. A
+//! directory holds the state that the agent needs to detach the container, even after a crash:
 //!
 //! ```text
 //! WORK_DIR/networks/CONTAINER/ns        the bind-mounted namespace
@@ -18,7 +18,7 @@ mod plugins;
 mod result;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::DirBuilderExt;
@@ -90,6 +90,8 @@ pub(super) struct Cni {
     plugins: Plugins,
     containers: Mutex<BTreeMap<ContainerId, Vec<Attachment>>>,
     bridge: Bridge,
+    /// The network namespaces without a bind mount. If the agent is killed, each disappears with its container.
+    namespaces: Mutex<BTreeMap<ContainerId, File>>,
     /// The directories of an earlier agent's containers. The agent does not wait for their plugins, because it
     /// registers only after it has cleaned up the containers that exited in its absence.
     inherited: Mutex<BTreeSet<PathBuf>>,
@@ -136,6 +138,7 @@ impl Cni {
             plugins,
             containers: Mutex::default(),
             bridge,
+            namespaces: Mutex::default(),
             inherited: Mutex::default(),
             detaching: Arc::default(),
         })
@@ -190,7 +193,12 @@ impl Cni {
         Ok(found)
     }
 
-    fn join(&self, config: &ContainerConfig, wanted: &[&NetworkInfo]) -> io::Result<Vec<Attachment>> {
+    /// Creates the container's network namespace, and returns its path and its attachments.
+    fn join(
+        &self,
+        config: &ContainerConfig,
+        wanted: &[&NetworkInfo],
+    ) -> io::Result<(PathBuf, Vec<Attachment>)> {
         let networks = self.configurations(config, wanted)?;
         let (id, directory) = (&config.id, self.directory(&config.id));
         if lock(&self.detaching).contains(&directory) {
@@ -198,8 +206,15 @@ impl Cni {
         }
         // Private, because root in an image could turn its `/etc/hosts` into a setuid program.
         DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
-        let ns = directory.join("ns");
-        namespace::create(&ns)?;
+        let namespace = namespace::create()?;
+        // The launcher of a nested container may not see the agent in its `/proc`.
+        let needs_mount = networks.iter().any(Option::is_some) || id.parent.is_some();
+        let ns = if needs_mount { directory.join("ns") } else { namespace::path_of(&namespace) };
+        if needs_mount {
+            namespace::pin(&namespace, &ns)?;
+        } else {
+            lock(&self.namespaces).insert(id.clone(), namespace);
+        }
         let mut joined: Vec<Attachment> = Vec::new();
         for (n, (info, network)) in wanted.iter().zip(networks).enumerate() {
             let interface = format!("eth{n}");
@@ -218,7 +233,7 @@ impl Cni {
             }
             self.checkpoint(id, &joined)?;
         }
-        Ok(joined)
+        Ok((ns, joined))
     }
 
     fn leave(&self, id: &ContainerId) -> io::Result<()> {
@@ -227,6 +242,7 @@ impl Cni {
             return Ok(());
         }
         let unpublished = self.bridge.leave(id).map_err(io::Error::other);
+        lock(&self.namespaces).remove(id);
         if !lock(&self.inherited).remove(&directory) || !has_plugins(&checkpointed(&directory)) {
             return detach(&self.plugins, id, &directory).and(unpublished);
         }
@@ -270,7 +286,7 @@ fn detach(plugins: &Plugins, id: &ContainerId, directory: &Path) -> io::Result<(
         left.map_err(io::Error::other)?;
     }
     match umount2(&ns, MntFlags::MNT_DETACH) {
-        // EINVAL and ENOENT mean that it was not mounted yet.
+        // EINVAL and ENOENT mean that it is not mounted.
         Ok(()) | Err(nix::Error::EINVAL | nix::Error::ENOENT) => {}
         Err(error) => return Err(error.into()),
     }
@@ -342,7 +358,7 @@ impl Isolator for Cni {
             // Mapping it could hijack the traffic of a service on the host.
             return Err(failed(what)(io::Error::other(NetworkError::PortNotAllocated(port))));
         }
-        let joined = self.join(config, &wanted).map_err(failed(what))?;
+        let (ns, joined) = self.join(config, &wanted).map_err(failed(what))?;
         let directory = self.directory(&config.id);
         let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
         let hostname = hostname.unwrap_or_else(|| config.id.value.clone());
@@ -368,7 +384,7 @@ impl Isolator for Cni {
         self.containers().insert(config.id.clone(), joined);
         Ok(Preparation {
             grants,
-            network: Some(directory.join("ns")),
+            network: Some(ns),
             hostname: Some(hostname),
             namespaces: vec![Namespace::Mount, Namespace::Hostname],
             mounts,
@@ -431,6 +447,9 @@ impl Isolator for Cni {
         }
         if let Err(error) = self.bridge.recover(endpoints) {
             tracing::warn!(%error, "cannot recover the network `{}`", bridge::NAME);
+        }
+        if let Err(error) = self.bridge.remove_abandoned() {
+            tracing::warn!(%error, "cannot remove the network of an agent that was killed");
         }
         Ok(())
     }

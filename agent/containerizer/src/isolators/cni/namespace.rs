@@ -1,23 +1,34 @@
-//! Network namespaces that a bind mount keeps alive. See network_namespaces(7).
+//! Creates and enters network namespaces. See network_namespaces(7).
 
 use std::fs::File;
 use std::io;
-use std::path::Path;
+use std::os::fd::AsRawFd;
+use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 
-/// Creates a network namespace with a loopback interface, and pins it with a bind mount on `file`.
-pub(super) fn create(file: &Path) -> io::Result<()> {
-    File::create(file)?;
+/// Creates a network namespace with a loopback interface.
+pub(super) fn create() -> io::Result<File> {
     on_new_thread(|| {
         unshare(CloneFlags::CLONE_NEWNET)?;
-        mount(Some("/proc/thread-self/ns/net"), file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?;
-        crate::launch::raise_loopback()
+        crate::launch::raise_loopback()?;
+        File::open("/proc/thread-self/ns/net")
     })
 }
 
-/// Runs `work` in the network namespace that is mounted on `file`.
+/// Returns a path at which a launcher can open `namespace` while this process keeps it open.
+pub(super) fn path_of(namespace: &File) -> PathBuf {
+    format!("/proc/{}/fd/{}", std::process::id(), namespace.as_raw_fd()).into()
+}
+
+/// Keeps `namespace` alive with a bind mount on `file`.
+pub(super) fn pin(namespace: &File, file: &Path) -> io::Result<()> {
+    File::create(file)?;
+    Ok(mount(Some(&path_of(namespace)), file, None::<&str>, MsFlags::MS_BIND, None::<&str>)?)
+}
+
+/// Runs `work` in the network namespace at `file`.
 pub(super) fn enter<T: Send>(file: &Path, work: impl FnOnce() -> T + Send) -> io::Result<T> {
     on_new_thread(|| {
         setns(File::open(file)?, CloneFlags::CLONE_NEWNET)?;

@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::net::{Ipv4Addr, SocketAddrV4};
+use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -183,7 +184,8 @@ fn run(program: &'static str, arguments: &str, input: &str) -> Result<String, Br
         stdin.write_all(input.as_bytes())?;
         stdin.rewind()?;
         let mut command = Command::new(program);
-        command.env_clear().env("PATH", DEFAULT_PATH);
+        // In its own process group, so that Ctrl-C in the agent's terminal does not interrupt it.
+        command.process_group(0).env_clear().env("PATH", DEFAULT_PATH);
         command.args(arguments.split(' ')).stdin(stdin).output()
     };
     let output = output().map_err(step(format!("run `{program}`")))?;

@@ -20,6 +20,8 @@ use std::fs::{self, File};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::fd::OwnedFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self as unix, UnixDatagram};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -72,6 +74,28 @@ fn interface_name(address: Ipv4Addr) -> String {
     format!("{INTERFACE_PREFIX}{:08x}", address.to_bits())
 }
 
+/// The inverse of `interface_name`.
+fn interface_address(name: &str) -> Option<Ipv4Addr> {
+    let digits = name.strip_prefix(INTERFACE_PREFIX).filter(|it| it.len() == 8)?;
+    u32::from_str_radix(digits, 16).ok().map(Ipv4Addr::from)
+}
+
+/// Returns the subnets of this machine that have a bridge device and no container.
+fn empty_subnets() -> Vec<Subnet> {
+    let interfaces = fs::read_dir("/proc/sys/net/ipv4/conf").into_iter().flatten().flatten();
+    let addresses = interfaces.filter_map(|it| interface_address(it.file_name().to_str()?));
+    let subnet = |address: &Ipv4Addr| Subnet::around(*address, PREFIX_LEN);
+    let (gateways, containers): (Vec<_>, Vec<_>) = addresses.partition(|it| *it == subnet(it).gateway());
+    gateways.iter().map(subnet).filter(|own| containers.iter().all(|it| subnet(it) != *own)).collect()
+}
+
+/// Marks a subnet as used by a running agent, unless it is marked already. An abstract socket belongs to the network
+/// namespace, like the subnet, and disappears with its process. See unix(7).
+fn mark_used(subnet: Subnet) -> Option<UnixDatagram> {
+    UnixDatagram::bind_addr(&unix::SocketAddr::from_abstract_name(interface_name(subnet.gateway())).ok()?)
+        .ok()
+}
+
 /// Returns whether `address` is in the built-in network of an agent on this machine.
 pub fn is_on_bridge(address: IpAddr) -> bool {
     // For an unknown name, if_nametoindex(3) would block while the kernel looks for a module.
@@ -122,6 +146,8 @@ impl Endpoint {
 /// The host's side of the network, which exists from the first container until the agent exits without containers.
 struct HostNetwork {
     firewall: Firewall,
+    /// From `mark_used`. Any user can take the name, so the network does not depend on the mark.
+    mark: Option<UnixDatagram>,
     last_address: Ipv4Addr,
     /// Each container's endpoint, and the sockets that reserve its host ports.
     containers: BTreeMap<ContainerId, (Endpoint, Vec<OwnedFd>)>,
@@ -154,6 +180,7 @@ impl HostNetwork {
     }
 
     fn repair(&mut self) -> Result<(), BridgeError> {
+        self.mark = self.mark.take().or_else(|| mark_used(self.firewall.subnet));
         if self.is_synced && !self.firewall.is_installed() {
             tracing::warn!("restoring the deleted firewall rules of `{NAME}`");
             self.is_synced = false;
@@ -223,25 +250,35 @@ impl Bridge {
         let mut interfaces = nix::ifaddrs::getifaddrs().ok()?;
         let own =
             interfaces.find(|it| it.address.and_then(|it| it.as_link_addr()?.addr()) == Some(self.mac))?;
-        let gateway = u32::from_str_radix(own.interface_name.strip_prefix(INTERFACE_PREFIX)?, 16).ok()?;
-        Some(Subnet::around(gateway.into(), PREFIX_LEN))
+        Some(Subnet::around(interface_address(&own.interface_name)?, PREFIX_LEN))
     }
 
-    /// Creates the bridge device for a free subnet.
-    fn claim_subnet(&self, links: &Links) -> Result<Subnet, BridgeError> {
+    /// Creates the bridge device for a free subnet, unless an earlier attempt has left a device.
+    fn create(&self, links: &Links) -> Result<HostNetwork, BridgeError> {
+        firewall::require_nftables()?;
+        if let Some(subnet) = self.own_subnet() {
+            return self.start(subnet, mark_used(subnet), links);
+        }
         let used = subnet::in_use().map_err(step("read the machine's routes"))?;
-        for subnet in self.pool.free(&used) {
+        // Agents that start together mark different subnets. The second round accepts a subnet without a mark.
+        let marked = self.pool.free(&used).filter_map(|it| Some((it, Some(mark_used(it)?))));
+        for (subnet, mark) in marked.chain(self.pool.free(&used).map(|it| (it, None))) {
             let added = links.add_bridge(&interface_name(subnet.gateway()), self.mac);
             if is_new(added).map_err(step("create a bridge device"))? {
                 tracing::info!(%subnet, "created the network `{NAME}`");
-                return Ok(subnet);
+                return self.start(subnet, mark, links);
             }
         }
         Err(BridgeError::NoSubnet(self.pool.clone()))
     }
 
     /// Configures the bridge device of `subnet`. Idempotent.
-    fn start(&self, subnet: Subnet, links: &Links) -> Result<HostNetwork, BridgeError> {
+    fn start(
+        &self,
+        subnet: Subnet,
+        mark: Option<UnixDatagram>,
+        links: &Links,
+    ) -> Result<HostNetwork, BridgeError> {
         let gateway = subnet.gateway();
         let index = links.set_up(&interface_name(gateway)).map_err(step("bring the bridge device up"))?;
         is_new(links.add_address(index, gateway, PREFIX_LEN)).map_err(step("add the gateway address"))?;
@@ -249,7 +286,13 @@ impl Bridge {
         let thread = std::thread::Builder::new().name("firewall".to_owned());
         thread.spawn(move || keep_repairing(&network)).map_err(step("start a thread"))?;
         let firewall = Firewall { subnet, agent: self.agent };
-        Ok(HostNetwork { firewall, last_address: gateway, containers: BTreeMap::new(), is_synced: false })
+        Ok(HostNetwork {
+            firewall,
+            mark,
+            last_address: gateway,
+            containers: BTreeMap::new(),
+            is_synced: false,
+        })
     }
 
     fn reserve(&self, port: &PublishedPort) -> Result<OwnedFd, BridgeError> {
@@ -273,11 +316,7 @@ impl Bridge {
         let mut guard = lock(&self.network);
         let network = match &mut *guard {
             Some(network) => network,
-            empty => {
-                firewall::require_nftables()?;
-                let subnet = self.own_subnet().map_or_else(|| self.claim_subnet(&links), Ok)?;
-                empty.insert(self.start(subnet, &links)?)
-            }
+            empty => empty.insert(self.create(&links)?),
         };
         let (address, gateway) =
             (network.allocate(&links, ns, interface)?, network.firewall.subnet.gateway());
@@ -309,13 +348,26 @@ impl Bridge {
         if running.is_empty() {
             return remove(&Firewall { subnet, agent: self.agent });
         }
-        let mut network = self.start(subnet, &links()?)?;
+        let mut network = self.start(subnet, mark_used(subnet), &links()?)?;
         for (container, endpoint) in running {
             // A container keeps its port even if another process has bound the port in the meantime.
             let sockets = endpoint.ports.iter().filter_map(|port| self.reserve(port).ok()).collect();
             network.containers.insert(container, (endpoint, sockets));
         }
         lock(&self.network).insert(network).sync(&[])
+    }
+
+    /// Removes the networks that have neither an agent nor a container. A killed `mesos local` never returns to its
+    /// temporary work directory, and its rules would keep capturing the host ports of later tasks.
+    pub(super) fn remove_abandoned(&self) -> Result<(), BridgeError> {
+        for subnet in empty_subnets() {
+            if let Some(_mark) = mark_used(subnet)
+                && empty_subnets().contains(&subnet)
+            {
+                remove(&Firewall { subnet, agent: self.agent })?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes the network from the host, unless it has containers for the next agent to recover.
