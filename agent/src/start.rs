@@ -346,6 +346,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         default_container: flags.containers.default_container_info.clone(),
         fetcher: fetcher.clone(),
         images: flags.images(),
+        image_semantics: flags.containers.image_semantics,
         tracker: Arc::new(ProcessTrees::new()),
     };
     let boot_id = boot_id();

@@ -20,8 +20,8 @@ pub(crate) struct TenancyFlags {
     /// Role to allocate the resources to. Defaults to your team if you have one, and otherwise to `*`.
     #[arg(long = "role")]
     role: Option<String>,
-    /// Unix user to run as. Defaults to the team's user, to `nobody` outside teams, and to your own user in a cluster
-    /// that `mesos init` did not create.
+    /// Unix user to run as. Defaults to the team's user, outside teams to the image's user or `nobody`, and to your own
+    /// user in a cluster that `mesos init` did not create.
     #[arg(long = "user")]
     pub(crate) user: Option<String>,
 }

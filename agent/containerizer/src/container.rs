@@ -35,9 +35,9 @@ use nix::sys::signal::Signal;
 use super::containerizer::{Containers, LaunchPermit};
 use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
-use super::images::{Images, PullResult, image_of};
+use super::images::{Images, PullResult, Stop, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
-use super::launch::{self, AttachMethod, Confinement, Launcher, SandboxError};
+use super::launch::{self, AttachMethod, Confinement, LaunchRecord, Launcher, SandboxError};
 use super::measurement::Measurement;
 use super::{
     ContainerConfig, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination, metrics,
@@ -74,6 +74,9 @@ enum State {
 
 /// A container whose launcher has been spawned and waits for the signal to continue.
 struct Launched {
+    /// The config with the resolved account and environment.
+    config: ContainerConfig,
+    record: LaunchRecord,
     launcher: Launcher,
     /// `None` if the command has no URIs.
     fetcher: Option<Confinement>,
@@ -93,12 +96,13 @@ enum LaunchFailure {
     Storage(#[from] launch::StorageError),
 }
 
-/// The actors that all containers share.
+/// The actors that a container calls.
 pub(super) struct SharedActors {
     pub(super) containers: Pid<Containers>,
     /// `None` if the agent has no fetcher cache.
     pub(super) cache: Option<Pid<Cache>>,
     pub(super) images: Option<Pid<Images>>,
+    pub(super) parent: Option<Pid<Container>>,
 }
 
 /// The actor of one container. Reports the container's start and termination.
@@ -108,6 +112,10 @@ pub(super) struct Container {
     isolation: Arc<Isolation>,
     report: Deferred<Report>,
     state: State,
+    /// `None` until the container has been launched or recovered.
+    record: Option<Arc<LaunchRecord>>,
+    /// The nested containers that wait for the recovery of `record`.
+    record_waiters: Vec<Promise<Option<Arc<LaunchRecord>>>>,
     /// The container's current resource requests.
     resources: Vec<Resource>,
     /// The limits up to which the container may exceed its requests.
@@ -161,6 +169,8 @@ impl Container {
             isolation,
             report,
             state: State::Queued,
+            record: None,
+            record_waiters: Vec::new(),
             helpers,
             permit: None,
             launcher: None,
@@ -195,6 +205,29 @@ impl Container {
             drop(alive);
             started
         })
+    }
+
+    fn record(&mut self) -> Future<Option<Arc<LaunchRecord>>> {
+        if !(self.is_recovered && matches!(self.state, State::Queued)) {
+            return Future::ready(self.record.clone());
+        }
+        let (promise, record) = Promise::new();
+        self.record_waiters.push(promise);
+        record
+    }
+
+    /// Gets the parent container's launch record, then pulls the images.
+    fn inherit(&mut self, ctx: &mut Context<Self>) {
+        let Some(parent) = &self.helpers.parent else { return self.pull(ctx) };
+        let record = parent.dispatch(|parent, _| parent.record()).flatten();
+        ctx.then(record, |container, record, ctx| match record {
+            _ if !matches!(container.state, State::Queued) => {}
+            Ok(Some(record)) => {
+                Arc::make_mut(&mut container.config).parent = Some(record);
+                container.pull(ctx);
+            }
+            _ => container.fail(&SandboxError::ParentNotRunning.into(), ctx),
+        });
     }
 
     /// Pulls the container's image and its image volumes, then queues the launch.
@@ -273,11 +306,19 @@ impl Container {
         self.state = State::Preparing;
         let launched = self.spawn_blocking(ctx, |settings, config, isolation| -> Result<_, LaunchFailure> {
             launch::verify_storage(&settings.layout, &config.resources, &[])?;
-            let preparation = isolation.prepare(config)?;
+            let config = launch::resolve(settings, config.clone())?;
+            let preparation = isolation.prepare(&config)?;
             let fetcher = (!config.command.uris.is_empty()).then(|| Confinement::of(&preparation));
-            let launcher = launch::start(settings, config, preparation)?;
+            let (launcher, record) = launch::start(settings, &config, preparation)?;
             isolation.isolate(launcher.pid)?;
-            Ok(Launched { launcher, fetcher, limits: isolation.watch(), networks: isolation.networks() })
+            Ok(Launched {
+                config,
+                record,
+                launcher,
+                fetcher,
+                limits: isolation.watch(),
+                networks: isolation.networks(),
+            })
         });
         ctx.then(launched, Self::launched);
     }
@@ -287,11 +328,12 @@ impl Container {
         launched: Result<Result<Launched, LaunchFailure>, FutureError>,
         ctx: &mut Context<Self>,
     ) {
-        let Launched { launcher, fetcher, limits, networks } = match launched {
+        let Launched { config, record, launcher, fetcher, limits, networks } = match launched {
             Ok(Ok(launched)) => launched,
             Ok(Err(error)) => return self.fail(&error, ctx),
             Err(_) => return ctx.terminate_self(),
         };
+        (self.config, self.record) = (Arc::new(config), Some(Arc::new(record)));
         // Defer the report for a nested container: the executor that launches it waits until its URIs are
         // fetched.
         let forked = ReportKind::Forked { pid: launcher.pid, networks };
@@ -333,8 +375,17 @@ impl Container {
 
     /// Continues recovery with the pid of the container's first process, or `None` if that process has
     /// exited.
-    fn recovered(&mut self, pid: Result<Option<u32>, FutureError>, ctx: &mut Context<Self>) {
-        let Ok(Some(pid)) = pid else { return self.finish(None, ctx) };
+    fn recovered(
+        &mut self,
+        found: Result<Option<(u32, LaunchRecord)>, FutureError>,
+        ctx: &mut Context<Self>,
+    ) {
+        let Ok(Some((pid, record))) = found else { return self.finish(None, ctx) };
+        Arc::make_mut(&mut self.config).account.clone_from(&record.account);
+        self.record = Some(Arc::new(record));
+        for waiter in self.record_waiters.drain(..) {
+            waiter.set(self.record.clone());
+        }
         self.state = State::Running;
         self.send_report(ReportKind::Forked { pid, networks: self.isolation.networks() });
         self.watch(pid, ctx);
@@ -562,12 +613,21 @@ impl Container {
         }
     }
 
-    /// Sends a signal to the program and its descendants.
+    /// Sends a signal to the program and its descendants. In an image, SIGTERM stands for the image's stop signal.
     pub(super) fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) {
+        let stop = self.record.as_ref().map(|record| record.stop).unwrap_or_default();
         match signal {
             Signal::SIGKILL => self.destroy(ctx),
             // The program has not started yet and must not start.
             Signal::SIGTERM if !matches!(self.state, State::Running | State::Terminated) => self.destroy(ctx),
+            Signal::SIGTERM if stop != Stop::default() => {
+                let (settings, config) = (self.settings.clone(), self.config.clone());
+                drop(ctx.blocking(move || {
+                    if let Some(launcher) = settings.tracker.processes(&config.id).first() {
+                        tracker::process_tree::request_stop(*launcher, stop);
+                    }
+                }));
+            }
             _ if matches!(self.state, State::Running) => {
                 let (settings, config) = (self.settings.clone(), self.config.clone());
                 drop(ctx.blocking(move || settings.tracker.signal(&config.id, signal)));
@@ -681,15 +741,22 @@ impl Process for Container {
             let isolation = self.isolation.clone();
             let found = ctx.blocking(move || {
                 let pid = tracker::orphans::forked(config.forked_pid.as_deref()?)?;
-                let is_recovered = settings.tracker.adopt(&config.id, pid);
-                if is_recovered {
-                    isolation.resume(&config);
+                if !settings.tracker.adopt(&config.id, pid) {
+                    return None;
                 }
-                is_recovered.then_some(pid)
+                let legacy = || {
+                    LaunchRecord::of_legacy_container(
+                        &settings.tracker.processes(&config.id),
+                        &config.sandbox,
+                    )
+                };
+                let record = LaunchRecord::recover(pid).unwrap_or_else(legacy);
+                isolation.resume(&ContainerConfig { account: record.account.clone(), ..(*config).clone() });
+                Some((pid, record))
             });
             return ctx.then(found, Self::recovered);
         }
-        self.pull(ctx);
+        self.inherit(ctx);
     }
 
     /// Called on agent shutdown. The container keeps running if the next agent can recover it.

@@ -57,6 +57,9 @@ pub struct IsolationFlags {
     /// Backend that provisions root file systems from images. Defaults to `overlay` where it can be mounted.
     #[arg(long, value_name = "NAME")]
     pub image_provisioner_backend: Option<Backend>,
+    /// How a container's user, working directory, arguments, stop signal and volumes follow from its image.
+    #[arg(long, value_name = "NAME", default_value = "docker")]
+    pub image_semantics: ImageSemantics,
     /// Comma-separated registry mirrors to try before --docker_registry.
     #[arg(long, value_name = "URL,…")]
     pub docker_registry_mirrors: Option<String>,
@@ -80,6 +83,16 @@ pub enum Backend {
     Overlay,
     /// Copy the image for each container.
     Copy,
+}
+
+/// The values of `--image_semantics`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageSemantics {
+    /// As under `docker run`.
+    Docker,
+    /// As in Apache Mesos: host users, the sandbox as the default working directory, and SIGTERM.
+    Mesos,
 }
 
 /// The value of a container flag is invalid.

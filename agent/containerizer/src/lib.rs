@@ -48,9 +48,9 @@ use nix::sys::signal::Signal;
 
 pub use self::containerizer::MesosContainerizer;
 use self::fetcher::FetcherSettings;
-use self::images::{Image, ImageSettings, PruneError};
+use self::images::{Account, Image, ImageSettings, PruneError};
 use self::isolators::Isolators;
-use self::launch::ForkServer;
+use self::launch::{ForkServer, LaunchRecord};
 use self::rotation::Limits;
 pub use self::stdio::Stdio;
 use self::tracker::Tracker;
@@ -139,6 +139,8 @@ pub struct ContainerizerSettings {
     pub fetcher: FetcherSettings,
     /// How images are pulled, stored and garbage-collected.
     pub images: ImageSettings,
+    /// `--image_semantics`
+    pub image_semantics: flags::ImageSemantics,
     /// Finds, signals and kills the processes of each container.
     pub tracker: Arc<dyn Tracker>,
     /// The paths below the agent's work directory.
@@ -164,12 +166,18 @@ pub struct ContainerConfig {
     pub command: CommandInfo,
     /// The requirements beyond a sandbox, such as an image.
     pub container: Option<ContainerInfo>,
-    /// The complete environment of the command.
+    /// The environment of the command. A session also inherits its parent container's.
     pub environment: BTreeMap<String, String>,
     /// The host path of the sandbox, which the launch creates.
     pub sandbox: PathBuf,
     /// The user to run as. `None` means the agent's user.
     pub user: Option<String>,
+    /// Whether the master allows the image to define the user that the command names, who may then be root.
+    pub trusts_image_users: bool,
+    /// The user's credentials in the image, once the containerizer has resolved them. They override `user`.
+    pub account: Option<Account>,
+    /// How the parent container was launched. The containerizer sets it.
+    pub parent: Option<Arc<LaunchRecord>>,
     /// The initial resource requests.
     pub resources: Vec<Resource>,
     /// The limits up to which the container may exceed its requests.

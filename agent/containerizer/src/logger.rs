@@ -51,7 +51,7 @@ impl LoggerConfig {
         for pipe in [&stdout, &stderr] {
             // Opening `/dev/stderr` checks the pipe's mode, and a task may switch to any user. Other
             // processes cannot reach the pipe, because `/proc/PID/fd` requires ptrace access.
-            fchmod(pipe, Mode::from_raw_mode(0o622))?;
+            fchmod(pipe, Mode::from_raw_mode(0o666))?;
         }
         let (ours, theirs) = UnixStream::pair()?;
         let readers = [from_stdout.as_fd(), from_stderr.as_fd(), sandbox.as_fd()];

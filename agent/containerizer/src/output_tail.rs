@@ -38,7 +38,7 @@ impl OutputTail {
     pub fn pipe(&mut self, mut to: impl Write + Send + 'static) -> io::Result<PipeWriter> {
         let (mut reader, writer) = io::pipe()?;
         // So that a command of any user can open `/dev/stderr`.
-        rustix::fs::fchmod(&writer, rustix::fs::Mode::from_raw_mode(0o622))?;
+        rustix::fs::fchmod(&writer, rustix::fs::Mode::from_raw_mode(0o666))?;
         let (bytes, (open, eof)) = (self.bytes.clone(), channel());
         std::thread::Builder::new().spawn(move || {
             let mut buffer = [0; 4096];

@@ -6,7 +6,6 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 
 use mesos_api::byte_size;
-use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 
 use super::ContainerConfig;
@@ -153,13 +152,9 @@ impl LogFile {
         for n in (0..self.limit.kept).rev() {
             let _ = fs::rename(numbered(n), numbered(n + 1));
         }
-        if self.limit.kept == 0 {
-            let _ = fs::remove_file(self.name);
-        }
-        // The container may have put a symbolic link or a FIFO there.
-        let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
-        self.to =
-            OpenOptions::new().create(true).append(true).mode(0o644).custom_flags(flags).open(self.name).ok();
+        // Never open an existing file: the container may have put a symbolic link, a FIFO or a device there.
+        let _ = fs::remove_file(self.name);
+        self.to = OpenOptions::new().create_new(true).append(true).mode(0o644).open(self.name).ok();
         self.size = 0;
         self.rotations += 1;
         self.set_counter(2 * self.rotations);

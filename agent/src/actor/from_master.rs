@@ -26,6 +26,7 @@ impl Agent {
             task: message.task,
             resource_versions: message.resource_version_uuids,
             launch_executor: message.launch_executor,
+            trusts_image_users: message.trusts_image_users == Some(true),
         };
         self.incoming.push_back(run);
         if self.incoming.len() == 1 {

@@ -28,3 +28,8 @@ pub(crate) fn authorize_container(
 ) -> bool {
     !permissions.are_limited() || permissions.allow(action, owner(agent, id).as_deref())
 }
+
+/// Returns the user for whom a command with this `user` must be authorized.
+pub(crate) fn named_user(user: Option<&str>) -> Option<String> {
+    user.map(|user| mesos_auth::admission::authorized_as(user).to_owned())
+}

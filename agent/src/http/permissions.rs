@@ -7,7 +7,7 @@ use mesos_auth::{Action, Permissions};
 
 use super::operator::containers_in;
 use crate::actor::Agent;
-use crate::actor::ownership::{owner, user_of};
+use crate::actor::ownership::{named_user, owner, user_of};
 use crate::workload::{Executor, Framework};
 
 pub(super) fn can_view_framework(permissions: &Permissions, framework: &Framework) -> bool {
@@ -53,7 +53,7 @@ pub(super) fn authorize_call(agent: &Agent, permissions: &Permissions, call: &Ca
     };
     // A command without a user runs as the parent container's user.
     let runs = |id: &ContainerId, action: Action, command: &Option<CommandInfo>| {
-        let named = command.as_ref().and_then(|command| command.user.clone());
+        let named = command.as_ref().and_then(|command| named_user(command.user.as_deref()));
         permissions.allow(action, named.or_else(|| owner(agent, id)).as_deref())
     };
     use Action::{KillNested, KillStandalone, RemoveNested, RemoveStandalone, WaitNested, WaitStandalone};
@@ -106,7 +106,12 @@ pub(super) fn is_own(agent: &Agent, own: &str, call: &Call) -> bool {
     // A token outlives its executor, and a standalone container would run as the agent's user.
     let Some(executor) = agent.workload.executor_of(&ContainerId::from(own)) else { return false };
     let is_standalone = call.launch_container.as_ref().is_some_and(|it| it.container_id.parent.is_none());
+    // The command executor makes no calls, but its task has its credentials. A nested container or its fetcher would let
+    // that task out of its image.
+    let is_confined =
+        executor.for_command_task && mesos_auth::admission::has_image(executor.info.container.as_ref());
     is_for_executors(call)
+        && !is_confined
         && !is_standalone
         && are_inside(own, call)
         && users.all(|user| executor.may_run_as(user))

@@ -122,6 +122,7 @@ mod tests {
             early_updates: Vec::new(),
             pending_termination: None,
             privileges: Default::default(),
+            trusts_image_users: false,
         }
     }
 

@@ -74,6 +74,8 @@ pub(crate) struct Executor {
     pub pending_termination: Option<Termination>,
     /// The privileges that the master has admitted for the executor and its tasks since the agent started.
     pub privileges: BTreeSet<Privilege>,
+    /// Whether images may define the users of nested containers. Not checkpointed.
+    pub trusts_image_users: bool,
 }
 
 impl Executor {

@@ -38,6 +38,8 @@ pub(crate) struct RunTask {
     pub resource_versions: Vec<ResourceVersionUuid>,
     /// Whether the master expects this task to start its executor.
     pub launch_executor: Option<bool>,
+    /// See [`ContainerConfig::trusts_image_users`].
+    pub trusts_image_users: bool,
 }
 
 /// A task or task group to launch on one executor.
@@ -50,6 +52,7 @@ struct Launch {
     is_group: bool,
     resource_versions: Vec<ResourceVersionUuid>,
     launch_executor: Option<bool>,
+    trusts_image_users: bool,
 }
 
 impl Workload {
@@ -63,6 +66,7 @@ impl Workload {
             is_group: false,
             resource_versions: run.resource_versions,
             launch_executor: run.launch_executor,
+            trusts_image_users: run.trusts_image_users,
         });
     }
 
@@ -76,6 +80,7 @@ impl Workload {
             is_group: true,
             resource_versions: group.resource_version_uuids,
             launch_executor: group.launch_executor,
+            trusts_image_users: group.trusts_image_users == Some(true),
         });
     }
 
@@ -124,8 +129,13 @@ impl Workload {
         self.ensure_framework(&run, &mut writes);
         let launch =
             self.start_executor(&framework_id, &executor_info, &run.tasks, for_command_task, &mut writes);
+        let executors = self.frameworks.get_mut(&framework_id).map(|it| &mut it.executors);
+        if let Some(executor) = executors.and_then(|it| it.get_mut(&executor_info.executor_id)) {
+            executor.trusts_image_users |= run.trusts_image_users;
+        }
         self.queue(&framework_id, &executor_info, run.tasks, run.is_group, writes, launch.is_some());
-        if let Some(launch) = launch {
+        if let Some(mut launch) = launch {
+            launch.trusts_image_users = run.trusts_image_users;
             let (container_id, delay) =
                 (launch.id.clone(), *self.settings.flags.executor_registration_timeout);
             self.effects.push(Effect::Launch(Box::new(launch)));
@@ -283,6 +293,7 @@ impl Workload {
                 early_updates: Vec::new(),
                 pending_termination: None,
                 privileges: Default::default(),
+                trusts_image_users: false,
             },
         );
         self.containers.insert(container_id.clone(), (framework_id.clone(), info.executor_id.clone()));
@@ -303,10 +314,8 @@ impl Workload {
                 first.iter().map(|task| (&task.resources, &task.limits)),
                 self.settings.flags.cgroups_enable_cfs,
             ),
-            stdio: None,
-            image: None,
-            volume_images: Vec::new(),
             forked_pid,
+            ..ContainerConfig::default()
         })
     }
 

@@ -124,6 +124,7 @@ impl Workload {
             early_updates: Vec::new(),
             pending_termination: None,
             privileges: Default::default(),
+            trusts_image_users: false,
         }
     }
 

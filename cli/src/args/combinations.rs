@@ -73,7 +73,7 @@ const WARNED: &[Rule] = &[
     (&["master"], &["zk_session_timeout"], With(&["zk"])),
     (&["master"], &["http_framework_authenticators"], With(&["authenticate_http_frameworks", "keys"])),
     (AGENT, &["docker_socket", "docker_stop_timeout", "docker_remove_delay", "docker_kill_orphans"], Isolator(&["docker"])),
-    (AGENT, &["docker_registry", "docker_registry_mirrors", "docker_store_dir", "image_gc_config", "image_pull_timeout", "image_providers", "image_provisioner_backend"], Isolator(&["docker/runtime"])),
+    (AGENT, &["docker_registry", "docker_registry_mirrors", "docker_store_dir", "image_gc_config", "image_pull_timeout", "image_providers", "image_provisioner_backend", "image_semantics"], Isolator(&["docker/runtime"])),
     (AGENT, &["docker_config", "sandbox_directory"], Isolator(&["docker/runtime", "docker"])),
     (AGENT, &["network_cni_plugins_dir", "network_cni_config_dir", "network_cni_metrics", "network_bridge_pool"], Isolator(&["network/cni"])),
     (AGENT, &["default_container_dns"], Isolator(&["network/cni", "docker"])),

@@ -70,6 +70,10 @@ impl Permissions {
         self.acls.as_ref()?.directory()
     }
 
+    pub(crate) fn has_acls(&self) -> bool {
+        self.acls.is_some()
+    }
+
     /// Returns true if some request of this client might be denied.
     pub fn are_limited(&self) -> bool {
         self.executor().is_some() || !self.evaluate(|acls| acls.allow_all(self.name()))

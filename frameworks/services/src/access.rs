@@ -142,6 +142,10 @@ pub fn admit(permissions: &Permissions, service: &Service) -> Result<(), Denied>
         }
     }
     let role = service.role().unwrap_or("*");
+    if directory.team_of_role(role).is_none() && service.has_image() {
+        // Outside teams, the image defines the user.
+        check_run(permissions, Some(role), Some("root"))?;
+    }
     Ok(needs_of(service).iter().try_for_each(|needs| match directory.team_of_role(role) {
         Some((name, team)) => admit_to_team(name, team, needs),
         // Outside teams the master trusts the scheduler, so only this check limits an account from an ACL file.

@@ -2,7 +2,7 @@
 //! authorized.
 
 use mesos_api::v1::{ExecutorInfo, FrameworkId, Label, TaskInfo, executor_info};
-use mesos_auth::admission::{TEAM_LABEL, default_user};
+use mesos_auth::admission::{IMAGE_USER, TEAM_LABEL, default_user, has_image, trusts_image_users};
 
 use crate::cluster::Cluster;
 use crate::cluster::frameworks::Framework;
@@ -18,8 +18,17 @@ impl Cluster {
     ) {
         let Some(framework) = self.frameworks.get(framework_id) else { return };
         if let Some(directory) = self.permissions_of(&framework.info).directory() {
-            assign(default_user(&directory, role, &framework.info), tasks, executor);
+            let trusts_images = self.trusts_images(framework, role, tasks);
+            assign(default_user(&directory, role, &framework.info), trusts_images, tasks, executor);
         }
+    }
+
+    /// Returns whether `tasks` have images, and the images may define their users.
+    pub(super) fn trusts_images(&self, framework: &Framework, role: &str, tasks: &[TaskInfo]) -> bool {
+        let of_executors = tasks.iter().filter_map(|task| task.executor.as_ref()).map(|it| &it.container);
+        tasks.iter().map(|task| &task.container).chain(of_executors).any(|it| has_image(it.as_ref()))
+            && self.config.root_submissions
+            && trusts_image_users(&self.permissions_of(&framework.info), role, &framework.info)
     }
 
     /// Sets the [`TEAM_LABEL`] of a task in `role`, replacing any value from its framework.
@@ -33,14 +42,20 @@ impl Cluster {
     }
 }
 
-fn assign(user: &str, tasks: &mut [TaskInfo], executor: Option<&mut ExecutorInfo>) {
+fn assign(user: &str, trusts_images: bool, tasks: &mut [TaskInfo], executor: Option<&mut ExecutorInfo>) {
     // As on an agent, the tasks of a group inherit their executor's user.
     let named = executor.as_ref().and_then(|it| it.command.as_ref()?.user.clone());
-    for command in tasks.iter_mut().filter_map(|task| task.command.as_mut()) {
-        command.user.get_or_insert_with(|| named.as_deref().unwrap_or(user).to_owned());
+    let has_own_users = |task: &TaskInfo| trusts_images && has_image(task.container.as_ref());
+    for task in tasks.iter_mut() {
+        let default = if has_own_users(task) { IMAGE_USER } else { user };
+        if let Some(command) = &mut task.command {
+            command.user.get_or_insert_with(|| named.as_deref().unwrap_or(default).to_owned());
+        }
     }
     // The tasks' sandboxes are inside the default executor's, which only its own user can enter.
-    let of_first_task = tasks.first().and_then(|task| task.command.as_ref()?.user.clone());
+    // A task with an image has its sandbox mounted, and its user need not exist on the host.
+    let on_host = tasks.iter().find(|task| !has_own_users(task));
+    let of_first_task = on_host.map_or(Some("root".to_owned()), |task| task.command.as_ref()?.user.clone());
     for executor in tasks.iter_mut().filter_map(|task| task.executor.as_mut()).chain(executor) {
         if executor.r#type() == executor_info::Type::Default {
             let command = executor.command.get_or_insert_default();
@@ -59,6 +74,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_trusted_image_keeps_its_own_user() {
+        let container = br#"{"type":"MESOS","mesos":{"image":{"type":"DOCKER","docker":{"name":"nginx"}}}}"#;
+        for (trusts_images, expected) in [(true, [IMAGE_USER, "web"]), (false, ["web", "web"])] {
+            let mut tasks = [Some(mesos_api::json::from_slice(container).unwrap()), None].map(|container| {
+                TaskInfo { container, command: Some(CommandInfo::default()), ..Default::default() }
+            });
+            let mut executor =
+                ExecutorInfo { r#type: Some(executor_info::Type::Default.into()), ..Default::default() };
+            assign("web", trusts_images, &mut tasks, Some(&mut executor));
+            assert_eq!(tasks.map(|task| task.command.unwrap().user.unwrap()), expected);
+            assert_eq!(executor.command.unwrap().user(), "web");
+        }
+    }
+
+    #[test]
     fn every_command_of_a_group_gets_a_user() {
         let command =
             |user: Option<&str>| Some(CommandInfo { user: user.map(Into::into), ..Default::default() });
@@ -66,7 +96,7 @@ mod tests {
             [Some("db"), None].map(|user| TaskInfo { command: command(user), ..Default::default() });
         let mut executor =
             ExecutorInfo { r#type: Some(executor_info::Type::Default.into()), ..Default::default() };
-        assign("web", &mut tasks, Some(&mut executor));
+        assign("web", false, &mut tasks, Some(&mut executor));
         assert_eq!(tasks.map(|task| task.command), [command(Some("db")), command(Some("web"))]);
         assert_eq!(executor.command, command(Some("db")));
     }

@@ -32,7 +32,7 @@ const PORT: u16 = 31_077;
 
 /// Re-executes the test in new network, mount and PID namespaces. Returns the test's directory in the child,
 /// and `None` in the parent.
-fn enter(test: &str) -> Option<PathBuf> {
+pub(super) fn enter(test: &str) -> Option<PathBuf> {
     if let Ok(directory) = std::env::var(INSIDE) {
         run("ip", &["link", "set", "lo", "up"]);
         fs::write(Path::new(&directory).join("started"), "").expect("written");
@@ -68,13 +68,13 @@ fn run(program: &str, arguments: &[&str]) {
     assert!(done.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&done.stderr));
 }
 
-struct Engine {
+pub(super) struct Engine {
     socket: PathBuf,
     _daemons: [Daemon; 2],
 }
 
 impl Engine {
-    fn start(directory: &Path) -> Engine {
+    pub(super) fn start(directory: &Path) -> Engine {
         let path = |name: &str| directory.join(name).display().to_string();
         let socket = directory.join("socket");
         let mut engine = Command::new("/usr/sbin/dockerd");
@@ -104,7 +104,7 @@ impl Engine {
     }
 
     /// Sends a request and returns the response's status and body.
-    fn ask(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Option<(u16, String)> {
+    pub(super) fn ask(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Option<(u16, String)> {
         let mut stream = UnixStream::connect(&self.socket).ok()?;
         let length = body.len();
         let head = format!(

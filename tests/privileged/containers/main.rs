@@ -11,6 +11,7 @@ mod images;
 mod isolation_features;
 mod many;
 mod oversubscription;
+mod process;
 mod pulls;
 mod registries;
 mod restarts;
@@ -135,7 +136,7 @@ fn a_task_runs_in_an_image() {
     let framework = Framework::start(cluster.port);
     let script =
         "cat /etc/name; echo; echo $COLOR; ls /etc/old; ls /; echo changed > /etc/name; cat /etc/name
-        echo in > file; ls $MESOS_SANDBOX; id -u
+        echo in > $MESOS_SANDBOX/file; ls $MESOS_SANDBOX; id -u
         (echo > /proc/sys/kernel/hostname) 2>&1; echo end; sleep 1000";
     framework.launch_in(container("test:1"), "inside", script);
     framework.launch_in(container("none:1"), "no image", "true");

@@ -89,7 +89,7 @@ fn images_have_volumes_and_are_volumes() {
         let image = json!({ "type": "DOCKER", "docker": { "name": "test:1" } });
         let volumes =
             ["RO", "RW"].map(|mode| json!({ "mode": mode, "container_path": mode, "image": image }));
-        let script = "echo own > RW/etc/name; touch RO/etc/new; ls RO/etc; cat RO/etc/name RW/etc/name; echo";
+        let script = "cd $MESOS_SANDBOX; echo own > RW/etc/name; touch RO/etc/new; ls RO/etc; cat RO/etc/name RW/etc/name; echo";
         let both = described(json!({ "volumes": volumes, "mesos": { "image": image } }));
         framework.launch_in(both, "both", &format!("{script} end"));
         assert_eq!(until_end(&cluster, "both"), "name\ntwoown\nend\n");

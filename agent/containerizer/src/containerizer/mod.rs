@@ -236,8 +236,13 @@ impl Containers {
         let isolators = self.settings.docker.as_ref().filter(|_| is_for_docker);
         let isolators = isolators.unwrap_or(&self.settings.isolators).clone();
         let isolation = Arc::new(Isolation::new(id.clone(), isolators));
-        let helpers =
-            SharedActors { containers: ctx.pid(), cache: self.cache.clone(), images: self.images.clone() };
+        let parent = id.parent.as_deref().and_then(|id| self.containers.get(id)).map(|it| it.pid.clone());
+        let helpers = SharedActors {
+            containers: ctx.pid(),
+            cache: self.cache.clone(),
+            images: self.images.clone(),
+            parent,
+        };
         let container = Container::new(
             config,
             is_recovered,

@@ -56,6 +56,7 @@ impl Fixture {
             docker: None,
             runs_processes: true,
             separates_teams: false,
+            image_semantics: crate::flags::ImageSemantics::Docker,
             default_container: None,
             fetcher: FetcherSettings {
                 frameworks_home: None,

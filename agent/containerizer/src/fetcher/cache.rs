@@ -15,6 +15,7 @@ use mesos_api::v1::CommandInfo;
 use mesos_api::v1::command_info::Uri;
 
 use crate::http::RedactedUri;
+use crate::images::Account;
 use crate::{ContainerConfig, ContainerizerSettings, ResourceLimits, launch};
 
 /// The number of characters kept from each end of a long file name. The extension identifies the archive
@@ -44,6 +45,7 @@ enum CacheEntry {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct CacheKey {
     user: Option<String>,
+    account: Option<Account>,
     content: Content,
 }
 
@@ -87,7 +89,7 @@ impl Cache {
             (_, Some(digest)) => Content::Sha256(digest.to_ascii_lowercase()),
             (_, None) => Content::Uri(uri.clone()),
         };
-        let key = CacheKey { user: container.user.clone(), content };
+        let key = CacheKey { user: container.user.clone(), account: container.account.clone(), content };
         if let Some(entry) = self.entries.shift_remove(&key) {
             // Reinsert the entry to mark it as most recently used.
             let (_, entry) = (self.entries.insert(key.clone(), entry), self.entries.get_mut(&key));
@@ -187,14 +189,22 @@ impl Cache {
             cache: None,
             output_file: Some(format!("c{}-{name}", self.n_files)),
         };
+        let of_account = key.account.as_ref().map(|account| format!(":{}", account.uid));
         ContainerConfig {
             id: format!("fetcher-{}", self.n_files).into(),
             command: CommandInfo { uris: vec![uri], ..CommandInfo::default() },
             container: None,
             environment: Default::default(),
             // User names cannot contain a colon, so no task user shares the agent's directory.
-            sandbox: self.settings.fetcher.cache.join(key.user.as_deref().unwrap_or(":agent")),
+            sandbox: self
+                .settings
+                .fetcher
+                .cache
+                .join(of_account.as_deref().or(key.user.as_deref()).unwrap_or(":agent")),
             user: key.user.clone(),
+            trusts_image_users: false,
+            account: key.account.clone(),
+            parent: None,
             resources: Vec::new(),
             limits: ResourceLimits::default(),
             stdio: None,

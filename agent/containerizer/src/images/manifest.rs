@@ -6,6 +6,7 @@
 use serde::Deserialize;
 
 use super::Runtime;
+use super::platform::Platform;
 
 /// An OCI descriptor: a reference to content by its digest.
 #[derive(Debug, Clone, Deserialize)]
@@ -15,12 +16,6 @@ pub(super) struct Descriptor {
     pub(super) size: Option<u64>,
     #[serde(default)]
     pub(super) platform: Option<Platform>,
-}
-
-#[derive(Debug, Clone, Deserialize)]
-pub(super) struct Platform {
-    architecture: String,
-    os: String,
 }
 
 /// An image manifest, or an index of manifests for different platforms.
@@ -60,8 +55,8 @@ pub(crate) fn architecture() -> &'static str {
 impl Manifest {
     /// Returns the manifest for the host's platform, if this is an index.
     pub(super) fn for_host_platform(&self) -> Option<&Descriptor> {
-        let fits = |platform: &Platform| platform.architecture == architecture() && platform.os == "linux";
-        let exact = self.manifests.iter().find(|it| it.platform.as_ref().is_some_and(fits));
+        let ranked = self.manifests.iter().filter_map(|it| Some((it.platform.as_ref()?.rank()?, it)));
+        let exact = ranked.min_by_key(|(rank, _)| *rank).map(|(_, it)| it);
         exact.or_else(|| self.manifests.iter().find(|it| it.platform.is_none()))
     }
 }

@@ -1,6 +1,7 @@
 //! Container images from registries and local archives. Containers share an image's layers, and each has its
 //! own writable layer.
 
+mod accounts;
 mod address;
 mod attributes;
 mod copy;
@@ -8,10 +9,12 @@ mod credentials;
 mod error;
 mod layer;
 mod manifest;
+mod platform;
 mod progress;
 mod prune;
 mod reference;
 mod registry;
+mod runtime;
 mod stack;
 mod store;
 
@@ -23,10 +26,12 @@ use std::time::Duration;
 use libprocess::metrics::TimerMetric;
 use libprocess::{Context, Future, Process, Promise};
 use mesos_api::error::with_causes;
-use mesos_api::v1::{CommandInfo, ContainerInfo, Secret};
+use mesos_api::v1::{ContainerInfo, Secret};
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
+pub use self::accounts::Account;
+pub(super) use self::accounts::{AccountError, UserDatabase};
 pub(super) use self::copy::copy;
 pub use self::credentials::DockerConfig;
 pub(super) use self::credentials::account;
@@ -38,10 +43,10 @@ pub(super) use self::prune::LAYERS;
 pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
 pub use self::reference::InvalidReference;
 pub(super) use self::reference::Reference;
+pub use self::runtime::{ImageCommand, Runtime, RuntimeError, Stop};
 use self::store::Store;
 pub(super) use self::store::make_private;
 use super::isolators::secrets::Secrets;
-use super::launch::Program;
 use super::long_wait::on_own_thread;
 
 /// The delay before retrying a garbage collection that a pull blocked. After a full interval, another pull
@@ -97,24 +102,6 @@ impl ImageSettings {
             gc: None,
         }
     }
-}
-
-/// The execution parameters from an image's config.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(rename_all = "PascalCase", default)]
-pub struct Runtime {
-    #[serde(deserialize_with = "null_is_empty")]
-    pub(crate) env: Vec<String>,
-    #[serde(deserialize_with = "null_is_empty")]
-    pub(crate) entrypoint: Vec<String>,
-    #[serde(deserialize_with = "null_is_empty")]
-    pub(crate) cmd: Vec<String>,
-    pub(crate) working_dir: String,
-    pub(crate) labels: Option<BTreeMap<String, String>>,
-}
-
-fn null_is_empty<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
-    Ok(Option::deserialize(from)?.unwrap_or_default())
 }
 
 /// An image that is in the store.
@@ -292,71 +279,5 @@ impl Process for Images {
         let (store, in_use) = (self.store.clone(), self.in_use.clone());
         drop(ctx.blocking(move || store.clear(&in_use)));
         self.watch_disk(Duration::MAX, ctx);
-    }
-}
-
-/// A container with an image has nothing to execute.
-#[derive(Debug, thiserror::Error)]
-pub enum ProgramError {
-    /// The shell command is empty.
-    #[error("the command is empty")]
-    EmptyCommand,
-    /// The command has no `value`, and the image has neither `Entrypoint` nor `Cmd`.
-    #[error("neither the command nor the image has an entrypoint")]
-    NoProgram,
-}
-
-impl Runtime {
-    /// Combines a container's command with the image's entrypoint and command, as Mesos does.
-    ///
-    /// # Errors
-    /// [`ProgramError`] if that leaves nothing to execute.
-    pub fn program(&self, command: &CommandInfo) -> Result<Program, ProgramError> {
-        if command.shell.unwrap_or(true) && command.value.is_some() {
-            return Program::of(command).ok_or(ProgramError::EmptyCommand);
-        }
-        // Without a shell, the first argument is `argv[0]`.
-        let given = || command.arguments.iter().skip(usize::from(command.value.is_some())).cloned();
-        let words: Vec<String> = match &command.value {
-            Some(value) => std::iter::once(value.clone()).chain(given()).collect(),
-            None if !self.entrypoint.is_empty() => {
-                let arguments =
-                    if command.arguments.is_empty() { self.cmd.clone() } else { command.arguments.clone() };
-                self.entrypoint.iter().cloned().chain(arguments).collect()
-            }
-            None if command.arguments.is_empty() => self.cmd.clone(),
-            None => self.cmd.iter().take(1).cloned().chain(given()).collect(),
-        };
-        let path = words.first().cloned();
-        let path = path.ok_or(ProgramError::NoProgram)?;
-        Ok(Program { path, arguments: words })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn command_is_combined_with_entrypoint_and_cmd() {
-        let words = |words: &[&str]| -> Vec<String> { words.iter().map(|it| (*it).to_owned()).collect() };
-        let both = Runtime { entrypoint: words(&["/run"]), cmd: words(&["-v"]), ..Default::default() };
-        let only_cmd = Runtime { cmd: words(&["/cmd", "-v"]), ..Default::default() };
-        let command = |value: Option<&str>, arguments: &[&str]| CommandInfo {
-            shell: Some(false),
-            value: value.map(str::to_owned),
-            arguments: words(arguments),
-            ..Default::default()
-        };
-        let of = |image: &Runtime, command: &CommandInfo| {
-            image.program(command).map(|program| program.arguments.join(" "))
-        };
-        assert_eq!(of(&both, &command(None, &[])).unwrap(), "/run -v");
-        assert_eq!(of(&both, &command(None, &["a"])).unwrap(), "/run a");
-        assert_eq!(of(&only_cmd, &command(None, &[])).unwrap(), "/cmd -v");
-        assert_eq!(of(&both, &command(Some("/bin/x"), &["x", "y"])).unwrap(), "/bin/x y");
-        assert!(of(&Runtime::default(), &command(None, &[])).is_err());
-        let shell = CommandInfo { value: Some("echo $A".into()), ..Default::default() };
-        assert_eq!(of(&both, &shell).unwrap(), "sh -c echo $A");
     }
 }

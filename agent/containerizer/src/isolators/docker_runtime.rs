@@ -3,6 +3,7 @@
 //!
 //! Also implements `volume/image`, which mounts an image as a volume.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -14,11 +15,11 @@ use nix::sched::{CloneFlags, unshare};
 use super::filesystem_linux::FilesystemLinux;
 use super::{Isolator, IsolatorError, Settings, SetupError, namespaces};
 use crate::ContainerConfig;
-use crate::flags::Backend;
-use crate::images::{Image, LAYERS, copy, make_private};
+use crate::flags::{Backend, ImageSemantics};
+use crate::images::{Image, ImageCommand, LAYERS, RuntimeError, copy, make_private};
 use crate::launch::{IsolationFeature, Mount, Namespace, Overlay, Preparation, has_sys_admin};
 
-/// The environment variable that passes the image's runtime config to the built-in executors.
+/// The environment variable that passes an [`ImageCommand`] to the built-in executors.
 pub const IMAGE_VARIABLE: &str = "MESOS_IMAGE_RUNTIME";
 
 /// The host devices that are mounted into every container with an image.
@@ -32,6 +33,7 @@ pub(super) struct DockerRuntime {
     filesystem: FilesystemLinux,
     /// Whether the copy backend is used instead of overlayfs.
     copies: bool,
+    semantics: ImageSemantics,
 }
 
 impl DockerRuntime {
@@ -56,6 +58,7 @@ impl DockerRuntime {
             store: settings.store.clone(),
             filesystem,
             copies,
+            semantics: settings.flags.image_semantics,
         })
     }
 
@@ -99,6 +102,40 @@ fn failed(what: &str) -> impl FnOnce(io::Error) -> IsolatorError {
     move |source| IsolatorError { isolator: "docker/runtime", what, source }
 }
 
+/// Returns a mount for each of the image's `Volumes` for which the container has no volume of its own.
+fn anonymous_volumes(config: &ContainerConfig, image: &Image, place: &Path) -> io::Result<Vec<Mount>> {
+    let mut mounts = Vec::new();
+    for (n, path) in image.runtime.volumes.keys().enumerate() {
+        let target = Path::new("/").join(path);
+        let mut own = config.container.iter().flat_map(|it| &it.volumes);
+        if target.parent().is_some() && !own.any(|it| target.starts_with(&it.container_path)) {
+            let source = place.join(format!("anonymous/{n}"));
+            fs::create_dir_all(&source)?;
+            mounts.push(Mount { is_populated: true, ..Mount::bind(source, target) });
+        }
+    }
+    Ok(mounts)
+}
+
+/// Returns `HOME` and the image's variables, except those with which an executor finds its agent.
+fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, String> {
+    let is_reserved = |name: &str| name.starts_with("MESOS_") && config.environment.contains_key(name);
+    let of_image =
+        image.runtime.env.iter().filter_map(|it| it.split_once('=')).filter(|it| !is_reserved(it.0));
+    let home = config.account.iter().map(|account| ("HOME", account.home.as_str()));
+    home.chain(of_image).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+}
+
+/// Explains that the container does not run as its image's user, if that is so.
+fn failure_hint(config: &ContainerConfig, image: &Image) -> Option<String> {
+    let user = config.user.as_ref().filter(|_| config.account.as_ref().is_some_and(|it| it.is_imposed))?;
+    let expected = if image.runtime.user.is_empty() { "root" } else { image.runtime.user.as_str() };
+    Some(format!(
+        "it ran as user {user}, but the image is built for user {}; an image's user applies only to tasks that may run as root",
+        libprocess::quoted(expected)
+    ))
+}
+
 /// Returns the default mounts of a container with an image.
 fn default_mounts(sandbox: &Path, at: &Path) -> Vec<Mount> {
     // In a user namespace, sysfs cannot be mounted and the `tty` group is not mapped.
@@ -110,12 +147,13 @@ fn default_mounts(sandbox: &Path, at: &Path) -> Vec<Mount> {
     let mut mounts = vec![
         Mount::file_system("proc", "/proc", ""),
         sys,
-        Mount::file_system("tmpfs", "/dev", "mode=755"),
+        Mount::file_system("tmpfs", "/dev", "mode=755,size=65536k"),
         Mount::file_system("devpts", "/dev/pts", terminals),
         Mount::file_system("tmpfs", "/dev/shm", "mode=1777"),
     ];
     let devices = DEVICES.iter().map(|name| format!("/dev/{name}"));
-    mounts.extend(devices.map(|path| Mount::bind(&path, path.as_str())));
+    // A device on a read-only mount can be written, but root cannot change its owner or mode on the host.
+    mounts.extend(devices.map(|path| Mount::bind(&path, path.as_str()).read_only()));
     mounts.extend(namespaces::masks());
     let names = HOST_NETWORK_FILES.iter().filter(|path| Path::new(path).exists());
     mounts.extend(names.map(|path| Mount::bind(*path, *path).read_only()));
@@ -178,39 +216,40 @@ impl Isolator for DockerRuntime {
             });
         };
         let (root, overlay) = self.provision(image, &place)?;
-        let runtime = &image.runtime;
-        let mut environment: std::collections::BTreeMap<_, _> = runtime
-            .env
-            .iter()
-            .filter_map(|it| it.split_once('='))
-            .map(|(n, v)| (n.to_owned(), v.to_owned()))
-            .collect();
-        let sandbox = self.filesystem.sandbox_directory.display().to_string();
-        environment.insert("MESOS_SANDBOX".to_owned(), sandbox);
-        // The command executor receives its task's command only later.
-        let is_executor = config.command.arguments.get(1).is_some_and(|word| word == "executor");
-        let program = if is_executor {
-            let text =
-                serde_json::to_string(runtime).map_err(|error| failed("describe the image")(error.into()))?;
+        let invalid = |why: RuntimeError| failed("apply the image's config")(io::Error::other(why));
+        let mut command = ImageCommand::new(&image.runtime, self.semantics).map_err(invalid)?;
+        let mut environment = environment(config, image);
+        let built_in = match &config.command.arguments[..] {
+            [_, word, kind] if word == "executor" && config.id.parent.is_none() => Some(kind.as_str()),
+            _ => None,
+        };
+        let program = if built_in == Some("command") {
+            // The command executor receives its task's command only later.
+            command.failure_hint = failure_hint(config, image);
+            let text = serde_json::to_string(&command)
+                .map_err(|error| failed("describe the image")(error.into()))?;
             environment.insert(IMAGE_VARIABLE.to_owned(), text);
             None
         } else {
-            let program = runtime.program(&config.command);
-            Some(program.map_err(|why| failed("find the program")(io::Error::other(why)))?)
+            Some(command.program(&config.command).map_err(invalid)?)
         };
-        let directory = match runtime.working_dir.as_str() {
-            "" => self.filesystem.sandbox_directory.clone(),
-            directory => directory.into(),
-        };
+        let (sandbox, working_dir) = (&self.filesystem.sandbox_directory, &image.runtime.working_dir);
+        let is_docker = self.semantics == ImageSemantics::Docker;
+        let in_sandbox = built_in == Some("default") || !is_docker && working_dir.is_empty();
+        let directory = if in_sandbox { sandbox.clone() } else { Path::new("/").join(working_dir) };
+        // These are mounted first, so that only the image's own files are copied.
+        let anonymous = if is_docker { anonymous_volumes(config, image, &place) } else { Ok(Vec::new()) };
+        let anonymous = anonymous.map_err(failed("create the image's volumes"))?;
         Ok(Preparation {
             grants,
             joins: config.id.parent.is_some(),
             namespaces: vec![Namespace::Mount],
-            mounts: [default_mounts(&config.sandbox, &self.filesystem.sandbox_directory), volumes].concat(),
+            mounts: [anonymous, default_mounts(&config.sandbox, sandbox), volumes].concat(),
             overlay,
             root: Some(root),
             directory: Some(directory),
             program,
+            stop: Some(command.stop(&config.command)),
             environment,
             ..Preparation::default()
         })

@@ -13,9 +13,10 @@ use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
 /// Kernel settings that a container may read but not write.
 const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 /// Paths that are masked because they expose or modify the host.
-const HIDDEN: [&str; 10] = [
+const HIDDEN: [&str; 13] = [
     "/proc/acpi",
     "/proc/asound",
+    "/proc/interrupts",
     "/proc/kcore",
     "/proc/keys",
     "/proc/key-users",
@@ -23,6 +24,8 @@ const HIDDEN: [&str; 10] = [
     "/proc/sched_debug",
     "/proc/scsi",
     "/proc/timer_list",
+    "/proc/timer_stats",
+    "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
 
@@ -114,7 +117,10 @@ impl Isolator for Ipc {
         }
         let bytes = linux.and_then(|linux| linux.shm_size).map(|megabytes| u64::from(megabytes) << 20);
         let size = bytes.or(self.default_bytes).map_or(String::new(), |bytes| format!(",size={bytes}"));
-        let mounts = vec![Mount::file_system("tmpfs", "/dev/shm", &format!("mode=1777{size}"))];
+        let mut mounts = vec![Mount::file_system("tmpfs", "/dev/shm", &format!("mode=1777{size}"))];
+        if config.image.is_some() && Path::new("/proc/sys/fs/mqueue").exists() {
+            mounts.push(Mount::file_system("mqueue", "/dev/mqueue", ""));
+        }
         let joins = config.id.parent.is_some();
         Ok(Preparation { grants, joins, namespaces: vec![Namespace::Ipc], mounts, ..Preparation::default() })
     }

@@ -8,11 +8,11 @@ use std::fs::File;
 use std::io::{PipeReader, Read, Write};
 use std::process::{Command, ExitCode};
 
-use nix::errno::Errno;
 use nix::sys::resource::{Resource, setrlimit};
-use nix::sys::signal::{SigHandler, Signal, raise, signal};
-use nix::sys::wait::{WaitStatus, waitpid};
+use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
 use nix::unistd::Pid;
+use rustix::io::retry_on_intr;
+use rustix::process::{WaitOptions, wait};
 
 use crate::tracker::process_tree;
 
@@ -32,17 +32,7 @@ pub(super) fn follow(
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     let mut text = String::new();
     let _ = status_pipe.read_to_string(&mut text);
-    let ended = loop {
-        match waitpid(child, None) {
-            Ok(ended) => {
-                if let Some(raw) = raw(ended) {
-                    break raw;
-                }
-            }
-            Err(Errno::EINTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    };
+    let ended = reap_until(child.as_raw())?;
     let ended = text.trim().parse().unwrap_or(ended);
     if let Some(mut status) = status {
         record_status(ended, &mut status);
@@ -60,20 +50,9 @@ fn record_status(ended: i32, status: &mut impl Write) {
 pub(super) fn run(mut program: Command, mut status: impl Write) -> std::io::Result<ExitCode> {
     let child = program.spawn()?.id();
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
-    let ended = loop {
-        match waitpid(None, None) {
-            Ok(ended) if ended.pid().is_some_and(|pid| pid.as_raw() as u32 == child) => {
-                if let Some(raw) = raw(ended) {
-                    break raw;
-                }
-            }
-            // An adopted orphan.
-            Ok(_) | Err(Errno::EINTR) => {}
-            Err(error) => return Err(error.into()),
-        }
-    };
+    let ended = reap_until(child.cast_signed())?;
     process_tree::kill_descendants(std::process::id());
-    while !matches!(waitpid(None, None), Err(Errno::ECHILD)) {}
+    while retry_on_intr(|| wait(WaitOptions::empty())).is_ok() {}
     record_status(ended, &mut status);
     Ok(exit_with_status(ended))
 }
@@ -85,13 +64,24 @@ fn exit_with_status(ended: i32) -> ExitCode {
     }
 }
 
-/// Encodes a raw wait status. See waitpid(2).
-fn raw(status: WaitStatus) -> Option<i32> {
-    match status {
-        WaitStatus::Exited(_, code) => Some(code << 8),
-        WaitStatus::Signaled(_, signal, dumped) => Some(signal as i32 | i32::from(dumped) << 7),
-        _ => None,
+/// Reaps adopted orphans until `child` exits, and returns its raw wait status. See waitpid(2). The `nix` wrapper fails for
+/// a process that a real-time signal has killed.
+fn reap_until(child: i32) -> std::io::Result<i32> {
+    loop {
+        if let Some((pid, status)) = retry_on_intr(|| wait(WaitOptions::empty()))?
+            && pid.as_raw_nonzero().get() == child
+        {
+            return Ok(status.as_raw());
+        }
     }
+}
+
+/// Restores the signals that the agent may have inherited as ignored, as under nohup(1). A shell cannot trap such a signal.
+pub(super) fn reset_signals() {
+    // The Rust runtime has set these three, and a spawned program gets their defaults.
+    let is_inherited = |it: &Signal| ![Signal::SIGPIPE, Signal::SIGSEGV, Signal::SIGBUS].contains(it);
+    handle(&Signal::iterator().filter(is_inherited).collect::<Vec<_>>(), SigHandler::SigDfl);
+    let _ = SigSet::empty().thread_set_mask();
 }
 
 /// Terminates this process with a signal, without a second core dump.

@@ -8,13 +8,14 @@
 
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, IsTerminal, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
 use mesos_api::error::with_causes;
 use nix::sys::prctl::set_name;
+use nix::sys::stat::{Mode, umask};
 use nix::unistd::{
     ForkResult, Gid, Uid, User, dup2_stdin, fork, getegid, geteuid, getgrouplist, getgroups, setegid,
     seteuid, setgid, setgroups, setsid, setuid,
@@ -24,7 +25,7 @@ use rustix::net::{SendFlags, send};
 use super::error::{LaunchError, step};
 use super::mounts::MountView;
 use super::seccomp::{Filters, Profile};
-use super::{LaunchPlan, Program, Run, init, namespaces, privileges};
+use super::{LaunchPlan, LaunchRecord, Program, Run, init, namespaces, privileges};
 use crate::environment::{DEFAULT_PATH, is_variable};
 use crate::fetcher;
 use crate::tracker::process_tree::adopt_orphans;
@@ -58,6 +59,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     let mut plan: LaunchPlan = serde_json::from_slice(&line).map_err(LaunchError::Plan)?;
     // Start a new session, so that signals from the agent's terminal do not reach the container.
     setsid().map_err(step("create a session"))?;
+    init::reset_signals();
     adopt_orphans().map_err(step("adopt orphans"))?;
     for file in &plan.cgroups {
         // Writing 0 moves the calling process.
@@ -92,6 +94,11 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     }
     plan.commands.iter().try_for_each(run_pre_exec_command)?;
     let user = Identity::of(&plan)?;
+    let mut record =
+        plan.record.as_ref().map(LaunchRecord::seal).transpose().map_err(step("record the launch"))?;
+    if plan.is_in_image {
+        umask(Mode::from_bits_truncate(0o022));
+    }
     // Inherit no_new_privs, because this container also sees the parent container's files.
     plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);
     let directories = directories(&plan);
@@ -109,7 +116,11 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
                 dup2_stdin(&input).map_err(step("replace the standard input"))?;
                 return init::follow(child, from, status).map_err(step("wait for the container"));
             }
-            ForkResult::Child => status_writer = Box::new(to),
+            ForkResult::Child => {
+                // The container can open this process's files through `/proc`.
+                drop((record.take(), status));
+                status_writer = Box::new(to);
+            }
         }
         if defers_terminal {
             setsid().map_err(step("create a session"))?;
@@ -127,6 +138,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     view.enter(&directories).map_err(step(format!("enter `{}`", plan.directory.display())))?;
     privileges::limit(&plan.limits).map_err(step("set rlimits"))?;
     privileges::drop_privileges(&plan, || user.switch_user())?;
+    let input = if plan.is_in_image { adapt_to_image(&mut plan, input) } else { input };
     let filters = plan.seccomp.iter().map(filters_of).collect::<io::Result<Vec<_>>>();
     let filters = filters.map_err(step("read the profile"))?;
     for (name, value) in plan.environment.iter().filter(|(name, value)| is_variable(name, value)) {
@@ -154,6 +166,22 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     init::run(command, status_writer).map_err(step(format!("execute `{}`", program.path)))
 }
 
+/// Adds the variables that Docker sets, and returns the program's stdin.
+fn adapt_to_image(plan: &mut LaunchPlan, input: File) -> File {
+    let hostname = nix::unistd::gethostname().unwrap_or_default().to_string_lossy().into_owned();
+    plan.environment.entry("HOSTNAME".to_owned()).or_insert(hostname);
+    if input.is_terminal() {
+        plan.environment.entry("TERM".to_owned()).or_insert_with(|| "xterm".to_owned());
+    }
+    // Through the host's mount of `/dev/null`, root could change the device's owner and mode.
+    let null = Path::new("/dev/null");
+    if plan.input.as_deref().is_none_or(|path| path == null) {
+        File::open(null).unwrap_or(input)
+    } else {
+        input
+    }
+}
+
 /// Compiles a profile for this process's current capabilities.
 fn filters_of(profile: &Profile) -> io::Result<Filters> {
     let held = caps::read(None, caps::CapSet::Permitted);
@@ -179,37 +207,40 @@ fn run_pre_exec_command(program: &Program) -> Result<(), LaunchError> {
     if status.success() { Ok(()) } else { Err(LaunchError::Command { program: program.clone(), status }) }
 }
 
-/// Returns the candidate working directories, in order of preference. A parent container with an image sees
-/// its sandbox, and this container's sandbox inside it, under a different path.
+/// Returns the candidate working directories, in order of preference.
 fn directories(plan: &LaunchPlan) -> Vec<PathBuf> {
-    let outer = plan.enter.and_then(|pid| std::fs::read_link(format!("/proc/{pid}/cwd")).ok());
-    let own = plan.directory.file_name().zip(outer.as_ref());
-    let own = own.map(|(name, outer)| outer.join("containers").join(name));
     // The user may be unable to access the parent container's working directory.
     let root = plan.enter.filter(|_| plan.root.is_none()).map(|_| PathBuf::from("/"));
-    std::iter::once(plan.directory.clone()).chain(own).chain(outer).chain(root).collect()
+    std::iter::once(plan.directory.clone()).chain(root).collect()
 }
 
-/// The container's user and groups, resolved in advance from the host's user database.
+/// The container's user and groups, resolved before the root directory changes.
 pub(super) struct Identity(Option<(User, Vec<Gid>)>);
 
 impl Identity {
     fn of(plan: &LaunchPlan) -> Result<Identity, LaunchError> {
-        let Some(name) = &plan.user else { return Ok(Identity(None)) };
-        let user = look_up(name)?;
-        if user.uid == geteuid() {
-            return Ok(Identity(None));
-        }
-        let name = CString::new(user.name.as_str()).map_err(step("encode the user name"))?;
-        let mut groups =
-            getgrouplist(&name, user.gid).map_err(step(format!("find the groups of `{}`", user.name)))?;
+        let (user, mut groups) = match (&plan.account, &plan.user) {
+            (Some(account), _) if geteuid().is_root() => (
+                numeric_user(account.uid, account.gid),
+                account.groups.iter().copied().map(Gid::from_raw).collect(),
+            ),
+            (None, Some(name)) => {
+                let user = look_up(name)?;
+                if user.uid == geteuid() {
+                    return Ok(Identity(None));
+                }
+                let groups = groups_of(&user)?;
+                (user, groups)
+            }
+            _ => return Ok(Identity(None)),
+        };
         groups.extend(plan.gids.iter().copied().map(Gid::from_raw));
         Ok(Identity(Some((user, groups))))
     }
 
     /// Returns whether the user differs from the launcher's.
     pub(super) fn differs_from_launcher(&self) -> bool {
-        self.0.is_some()
+        self.0.as_ref().is_some_and(|(user, _)| !user.uid.is_root())
     }
 
     /// Calls `access` with the user's effective IDs and groups. Leaving effective uid 0 also clears the
@@ -247,18 +278,24 @@ pub(crate) fn look_up(name: &str) -> Result<User, LaunchError> {
         && uid != 0
     {
         found = User::from_uid(Uid::from_raw(uid)).map_err(step(format!("look up user `{name}`")))?;
-        found = found.or_else(|| TEAM_UIDS.contains(&uid).then(|| team_user(uid)));
+        found = found.or_else(|| TEAM_UIDS.contains(&uid).then(|| numeric_user(uid, uid)));
     }
     found.ok_or_else(|| LaunchError::UnknownUser(name.to_owned()))
 }
 
-/// Returns a user without a passwd(5) entry, whose group has the same number.
-fn team_user(uid: u32) -> User {
+/// Returns the groups of a host user.
+pub(super) fn groups_of(user: &User) -> Result<Vec<Gid>, LaunchError> {
+    let name = CString::new(user.name.as_str()).map_err(step("encode the user name"))?;
+    getgrouplist(&name, user.gid).map_err(step(format!("find the groups of `{}`", user.name)))
+}
+
+/// Returns a user without a passwd(5) entry on the host.
+pub(super) fn numeric_user(uid: u32, gid: u32) -> User {
     User {
         name: uid.to_string(),
         passwd: CString::default(),
         uid: Uid::from_raw(uid),
-        gid: Gid::from_raw(uid),
+        gid: Gid::from_raw(gid),
         gecos: CString::default(),
         dir: "/".into(),
         shell: "/bin/sh".into(),

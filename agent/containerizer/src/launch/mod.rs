@@ -14,6 +14,8 @@ mod own_program;
 pub(crate) mod plan;
 mod privileges;
 pub(crate) mod probe;
+mod record;
+mod resolve;
 mod sandbox;
 mod seccomp;
 mod secret;
@@ -36,6 +38,8 @@ pub use self::plan::{
     Access, Capabilities, FileId, IsolationFeature, LaunchPlan, Mount, Namespace, Overlay, Preparation,
     ProcessLimit, Program, Run,
 };
+pub use self::record::LaunchRecord;
+pub(super) use self::resolve::resolve;
 pub(super) use self::sandbox::{SandboxError, make_sandbox, owner_of};
 pub(super) use self::seccomp::Profile;
 pub(super) use self::secret::Secret;

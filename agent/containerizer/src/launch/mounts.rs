@@ -6,8 +6,10 @@
 //! else it opens and creates files with the effective IDs of the container's user. It decides by the mount ID
 //! of an open directory, never by the path string.
 
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use nix::libc;
@@ -25,6 +27,10 @@ use super::secret::{Secret, SecretFile};
 use super::{Access, FileId, LaunchPlan, Mount, Namespace, Overlay, Run};
 
 const NONE: Option<&str> = None;
+/// The kernel's limit on symlinks in one path. See path_resolution(7).
+const SYMLINKS_MAX: usize = 40;
+/// How often a path with `..` is resolved. Any concurrent mount or rename on the host fails an attempt. See openat2(2).
+const OPEN_ATTEMPTS: usize = 128;
 
 /// The symlinks in `/dev` of a container with an image, as `(target, name)`.
 const DEVICE_LINKS: [(&str, &str); 5] = [
@@ -50,6 +56,8 @@ enum PathError {
     ForeignRoot,
     #[error("`{0}` has a comma or a backslash, so it cannot be an overlayfs option")]
     MountOption(PathBuf),
+    #[error("it must be a directory in the image, not a symbolic link")]
+    Symlink,
 }
 
 impl From<PathError> for io::Error {
@@ -110,6 +118,8 @@ impl<'a> MountView<'a> {
         }
         if let Some(path) = &plan.root {
             self.link_devices(&root).map_err(step("create symlinks in `/dev`"))?;
+            self.create_target(&Mount::default(), &root, &plan.directory, true, SYMLINKS_MAX)
+                .map_err(step(format!("create the working directory `{}`", plan.directory.display())))?;
             let change = || -> io::Result<()> {
                 nix::unistd::chdir(path)?;
                 nix::unistd::pivot_root(".", ".")?;
@@ -206,7 +216,7 @@ impl<'a> MountView<'a> {
             }
             Access::Agent if path.starts_with(&self.plan.untrusted) => self.open_in_sandbox(path),
             // A requested mount whose source the agent chose is an image volume.
-            Access::Agent if self.sees_host()? => Ok((open(path)?, mount.is_requested)),
+            Access::Agent if self.sees_host()? => Ok((open(path)?, mount.is_requested || mount.is_populated)),
             Access::Agent | Access::User => match self.user.with_permissions(|| open_for_request(path)) {
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                     Err(PathError::Unreachable(path.clone()).into())
@@ -230,13 +240,15 @@ impl<'a> MountView<'a> {
         Ok((at, is_own))
     }
 
-    /// Creates the missing components of a mount point.
+    /// Creates the missing components of a mount point. In an image, also creates the targets of up to `n_symlinks`
+    /// nested dangling symlinks.
     fn create_target(
         &self,
         mount: &Mount,
         root: &OwnedFd,
         below: &Path,
         is_directory: bool,
+        n_symlinks: usize,
     ) -> io::Result<()> {
         for (above, name, is_last) in steps(below) {
             match self.open_target(mount, root, &above.join(name)) {
@@ -246,7 +258,13 @@ impl<'a> MountView<'a> {
             }
             let is_directory = is_directory || !is_last;
             let (directory, is_own) = self.open_target(mount, root, &above)?;
-            if is_own {
+            if self.plan.root.is_some()
+                && let Ok(link) = rustix::fs::readlinkat(&directory, name, Vec::new())
+            {
+                let target = above.join(OsStr::from_bytes(link.as_bytes()));
+                let n_symlinks = n_symlinks.checked_sub(1).ok_or(Errno::LOOP)?;
+                self.create_target(mount, root, &target, is_directory, n_symlinks)?;
+            } else if is_own {
                 create(&directory, name, is_directory)?;
                 if mount.inside.is_some() {
                     chown_to_owner_of(&self.open_target(mount, root, Path::new(""))?.0, &directory, name)?;
@@ -289,6 +307,12 @@ impl<'a> MountView<'a> {
         let below =
             each.inside.as_ref().and_then(|it| each.target.strip_prefix(it).ok()).unwrap_or(&each.target);
         let below: PathBuf = below.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        // A later mount could change where the symlink leads, and the masks would then miss this filesystem.
+        if ["proc", "sys"].iter().any(|it| below == Path::new(it))
+            && open_below(root, &below, true).err() == Some(Errno::LOOP)
+        {
+            return Err(PathError::Symlink.into());
+        }
         // Bind the file descriptor, not the path: a task may replace a directory in its sandbox with a
         // symlink at any time.
         let binds_source = each.file_system.is_none() && each.secret.is_none();
@@ -299,7 +323,7 @@ impl<'a> MountView<'a> {
                     Some((source, _)) => FileType::from_raw_mode(fstat(source)?.st_mode).is_dir(),
                     None => each.file_system.is_some(),
                 };
-                self.create_target(each, root, &below, is_directory)?;
+                self.create_target(each, root, &below, is_directory, SYMLINKS_MAX)?;
                 self.open_target(each, root, &below)?
             }
             at => at?,
@@ -312,9 +336,16 @@ impl<'a> MountView<'a> {
             self.reject_shadowing(&at)?;
         }
         fchdir(&self.proc)?;
+        if each.is_populated {
+            populate(&each.source, &in_proc(&at).join("."))?;
+        }
         if let Some(kind) = &each.file_system {
-            let flags =
-                MsFlags::MS_NOSUID | if each.read_only { MsFlags::MS_RDONLY } else { MsFlags::empty() };
+            let mut flags = match kind.as_str() {
+                "proc" | "sysfs" | "mqueue" => MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | MsFlags::MS_NODEV,
+                "devpts" => MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC,
+                _ => MsFlags::MS_NOSUID,
+            };
+            flags.set(MsFlags::MS_RDONLY, each.read_only);
             let data = Some(each.options.as_str()).filter(|options| !options.is_empty());
             mount(Some(kind.as_str()), &in_proc(&at), Some(kind.as_str()), flags, data)?;
         } else {
@@ -351,6 +382,14 @@ impl<'a> MountView<'a> {
             Err(error) => Err(error.into()),
         })
     }
+}
+
+/// Copies a directory of the image, with its owner and mode, to an anonymous volume.
+fn populate(volume: &Path, from: &Path) -> io::Result<()> {
+    crate::images::copy(std::iter::once(from.to_owned()), volume)?;
+    let found = rustix::fs::stat(from)?;
+    std::os::unix::fs::chown(volume, Some(found.st_uid), Some(found.st_gid))?;
+    Ok(rustix::fs::chmod(volume, Mode::from_raw_mode(found.st_mode))?)
 }
 
 fn open(path: &Path) -> rustix::io::Result<OwnedFd> {
@@ -395,7 +434,9 @@ fn open_below(base: &OwnedFd, path: &Path, untrusted: bool) -> rustix::io::Resul
     let resolve =
         if untrusted { ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS } else { ResolveFlags::IN_ROOT };
     let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-    openat2(base, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve)
+    let mut attempts = (0..OPEN_ATTEMPTS)
+        .map(|_| openat2(base, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), resolve));
+    attempts.find(|it| !matches!(it, Err(Errno::AGAIN))).unwrap_or(Err(Errno::AGAIN))
 }
 
 impl Overlay {

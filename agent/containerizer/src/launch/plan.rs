@@ -10,9 +10,11 @@ use std::process::Command;
 use mesos_api::v1::CommandInfo;
 use serde::{Deserialize, Serialize};
 
+use super::LaunchRecord;
 use super::seccomp::Profile;
 use super::secret::Secret;
 use crate::fetcher::FetchRequest;
+use crate::images::{Account, Stop};
 
 /// A program with its whole argument vector, `argv[0]` included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +86,8 @@ pub struct Mount {
     pub(crate) access: Access,
     /// Whether a task or an executor chose `target`.
     pub(crate) is_requested: bool,
+    /// Whether `source` first gets a copy of the image's directory `target`.
+    pub(crate) is_populated: bool,
 }
 
 /// Whose permissions are used to open the source of a bind mount.
@@ -204,6 +208,8 @@ pub struct Preparation {
     pub(crate) directory: Option<PathBuf>,
     /// Overrides the command's program.
     pub(crate) program: Option<Program>,
+    /// Overrides how the program is asked to exit.
+    pub(crate) stop: Option<Stop>,
     /// Environment variables for the container. The variables of its command override them.
     pub(crate) environment: BTreeMap<String, String>,
     /// Programs that run as the agent's user before the container's program starts. Each one must succeed.
@@ -258,6 +264,7 @@ impl Preparation {
         self.network = self.network.take().or(other.network);
         self.hostname = self.hostname.take().or(other.hostname);
         self.directory = self.directory.take().or(other.directory);
+        self.stop = self.stop.or(other.stop);
         self.program = self.program.take().or(other.program);
         self.capabilities = self.capabilities.take().or(other.capabilities);
         self.joins |= other.joins;
@@ -291,6 +298,13 @@ pub(crate) enum MergeConflict {
 pub struct LaunchPlan {
     /// The user to switch to; `None` for the agent's own.
     pub(crate) user: Option<String>,
+    /// Overrides `user` in an image.
+    pub(crate) account: Option<Account>,
+    /// Whether the root filesystem is the image of this container or of an ancestor.
+    #[serde(default)]
+    pub(crate) is_in_image: bool,
+    /// The record to keep for a restarted agent.
+    pub(crate) record: Option<LaunchRecord>,
     /// The working directory of the program.
     pub(crate) directory: PathBuf,
     /// The program's whole environment.

@@ -65,8 +65,11 @@ pub(super) fn drop_privileges(
         effective.iter().copied().filter(|it: &Capability| bounding.contains(it)).collect();
     caps::set(None, CapSet::Effective, &wanted).map_err(changing)?;
     caps::set(None, CapSet::Permitted, &wanted).map_err(changing)?;
-    caps::set(None, CapSet::Inheritable, &wanted).map_err(changing)?;
-    caps::set(None, CapSet::Ambient, &wanted).map_err(changing)?;
+    // Root keeps its capabilities across execve(2) anyway, and must not pass them on to the user that it switches to
+    // (CVE-2022-24769).
+    let inherited = if nix::unistd::geteuid().is_root() { caps::CapsHashSet::new() } else { wanted };
+    caps::set(None, CapSet::Inheritable, &inherited).map_err(changing)?;
+    caps::set(None, CapSet::Ambient, &inherited).map_err(changing)?;
     apply_no_new_privs(plan)
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
-use std::io;
+use std::io::{self, IsTerminal};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, chown, fchown};
 use std::path::{Path, PathBuf};
@@ -12,9 +12,10 @@ use nix::fcntl::OFlag;
 use nix::unistd::{User, geteuid};
 
 use super::error::LaunchError;
-use super::launcher::look_up;
+use super::launcher::{look_up, numeric_user};
 use super::mounts::{open_path, path_of};
 use crate::ContainerConfig;
+use crate::images::AccountError;
 use crate::isolators::auto::LeftOut;
 use crate::rotation::LimitError;
 
@@ -47,6 +48,8 @@ pub(crate) enum SandboxError {
     Start { program: PathBuf, source: io::Error },
     #[error(transparent)]
     User(#[from] LaunchError),
+    #[error(transparent)]
+    Account(#[from] AccountError),
     #[error("this agent may not run anything as user `{user}`: it is not root")]
     NotRoot { user: String },
     #[error(transparent)]
@@ -65,6 +68,10 @@ impl SandboxError {
 
 /// Returns the user who will own the sandbox, or `None` for the agent's own user.
 pub(crate) fn owner_of(config: &ContainerConfig) -> Result<Option<User>, SandboxError> {
+    if let Some(account) = &config.account {
+        let switches = geteuid().is_root() && account.uid != 0;
+        return Ok(switches.then(|| numeric_user(account.uid, account.gid)));
+    }
     let Some(name) = &config.user else { return Ok(None) };
     let user = look_up(name)?;
     if user.uid == geteuid() {
@@ -144,6 +151,9 @@ pub(crate) fn make_sandbox(config: &ContainerConfig, owner: Option<&User>) -> Re
     if let (Some(runs), Some(name)) = (sandbox.parent(), sandbox.file_name())
         && runs.ends_with("runs")
     {
+        // Root in an image can put a setuid program or a device in its sandbox, and open the sandbox to everyone.
+        let mode = if config.image.is_some() && owner.is_none() { 0o700 } else { 0o755 };
+        fs::set_permissions(runs, fs::Permissions::from_mode(mode)).map_err(making())?;
         Write::Link { path: runs.join("latest"), target: name.into() }.perform()?;
     }
     Ok(())
@@ -191,7 +201,12 @@ pub(super) fn outputs(
             // A terminal must not become the agent's controlling terminal.
             let flags = OFlag::O_NOCTTY.bits();
             let opened = OpenOptions::new().write(true).custom_flags(flags).open(path);
-            return Ok(opened.map_err(failed(format!("`{}`", path.display())))?.into());
+            let opened = opened.map_err(failed(format!("`{}`", path.display())))?;
+            if let Some(owner) = owner.filter(|_| opened.is_terminal()) {
+                // So that the user can open `/dev/stderr`.
+                fchown(&opened, Some(owner.uid.as_raw()), None).map_err(failed("a terminal"))?;
+            }
+            return Ok(opened.into());
         }
         let path = config.sandbox.join(name);
         let making = || failed(format!("`{}`", path.display()));

@@ -5,9 +5,10 @@ use std::io::{self, Write as _};
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use mesos_api::resources::Resources;
 use mesos_checkpoint::Layout;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::User;
@@ -17,7 +18,9 @@ use super::features::refuse_unsupported;
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
 use super::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
 use super::volumes::{AttachMethod, attach_volumes, shares_mounts_with_agent};
-use super::{LaunchPlan, Namespace, Preparation, Program, Run};
+use super::{LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run};
+use crate::images::Stop;
+use crate::isolators::docker_runtime::IMAGE_VARIABLE;
 use crate::logger::LoggerConfig;
 use crate::rotation::{Limits, limits_of};
 use crate::terminal::Terminal;
@@ -57,7 +60,7 @@ pub(crate) fn start(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     preparation: Preparation,
-) -> Result<Launcher, SandboxError> {
+) -> Result<(Launcher, LaunchRecord), SandboxError> {
     let program = preparation.program.or_else(|| Program::of(&config.command));
     let program = program.ok_or(SandboxError::NoProgram)?;
     if !preparation.runs_as_agent {
@@ -86,12 +89,22 @@ pub(crate) fn start(
         let processes = settings.tracker.processes(parent);
         let pid = *processes.get(1).or(processes.first()).ok_or(SandboxError::ParentNotRunning)?;
         // A parent that is still fetching or starting is in the host's namespaces.
-        if settings.separates_teams && settings.has("filesystem/linux") && shares_mounts_with_agent(pid) {
+        let is_in_image = config.parent.as_ref().is_some_and(|it| it.sandbox_in_image.is_some());
+        let is_confined = is_in_image || settings.separates_teams;
+        if is_confined && settings.has("filesystem/linux") && shares_mounts_with_agent(pid) {
             return Err(SandboxError::ParentNotRunning);
         }
         plan.enter = Some(pid);
     }
-    plan.directory = preparation.directory.unwrap_or(plan.directory);
+    let in_image = sandbox_in_image(settings, config);
+    if let Some(sandbox) = in_image.as_ref().filter(|_| !own.contains_key("MESOS_SANDBOX")) {
+        plan.environment.insert("MESOS_SANDBOX".to_owned(), sandbox.display().to_string());
+    }
+    let of_task = config.parent.as_ref().filter(|_| config.stdio.is_some()).map(|it| it.directory.clone());
+    plan.directory = preparation.directory.or(of_task).or(in_image.clone()).unwrap_or(plan.directory);
+    plan.is_in_image = in_image.is_some();
+    let record = record(config, &plan, in_image, preparation.stop.unwrap_or_default());
+    plan.record = config.forked_pid.is_some().then(|| record.clone());
     plan.cgroups = preparation.cgroups;
     plan.gids = preparation.gids;
     plan.limits = preparation.limits;
@@ -138,7 +151,32 @@ pub(crate) fn start(
     if let Some(path) = &config.forked_pid {
         checkpoint_pid(path, launcher.pid)?;
     }
-    Ok(launcher)
+    Ok((launcher, record))
+}
+
+/// Returns the sandbox's path inside the image of the container or of an ancestor.
+fn sandbox_in_image(settings: &ContainerizerSettings, config: &ContainerConfig) -> Option<PathBuf> {
+    if config.image.is_some() {
+        return Some(settings.sandbox_directory.clone());
+    }
+    let of_parent = config.parent.as_ref()?.sandbox_in_image.clone()?;
+    Some(if config.stdio.is_some() { of_parent } else { of_parent.join("containers").join(&config.id.value) })
+}
+
+fn record(
+    config: &ContainerConfig,
+    plan: &LaunchPlan,
+    sandbox_in_image: Option<PathBuf>,
+    stop: Stop,
+) -> LaunchRecord {
+    // The command executor makes the same two changes for its task.
+    let mut environment = plan.environment.clone();
+    environment.remove(IMAGE_VARIABLE);
+    if let Some(role) = Resources::from_checked(&config.resources).allocation_role() {
+        environment.insert("MESOS_ALLOCATION_ROLE".to_owned(), role.to_owned());
+    }
+    let (user, account) = (config.user.clone(), config.account.clone());
+    LaunchRecord { environment, user, account, directory: plan.directory.clone(), sandbox_in_image, stop }
 }
 
 /// Starts the container's logger, and returns the pipes that it copies to the two files.
@@ -166,6 +204,9 @@ pub(super) fn plan(
     LaunchPlan {
         // `None` if the launcher already runs as that user.
         user: owner.map(|owner| owner.name.clone()),
+        account: config.account.clone(),
+        is_in_image: false,
+        record: None,
         directory: config.sandbox.clone(),
         environment: config.environment.clone(),
         enter: None,

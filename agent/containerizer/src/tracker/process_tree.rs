@@ -26,6 +26,7 @@ use procfs::FromRead;
 use rustix::process::{Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, prlimit, waitid};
 
 use super::Tracker;
+use crate::images::Stop;
 
 /// The maximum number of sweeps for a container's remaining processes. Each sweep kills everything it finds,
 /// so many sweeps mean a very busy host or a process that forks faster than it can be killed.
@@ -392,12 +393,23 @@ fn signal(pid: u32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid as i32), signal);
 }
 
-/// Sends a signal to all descendants of `pid`, but not to `pid` itself. Processes that are forked meanwhile may be
-/// missed.
-pub fn signal_descendants(pid: u32, with: Signal) {
-    for descendant in descendants(pid) {
-        signal(descendant, with);
+/// Asks a program to exit. `launcher` is the executor or the container's first process that has started it.
+pub fn request_stop(launcher: u32, stop: Stop) {
+    let [own, of_children] =
+        ["pid", "pid_for_children"].map(|kind| fs::read_link(format!("/proc/{launcher}/ns/{kind}")).ok());
+    // A launcher outside the container's PID namespace has a second launcher as its only child.
+    let processes = descendants(launcher).into_iter().skip(usize::from(own != of_children));
+    match stop {
+        // The program is the oldest child.
+        Stop::Main(number) => processes.take(1).for_each(|pid| signal_by_number(pid, number)),
+        Stop::All(number) => processes.for_each(|pid| signal_by_number(pid, number)),
     }
+}
+
+/// Sends a signal, which may be a real-time signal. Ignores a process that has exited.
+pub fn signal_by_number(pid: u32, number: i32) {
+    // SAFETY: kill(2) touches no memory.
+    unsafe { nix::libc::kill(pid.cast_signed(), number) };
 }
 
 /// Kills `top`, a child of this process, and all its descendants. First stops them with SIGSTOP, parents

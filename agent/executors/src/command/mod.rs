@@ -144,7 +144,7 @@ impl CommandExecutor {
         }
     }
 
-    /// Sends SIGTERM to the task, and SIGKILL after `grace`. A later call can only shorten the grace period.
+    /// Sends the stop signal to the task, and SIGKILL after `grace`. A later call can only shorten the grace period.
     fn stop_task(&mut self, why: KillReason, grace: Duration, calls: &mut ExecutorCalls<'_, Self>) {
         let Some(running) = self.task.as_mut().filter(|running| !running.is_terminal) else { return };
         let deadline = calls.now() + grace;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CommandInfo, KillPolicy, TaskState};
 use mesos_containerizer::environment::variables;
-use mesos_containerizer::images::Runtime;
+use mesos_containerizer::images::{ImageCommand, RuntimeError, Stop};
 use mesos_containerizer::isolators::docker_runtime::IMAGE_VARIABLE;
 use mesos_containerizer::launch::Program;
 use mesos_containerizer::output_tail::OutputTail;
@@ -29,6 +29,8 @@ const KILL_GRACE: Duration = Duration::from_secs(3);
 pub(crate) enum StartError {
     #[error("the task's command names no program")]
     NoProgram,
+    #[error(transparent)]
+    Image(#[from] RuntimeError),
     #[error("could not create a pipe for the output: {0}")]
     Pipe(io::Error),
     #[error("could not execute `{program}`: {source}")]
@@ -46,7 +48,7 @@ pub(crate) struct CommandLaunch {
 impl CommandLaunch {
     /// Spawns the command. The caller must reap the process. Blocks.
     pub(crate) fn start(self) -> Result<OwnChild, StartError> {
-        self.spawn(Stdio::inherit(), Stdio::inherit())
+        self.spawn(io::stdin().is_terminal(), Stdio::inherit(), Stdio::inherit())
     }
 
     /// Like [`start`](Self::start), and records the end of the output.
@@ -54,21 +56,19 @@ impl CommandLaunch {
         let mut output = OutputTail::default();
         let stdout = output.pipe(io::stdout()).map_err(StartError::Pipe)?;
         let stderr = output.pipe(io::stderr()).map_err(StartError::Pipe)?;
-        Ok((self.spawn(stdout.into(), stderr.into())?, output))
+        Ok((self.spawn(false, stdout.into(), stderr.into())?, output))
     }
 
-    fn spawn(self, stdout: Stdio, stderr: Stdio) -> Result<OwnChild, StartError> {
+    fn spawn(self, has_terminal: bool, stdout: Stdio, stderr: Stdio) -> Result<OwnChild, StartError> {
         // In a container with an image, the image may supply the program.
-        let image =
-            std::env::var(IMAGE_VARIABLE).ok().and_then(|text| serde_json::from_str::<Runtime>(&text).ok());
-        let program = match image {
-            Some(image) => image.program(&self.command).map_err(|_| StartError::NoProgram)?,
+        let program = match image() {
+            Some(image) => image.program(&self.command)?,
             None => Program::of(&self.command).ok_or(StartError::NoProgram)?,
         };
         let mut command = program.command();
         let own: BTreeMap<&str, &str> = self.command.environment.iter().flat_map(variables).collect();
         command.envs(own).env_remove(IMAGE_VARIABLE).stdout(stdout).stderr(stderr);
-        if io::stdin().is_terminal() {
+        if has_terminal {
             // SAFETY: `take_terminal` only makes system calls, which is safe between fork and exec.
             unsafe { command.pre_exec(take_terminal) };
         } else {
@@ -79,6 +79,11 @@ impl CommandLaunch {
         }
         reaper::spawn(&mut command).map_err(|source| StartError::Execute { program: program.path, source })
     }
+}
+
+/// Returns the settings of the container's image, if it has one.
+pub(crate) fn image() -> Option<ImageCommand> {
+    serde_json::from_str(&std::env::var(IMAGE_VARIABLE).ok()?).ok()
 }
 
 /// Makes this process the terminal's foreground process group, so that Ctrl-C reaches the task instead of the
@@ -136,9 +141,13 @@ pub(crate) fn grace(requested: Option<KillPolicy>, own: Option<KillPolicy>) -> D
         .map_or(KILL_GRACE, Duration::from_nanos)
 }
 
-/// Sends SIGTERM to all descendants of this process.
-pub(crate) fn request_stop() {
-    process_tree::signal_descendants(std::process::id(), Signal::SIGTERM);
+/// Asks the task, whose main process is `pid`, to exit.
+pub(crate) fn request_stop(pid: u32, stop: Stop) {
+    match stop {
+        // Each thread has its own children, so the task need not be listed before a check.
+        Stop::Main(signal) => process_tree::signal_by_number(pid, signal),
+        Stop::All(_) => process_tree::request_stop(std::process::id(), stop),
+    }
 }
 
 /// Kills all descendants of this process.

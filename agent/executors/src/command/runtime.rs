@@ -12,6 +12,7 @@ use mesos_api::v1::{TaskInfo, TaskState};
 use mesos_containerizer::docker::{
     ContainerRequest, CreateRequest, Exit, RunError, Supervisor, SupervisorConfig,
 };
+use mesos_containerizer::images::Stop;
 use mesos_containerizer::{ResourceLimits, logger};
 use mesos_driver::ExecutorCalls;
 use serde_json::Value;
@@ -26,7 +27,8 @@ const FLUSH_CHECKS_MAX: u32 = 2_000;
 
 #[derive(Clone)]
 pub(super) enum TaskRuntime {
-    Local,
+    /// The task's main process while it runs, and how to stop it.
+    Local(Option<(u32, Stop)>),
     Docker(Arc<Supervisor>),
 }
 
@@ -34,15 +36,17 @@ impl TaskRuntime {
     /// Returns the runtime that the agent selected through the environment.
     pub(super) fn from_environment() -> TaskRuntime {
         let config = SupervisorConfig::from_environment();
-        config.map_or(TaskRuntime::Local, |config| TaskRuntime::Docker(Arc::new(Supervisor::new(config))))
+        config
+            .map_or(TaskRuntime::Local(None), |config| TaskRuntime::Docker(Arc::new(Supervisor::new(config))))
     }
 
     /// Kills the task's processes if `force` is true. Otherwise sends them the stop signal.
     pub(super) fn terminate(&self, force: bool, calls: &mut ExecutorCalls<'_, CommandExecutor>) {
         match self.clone() {
             // Stay on this thread: if the task has reached its pids limit, the executor cannot spawn another.
-            TaskRuntime::Local if force => running::kill_all(),
-            TaskRuntime::Local => running::request_stop(),
+            TaskRuntime::Local(_) if force => running::kill_all(),
+            TaskRuntime::Local(Some((pid, stop))) => running::request_stop(pid, stop),
+            TaskRuntime::Local(None) => {}
             TaskRuntime::Docker(container) if force => {
                 drop(calls.context().blocking(move || container.kill()))
             }
@@ -55,7 +59,7 @@ impl TaskRuntime {
     /// Returns where the task's probes run.
     pub(super) fn probe_location(&self) -> Option<ProbeLocation> {
         match self {
-            TaskRuntime::Local => None,
+            TaskRuntime::Local(_) => None,
             TaskRuntime::Docker(container) => Some(ProbeLocation::Docker(container.clone())),
         }
     }
@@ -67,8 +71,11 @@ impl CommandExecutor {
         let Some(task) = self.task.as_ref().map(|running| &running.task) else { return };
         let role = Resources::from_checked(&task.resources).allocation_role().map(str::to_owned);
         match &self.runtime {
-            TaskRuntime::Local => {
+            TaskRuntime::Local(_) => {
                 let start = CommandLaunch { command: task.command.clone().unwrap_or_default(), role };
+                let image = running::image();
+                let stop = image.as_ref().map(|it| it.stop(&start.command)).unwrap_or_default();
+                let hint = image.and_then(|it| it.failure_hint);
                 // Spawning a shell is cheaper than spawning a thread. Any other program may be on a hung
                 // filesystem.
                 let started = match start.command.shell() {
@@ -77,12 +84,17 @@ impl CommandExecutor {
                 };
                 calls.then(started, move |executor, started, calls| match started {
                     Ok(Ok(child)) => {
+                        executor.runtime = TaskRuntime::Local(Some((child.pid, stop)));
                         executor.started(None, calls);
                         let exit = calls.context().reap(child.pid);
                         calls.then(exit, move |executor, status, calls| {
                             drop(child);
-                            let (state, reason, message) =
+                            executor.runtime = TaskRuntime::Local(None);
+                            let (state, reason, mut message) =
                                 terminal_state("Command", status.ok().flatten(), executor.kill_reason());
+                            if let (TaskState::TaskFailed, None, Some(hint)) = (state, reason, hint) {
+                                message = format!("{message} ({hint})");
+                            }
                             // Background processes could keep the pipes full.
                             running::kill_all();
                             executor.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);

@@ -22,6 +22,7 @@ use nix::sys::signal::Signal;
 
 pub(crate) use self::session::{AttachTarget, SessionLaunch, SessionTarget};
 use super::Agent;
+use super::ownership::named_user;
 use crate::actor::session::Session;
 use crate::workload::ExecutorState;
 
@@ -176,9 +177,12 @@ impl Agent {
         let own = command.environment.iter().flat_map(variables);
         environment.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let outlives_agent = self.workload.executor_of(id.root()).is_none_or(|executor| executor.checkpoint);
-        let user = command.user.clone().filter(|_| self.flags.switch_user);
+        let user = named_user(command.user.as_deref()).filter(|_| self.flags.switch_user);
         Ok(Some(ContainerConfig {
             user: user.or_else(|| self.root_user(&id)),
+            trusts_image_users: self.workload.executor_of(id.root()).is_some_and(|it| it.trusts_image_users),
+            account: None,
+            parent: None,
             id,
             command,
             container: launch.container,
@@ -254,11 +258,11 @@ impl Agent {
             let is_in_it = |task: &TaskId| {
                 self.workload.container_of_task(&executor.framework_id, task).as_ref() == Some(id)
             };
-            executor.launched.iter().find(|(task, _)| is_in_it(task))?.1.user.clone()
+            named_user(executor.launched.iter().find(|(task, _)| is_in_it(task))?.1.user.as_deref())
         };
         let Some(parent) = &id.parent else { return self.root_user(id) };
         let own = self.nested.0.get(id).and_then(|inner| inner.user.clone());
-        own.or_else(of_task).or_else(|| self.effective_user(parent))
+        of_task().or(own).or_else(|| self.effective_user(parent))
     }
 
     /// Returns the container's sandbox and checkpoint directory, which may not exist yet.

@@ -7,9 +7,9 @@ use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise, Upid};
 use mesos_api::v1::{CommandInfo, ContainerId, FrameworkId, TaskId};
 use mesos_auth::{Action, Permissions};
-use mesos_containerizer::environment::{DEFAULT_PATH, variables};
+use mesos_containerizer::environment::variables;
 use mesos_containerizer::output_tail::OutputTail;
-use mesos_containerizer::{ContainerConfig, Report, ResourceLimits, Stdio};
+use mesos_containerizer::{ContainerConfig, Report, Stdio};
 
 use super::{NestedContainer, Refused, unknown};
 use crate::actor::Agent;
@@ -51,20 +51,8 @@ fn no_task(id: &TaskId) -> Refused {
     (StatusCode::NOT_FOUND, format!("task {id} is not running on this agent"))
 }
 
-/// Reads a task's environment from `/proc`. One launcher precedes the task, or two with a PID namespace. `/proc`
-/// shows only one variable for a launcher, which names its sandbox.
-fn environment_of(processes: &[u32]) -> BTreeMap<String, String> {
-    let read = |pid: &u32| -> BTreeMap<String, String> {
-        let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-        let variables = environment.split(|byte| *byte == 0).filter_map(|it| std::str::from_utf8(it).ok());
-        let named = variables.filter_map(|variable| variable.split_once('='));
-        named.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-    };
-    processes.iter().take(3).map(read).find(|variables| variables.len() > 1).unwrap_or_default()
-}
-
 impl Agent {
-    /// Runs a command in a task's container, with the task's sandbox and environment. The session's container
+    /// Runs a command in a task's container, with the task's user, directory and environment. The session's container
     /// does not survive an agent restart. The future resolves once the command is running.
     pub(crate) fn launch_session(
         &mut self,
@@ -118,41 +106,25 @@ impl Agent {
             ..NestedContainer::default()
         };
         self.nested.0.insert(id.clone(), inner);
-        let (processes, task) = (containerizer.clone(), outer);
-        let environment = ctx.blocking(move || environment_of(&processes.processes(&task)));
-        let (promise, launched) = Promise::new();
-        ctx.then(environment, move |agent, environment, ctx| {
-            if !agent.nested.0.contains_key(&id) {
-                // The client has already disconnected.
-                return;
-            }
-            let mut environment = environment.unwrap_or_default();
-            environment.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
-            environment.insert("MESOS_DIRECTORY".to_owned(), sandbox.display().to_string());
-            let own = launch.command.environment.iter().flat_map(variables);
-            environment.extend(own.map(|(name, value)| (name.to_owned(), value.to_owned())));
-            if launch.is_terminal {
-                environment.insert("TERM".to_owned(), "xterm-256color".to_owned());
-            }
-            let config = ContainerConfig {
-                id: id.clone(),
-                command: launch.command,
-                container: None,
-                environment,
-                sandbox,
-                user,
-                resources: Vec::new(),
-                limits: ResourceLimits::default(),
-                stdio: Some(launch.stdio),
-                image: None,
-                volume_images: Vec::new(),
-                forked_pid: None,
-            };
-            let report = ctx.defer(|agent: &mut Self, report: Report, ctx| agent.nested_report(report, ctx));
-            containerizer.launch(config, report);
-            promise.follow(runs.map(move |runs| runs.map(|_| id)));
-        });
-        launched
+        let own = launch.command.environment.iter().flat_map(variables);
+        let mut environment: BTreeMap<_, _> =
+            own.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        environment.entry("MESOS_DIRECTORY".to_owned()).or_insert_with(|| sandbox.display().to_string());
+        if launch.is_terminal {
+            environment.insert("TERM".to_owned(), "xterm-256color".to_owned());
+        }
+        let config = ContainerConfig {
+            id: id.clone(),
+            command: launch.command,
+            environment,
+            sandbox,
+            user,
+            stdio: Some(launch.stdio),
+            ..ContainerConfig::default()
+        };
+        let report = ctx.defer(|agent: &mut Self, report: Report, ctx| agent.nested_report(report, ctx));
+        containerizer.launch(config, report);
+        runs.map(move |runs| runs.map(|_| id))
     }
 
     /// Runs an executor's check command as a session in `outer`, and records the end of its output.

@@ -77,6 +77,7 @@ impl History {
             task: make(&id),
             resource_versions: vec![],
             launch_executor: None,
+            trusts_image_users: false,
         };
         self.tasks.push(id);
         self.step(|workload| workload.run_task(run));

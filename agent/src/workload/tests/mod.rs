@@ -102,6 +102,7 @@ impl Scenario {
             task,
             resource_versions: vec![],
             launch_executor,
+            trusts_image_users: false,
         };
         self.step(&name, |workload| workload.run_task(run));
     }

@@ -41,7 +41,7 @@ pub(crate) struct DefinitionFlags {
     /// Set an environment variable. Repeatable.
     #[arg(long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     env: Vec<(String, String)>,
-    /// Unix user to run as. In a team, defaults to the team's user.
+    /// Unix user to run as. Defaults to the team's user, or outside teams to the image's user.
     #[arg(long = "user")]
     user: Option<String>,
     #[command(flatten)]
@@ -54,7 +54,8 @@ pub(crate) struct DefinitionFlags {
     #[arg(long = "check", value_name = "PATH")]
     check: Option<String>,
     /// Command to run. A single argument is run by the shell: 'exec ./web --port=$PORT0'. Several are a
-    /// program and its arguments.
+    /// program and its arguments. With an image, several arguments or one plain word replace the image's command, as in
+    /// `docker run`.
     #[arg(value_name = "COMMAND", last = true)]
     command: Vec<String>,
 }
@@ -99,9 +100,12 @@ impl DefinitionFlags {
 
     /// Applies the given flags to an app definition, leaving other fields unchanged.
     pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
+        let has_image =
+            self.image.is_some() || app.get("container").is_some_and(|it| it.get("docker").is_some());
+        let is_word = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+".contains(it));
         match &self.command[..] {
             [] => {}
-            [line] => {
+            [line] if !(has_image && is_word(line)) => {
                 app.remove("args");
                 app.insert("cmd".to_owned(), line.as_str().into());
             }
@@ -145,7 +149,6 @@ impl DefinitionFlags {
     }
 
     fn connect(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
-        let has_image = app.get("container").is_some_and(|container| container.get("docker").is_some());
         let network = match self.network.as_deref() {
             Some("host") => json!({"mode": "host"}),
             Some("bridge") => json!({"mode": "container/bridge"}),

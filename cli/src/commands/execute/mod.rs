@@ -33,6 +33,7 @@ const EXPLAIN_INTERVAL: Duration = Duration::from_secs(5);
   mesos execute --command='echo hello'
   mesos execute --name=top --tty --command=top
   mesos execute --name=web --instances=3 --uri=https://example.org/web.tar.gz --command='./web/run'
+  mesos execute --image=python:3 -- python -V
   mesos execute --image=alpine:3 --volume=/data:/data:ro --command='ls /data' --kill_after=10mins
   mesos execute --master=m1:5050,m2:5050,m3:5050 --name=ls --no-shell --command=/bin/ls --argv=/bin/ls --argv=-l
   mesos execute --task_group=file:///tmp/group.json
@@ -45,9 +46,12 @@ pub(crate) struct ExecuteFlags {
     /// Task name.
     #[arg(long = "name", default_value = "command")]
     name: String,
-    /// Shell command to run. With --no-shell, the path of the executable.
-    #[arg(long = "command", value_name = "COMMAND", required_unless_present_any = ["task", "task_group"])]
+    /// Shell command to run. With --no-shell, the path of the executable. Defaults to the image's own command.
+    #[arg(long = "command", value_name = "COMMAND", required_unless_present_any = ["task", "task_group", "image"])]
     command: Option<String>,
+    /// Arguments that replace the image's command, as in `docker run IMAGE ARG…`.
+    #[arg(value_name = "ARG", last = true, requires = "image", conflicts_with_all = ["command", "task", "task_group"])]
+    arguments: Vec<String>,
     /// Run the command in a shell.
     #[arg(long = "shell", default_value_t = true, action = ArgAction::Set)]
     shell: bool,
@@ -107,6 +111,13 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
     let masters = flags.cluster.masters()?;
     let tenancy = flags.tenancy.resolve(Some(&masters))?;
     for task in &mut tasks {
+        // The master chooses the default user of an image.
+        if flags.tenancy.user.is_none()
+            && task.command.is_some()
+            && mesos_auth::admission::has_image(task.container.as_ref())
+        {
+            continue;
+        }
         let of_executor = task.executor.as_mut().and_then(|executor| executor.command.as_mut());
         for command in task.command.iter_mut().chain(of_executor).filter(|it| it.user.is_none()) {
             command.user.clone_from(&tenancy.user);

@@ -89,15 +89,19 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
         value: Some(value),
         ..Default::default()
     });
-    let command = flags.command.clone().unwrap_or_default();
-    let arguments = match (flags.shell, flags.argv.is_empty()) {
-        (true, _) => Vec::new(),
-        (false, true) => vec![command.clone()],
-        (false, false) => flags.argv.clone(),
+    let arguments = match &flags.command {
+        None if flags.argv.is_empty() => flags.arguments.clone(),
+        None => {
+            return Err(usage_error(
+                "--argv needs --command; pass an image's arguments after `--`".to_owned(),
+            ));
+        }
+        Some(program) if !flags.shell && flags.argv.is_empty() => vec![program.clone()],
+        Some(_) => flags.argv.clone(),
     };
     let command = CommandInfo {
-        shell: Some(flags.shell),
-        value: Some(command),
+        shell: Some(flags.shell && flags.command.is_some()),
+        value: flags.command.clone(),
         arguments,
         environment: Some(Environment { variables: variables.chain(flags.secrets.variables()).collect() }),
         uris: flags.uris.iter().map(|uri| Uri { value: uri.clone(), ..Default::default() }).collect(),

@@ -9,7 +9,7 @@ mod privilege;
 mod tests;
 
 use libprocess::quoted;
-use mesos_api::v1::FrameworkInfo;
+use mesos_api::v1::{ContainerInfo, FrameworkInfo, container_info};
 
 pub use self::needs::{Needs, Nesting};
 pub use self::privilege::{InvalidPrivilege, Privilege};
@@ -22,6 +22,9 @@ pub const TEAM_LABEL: &str = "mesos.team";
 
 /// The default user of tasks outside teams.
 pub const NOBODY: &str = "nobody";
+
+/// The `CommandInfo.user` that selects the image's own user, like `docker run --user=""`.
+pub const IMAGE_USER: &str = "";
 
 /// Why a workload is not admitted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,7 +78,8 @@ pub fn admit(permissions: &Permissions, role: &str, needs: &Needs) -> Result<(),
 ///
 /// Returns the first user or privilege that the team does not have.
 pub fn admit_to_team(name: &str, team: &Team, needs: &Needs) -> Result<(), Refusal> {
-    if let Some(user) = needs.users.iter().find(|user| !team.users.contains(user)) {
+    if let Some(user) = needs.users.iter().find(|user| !team.users.iter().any(|it| it == authorized_as(user)))
+    {
         return Err(Refusal::User { team: name.to_owned(), user: user.clone(), allowed: team.users.clone() });
     }
     // A privilege that only a newer master knows grants nothing.
@@ -84,6 +88,30 @@ pub fn admit_to_team(name: &str, team: &Team, needs: &Needs) -> Result<(), Refus
         Some(privilege) => Err(Refusal::Privilege { team: name.to_owned(), privilege: privilege.clone() }),
         None => Ok(()),
     }
+}
+
+/// Returns the user whose permission a command needs. [`IMAGE_USER`] can be anyone, so it counts as root.
+pub fn authorized_as(user: &str) -> &str {
+    if user == IMAGE_USER { "root" } else { user }
+}
+
+/// Returns whether the Mesos containerizer runs `container` in an image.
+pub fn has_image(container: Option<&ContainerInfo>) -> bool {
+    let container = container.filter(|it| it.r#type() == container_info::Type::Mesos);
+    container.and_then(|it| it.mesos.as_ref()?.image.as_ref()?.docker.as_ref()).is_some()
+}
+
+/// Returns whether images may define the users of a framework's tasks in `role`. That requires the permission to run as
+/// root, because an image can map any name to UID 0.
+pub fn trusts_image_users(permissions: &Permissions, role: &str, framework: &FrameworkInfo) -> bool {
+    let is_allowed = match permissions.directory() {
+        Some(directory) => {
+            directory.team_of_role(role).is_none_or(|(_, team)| team.users.iter().any(|it| it == "root"))
+        }
+        // A built-in scheduler may run as root, but ACLs can limit its clients to certain users.
+        None => !(permissions.has_acls() && SCHEDULERS.contains(&framework.principal())),
+    };
+    is_allowed && permissions.allow_owned(Action::RunTask, Some("root"), Some(role))
 }
 
 /// Returns the user of a command in `role` that names none.

@@ -74,6 +74,13 @@ impl Service {
         }
     }
 
+    pub(crate) fn has_image(&self) -> bool {
+        match self {
+            Service::App(app) => app.container.as_ref().is_some_and(|it| it.docker.is_some()),
+            Service::Pod(pod) => pod.containers.iter().any(|it| it.image.is_some()),
+        }
+    }
+
     pub(crate) fn is_pod(&self) -> bool {
         matches!(self, Service::Pod(_))
     }

@@ -322,7 +322,9 @@ impl Cluster {
             task: for_agent,
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),
-            trusts_image_users: None,
+            trusts_image_users: self
+                .trusts_images(framework, role, std::slice::from_ref(task))
+                .then_some(true),
         };
         let (pid, info) = (agent.pid.clone(), framework.info.clone());
         if let Some(executor) = task.executor.clone().filter(|_| launch_executor) {
@@ -373,7 +375,7 @@ impl Cluster {
             task_group: for_agent,
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),
-            trusts_image_users: None,
+            trusts_image_users: self.trusts_images(framework, role, tasks).then_some(true),
         };
         let pid = agent.pid.clone();
         if launch_executor {

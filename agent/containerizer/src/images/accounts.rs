@@ -1,0 +1,145 @@
+//! Resolves users and groups in an image's own `/etc/passwd` and `/etc/group`. See passwd(5) and group(5).
+
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use libprocess::quoted;
+use serde::{Deserialize, Serialize};
+
+use super::stack::LayerStack;
+
+const FILE_BYTES_MAX: u64 = 10 << 20;
+
+/// The credentials and home directory of a process in an image.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Account {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    /// The supplementary groups, including `gid`.
+    pub(crate) groups: Vec<u32>,
+    pub(crate) home: String,
+    /// Whether the task had to run as this host user, although the image is built for another user.
+    pub(crate) is_imposed: bool,
+}
+
+/// A user cannot be resolved in an image.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum AccountError {
+    #[error("cannot read the image's {0}")]
+    Read(&'static str, #[source] io::Error),
+    #[error("there is no user `{}` in the image's /etc/passwd", quoted(.0))]
+    UnknownUser(String),
+    #[error("there is no group `{}` in the image's /etc/group", quoted(.0))]
+    UnknownGroup(String),
+}
+
+/// The contents of an image's `/etc/passwd` and `/etc/group`.
+pub(crate) struct UserDatabase {
+    passwd: String,
+    group: String,
+}
+
+struct PasswdEntry<'a> {
+    name: &'a str,
+    uid: u32,
+    gid: u32,
+    home: &'a str,
+}
+
+impl UserDatabase {
+    /// Reads the files from unpacked layers, lowest first. A missing file is empty.
+    pub(crate) fn read(layers: &[PathBuf]) -> Result<UserDatabase, AccountError> {
+        let stack = LayerStack::new(layers.to_vec());
+        let read =
+            |path: &'static str| read_text(&stack, path).map_err(|error| AccountError::Read(path, error));
+        Ok(UserDatabase { passwd: read("/etc/passwd")?, group: read("/etc/group")? })
+    }
+
+    /// Resolves `USER` or `USER:GROUP`, each a name or a number. An empty user is root. A number needs no entry,
+    /// and never matches a name, so that an image cannot map `1000` to root.
+    pub(crate) fn resolve(&self, spec: &str) -> Result<Account, AccountError> {
+        let (user, group) = spec.split_once(':').unwrap_or((spec, ""));
+        let number = if user.is_empty() { Some(0) } else { id(user) };
+        let entry = self.users().find(|it| number.map_or(it.name == user, |uid| it.uid == uid));
+        let entry = entry.as_ref();
+        let uid = entry.map(|it| it.uid).or(number).or((user == "root").then_some(0));
+        let uid = uid.ok_or_else(|| AccountError::UnknownUser(user.to_owned()))?;
+        let gid = match group {
+            "" => Some(entry.map_or(0, |it| it.gid)),
+            name => id(name).or_else(|| id(records(&self.group).find(|it| it[0] == name)?[2])),
+        };
+        let gid = gid.ok_or_else(|| AccountError::UnknownGroup(group.to_owned()))?;
+        let mut groups = vec![gid];
+        if let Some(entry) = entry.filter(|_| group.is_empty()) {
+            let joined = records(&self.group).filter(|it| it[3].split(',').any(|name| name == entry.name));
+            groups.extend(joined.filter_map(|it| id(it[2])));
+        }
+        groups.sort_unstable();
+        groups.dedup();
+        Ok(Account { uid, gid, groups, home: self.home(uid), is_imposed: false })
+    }
+
+    /// Returns the home directory of a UID, or `/` if it has none.
+    pub(crate) fn home(&self, uid: u32) -> String {
+        self.users().find(|it| it.uid == uid && !it.home.is_empty()).map_or("/", |it| it.home).to_owned()
+    }
+
+    fn users(&self) -> impl Iterator<Item = PasswdEntry<'_>> {
+        records(&self.passwd).filter_map(|[name, _, uid, gid, _, home]| {
+            Some(PasswdEntry { name, uid: id(uid)?, gid: id(gid)?, home })
+        })
+    }
+}
+
+fn read_text(stack: &LayerStack, path: &str) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if let Some(mut file) = stack.open(path.as_ref())? {
+        if file.metadata()?.len() > FILE_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        file.read_to_end(&mut bytes)?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Splits each line into its first fields. Missing fields are empty.
+fn records(text: &str) -> impl Iterator<Item = [&str; 6]> {
+    text.lines().map(str::trim).filter(|line| !line.starts_with('#')).map(|line| {
+        let mut fields = line.split(':');
+        std::array::from_fn(|_| fields.next().unwrap_or_default())
+    })
+}
+
+/// Parses a UID or GID in Docker's range. To chown(2), the largest 32-bit number means "unchanged".
+fn id(text: &str) -> Option<u32> {
+    text.parse::<i32>().ok()?.try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn users_and_groups_resolve_as_under_docker() {
+        let database = UserDatabase {
+            passwd: "#x:x:0:0::/x\nroot:x:0:0::/root:/bin/sh\n\napp:x:70:71::/app\n1000:x:0:0\nbad:x:-1:0"
+                .into(),
+            group: "wheel:x:10:root\nssl:x:80:other,app\nweb:x:90:apple".into(),
+        };
+        for (spec, expected) in [
+            ("", "0 0 [0, 10] /root"),
+            ("app", "70 71 [71, 80] /app"),
+            ("70", "70 71 [71, 80] /app"),
+            ("app:web", "70 90 [90] /app"),
+            ("1000", "1000 0 [0] /"),
+            ("5:6", "5 6 [6] /"),
+            (":6", "0 6 [6] /root"),
+        ] {
+            let Account { uid, gid, groups, home, .. } = database.resolve(spec).unwrap();
+            assert_eq!(format!("{uid} {gid} {groups:?} {home}"), expected, "{spec}");
+        }
+        for spec in ["nobody", "bad", "4294967295", "4294967296", "-1", "app:none", "app:4294967295"] {
+            assert!(database.resolve(spec).is_err(), "{spec}");
+        }
+    }
+}
