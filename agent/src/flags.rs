@@ -214,6 +214,10 @@ pub struct Flags {
     #[arg(skip)]
     #[serde(skip)]
     pub has_unique_cgroups_root: bool,
+    /// Whether `auto` applies only to containers that request isolation, as it does without root.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub isolates_on_request: bool,
     /// With cgroups/cpu: enforce a hard CPU limit (CFS quota), even when CPUs are idle.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub cgroups_enable_cfs: bool,
@@ -373,6 +377,7 @@ impl Flags {
                 dns: self.containers.default_container_dns.clone().unwrap_or_default(),
             },
             store: self.images().store,
+            launcher: self.launcher.clone(),
             enforces_disk: self.disk.enforce_container_disk_quota,
             disk_interval: *self.disk.container_disk_watch_interval,
             xfs: self.disk.xfs(),

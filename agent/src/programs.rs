@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use mesos_containerizer::launch::launcher::BuiltIn;
 use mesos_containerizer::launch::{Program, fork_server, launcher};
-use mesos_containerizer::{docker, logger, terminal};
+use mesos_containerizer::{docker, logger, rootless, terminal};
 use mesos_executors as executors;
 
 use crate::workload::{DEFAULT_EXECUTOR_ARGUMENTS, EXECUTOR_ARGUMENTS};
@@ -30,6 +30,11 @@ pub fn fork_server() -> ExitCode {
 /// Runs `mesos containerizer log`, which writes a container's stdout and stderr to files in its sandbox.
 pub fn logger() -> ExitCode {
     logger::main()
+}
+
+/// Runs `mesos containerizer reclaim`, which returns the files of rootless containers to the calling user.
+pub fn reclaim() -> ExitCode {
+    rootless::owners::main()
 }
 
 /// `mesos containerizer docker`: runs an executor in a Docker container.

@@ -339,6 +339,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         own_program: own_program(&flags.launcher),
         fork_server: Some(launch::ForkServer::default()),
         isolators: isolators.clone(),
+        isolates_on_request: flags.isolates_on_request,
         left_out: flags.isolation_left_out.clone(),
         docker: docker.clone(),
         runs_processes: flags.containerizers.names("mesos"),

@@ -10,6 +10,7 @@ fn main() -> ExitCode {
     match two.each_ref().map(|word| word.as_deref()) {
         [Some("containerizer"), Some("launch" | "fetch")] => mesos_agent::programs::containerizer(),
         [Some("containerizer"), Some("fork-server")] => mesos_agent::programs::fork_server(),
+        [Some("containerizer"), Some("reclaim")] => mesos_agent::programs::reclaim(),
         [Some("containerizer"), Some("log")] => mesos_agent::programs::logger(),
         [Some("executor"), Some("command")] => mesos_agent::programs::command_executor(),
         [Some("executor"), Some("default")] => mesos_agent::programs::default_executor(),

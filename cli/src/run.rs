@@ -25,6 +25,7 @@ fn run(mesos: &Mesos) -> ExitCode {
         (Some("containerizer"), Some("fetch")) => return commands::internal::fetch(),
         (Some("containerizer"), Some("fork-server")) => return commands::internal::fork_server(),
         (Some("containerizer"), Some("log")) => return commands::internal::log(),
+        (Some("containerizer"), Some("reclaim")) => return commands::internal::reclaim(),
         (Some("containerizer"), Some("docker")) => return commands::internal::docker(),
         (Some("containerizer"), Some("terminal")) => return commands::internal::terminal(),
         (Some("executor"), Some("command")) => return commands::internal::command_executor(),

@@ -21,7 +21,7 @@ use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace
 pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
 pub use self::mount::{DiskMatch, MountDisk};
 pub use self::space::{Capacity, DiskSpace};
-pub use self::tree::{allocated_bytes, remove_tree};
+pub use self::tree::{allocated_bytes, for_each_entry, remove_tree};
 
 /// Maximum record size. Each record arrived in one message, and messages are smaller than this, so a larger
 /// length prefix indicates corruption.

@@ -42,12 +42,30 @@ pub fn allocated_bytes(roots: &[PathBuf]) -> u64 {
     usage.bytes
 }
 
+/// Calls `visit` with the parent directory, name and status of each entry below `root`.
+///
+/// # Errors
+///
+/// Returns the first error, after visiting everything else.
+pub fn for_each_entry(
+    root: &Path,
+    mut visit: impl FnMut(&OwnedFd, &CStr, &Stat) -> Result<()>,
+) -> io::Result<()> {
+    walk(root, &mut visit)
+}
+
 trait Visitor {
     /// Called before a directory is read.
     fn enter(&mut self, _directory: &OwnedFd, _stat: &Stat) {}
 
     /// Called for each entry; for a directory, after its contents.
     fn visit(&mut self, parent: &OwnedFd, name: &CStr, stat: &Stat) -> Result<()>;
+}
+
+impl<F: FnMut(&OwnedFd, &CStr, &Stat) -> Result<()>> Visitor for F {
+    fn visit(&mut self, parent: &OwnedFd, name: &CStr, stat: &Stat) -> Result<()> {
+        self(parent, name, stat)
+    }
 }
 
 struct Removal;

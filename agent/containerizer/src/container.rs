@@ -513,7 +513,7 @@ impl Container {
         }
         let has_started = self.has_started;
         let updated = self.spawn_blocking(ctx, move |settings, config, isolation| {
-            let first = || settings.tracker.processes(&config.id).into_iter().take(2).next_back();
+            let first = || launch::inner_process(&settings.tracker.processes(&config.id));
             let method = match settings.has("filesystem/linux") {
                 // The processes still see the host's mounts. Another update follows when the executor
                 // registers.

@@ -9,6 +9,8 @@ use std::time::Duration;
 use libprocess::{Context, Deferred, Future, Process, Promise, Time, Timer};
 use mesos_checkpoint::Disk;
 
+use crate::rootless::{is_rootless, leases};
+
 /// The maximum number of concurrent removals. Thousands may be due at once and would exhaust the blocking
 /// thread pool, which launches also need. With a limit of one, a hung mount would block all other removals.
 const CONCURRENT_REMOVALS_MAX: usize = 4;
@@ -96,6 +98,8 @@ const MAX_AGE: &str = "slave/executor_directory_max_allowed_age_secs";
 /// The garbage collector of one agent.
 pub struct GarbageCollector {
     disk: Arc<dyn Disk>,
+    /// The `mesos` binary, if the agent is rootless.
+    reclaimer: Option<PathBuf>,
     delay: Duration,
     headroom: f64,
     watch_interval: Duration,
@@ -126,6 +130,7 @@ impl GarbageCollector {
     ) -> GarbageCollector {
         GarbageCollector {
             disk,
+            reclaimer: None,
             delay,
             headroom,
             watch_interval,
@@ -135,6 +140,11 @@ impl GarbageCollector {
             timer: None,
             waiting: Vec::new(),
         }
+    }
+
+    /// Lets a rootless agent also remove the files of its containers' other users. `launcher` is the `mesos` binary.
+    pub fn with_launcher(self, launcher: &Path) -> GarbageCollector {
+        GarbageCollector { reclaimer: is_rootless().then(|| launcher.to_owned()), ..self }
     }
 
     /// Schedules the removal of directories after the delay.
@@ -203,7 +213,13 @@ impl GarbageCollector {
 
     fn remove(&mut self, path: PathBuf, ctx: &mut Context<Self>) {
         let (disk, target) = (self.disk.clone(), path.clone());
-        let removed = ctx.blocking(move || disk.remove(&target));
+        let reclaimer = self.reclaimer.clone();
+        let removed = ctx.blocking(move || match (disk.remove(&target), reclaimer) {
+            (Err(error), Some(launcher)) if error.kind() == std::io::ErrorKind::PermissionDenied => {
+                leases::reclaim(&launcher, std::slice::from_ref(&target)).and_then(|()| disk.remove(&target))
+            }
+            (result, _) => result,
+        });
         ctx.then(removed, move |collector, removed, ctx| {
             if let Ok(Err(error)) = &removed {
                 tracing::warn!(path = %path.display(), %error, "could not remove a directory");

@@ -25,6 +25,7 @@ pub mod machine;
 mod measurement;
 mod metrics;
 pub mod output_tail;
+pub mod rootless;
 pub mod rotation;
 pub mod stdio;
 pub mod terminal;
@@ -133,6 +134,9 @@ pub struct ContainerizerSettings {
     pub runs_processes: bool,
     /// Whether the cluster is managed. Sandboxes and volumes are then closed to their owner's group too.
     pub separates_teams: bool,
+    /// Whether a container that requests no isolation runs as an ordinary process, without namespaces, seccomp or
+    /// no_new_privs.
+    pub isolates_on_request: bool,
     /// `--default_container_info`
     pub default_container: Option<ContainerInfo>,
     /// How the URIs of commands are downloaded and cached.

@@ -352,7 +352,8 @@ impl Agent {
             *self.flags.disk_watch_interval,
             self.flags.gc_max_directories,
             removed,
-        );
+        )
+        .with_launcher(&self.flags.launcher);
         let updates = StatusUpdateManager::new(forward, on_write_error, disk);
         let containerizer = self.containerizer.take().ok_or(SpawnError::ShuttingDown)?;
         Ok(Helpers {

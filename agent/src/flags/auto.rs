@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use mesos_api::flag::Bytes;
 use mesos_containerizer::isolators::{auto, privileges, seccomp};
+use mesos_containerizer::rootless::is_rootless;
 
 use super::Flags;
 use crate::StartError;
@@ -33,6 +34,10 @@ impl Flags {
         }
         tracing::info!("--isolation=auto selected {isolation}");
         left_out.lines().iter().for_each(|line| tracing::warn!("--isolation=auto left out {line}"));
+        // In a user namespace, a command would lose `sudo` and see root's files as nobody's, which `ssh` rejects.
+        self.isolates_on_request = is_rootless()
+            && !self.isolation.split(',').any(|name| auto::ISOLATORS.contains(&name.trim()))
+            && !self.restrictions().iter().any(|(_, is_set, _)| *is_set);
         (self.isolation, self.isolation_left_out) = (isolation, left_out);
         if self.cgroups_root.is_none() {
             self.use_unique_cgroups_root()?;

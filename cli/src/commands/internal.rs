@@ -24,6 +24,11 @@ pub(crate) fn log() -> ExitCode {
     mesos_agent::programs::logger()
 }
 
+/// `mesos containerizer reclaim`: returns the files of rootless containers to the calling user.
+pub(crate) fn reclaim() -> ExitCode {
+    mesos_agent::programs::reclaim()
+}
+
 /// `mesos containerizer docker`: runs an executor in a Docker container.
 pub(crate) fn docker() -> ExitCode {
     mesos_agent::programs::docker()

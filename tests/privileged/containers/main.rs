@@ -15,6 +15,7 @@ mod process;
 mod pulls;
 mod registries;
 mod restarts;
+mod rootless;
 mod tenants;
 mod users;
 mod volumes;

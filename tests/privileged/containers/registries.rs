@@ -14,7 +14,7 @@ use super::docker::ACCOUNT;
 use super::{Framework, TestImage, cluster_with, container, described, require};
 
 /// Starts a registry and returns it with its host. All registries share the same storage.
-fn registry(directory: &Path, has_tls: bool, has_accounts: bool) -> (Daemon, String) {
+pub(crate) fn registry(directory: &Path, has_tls: bool, has_accounts: bool) -> (Daemon, String) {
     let host = format!("127.0.0.1:{}", free_port());
     let mut settings = json!({ "version": "0.1", "http": { "addr": host },
         "storage": { "filesystem": { "rootdirectory": directory.join("images") } } });
@@ -41,6 +41,11 @@ fn output(command: &mut Command) -> Vec<u8> {
 
 /// Pushes `test:1`, with one layer compressed with zstd and the other with gzip.
 fn push(directory: &Path, host: &str) {
+    push_as(directory, host, &TestImage::with(&["/bin/sh"]), "1");
+}
+
+/// Pushes an image as `test:TAG`.
+pub(crate) fn push_as(directory: &Path, host: &str, image: &TestImage, tag: &str) {
     let file = directory.join("upload");
     let curl =
         |arguments: &[&str]| output(Command::new("curl").args(["-fsS", "--noproxy", "*"]).args(arguments));
@@ -66,7 +71,7 @@ fn push(directory: &Path, host: &str) {
         put(&format!("{}&digest={digest}", String::from_utf8_lossy(&place)), "application/octet-stream");
         json!({ "mediaType": format!("application/vnd.oci.image.{kind}"), "digest": digest, "size": packed.len() })
     };
-    let (image, kind) = (TestImage::with(&["/bin/sh"]), "application/vnd.oci.image.manifest.v1+json");
+    let kind = "application/vnd.oci.image.manifest.v1+json";
     let config = blob(image.config.to_string().as_bytes(), "cat", "config.v1+json");
     let layers = [
         blob(&image.layers[0], "zstd", "layer.v1.tar+zstd"),
@@ -74,7 +79,7 @@ fn push(directory: &Path, host: &str) {
     ];
     let manifest = json!({ "schemaVersion": 2, "mediaType": kind, "config": config, "layers": layers });
     fs::write(&file, manifest.to_string()).expect("written");
-    put(&format!("{host}/v2/test/manifests/1"), kind);
+    put(&format!("{host}/v2/test/manifests/{tag}"), kind);
 }
 
 #[test]

@@ -55,6 +55,7 @@ impl Fixture {
             left_out: Default::default(),
             docker: None,
             runs_processes: true,
+            isolates_on_request: false,
             separates_teams: false,
             image_semantics: crate::flags::ImageSemantics::Docker,
             default_container: None,

@@ -33,6 +33,7 @@ fn copy_directory(
             copy_directory(stack, &node, root, linked)?;
         } else if let Some(first) = linked.get(&metadata.ino()) {
             fs::hard_link(first, &to)?;
+            continue;
         } else if kind.is_block_device() || kind.is_char_device() {
             // The copy is not on a `nodev` mount, so a device node would give access to the host's device.
             File::create_new(&to)?;

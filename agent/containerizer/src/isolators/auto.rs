@@ -12,6 +12,7 @@ use super::{Settings, SetupError, cgroups, cni, expand_alias, needs};
 use crate::flags::LauncherKind;
 use crate::launch::has_sys_admin;
 use crate::launch::probe::{self, Probe};
+use crate::rootless::{is_rootless, network};
 
 /// The value in `--isolation`.
 pub const AUTO: &str = "auto";
@@ -60,7 +61,12 @@ impl LeftOut {
 ///
 /// An isolator that the value also names is never left out, so the agent refuses to start without it.
 pub fn resolve(isolation: &str, settings: &Settings) -> Option<(String, LeftOut)> {
-    select(isolation, |name, selected| check(name, selected, settings))
+    let (mut selected, left_out) = select(isolation, |name, selected| check(name, selected, settings))?;
+    if is_rootless() && left_out.reason("namespaces/pid").is_none() && !selected.contains(network::NAME) {
+        // It takes the place of `network/cni`.
+        selected = format!("{selected},{}", network::NAME);
+    }
+    Some((selected, left_out))
 }
 
 fn select(

@@ -17,7 +17,11 @@ use super::{Isolator, IsolatorError, Settings, SetupError, namespaces};
 use crate::ContainerConfig;
 use crate::flags::{Backend, ImageSemantics};
 use crate::images::{Image, ImageCommand, LAYERS, RuntimeError, copy, make_private};
+use crate::launch::probe::rootless_overlay;
 use crate::launch::{IsolationFeature, Mount, Namespace, Overlay, Preparation, has_sys_admin};
+use crate::rootless::id_map::SubordinateIds;
+use crate::rootless::is_rootless;
+use crate::rootless::leases::Leases;
 
 /// The environment variable that passes an [`ImageCommand`] to the built-in executors.
 pub const IMAGE_VARIABLE: &str = "MESOS_IMAGE_RUNTIME";
@@ -33,6 +37,8 @@ pub(super) struct DockerRuntime {
     filesystem: FilesystemLinux,
     /// Whether the copy backend is used instead of overlayfs.
     copies: bool,
+    /// `None` unless the agent is rootless.
+    leases: Option<Leases>,
     semantics: ImageSemantics,
 }
 
@@ -58,6 +64,7 @@ impl DockerRuntime {
             store: settings.store.clone(),
             filesystem,
             copies,
+            leases: is_rootless().then(|| Leases::new(settings.layout.clone(), settings.launcher.clone())),
             semantics: settings.flags.image_semantics,
         })
     }
@@ -126,8 +133,14 @@ fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, Stri
     home.chain(of_image).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// Explains that the container does not run as its image's user, if that is so.
+/// Explains that the container does not run as its image's user or lacks its other users, if that is so.
 fn failure_hint(config: &ContainerConfig, image: &Image) -> Option<String> {
+    if is_rootless() && config.account.as_ref().is_some_and(|it| it.uid == 0) {
+        let why = SubordinateIds::find().err()?;
+        return Some(format!(
+            "on this agent without root, an image cannot chown files or switch users: {why}"
+        ));
+    }
     let user = config.user.as_ref().filter(|_| config.account.as_ref().is_some_and(|it| it.is_imposed))?;
     let expected = if image.runtime.user.is_empty() { "root" } else { image.runtime.user.as_str() };
     Some(format!(
@@ -163,7 +176,7 @@ fn default_mounts(sandbox: &Path, at: &Path) -> Vec<Mount> {
 
 /// Tests whether overlayfs can be mounted in the work directory. An error explains what is missing.
 fn probe(layout: &Layout) -> Result<(), SetupError> {
-    if !has_sys_admin() {
+    if !has_sys_admin() && !is_rootless() {
         return Err(SetupError::OverlayNeedsRoot);
     }
     let place = layout.all_provisioned();
@@ -176,6 +189,12 @@ fn probe(layout: &Layout) -> Result<(), SetupError> {
         }
         let options =
             format!("lowerdir={},upperdir={},workdir={}", lower.display(), upper.display(), work.display());
+        if is_rootless() {
+            let result = rootless_overlay(&options);
+            // overlayfs creates directories with mode 0, which `TempDir` cannot delete.
+            mesos_checkpoint::remove_tree(&work)?;
+            return result;
+        }
         // Mount in the private mount namespace of a short-lived thread.
         let tried = std::thread::spawn(move || -> io::Result<()> {
             unshare(CloneFlags::CLONE_NEWNS)?;
@@ -205,6 +224,8 @@ impl Isolator for DockerRuntime {
         let layers: Vec<_> =
             config.image.iter().chain(&config.volume_images).map(|it| it.layers.join("\n")).collect();
         fs::write(place.join(LAYERS), layers.join("\n")).map_err(failed("record the image's layers"))?;
+        let leased = self.leases.as_ref().map(|leases| leases.acquire(config)).transpose();
+        let leased = leased.map_err(failed("record the container's directories"))?.unwrap_or_default();
         let volumes = self.volumes(config, &place)?;
         let Some(image) = &config.image else {
             // An image can contain setuid-root binaries.
@@ -247,6 +268,7 @@ impl Isolator for DockerRuntime {
             mounts: [anonymous, default_mounts(&config.sandbox, sandbox), volumes].concat(),
             overlay,
             root: Some(root),
+            leased,
             directory: Some(directory),
             program,
             stop: Some(command.stop(&config.command)),
@@ -256,6 +278,7 @@ impl Isolator for DockerRuntime {
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
+        self.leases.iter().for_each(|leases| leases.recover(running));
         let all = fs::read_dir(self.layout.all_provisioned()).into_iter().flatten().flatten();
         for entry in all.filter(|entry| !running.iter().any(|id| *entry.file_name() == *id.root().value)) {
             let _ = fs::remove_dir_all(entry.path());
@@ -264,6 +287,9 @@ impl Isolator for DockerRuntime {
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
+        if let Some(leases) = &self.leases {
+            leases.release(container).map_err(failed("reclaim the container's files"))?;
+        }
         match fs::remove_dir_all(self.layout.provisioned(container)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(failed("remove the root file system")(error))

@@ -50,6 +50,8 @@ use super::launch::Preparation;
 use super::tracker::Stat;
 use super::{ContainerConfig, ResourceLimits};
 use crate::flags::{IsolationFlags, LauncherKind};
+use crate::rootless::is_rootless;
+use crate::rootless::network::{self, SlirpNetwork};
 
 /// An error from an isolator.
 #[derive(Debug, thiserror::Error)]
@@ -245,6 +247,8 @@ pub struct Settings {
     pub gpus: gpu::Settings,
     /// The image store directory.
     pub store: PathBuf,
+    /// The path of the `mesos` binary.
+    pub launcher: PathBuf,
     /// Whether a container that exceeds its disk quota is killed.
     pub enforces_disk: bool,
     /// How often disk usage is measured.
@@ -329,6 +333,7 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
             "posix/rlimits" => Arc::new(privileges::Limits),
             "linux/nnp" => Arc::new(privileges::NoNewPrivileges),
             "network/cni" => Arc::new(cni::Cni::new(settings.cni.clone())?),
+            "network/slirp4netns" => Arc::new(SlirpNetwork { state: settings.cni.state.clone() }),
             "disk/du" => disks(disk_du::DuMeter, settings.enforces_disk, settings)?,
             "linux/seccomp" => Arc::new(seccomp::Seccomp::new(&settings.seccomp)?),
             "network/ports" => {
@@ -393,6 +398,11 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
         && !has("filesystem/linux")
     {
         return Err(SetupError::requires(name, "`filesystem/linux`, too").into());
+    }
+    if has(network::NAME) && !(is_rootless() && has("namespaces/pid")) {
+        return Err(
+            SetupError::requires(network::NAME, "`namespaces/pid` and an agent that is not root").into()
+        );
     }
     let mut devices = None;
     if !groups.is_empty() {

@@ -67,6 +67,11 @@ const NEEDS: &[(&str, &str, &[Prerequisite])] = &[
         ],
     ),
     ("network/ports", "enforces allocated ports", &[]),
+    (
+        "network/slirp4netns",
+        "mesos-bridge without root",
+        &[Namespaces, Other("namespaces/pid"), Other("slirp4netns")],
+    ),
     ("posix/cpu", "measures CPU time", &[]),
     ("posix/mem", "measures memory", &[]),
     ("posix/rlimits", "sets rlimits", &[]),

@@ -73,11 +73,10 @@ pub struct AllowedCapabilities {
     pub bounding: Option<CapabilityInfo>,
 }
 
-/// Returns the capabilities that Docker grants by default, as far as the agent has them itself. MKNOD needs the devices
-/// cgroup, without which root in a container could create and open the device file of the host's disk.
-pub fn default_bounding_set(limits_devices: bool) -> CapabilityInfo {
+/// The capabilities that Docker grants by default, except MKNOD.
+const DEFAULT_CAPABILITIES: [Capability; 13] = {
     use Capability::*;
-    let always = [
+    [
         AuditWrite,
         Chown,
         DacOverride,
@@ -91,10 +90,20 @@ pub fn default_bounding_set(limits_devices: bool) -> CapabilityInfo {
         Setpcap,
         Setuid,
         SysChroot,
-    ];
+    ]
+};
+
+/// Returns the kernel's numbers of [`DEFAULT_CAPABILITIES`].
+pub(crate) fn default_capability_numbers() -> Vec<u8> {
+    DEFAULT_CAPABILITIES.map(|it| (it as i32 - API_OFFSET) as u8).into()
+}
+
+/// Returns the capabilities that Docker grants by default, as far as the agent has them itself. MKNOD needs the devices
+/// cgroup, without which root in a container could create and open the device file of the host's disk.
+pub fn default_bounding_set(limits_devices: bool) -> CapabilityInfo {
     let held = caps::read(None, caps::CapSet::Permitted).unwrap_or_default();
     let is_held = |number: &i32| held.iter().any(|it| i32::from(it.index()) + API_OFFSET == *number);
-    let wanted = always.into_iter().chain(limits_devices.then_some(Mknod));
+    let wanted = DEFAULT_CAPABILITIES.into_iter().chain(limits_devices.then_some(Capability::Mknod));
     CapabilityInfo { capabilities: wanted.map(|it| it as i32).filter(is_held).collect() }
 }
 

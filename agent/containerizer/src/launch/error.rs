@@ -18,7 +18,7 @@ pub(crate) enum LaunchError {
     UnknownUser(String),
 }
 
-pub(super) fn step<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> LaunchError {
+pub(crate) fn step<E: Into<io::Error>>(what: impl Into<String>) -> impl FnOnce(E) -> LaunchError {
     let what = what.into();
     move |source| LaunchError::Step { what, source: source.into() }
 }

@@ -27,8 +27,8 @@ use super::mounts::MountView;
 use super::seccomp::{Filters, Profile};
 use super::{LaunchPlan, LaunchRecord, Program, Run, init, namespaces, privileges};
 use crate::environment::{DEFAULT_PATH, is_variable};
-use crate::fetcher;
 use crate::tracker::process_tree::adopt_orphans;
+use crate::{fetcher, rootless};
 
 /// The UIDs that masters allocate to teams. They need no entry in the user database.
 const TEAM_UIDS: std::ops::Range<u32> = 1_900_000_000..1 << 31;
@@ -106,7 +106,9 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     // The program's wait status goes to the status file, or through a pipe to the process outside the PID
     // namespace.
     let mut status_writer: Box<dyn Write> = Box::new(io::sink());
-    if namespaces::enter(&plan)? {
+    let joins_pids = namespaces::join_parent(&plan)?;
+    let executor_address = if plan.is_rootless { rootless::enter(&plan)? } else { None };
+    if namespaces::unshare_pids(&plan)? || joins_pids {
         let (from, to) = io::pipe().map_err(step("create a pipe"))?;
         // SAFETY: this process is single-threaded.
         match unsafe { fork() }.map_err(step("start the first process"))? {
@@ -136,6 +138,13 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     namespaces::setup_rootfs(&plan, &mut view)?;
     // Before switching users, because the sandbox's ancestors may be accessible only to root.
     view.enter(&directories).map_err(step(format!("enter `{}`", plan.directory.display())))?;
+    if let Some(account) = plan.account.as_ref().filter(|_| plan.is_rootless) {
+        rootless::set_groups(account).map_err(step("set the supplementary groups"))?;
+    }
+    if let Some(address) = executor_address {
+        plan.environment.insert("LIBPROCESS_IP".to_owned(), address.ip().to_string());
+        plan.environment.insert("LIBPROCESS_PORT".to_owned(), address.port().to_string());
+    }
     privileges::limit(&plan.limits).map_err(step("set rlimits"))?;
     privileges::drop_privileges(&plan, || user.switch_user())?;
     let input = if plan.is_in_image { adapt_to_image(&mut plan, input) } else { input };

@@ -29,10 +29,11 @@ use std::path::Path;
 use mesos_checkpoint::Layout;
 
 pub(super) use self::early::open_stderr;
+pub(super) use self::error::{LaunchError, step};
 pub(super) use self::fetch::{Confinement, fetch, fetch_to_cache};
 pub use self::fork_server::ForkServer;
 pub(super) use self::mounts::open_path;
-pub(crate) use self::namespaces::raise_loopback;
+pub(super) use self::namespaces::{inner_process, raise_loopback};
 pub use self::own_program::read_only;
 pub use self::plan::{
     Access, Capabilities, FileId, IsolationFeature, LaunchPlan, Mount, Namespace, Overlay, Preparation,
@@ -45,7 +46,7 @@ pub(super) use self::seccomp::Profile;
 pub(super) use self::secret::Secret;
 pub(super) use self::start::{Launcher, start};
 pub(super) use self::storage::{StorageError, verify_storage};
-pub(super) use self::users::{has_sys_admin, has_user_namespaces};
+pub(super) use self::users::{SingleIdMap, has_sys_admin, has_user_namespaces};
 pub use self::volumes::volume_at;
 pub(super) use self::volumes::{AttachMethod, attach_volumes, detach_volumes};
 

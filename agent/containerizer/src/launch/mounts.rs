@@ -153,7 +153,7 @@ impl<'a> MountView<'a> {
     fn mount_root(&mut self) -> io::Result<OwnedFd> {
         let Some(path) = &self.plan.root else { return Ok(open(Path::new("/"))?) };
         match &self.plan.overlay {
-            Some(overlay) => overlay.mount(path)?,
+            Some(overlay) => overlay.mount(path, self.plan.is_rootless)?,
             None if matches!(self.plan.run, Run::Fetch(_)) => {
                 // The fetcher's user must be able to traverse the directories above its mounts.
                 rustix::process::umask(Mode::from_raw_mode(0o022));
@@ -165,6 +165,9 @@ impl<'a> MountView<'a> {
             }
             // pivot_root(2) requires the new root to be a mount point.
             None => mount(Some(path), path, NONE, MsFlags::MS_BIND, NONE)?,
+        }
+        if self.plan.is_rootless {
+            crate::rootless::owners::restore(path)?;
         }
         let root = open(path)?;
         self.private.push(mount_id(&root)?);
@@ -302,7 +305,7 @@ impl<'a> MountView<'a> {
             return Err(PathError::ForeignRoot.into());
         }
         if let Some(overlay) = &each.overlay {
-            overlay.mount(&each.source)?;
+            overlay.mount(&each.source, self.plan.is_rootless)?;
         }
         let below =
             each.inside.as_ref().and_then(|it| each.target.strip_prefix(it).ok()).unwrap_or(&each.target);
@@ -440,7 +443,7 @@ fn open_below(base: &OwnedFd, path: &Path, untrusted: bool) -> rustix::io::Resul
 }
 
 impl Overlay {
-    fn mount(&self, root: &Path) -> io::Result<()> {
+    fn mount(&self, root: &Path, is_rootless: bool) -> io::Result<()> {
         // An executor chooses the IDs of its nested containers, which are part of these paths.
         if [&self.upper, &self.work].iter().any(|path| path.to_string_lossy().contains([',', '\\'])) {
             return Err(PathError::MountOption(self.upper.clone()).into());
@@ -449,7 +452,9 @@ impl Overlay {
         nix::unistd::chdir(&self.store)?;
         let layers: Vec<_> = self.layers.iter().rev().map(String::as_str).collect();
         let (upper, work) = (self.upper.display(), self.work.display());
-        let options = format!("lowerdir={},upperdir={upper},workdir={work}", layers.join(":"));
+        // A user namespace cannot set `trusted.overlay.*` attributes.
+        let xattrs = if is_rootless { ",userxattr" } else { "" };
+        let options = format!("lowerdir={},upperdir={upper},workdir={work}{xattrs}", layers.join(":"));
         // An image may contain a node for any device of the host.
         let mount =
             |options: &str| mount(Some("overlay"), root, Some("overlay"), MsFlags::MS_NODEV, Some(options));

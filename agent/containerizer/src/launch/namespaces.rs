@@ -28,9 +28,18 @@ const KINDS: [(&str, CloneFlags); 7] = [
     ("mnt", CloneFlags::CLONE_NEWNS),
 ];
 
-/// Joins the parent container's namespaces and unshares the PID namespace. Returns true if the caller must
-/// fork, because a PID namespace applies only to children. See pid_namespaces(7).
-pub(super) fn enter(plan: &LaunchPlan) -> Result<bool, LaunchError> {
+/// Returns a process inside a container's namespaces. `processes` lists parents first. With a PID namespace, the first
+/// process and the helpers of a rootless network are outside.
+pub(crate) fn inner_process(processes: &[u32]) -> Option<u32> {
+    let namespace = |pid: u32, kind: &str| std::fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
+    let (first, others) = processes.split_first()?;
+    let inner = namespace(*first, "pid_for_children");
+    Some(others.iter().copied().find(|pid| namespace(*pid, "pid") == inner).unwrap_or(*first))
+}
+
+/// Joins the parent container's namespaces. Returns true if the caller must fork, because a PID namespace applies only
+/// to children. See pid_namespaces(7).
+pub(super) fn join_parent(plan: &LaunchPlan) -> Result<bool, LaunchError> {
     let mut has_own_pids = false;
     if let Some(pid) = plan.enter {
         let place = |pid: &str, kind: &str| PathBuf::from(format!("/proc/{pid}/ns/{kind}"));
@@ -63,12 +72,17 @@ pub(super) fn enter(plan: &LaunchPlan) -> Result<bool, LaunchError> {
             setns(&file, flag).map_err(step("join the parent container's namespaces"))?;
         }
     }
+    Ok(has_own_pids)
+}
+
+/// Creates the container's PID namespace, if it has one. Returns true if the caller must fork.
+pub(super) fn unshare_pids(plan: &LaunchPlan) -> Result<bool, LaunchError> {
     if !plan.namespaces.is_empty() && !users::has_sys_admin() {
         users::unshare_user_namespace().map_err(step("create a user namespace"))?;
     }
-    if plan.namespaces.contains(&Namespace::Pid) {
+    let has_own_pids = plan.namespaces.contains(&Namespace::Pid);
+    if has_own_pids {
         unshare(CloneFlags::CLONE_NEWPID).map_err(step("create a PID namespace"))?;
-        has_own_pids = true;
     }
     Ok(has_own_pids)
 }

@@ -15,6 +15,7 @@ use super::seccomp::Profile;
 use super::secret::Secret;
 use crate::fetcher::FetchRequest;
 use crate::images::{Account, Stop};
+use crate::rootless::network::SlirpPlan;
 
 /// A program with its whole argument vector, `argv[0]` included.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -198,6 +199,10 @@ pub struct Preparation {
     pub(crate) mounts: Vec<Mount>,
     /// The path of an existing network namespace to join.
     pub(crate) network: Option<PathBuf>,
+    /// The network that a rootless launcher creates.
+    pub(crate) slirp: Option<SlirpPlan>,
+    /// The directories in which a rootless launcher restores the recorded file owners.
+    pub(crate) leased: Vec<PathBuf>,
     /// The hostname in the container's UTS namespace.
     pub(crate) hostname: Option<String>,
     /// The directory that becomes `/`.
@@ -267,6 +272,8 @@ impl Preparation {
         self.stop = self.stop.or(other.stop);
         self.program = self.program.take().or(other.program);
         self.capabilities = self.capabilities.take().or(other.capabilities);
+        self.slirp = self.slirp.take().or(other.slirp);
+        self.leased.extend(other.leased);
         self.joins |= other.joins;
         self.no_new_privileges |= other.no_new_privileges;
         self.runs_as_agent |= other.runs_as_agent;
@@ -305,6 +312,12 @@ pub struct LaunchPlan {
     pub(crate) is_in_image: bool,
     /// The record to keep for a restarted agent.
     pub(crate) record: Option<LaunchRecord>,
+    /// Whether the container is in a user namespace of a rootless agent.
+    #[serde(default)]
+    pub(crate) is_rootless: bool,
+    pub(crate) slirp: Option<SlirpPlan>,
+    #[serde(default)]
+    pub(crate) leased: Vec<PathBuf>,
     /// The working directory of the program.
     pub(crate) directory: PathBuf,
     /// The program's whole environment.

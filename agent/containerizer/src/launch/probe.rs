@@ -1,5 +1,6 @@
 //! Tests in a short-lived child process whether the launcher can create namespaces.
 
+use std::ffi::CString;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -10,7 +11,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::{ForkResult, fork};
 
-use super::has_sys_admin;
+use super::{SingleIdMap, has_sys_admin};
 
 const NONE: Option<&str> = None;
 
@@ -26,8 +27,23 @@ pub(crate) enum Probe {
 /// Returns the error of the first system call that fails.
 pub(crate) fn run(probe: Probe) -> io::Result<()> {
     let user = if has_sys_admin() { CloneFlags::empty() } else { CloneFlags::CLONE_NEWUSER };
+    run_in_child(move || Ok(attempt(probe, user)?))
+}
+
+/// Tests whether a user namespace can mount overlayfs with these options, which needs Linux 5.11.
+pub(crate) fn rootless_overlay(options: &str) -> io::Result<()> {
+    let (map, options) = (SingleIdMap::new(0, 0), CString::new(format!("{options},userxattr,volatile"))?);
+    run_in_child(move || {
+        map.unshare()?;
+        attempt(Probe::Mount, CloneFlags::empty())?;
+        Ok(mount(Some("overlay"), "/proc", Some("overlay"), MsFlags::empty(), Some(options.as_c_str()))?)
+    })
+}
+
+/// `attempt` must not allocate.
+fn run_in_child(attempt: impl Fn() -> io::Result<()> + Send + Sync + 'static) -> io::Result<()> {
     let mut never_run = Command::new("/");
-    let in_child = move || Err(attempt(probe, user).err().unwrap_or(Errno::ECANCELED).into());
+    let in_child = move || attempt().and(Err(Errno::ECANCELED.into()));
     // SAFETY: the closure only makes system calls, and does not allocate.
     unsafe { never_run.pre_exec(in_child) };
     match never_run.status() {

@@ -18,14 +18,14 @@ use super::features::refuse_unsupported;
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
 use super::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
 use super::volumes::{AttachMethod, attach_volumes, shares_mounts_with_agent};
-use super::{LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run};
+use super::{LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run, inner_process};
 use crate::images::Stop;
 use crate::isolators::docker_runtime::IMAGE_VARIABLE;
 use crate::logger::LoggerConfig;
 use crate::rotation::{Limits, limits_of};
 use crate::terminal::Terminal;
 use crate::tracker::orphans::checkpoint_pid;
-use crate::{ContainerConfig, ContainerizerSettings, environment, terminal};
+use crate::{ContainerConfig, ContainerizerSettings, environment, rootless, terminal};
 
 /// A launcher that waits for [`Launcher::start_program`].
 #[derive(Debug)]
@@ -83,11 +83,9 @@ pub(crate) fn start(
     let of_isolators =
         preparation.environment.into_iter().filter(|(name, _)| !own.contains_key(name.as_str()));
     plan.environment.extend(of_isolators);
-    let has_mounts = preparation.namespaces.contains(&Namespace::Mount);
     if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
-        // With a PID namespace, the first process is outside the namespace.
         let processes = settings.tracker.processes(parent);
-        let pid = *processes.get(1).or(processes.first()).ok_or(SandboxError::ParentNotRunning)?;
+        let pid = inner_process(&processes).ok_or(SandboxError::ParentNotRunning)?;
         // A parent that is still fetching or starting is in the host's namespaces.
         let is_in_image = config.parent.as_ref().is_some_and(|it| it.sandbox_in_image.is_some());
         let is_confined = is_in_image || settings.separates_teams;
@@ -118,6 +116,13 @@ pub(crate) fn start(
     plan.root = preparation.root;
     plan.overlay = preparation.overlay;
     plan.commands = preparation.commands;
+    plan.slirp = preparation.slirp;
+    plan.leased = preparation.leased;
+    if rootless::is_rootless() {
+        let joins_namespaces = plan.enter.is_some_and(|pid| !shares_mounts_with_agent(pid));
+        rootless::adapt_plan(&mut plan, config, joins_namespaces, settings.isolates_on_request);
+    }
+    let has_mounts = plan.namespaces.contains(&Namespace::Mount);
     plan.status = config.forked_pid.as_deref().map(Layout::status);
     make_sandbox(config, owner.as_ref())?;
     if settings.separates_teams && config.id.parent.is_none() {
@@ -206,6 +211,9 @@ pub(super) fn plan(
         user: owner.map(|owner| owner.name.clone()),
         account: config.account.clone(),
         is_in_image: false,
+        is_rootless: false,
+        slirp: None,
+        leased: Vec::new(),
         record: None,
         directory: config.sandbox.clone(),
         environment: config.environment.clone(),

@@ -31,10 +31,27 @@ pub(crate) fn has_user_namespaces() -> bool {
 /// Enters a new user namespace that maps only the current uid and gid. The process has all capabilities there
 /// until it calls exec.
 pub(super) fn unshare_user_namespace() -> io::Result<()> {
-    let (user, group) = (geteuid(), getegid());
-    unshare(CloneFlags::CLONE_NEWUSER)?;
-    // The kernel requires this before an unprivileged write to `gid_map`.
-    fs::write("/proc/self/setgroups", "deny")?;
-    fs::write("/proc/self/uid_map", format!("{user} {user} 1"))?;
-    fs::write("/proc/self/gid_map", format!("{group} {group} 1"))
+    SingleIdMap::new(geteuid().as_raw(), getegid().as_raw()).unshare()
+}
+
+/// The ID maps of a user namespace that has only this process's user and group.
+pub(crate) struct SingleIdMap {
+    uid_map: String,
+    gid_map: String,
+}
+
+impl SingleIdMap {
+    /// `uid` and `gid` are the IDs inside the namespace.
+    pub(crate) fn new(uid: u32, gid: u32) -> SingleIdMap {
+        SingleIdMap { uid_map: format!("{uid} {} 1", geteuid()), gid_map: format!("{gid} {} 1", getegid()) }
+    }
+
+    /// Enters a new user namespace with these maps. Does not allocate.
+    pub(crate) fn unshare(&self) -> io::Result<()> {
+        unshare(CloneFlags::CLONE_NEWUSER)?;
+        // The kernel requires this before an unprivileged write to `gid_map`.
+        fs::write("/proc/self/setgroups", "deny")?;
+        fs::write("/proc/self/uid_map", &self.uid_map)?;
+        fs::write("/proc/self/gid_map", &self.gid_map)
+    }
 }

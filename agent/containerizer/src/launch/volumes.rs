@@ -122,6 +122,10 @@ pub(crate) fn attach_volumes(
         let path = config.sandbox.join(name);
         let adding = || failed(format!("the volume `{}`", path.display()));
         if let AttachMethod::MountsOf(pid) = method {
+            if crate::rootless::is_rootless() && of_launch.contains(&target) {
+                // The launcher has mounted it, and this agent cannot enter the container to check.
+                continue;
+            }
             // The tasks of a group can have different volumes at the same path, and each sees its own. In the
             // executor's sandbox, the mounts would stack up on every update.
             if !mounted_at.insert(name.to_owned()) {

@@ -25,6 +25,7 @@ use super::attributes::{Attributes, mtime_of, set_mtime};
 use super::copy::copy_file;
 use super::stack::{LayerStack, Node, lstat};
 use crate::compression::Compression;
+use crate::rootless::{is_rootless, owners};
 
 /// The read buffer size.
 const CHUNK_BYTES: usize = 256 << 10;
@@ -46,7 +47,11 @@ pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path) -> io::Resul
     fs::create_dir(to)?;
     let stack = LayerStack::new(lower.iter().cloned().chain([to.to_owned()]));
     let mut layer = LayerWriter { root: to, last_parent: stack.root(), stack, added: HashSet::new() };
-    while let Some(entry) = reader.next_entry()? {
+    let records_owners = is_rootless();
+    while let Some(mut entry) = reader.next_entry()? {
+        if records_owners {
+            entry.attributes.xattrs.extend(owners::xattr(entry.attributes.uid, entry.attributes.gid));
+        }
         layer.apply(&entry, &mut reader).map_err(|error| {
             io::Error::new(error.kind(), format!("`{}`: {error}", libprocess::quoted(&entry.path.display())))
         })?;
