@@ -43,7 +43,8 @@ impl ConnectionLimit {
     /// Creates a limit derived from `RLIMIT_NOFILE`.
     pub(super) fn new() -> Arc<ConnectionLimit> {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(1024, |(soft, _)| soft);
-        ConnectionLimit::of((files - files / RESERVED).clamp(1, CONNECTIONS_MAX) as usize)
+        let available = (files - files / RESERVED).saturating_sub(crate::open_files::cache_capacity());
+        ConnectionLimit::of(available.clamp(1, CONNECTIONS_MAX) as usize)
     }
 
     pub(super) fn of(max: usize) -> Arc<ConnectionLimit> {
