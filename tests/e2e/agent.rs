@@ -88,7 +88,9 @@ fn stopped_executor_is_killed_with_its_task_or_framework() {
 fn a_sandbox_that_cannot_be_created_is_reported_to_the_framework() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
-    framework.launch("first", &format!("touch ../../../blocked; {}", unique_sleep()));
+    framework.launch_with("first", &format!("touch ../../../blocked; {}", unique_sleep()), |task| {
+        task.command.as_mut().expect("a command").user = Some("root".to_owned());
+    });
     let find = || Command::new("find").arg(cluster.dir.path()).args(["-name", "blocked"]).output();
     eventually(SOON, "a file is in the way", || !find().expect("find runs").stdout.is_empty());
     framework.launch("blocked", "true");

@@ -62,7 +62,7 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
 
     let framework = Framework::start(port);
     framework.launch("web", "exec sleep 1000");
-    framework.launch("check", "test \"$OWNER\" = root");
+    framework.launch("check", "test \"$OWNER\" = nobody");
     framework.until("web", "TASK_RUNNING");
     framework.until("check", "TASK_FINISHED");
     eventually(SOON, "the process counts", || get_json(port, "/tasks-per-user") == json!({ "nobody": 1 }));
@@ -70,7 +70,7 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
     framework.until("grouped", "TASK_FINISHED");
     let tasks = get_json(port, "/tasks")["tasks"].clone();
     let labels = tasks.as_array().into_iter().flatten().map(|task| &task["labels"]).collect::<Vec<_>>();
-    assert_eq!(labels, [&json!([{ "key": "owner", "value": "root" }]); 3]);
+    assert_eq!(labels, [&json!([{ "key": "owner", "value": "nobody" }]); 3]);
     eventually(SOON, "the hook hears of the end", || {
         let log = fs::read_to_string(&log).expect("a log");
         log.lines()

@@ -190,7 +190,11 @@ fn a_server_that_is_not_a_master_is_an_error() {
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let _ = stream.read(&mut [0; 4096]);
-                let _ = write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+                let _ = write!(
+                    stream,
+                    "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+                    body.len()
+                );
                 // Closing with an unread request body would reset the connection.
                 let _ = stream.read_to_end(&mut Vec::new());
             }
