@@ -43,10 +43,14 @@ pub(super) struct LoggerConfig {
 }
 
 impl LoggerConfig {
-    /// Returns the logger's stdin, and the pipes that become the container's stdout and stderr. The logger's
-    /// own stdout and stderr must be the log files. `sandbox` is passed as a file descriptor, because a
-    /// tenant can replace the path of a nested sandbox with a symlink.
-    pub(super) fn connect(&self, sandbox: OwnedFd) -> io::Result<(OwnedFd, [OwnedFd; 2])> {
+    /// Calls `spawn` with the logger's stdin, and returns the pipes that become the container's stdout and stderr. The
+    /// logger's own stdout and stderr must be the log files. It keeps the agent's user until `spawn` has returned.
+    /// `sandbox` is passed as a file descriptor, because a tenant can replace the path of a nested sandbox with a symlink.
+    pub(super) fn connect(
+        &self,
+        sandbox: OwnedFd,
+        spawn: impl FnOnce(OwnedFd) -> io::Result<()>,
+    ) -> io::Result<[OwnedFd; 2]> {
         let ((from_stdout, stdout), (from_stderr, stderr)) = (io::pipe()?, io::pipe()?);
         for pipe in [&stdout, &stderr] {
             // Opening `/dev/stderr` checks the pipe's mode, and a task may switch to any user. Other
@@ -54,12 +58,14 @@ impl LoggerConfig {
             fchmod(pipe, Mode::from_raw_mode(0o666))?;
         }
         let (ours, theirs) = UnixStream::pair()?;
+        // The copy keeps the socket open if the logger has already failed.
+        spawn(theirs.try_clone()?.into())?;
         let readers = [from_stdout.as_fd(), from_stderr.as_fd(), sandbox.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
         let mut ancillary = SendAncillaryBuffer::new(&mut space);
         ancillary.push(SendAncillaryMessage::ScmRights(&readers));
         sendmsg(&ours, &[IoSlice::new(&serde_json::to_vec(self)?)], &mut ancillary, SendFlags::NOSIGNAL)?;
-        Ok((theirs.into(), [stdout.into(), stderr.into()]))
+        Ok([stdout.into(), stderr.into()])
     }
 }
 

@@ -193,11 +193,12 @@ fn start_logger(
     [stdout, stderr]: [OwnedFd; 2],
 ) -> io::Result<[OwnedFd; 2]> {
     let user = owner.map(|it| (it.uid.as_raw(), it.gid.as_raw()));
-    let (input, pipes) = LoggerConfig { limits, user }.connect(open_sandbox(config)?)?;
-    // Pass no sandbox in the logger's environment, so that it is not killed with the container's processes.
-    let pid = spawn(settings, config, LOGGER, Path::new(""), [input, stdout, stderr])?;
-    settings.tracker.add_logger(&config.id, pid);
-    Ok(pipes)
+    LoggerConfig { limits, user }.connect(open_sandbox(config)?, |input| {
+        // Pass no sandbox in the logger's environment, so that it is not killed with the container's processes.
+        let pid = spawn(settings, config, LOGGER, Path::new(""), [input, stdout, stderr])?;
+        settings.tracker.add_logger(&config.id, pid);
+        Ok(())
+    })
 }
 
 pub(super) fn plan(
