@@ -13,6 +13,7 @@ use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, NodeBuilder, Promise, Tls};
 use mesos_auth::access::AccessFlags;
 use mesos_detector::{HostPort, Masters};
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
 
 use crate::commands::agent::EXECUTORS_TIMEOUT;
@@ -98,7 +99,7 @@ impl Cluster {
         let (work_dir, temp_dir) = match plan.work_dir {
             Some(path) => (path, None),
             None => {
-                let dir = tempfile::Builder::new().prefix("mesos-").tempdir();
+                let dir = create_temp_dir(plan.isolation.is_some());
                 let dir = dir.context("could not create a directory for the cluster")?;
                 (dir.path().to_owned(), Some(dir))
             }
@@ -363,6 +364,20 @@ impl Cluster {
         }
         self.masters.drain(..).for_each(|master| shut_down(master.running));
     }
+}
+
+/// Creates the directory of a temporary cluster. Files on a tmpfs count against the memory limit of the task that wrote
+/// them, so a cluster with isolation avoids a `/tmp` in memory.
+fn create_temp_dir(has_isolation: bool) -> std::io::Result<TempDir> {
+    let is_in_memory = std::env::var_os("TMPDIR").is_none()
+        && statfs("/tmp").is_ok_and(|it| it.filesystem_type() == TMPFS_MAGIC);
+    if has_isolation
+        && is_in_memory
+        && let Ok(dir) = TempDir::with_prefix_in("mesos-", "/var/tmp")
+    {
+        return Ok(dir);
+    }
+    TempDir::with_prefix("mesos-")
 }
 
 fn shut_down<H>(running: Option<(Node, H)>) {
