@@ -94,7 +94,10 @@ impl Cache {
             // Reinsert the entry to mark it as most recently used.
             let (_, entry) = (self.entries.insert(key.clone(), entry), self.entries.get_mut(&key));
             match entry {
-                Some(CacheEntry::Ready { file, .. }) => return Future::ready(Some(file.clone())),
+                Some(CacheEntry::Ready { file, .. }) => {
+                    let file = file.clone();
+                    return Self::verify(key, file, ctx);
+                }
                 Some(CacheEntry::Downloading(waiting)) => {
                     let (promise, future) = Promise::new();
                     waiting.push(promise);
@@ -133,6 +136,24 @@ impl Cache {
                 cache.downloaded(key, None);
             }
             Err(_) => cache.downloaded(key, None),
+        });
+        future
+    }
+
+    /// Returns a cached file, or evicts it if it has been deleted, for example by systemd-tmpfiles(8).
+    fn verify(key: CacheKey, file: Arc<CachedFile>, ctx: &mut Context<Self>) -> Future<CacheResult> {
+        let (promise, future) = Promise::new();
+        let found = ctx.blocking(move || file.path.exists().then_some(file));
+        ctx.then(found, move |cache, found, _| {
+            let found = found.ok().flatten();
+            if found.is_none()
+                && let Some(&CacheEntry::Ready { bytes, .. }) = cache.entries.get(&key)
+            {
+                cache.entries.shift_remove(&key);
+                cache.used_bytes -= bytes;
+                cache.evict();
+            }
+            promise.set(found);
         });
         future
     }
@@ -222,7 +243,7 @@ fn path_of(config: &ContainerConfig) -> PathBuf {
 
 /// Deletes the cache that a previous agent run left behind.
 pub fn clear(directory: &Path) {
-    if let Err(error) = fs::remove_dir_all(directory)
+    if let Err(error) = mesos_checkpoint::remove_tree(directory)
         && error.kind() != std::io::ErrorKind::NotFound
     {
         tracing::warn!(directory = %directory.display(), %error, "cannot clear the fetcher cache");

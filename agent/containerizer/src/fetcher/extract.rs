@@ -1,13 +1,17 @@
 //! Extracts archives, with protection against path traversal and against decompression bombs that would fill
 //! the disk.
 
-use std::fs::File;
+use std::ffi::OsStr;
+use std::fs::{self, File, Permissions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
 
 use flate2::read::MultiGzDecoder;
 
 use super::FetchError;
+use super::destination::{create_directory, escapes, prepare_file};
 use crate::compression::Compression;
 
 /// The fraction of the disk that extraction must leave free.
@@ -45,7 +49,7 @@ fn extract_within(
         })
     } else if ends(&[".gz"]) {
         open().and_then(|file| {
-            let to = directory.join(&name[..name.len() - ".gz".len()]);
+            let to = prepare_file(directory, Path::new(&name[..name.len() - ".gz".len()]))?;
             let mut from = DiskSpaceGuard { inner: MultiGzDecoder::new(file), spare, unchecked: 0 };
             io::copy(&mut from, &mut File::create(to)?).map(drop)
         })
@@ -64,7 +68,7 @@ fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> 
     let mut directories = Vec::new();
     let checked = |done: io::Result<bool>, name: &Path| match done {
         Ok(true) => Ok(()),
-        Ok(false) => Err(io::Error::other(format!("`{}` escapes the sandbox", name.display()))),
+        Ok(false) => Err(escapes(name)),
         Err(error) => Err(error),
     };
     for entry in archive.entries()? {
@@ -75,7 +79,21 @@ fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> 
             continue;
         }
         let name = entry.path()?.into_owned();
-        checked(entry.unpack_in(directory), &name)?;
+        match entry.header().entry_type() {
+            // tar(1) stores a file that is listed twice as a hard link to itself.
+            tar::EntryType::Link
+                if entry.link_name()?.is_some_and(|it| directory.join(it) == directory.join(&name)) => {}
+            // The `tar` crate replaces no file with a hard link, and unpacks a FIFO as a regular file.
+            tar::EntryType::Link => {
+                prepare_file(directory, &name)?;
+                checked(entry.unpack_in(directory), &name)?;
+            }
+            tar::EntryType::Fifo => {
+                let mode = nix::sys::stat::Mode::from_bits_truncate(entry.header().mode()? & 0o777);
+                nix::unistd::mkfifo(&prepare_file(directory, &name)?, mode)?;
+            }
+            _ => checked(entry.unpack_in(directory), &name)?,
+        }
     }
     directories.sort_by(|one, other| other.path_bytes().cmp(&one.path_bytes()));
     for mut entry in directories {
@@ -97,7 +115,31 @@ fn unzip(file: BufReader<File>, directory: &Path, spare: Spare<'_>) -> io::Resul
     if size > spare() {
         return Err(full());
     }
-    archive.extract(directory)?;
+    // `ZipArchive::extract` rejects absolute symlinks, as in a virtualenv, and replaces no read-only file.
+    for index in 0..archive.len() {
+        let mut entry = archive.by_index(index)?;
+        let name =
+            entry.enclosed_name().ok_or_else(|| escapes(Path::new(OsStr::from_bytes(entry.name_raw()))))?;
+        let mode = entry.unix_mode().map(|mode| mode & 0o777).filter(|mode| *mode != 0);
+        if entry.is_dir() {
+            let is_new = !directory.join(&name).exists();
+            let path = create_directory(directory, &name)?;
+            if let Some(mode) = mode.filter(|_| is_new) {
+                // A read-only directory would block its own files.
+                fs::set_permissions(path, Permissions::from_mode(mode | 0o700))?;
+            }
+        } else if entry.is_symlink() {
+            let mut target = Vec::new();
+            entry.take(nix::libc::PATH_MAX as u64).read_to_end(&mut target)?;
+            symlink(OsStr::from_bytes(&target), prepare_file(directory, &name)?)?;
+        } else {
+            let mut file = File::create_new(prepare_file(directory, &name)?)?;
+            io::copy(&mut entry, &mut file)?;
+            if let Some(mode) = mode {
+                file.set_permissions(Permissions::from_mode(mode))?;
+            }
+        }
+    }
     Ok(())
 }
 
@@ -140,7 +182,6 @@ fn spare_bytes(directory: &Path) -> f64 {
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
     use std::io::Write;
 
     use super::*;
@@ -175,6 +216,38 @@ mod tests {
         tar.finish().unwrap();
         assert!(extract(&archive, "x.tar", &inner).is_err());
         assert!(!outer.path().join("bad").exists());
+    }
+
+    /// MESOS-4885, MESOS-9008
+    #[test]
+    fn archives_with_links_and_fifos_can_be_extracted_twice() {
+        use std::os::unix::fs::{FileTypeExt, MetadataExt};
+
+        use tar::EntryType::{Fifo, Link, Regular};
+
+        let sandbox = tempfile::tempdir().unwrap();
+        let path = |name: &str| sandbox.path().join(name);
+        let mut tar = tar::Builder::new(File::create(path("x.tar")).unwrap());
+        for (kind, name) in [(Regular, "d/file"), (Link, "d/file"), (Link, "d/link"), (Fifo, "fifo")] {
+            let mut header = tar::Header::new_gnu();
+            header.set_entry_type(kind);
+            header.set_size(0);
+            header.set_mode(0o444);
+            tar.append_link(&mut header, name, "d/file").unwrap();
+        }
+        tar.finish().unwrap();
+        let mut zip = zip::ZipWriter::new(File::create(path("x.zip")).unwrap());
+        let options = zip::write::SimpleFileOptions::default().unix_permissions(0o555);
+        zip.start_file("bin/run", options).unwrap();
+        zip.add_symlink("bin/python", "/usr/bin/python3", options).unwrap();
+        zip.finish().unwrap();
+        for name in ["x.tar", "x.zip"].repeat(2) {
+            assert!(extract(&path(name), name, sandbox.path()).unwrap());
+        }
+        assert_eq!(path("d/file").metadata().unwrap().nlink(), 2);
+        assert!(path("fifo").metadata().unwrap().file_type().is_fifo());
+        assert_eq!(path("bin/run").metadata().unwrap().mode() & 0o777, 0o555);
+        assert_eq!(path("bin/python").read_link().unwrap(), Path::new("/usr/bin/python3"));
     }
 
     #[test]

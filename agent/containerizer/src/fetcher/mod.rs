@@ -4,6 +4,7 @@
 //! that user may read.
 
 pub mod cache;
+mod destination;
 pub mod download;
 mod extract;
 
@@ -18,6 +19,7 @@ use mesos_api::error::with_causes;
 use mesos_api::v1::command_info::Uri;
 use serde::{Deserialize, Serialize};
 
+use self::destination::prepare_file;
 use self::download::{DownloadError, download};
 use self::extract::extract;
 use crate::environment;
@@ -74,6 +76,9 @@ pub struct FetchRequest {
     /// Whether the query of a URL is part of its file's name.
     #[serde(default)]
     pub(crate) keeps_query: bool,
+    /// The symlinks to persistent volumes, relative to the sandbox. An `output_file` may be below one.
+    #[serde(default)]
+    pub(crate) linked_volumes: Vec<PathBuf>,
 }
 
 impl FetchRequest {
@@ -162,11 +167,13 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
     let (uri, digest) = split_digest(&item.uri);
     let item = &Item { uri: uri.to_owned(), ..item.clone() };
     let source = source(&item.uri, request.frameworks_home.as_deref())?;
-    let to = request.sandbox.join(target(item, keeps_query)?);
+    let target = target(item, keeps_query)?;
+    let to = request.sandbox.join(&target);
     let failed = |source| FetchError::Copy { uri: item.uri.as_str().into(), to: to.clone(), source };
-    if let Some(parent) = to.parent() {
-        fs::create_dir_all(parent).map_err(failed)?;
-    }
+    let mut volumes = request.linked_volumes.iter();
+    let in_volume = volumes.find_map(|it| Some((request.sandbox.join(it), target.strip_prefix(it).ok()?)));
+    let (base, below) = in_volume.unwrap_or((request.sandbox.clone(), target.as_path()));
+    prepare_file(&base, below).map_err(failed)?;
     let (name, directory) = (to.file_name().unwrap_or_default().to_string_lossy(), request.sandbox.as_path());
     let extracts = item.extract && !item.executable;
     let visible = |path: &Path| item.mounted.clone().unwrap_or_else(|| path.to_owned());
@@ -375,6 +382,7 @@ mod tests {
             hadoop_home: None,
             stall_seconds: 60,
             keeps_query: false,
+            linked_volumes: Vec::new(),
         };
         request.items.iter().try_for_each(|item| fetch(item, &request)).unwrap();
         let mode = fs::metadata(sandbox.path().join("bin/run")).unwrap().permissions().mode();
@@ -386,6 +394,10 @@ mod tests {
         let (value, output_file) = (format!(" {}", path("x.tar.gz")), Some("below/x.tar".into()));
         fetch(&Item::from(&Uri { value, output_file, ..Uri::default() }), &request).unwrap();
         assert!(sandbox.path().join("inner").exists());
+        // A file replaces a symlink that an archive has left.
+        std::os::unix::fs::symlink(path("inner"), sandbox.path().join("run")).unwrap();
+        fetch(&item(&path("run")), &request).unwrap();
+        assert_eq!(fs::read_to_string(path("inner")).unwrap(), "inside");
         let error = fetch(&item(&path("absent")), &request).unwrap_err();
         assert!(error.to_string().starts_with("could not fetch"), "{error}");
     }

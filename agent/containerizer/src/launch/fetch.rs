@@ -89,7 +89,10 @@ pub(crate) fn fetch(
     let owner = owner_of(config)?;
     let cached = cached.iter().cloned().chain(std::iter::repeat(None));
     let items = config.command.uris.iter().zip(cached);
+    let volumes = config.resources.iter().filter_map(|it| it.disk.as_ref()?.volume.as_ref());
+    let linked = volumes.filter(|_| !settings.has("filesystem/linux"));
     let mut request = FetchRequest {
+        linked_volumes: linked.map(|it| PathBuf::from(&it.container_path)).collect(),
         items: items.map(|(uri, cached)| Item { cached, ..Item::from(uri) }).collect(),
         // The fetcher's working directory is the sandbox. Its user may be unable to traverse the absolute
         // path.
