@@ -32,6 +32,9 @@ enum ServerMessage {
     ErrorCode(ErrorCode),
 }
 
+/// The agent's limit on a WebSocket message.
+const REQUEST_KIB_MAX: usize = 64;
+
 /// A message to the agent after the session has started.
 #[derive(Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -95,12 +98,16 @@ pub(crate) fn exec_session(
     ask: &serde_json::Value,
     options: SessionOptions,
 ) -> anyhow::Result<ExitCode> {
+    let ask = ask.to_string();
+    if ask.len() > REQUEST_KIB_MAX << 10 {
+        bail!("the command is longer than {REQUEST_KIB_MAX} KiB; pass its data on stdin");
+    }
     let mut failures = Vec::new();
     let opened = ways.iter().find_map(|way| {
         way.http.websocket(&way.to, &way.path).map_err(|why| failures.push(with_causes(&why))).ok()
     });
     let Some((to, mut from)) = opened else { bail!("{}", failures.join("; ")) };
-    to.send(ask.to_string())?;
+    to.send(ask)?;
     let _raw = if options.is_terminal && std::io::stdin().is_terminal() {
         crossterm::terminal::enable_raw_mode()?;
         forward_resizes(to.clone())?;

@@ -9,6 +9,7 @@ mod gpus;
 mod groups;
 mod images;
 mod isolation_features;
+mod known_bugs;
 mod many;
 mod oversubscription;
 mod process;

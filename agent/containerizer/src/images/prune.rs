@@ -154,7 +154,7 @@ impl Store {
         let Ok(_alone) = in_use.busy.try_write() else { return };
         let staging = self.settings.store.join("staging");
         for left in fs::read_dir(staging).into_iter().flatten().flatten() {
-            if let Err(error) = fs::remove_dir_all(left.path()) {
+            if let Err(error) = mesos_checkpoint::remove_tree(left.path()) {
                 tracing::warn!(path = %left.path().display(), %error, "cannot remove a partial image");
             }
         }
@@ -200,7 +200,7 @@ impl Store {
             layers.and_then(|layers| layers.sync_all())?;
         }
         for left in entries("staging") {
-            fs::remove_dir_all(left.path())?;
+            mesos_checkpoint::remove_tree(left.path())?;
         }
         Ok(n_removed)
     }

@@ -127,8 +127,12 @@ fn anonymous_volumes(config: &ContainerConfig, image: &Image, place: &Path) -> i
 /// Returns `HOME` and the image's variables, except those with which an executor finds its agent.
 fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, String> {
     let is_reserved = |name: &str| name.starts_with("MESOS_") && config.environment.contains_key(name);
-    let of_image =
-        image.runtime.env.iter().filter_map(|it| it.split_once('=')).filter(|it| !is_reserved(it.0));
+    let of_image = image
+        .runtime
+        .env
+        .iter()
+        .filter_map(|it| it.split_once('='))
+        .filter(|it| !is_reserved(it.0) && *it != ("HOME", ""));
     let home = config.account.iter().map(|account| ("HOME", account.home.as_str()));
     home.chain(of_image).map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
@@ -281,7 +285,7 @@ impl Isolator for DockerRuntime {
         self.leases.iter().for_each(|leases| leases.recover(running));
         let all = fs::read_dir(self.layout.all_provisioned()).into_iter().flatten().flatten();
         for entry in all.filter(|entry| !running.iter().any(|id| *entry.file_name() == *id.root().value)) {
-            let _ = fs::remove_dir_all(entry.path());
+            let _ = mesos_checkpoint::remove_tree(entry.path());
         }
         Ok(())
     }
@@ -290,7 +294,7 @@ impl Isolator for DockerRuntime {
         if let Some(leases) = &self.leases {
             leases.release(container).map_err(failed("reclaim the container's files"))?;
         }
-        match fs::remove_dir_all(self.layout.provisioned(container)) {
+        match mesos_checkpoint::remove_tree(self.layout.provisioned(container)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(failed("remove the root file system")(error))
             }

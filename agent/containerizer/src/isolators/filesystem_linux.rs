@@ -2,21 +2,23 @@
 //! symlinked, so they can be read-only and are also visible in containers with an image.
 
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 use std::{fs, io};
 
 use mesos_api::resources::Resources;
 use mesos_api::v1::volume::{Mode, source};
-use mesos_api::v1::{ContainerInfo, Secret, Volume, volume};
+use mesos_api::v1::{ContainerId, ContainerInfo, Resource, Secret, Volume, volume};
 use mesos_checkpoint::Layout;
 use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chownat, mkdirat, openat2};
 use rustix::io::Errno;
 
+use super::inherited::Inherited;
 use super::{Isolator, IsolatorError};
-use crate::ContainerConfig;
 use crate::launch::{
     Access, FileId, IsolationFeature, Mount, Namespace, Preparation, SandboxError, make_sandbox, open_path,
     owner_of,
 };
+use crate::{ContainerConfig, ResourceLimits};
 
 #[derive(Clone)]
 pub(super) struct FilesystemLinux {
@@ -29,6 +31,16 @@ pub(super) struct FilesystemLinux {
     pub(super) allowed: Vec<PathBuf>,
     /// The operator's volumes from `--default_container_info`.
     pub(super) default_volumes: Vec<Volume>,
+    /// The persistent volumes of each container, which its nested containers can name by a `sandbox_path`.
+    pub(super) persistent: Arc<Inherited<Vec<PersistentVolume>>>,
+}
+
+#[derive(Clone)]
+pub(super) struct PersistentVolume {
+    /// The volume's directory on the host.
+    source: PathBuf,
+    container_path: String,
+    read_only: bool,
 }
 
 /// A volume cannot be mounted.
@@ -106,7 +118,58 @@ impl FilesystemLinux {
             _ => return Err(VolumeError::AmbiguousSource),
         };
         let read_only = volume.mode() == Mode::Ro;
-        Ok(Mount { source, access, read_only, ..self.mount_at(config, &volume.container_path)? })
+        let mount = Mount { source, access, read_only, ..self.mount_at(config, &volume.container_path)? };
+        if access == Access::Agent && has_image(config.container.as_ref()) {
+            return self.resolve_persistent(config, mount);
+        }
+        Ok(mount)
+    }
+
+    fn persistent_volumes(&self, resources: &[Resource]) -> Vec<PersistentVolume> {
+        let resources = Resources::from_checked(resources);
+        let volumes = resources.iter().filter_map(|entry| {
+            let volume = entry.disk()?.volume.as_ref()?;
+            Some(PersistentVolume {
+                source: self.layout.volume(entry)?,
+                container_path: volume.container_path.clone(),
+                read_only: volume.mode() == Mode::Ro,
+            })
+        });
+        volumes.collect()
+    }
+
+    /// Redirects a source in a sandbox to the persistent volume at that path, if any. With an image, the launcher sees
+    /// the host's view of the sandbox, in which a persistent volume is only an empty mount point.
+    fn resolve_persistent(&self, config: &ContainerConfig, mount: Mount) -> Result<Mount, VolumeError> {
+        let (sandbox, volumes) = match config.sandbox.ancestors().nth(2) {
+            Some(parent) if !mount.source.starts_with(&config.sandbox) => {
+                (parent, self.persistent.of_ancestor(&config.id).unwrap_or_default())
+            }
+            _ => (config.sandbox.as_path(), self.persistent_volumes(&config.resources)),
+        };
+        let containing = volumes
+            .iter()
+            .filter_map(|it| Some((it, mount.source.strip_prefix(sandbox.join(&it.container_path)).ok()?)));
+        let Some((volume, below)) = containing.min_by_key(|(_, below)| below.iter().count()) else {
+            return Ok(mount);
+        };
+        let source = volume.source.join(below);
+        let owner =
+            owner_of(config)?.map(|it| (Uid::from_raw(it.uid.as_raw()), Gid::from_raw(it.gid.as_raw())));
+        let identify = || -> io::Result<FileId> {
+            if !volume.read_only {
+                create_dirs_beneath(&volume.source, &source, owner)?;
+            }
+            FileId::of(open_path(&source, &volume.source)?)
+        };
+        let file = identify()
+            .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
+        Ok(Mount {
+            source,
+            access: Access::Allowed(file),
+            read_only: mount.read_only || volume.read_only,
+            ..mount
+        })
     }
 
     /// Decides whose permissions are used to open an absolute host path. The operator's allowance does not
@@ -222,21 +285,39 @@ impl Isolator for FilesystemLinux {
         "filesystem/linux"
     }
 
+    fn resume(&self, config: &ContainerConfig) {
+        self.persistent.insert(&config.id, self.persistent_volumes(&config.resources));
+    }
+
+    fn update(
+        &self,
+        container: &ContainerId,
+        resources: &[Resource],
+        _: ResourceLimits,
+    ) -> Result<(), IsolatorError> {
+        self.persistent.insert(container, self.persistent_volumes(resources));
+        Ok(())
+    }
+
+    fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
+        self.persistent.forget(container);
+        Ok(())
+    }
+
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
+        self.resume(config);
         let is_inner = config.id.parent.is_some();
         if is_inner && config.container.is_none() {
             return Ok(Preparation { joins: true, ..Preparation::default() });
         }
         let mut mounts = Vec::new();
         let mut add = || -> Result<(), VolumeError> {
-            for entry in Resources::from_checked(&config.resources).iter() {
-                let mounted = entry.disk().and_then(|disk| disk.volume.as_ref());
-                let (Some(source), Some(mounted)) = (self.layout.volume(entry), mounted) else { continue };
+            for PersistentVolume { source, container_path, read_only } in
+                self.persistent_volumes(&config.resources)
+            {
                 let volume = FileId::at(&source)
                     .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
-                let (place, access) =
-                    (self.mount_at(config, &mounted.container_path)?, Access::Allowed(volume));
-                let read_only = mounted.mode() == volume::Mode::Ro;
+                let (place, access) = (self.mount_at(config, &container_path)?, Access::Allowed(volume));
                 mounts.push(Mount { source, access, read_only, ..place });
             }
             let volumes = config.container.iter().flat_map(|container| &container.volumes);

@@ -314,6 +314,7 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
         sandbox_directory: settings.sandbox_directory.clone(),
         may_create: flags.host_path_volume_force_creation.iter().flat_map(std::env::split_paths).collect(),
         allowed: flags.allowed_host_paths.iter().flat_map(std::env::split_paths).collect(),
+        persistent: Arc::default(),
         default_volumes: flags.default_container_info.iter().flat_map(|it| it.volumes.clone()).collect(),
     };
     let mut parts = Vec::new();

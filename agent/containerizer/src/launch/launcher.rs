@@ -25,7 +25,7 @@ use rustix::net::{SendFlags, send};
 use super::error::{LaunchError, step};
 use super::mounts::MountView;
 use super::seccomp::{Filters, Profile};
-use super::{LaunchPlan, LaunchRecord, Program, Run, init, namespaces, privileges};
+use super::{LaunchPlan, LaunchRecord, Program, Run, inheritance, init, namespaces, privileges};
 use crate::environment::{DEFAULT_PATH, is_variable};
 use crate::tracker::process_tree::adopt_orphans;
 use crate::{fetcher, rootless};
@@ -94,6 +94,9 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     }
     plan.commands.iter().try_for_each(run_pre_exec_command)?;
     let user = Identity::of(&plan)?;
+    if geteuid().is_root() && (plan.is_in_image || user.differs_from_launcher()) {
+        inheritance::replace_session_keyring().map_err(step("create a session keyring"))?;
+    }
     let mut record =
         plan.record.as_ref().map(LaunchRecord::seal).transpose().map_err(step("record the launch"))?;
     if plan.is_in_image {
@@ -122,6 +125,8 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
                 // The container can open this process's files through `/proc`.
                 drop((record.take(), status));
                 status_writer = Box::new(to);
+                // A child does not inherit this. In a shared PID namespace, orphans would outlive their container.
+                adopt_orphans().map_err(step("adopt orphans"))?;
             }
         }
         if defers_terminal {

@@ -6,6 +6,7 @@ mod error;
 mod features;
 mod fetch;
 pub mod fork_server;
+mod inheritance;
 mod init;
 pub mod launcher;
 mod mounts;

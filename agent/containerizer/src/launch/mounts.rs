@@ -101,7 +101,8 @@ impl<'a> MountView<'a> {
             sandbox: FileId::of(open_path(&plan.sandbox, &plan.untrusted)?)?,
             canonical,
             private: Vec::new(),
-            is_altered: plan.enter.is_some(),
+            // A nested container with an image does not join its parent's mount namespace.
+            is_altered: plan.enter.is_some() && plan.root.is_none(),
         })
     }
 
@@ -309,7 +310,10 @@ impl<'a> MountView<'a> {
         }
         let below =
             each.inside.as_ref().and_then(|it| each.target.strip_prefix(it).ok()).unwrap_or(&each.target);
-        let below: PathBuf = below.components().filter(|part| matches!(part, Component::Normal(_))).collect();
+        let below: PathBuf = below
+            .components()
+            .filter(|part| matches!(part, Component::Normal(_) | Component::ParentDir))
+            .collect();
         // A later mount could change where the symlink leads, and the masks would then miss this filesystem.
         if ["proc", "sys"].iter().any(|it| below == Path::new(it))
             && open_below(root, &below, true).err() == Some(Errno::LOOP)
@@ -484,12 +488,16 @@ fn protect_mounts_below(at: &OwnedFd) -> io::Result<()> {
     }
 }
 
-/// Returns the mount's `nodev` and `noexec` flags. A remount must keep them, because only the host's root may
-/// clear them.
+/// Returns the mount's `nodev`, `noexec` and `nosymfollow` flags, which a remount would clear.
 fn locked_flags(at: &OwnedFd) -> io::Result<MsFlags> {
     let has = rustix::fs::fstatvfs(at)?.f_flag;
-    let pairs =
-        [(StatVfsMountFlags::NODEV, MsFlags::MS_NODEV), (StatVfsMountFlags::NOEXEC, MsFlags::MS_NOEXEC)];
+    // `ST_NOSYMFOLLOW` and `MS_NOSYMFOLLOW`. See statfs(2).
+    let no_symlinks = (StatVfsMountFlags::from_bits_retain(0x2000), MsFlags::from_bits_retain(0x100));
+    let pairs = [
+        (StatVfsMountFlags::NODEV, MsFlags::MS_NODEV),
+        (StatVfsMountFlags::NOEXEC, MsFlags::MS_NOEXEC),
+        no_symlinks,
+    ];
     Ok(pairs.iter().filter(|(flag, _)| has.contains(*flag)).map(|(_, flag)| *flag).collect())
 }
 

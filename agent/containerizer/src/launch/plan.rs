@@ -137,6 +137,27 @@ impl Mount {
     }
 }
 
+/// Orders mounts so that no volume hides a volume below it.
+pub(super) fn in_mount_order(mut mounts: Vec<Mount>, has_image: bool) -> Vec<Mount> {
+    if has_image {
+        // The isolators' mounts are first: after a volume, the launcher creates mount points only as the container's user.
+        mounts.sort_by_key(|it| it.is_requested.then(|| it.target.components().count()));
+        return mounts;
+    }
+    // Without an image, a mount changes what later sources resolve to, so move as few as possible.
+    let mut ordered: Vec<Mount> = Vec::new();
+    for mount in mounts {
+        let hides = |it: &Mount| {
+            mount.is_requested
+                && it.is_requested
+                && it.target.parent().is_some_and(|it| it.starts_with(&mount.target))
+        };
+        let index = ordered.iter().position(hides).unwrap_or(ordered.len());
+        ordered.insert(index, mount);
+    }
+    ordered
+}
+
 /// An overlayfs mount of an image's layers, with one container's writable layer on top.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overlay {
@@ -381,6 +402,15 @@ mod tests {
         assert_eq!(shown(Some(false), "/a", &["x", "y"]).unwrap(), r#"/a ["x", "y"]"#);
         assert_eq!(shown(Some(false), "/a", &[]).unwrap(), r#"/a ["/a"]"#);
         assert_eq!(shown(None, "", &[]), None);
+    }
+
+    #[test]
+    fn a_volume_is_mounted_before_the_volumes_below_it() {
+        let mounts =
+            ["/a/b", "/proc", "/a"].map(|it| Mount { is_requested: it != "/proc", ..Mount::bind(it, it) });
+        for (has_image, order) in [(true, [1, 2, 0]), (false, [2, 0, 1])] {
+            assert_eq!(in_mount_order(mounts.to_vec(), has_image), order.map(|n| mounts[n].clone()));
+        }
     }
 
     #[test]

@@ -29,6 +29,7 @@ pub struct LaunchRecord {
     /// The sandbox's path inside the container. `None` on the host's filesystem.
     pub(crate) sandbox_in_image: Option<PathBuf>,
     pub(crate) stop: Stop,
+    pub(crate) limits: Vec<super::ProcessLimit>,
 }
 
 impl LaunchRecord {

@@ -16,6 +16,7 @@ use rustix::net::{RecvFlags, recv};
 
 use super::features::refuse_unsupported;
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
+use super::plan::in_mount_order;
 use super::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
 use super::volumes::{AttachMethod, attach_volumes, shares_mounts_with_agent};
 use super::{LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run, inner_process};
@@ -101,18 +102,22 @@ pub(crate) fn start(
     let of_task = config.parent.as_ref().filter(|_| config.stdio.is_some()).map(|it| it.directory.clone());
     plan.directory = preparation.directory.or(of_task).or(in_image.clone()).unwrap_or(plan.directory);
     plan.is_in_image = in_image.is_some();
+    plan.limits = match &config.parent {
+        // A check or an exec session has its task's rlimits.
+        Some(task) if config.stdio.is_some() && preparation.limits.is_empty() => task.limits.clone(),
+        _ => preparation.limits,
+    };
     let record = record(config, &plan, in_image, preparation.stop.unwrap_or_default());
     plan.record = config.forked_pid.is_some().then(|| record.clone());
     plan.cgroups = preparation.cgroups;
     plan.gids = preparation.gids;
-    plan.limits = preparation.limits;
     plan.capabilities = preparation.capabilities;
     plan.no_new_privileges = preparation.no_new_privileges;
     plan.seccomp = preparation.seccomp;
     plan.namespaces = preparation.namespaces;
     plan.network = preparation.network;
     plan.hostname = preparation.hostname;
-    plan.mounts = preparation.mounts;
+    plan.mounts = in_mount_order(preparation.mounts, preparation.root.is_some());
     plan.root = preparation.root;
     plan.overlay = preparation.overlay;
     plan.commands = preparation.commands;
@@ -181,7 +186,15 @@ fn record(
         environment.insert("MESOS_ALLOCATION_ROLE".to_owned(), role.to_owned());
     }
     let (user, account) = (config.user.clone(), config.account.clone());
-    LaunchRecord { environment, user, account, directory: plan.directory.clone(), sandbox_in_image, stop }
+    LaunchRecord {
+        limits: plan.limits.clone(),
+        environment,
+        user,
+        account,
+        directory: plan.directory.clone(),
+        sandbox_in_image,
+        stop,
+    }
 }
 
 /// Starts the container's logger, and returns the pipes that it copies to the two files.
@@ -245,6 +258,7 @@ pub(super) fn plan(
 /// Returns the command that runs the launcher. The launcher may run as root, so the container's variables,
 /// such as LD_PRELOAD, are passed in the plan instead of its environment.
 fn program(settings: &ContainerizerSettings) -> Command {
+    super::inheritance::close_files_on_exec();
     let own = settings.own_program.as_ref().map(|it| format!("/proc/self/fd/{}", it.as_raw_fd()).into());
     let mut command = Command::new(own.as_ref().unwrap_or(&settings.launcher));
     command.arg0(&settings.launcher).arg("containerizer").env_clear();

@@ -210,7 +210,7 @@ fn replace(path: &Path, create: impl FnOnce() -> io::Result<()>) -> io::Result<(
 
 fn remove(path: &Path) -> io::Result<()> {
     match lstat(path)? {
-        Some(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
+        Some(metadata) if metadata.is_dir() => mesos_checkpoint::remove_tree(path),
         Some(_) => fs::remove_file(path),
         None => Ok(()),
     }
