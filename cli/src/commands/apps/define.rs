@@ -87,6 +87,10 @@ fn pair(text: &str) -> Result<(String, String), FlagError> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
+fn has_image(app: &Map<String, Value>) -> bool {
+    app.get("container").is_some_and(|container| container.get("docker").is_some())
+}
+
 impl DefinitionFlags {
     /// Whether no flag is given.
     pub(crate) fn is_empty(&self) -> bool {
@@ -100,8 +104,7 @@ impl DefinitionFlags {
 
     /// Applies the given flags to an app definition, leaving other fields unchanged.
     pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
-        let has_image =
-            self.image.is_some() || app.get("container").is_some_and(|it| it.get("docker").is_some());
+        let has_image = self.image.is_some() || has_image(app);
         let is_word = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+".contains(it));
         match &self.command[..] {
             [] => {}
@@ -155,7 +158,7 @@ impl DefinitionFlags {
             Some(name) => json!({"mode": "container", "name": name}),
             None => match app.get("networks").and_then(|networks| networks.get(0)) {
                 Some(network) => network.clone(),
-                None if has_image => json!({"mode": "container/bridge"}),
+                None if has_image(app) => json!({"mode": "container/bridge"}),
                 None => json!({"mode": "host"}),
             },
         };
