@@ -38,12 +38,10 @@ use super::fetcher::cache::{Cache, CachedFile};
 use super::images::{Images, PullResult, Stop, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
 use super::launch::{self, AttachMethod, Confinement, LaunchRecord, Launcher, SandboxError};
-use super::measurement::Measurement;
 use super::{
     ContainerConfig, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination, metrics,
     tracker, wait_status,
 };
-use crate::machine::scalar_amount;
 
 /// A guard held by a container's actor and by every thread that is spawning a process for the container. Once
 /// the last clone is dropped, no more processes are spawned for the container.
@@ -689,17 +687,6 @@ impl Container {
             container.send_report(ReportKind::Terminated(termination));
             ctx.terminate_self();
         });
-    }
-
-    /// Returns what is needed to sample the container's usage, or `None` if it is not running.
-    pub(super) fn measurement(&self) -> Option<Measurement> {
-        matches!(self.state, State::Running).then(|| Measurement {
-            config: self.config.clone(),
-            isolation: self.isolation.clone(),
-            cpus: scalar_amount(&self.resources, "cpus"),
-            mem: scalar_amount(&self.resources, "mem"),
-            limits: self.limits,
-        })
     }
 }
 

@@ -277,8 +277,8 @@ pub struct Termination {
 /// The current usage and status of a container.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Usage {
-    /// The resource usage and limits.
-    pub statistics: ResourceStatistics,
+    /// The resource usage and limits. Boxed, because the message takes kilobytes.
+    pub statistics: Box<ResourceStatistics>,
     /// The status that the isolators report, such as IP addresses.
     pub status: ContainerStatus,
 }

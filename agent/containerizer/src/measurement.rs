@@ -3,30 +3,49 @@
 use std::sync::Arc;
 
 use libprocess::{Context, Future, Process};
+use mesos_api::v1::Resource;
 
 use super::isolators::Isolation;
 use super::tracker::{Stat, Tracker};
-use super::{ContainerConfig, ResourceLimits, Usage};
-use crate::machine::whole_machine;
+use super::{ResourceLimits, Usage};
+use crate::machine::{scalar_amount, whole_machine};
 
 /// The number of threads that share the containers of one request. Waking a thread per container would take
 /// longer than measuring it.
 const THREADS: usize = 8;
 
-/// The inputs for sampling one container's usage, taken from its actor.
+/// The inputs for sampling one container's usage.
+#[derive(Clone)]
 pub(super) struct Measurement {
-    pub(super) config: Arc<ContainerConfig>,
-    pub(super) isolation: Arc<Isolation>,
-    pub(super) cpus: f64,
+    isolation: Arc<Isolation>,
+    cpus: f64,
     /// In megabytes.
-    pub(super) mem: f64,
-    pub(super) limits: ResourceLimits,
+    mem: f64,
+    limits: ResourceLimits,
 }
 
 impl Measurement {
-    /// Samples the usage. Blocks.
-    fn take(self, tracker: &dyn Tracker, timestamp: f64) -> Usage {
-        let processes = self.isolation.counts_processes().then(|| tracker.processes(&self.config.id));
+    pub(super) fn new(
+        isolation: Arc<Isolation>,
+        resources: &[Resource],
+        limits: ResourceLimits,
+    ) -> Measurement {
+        Measurement {
+            isolation,
+            cpus: scalar_amount(resources, "cpus"),
+            mem: scalar_amount(resources, "mem"),
+            limits,
+        }
+    }
+
+    /// Samples the usage, or returns `None` if the container is terminating. Blocks.
+    fn take(self, tracker: &dyn Tracker, timestamp: f64) -> Option<Usage> {
+        // The sample would wait for the cleanup, which can hang in a CNI plugin.
+        if self.isolation.is_killed() {
+            return None;
+        }
+        let processes =
+            self.isolation.counts_processes().then(|| tracker.processes(&self.isolation.container));
         let stats: Vec<Stat> = processes.into_iter().flatten().filter_map(Stat::of).collect();
         // An infinite limit is reported as the host's capacity.
         let most = |limit: f64, name| if limit.is_finite() { Some(limit) } else { whole_machine(name) };
@@ -39,7 +58,7 @@ impl Measurement {
         statistics.cpus_limit = most(self.limits.cpus.unwrap_or(self.cpus), "cpus");
         statistics.mem_limit_bytes = most(self.limits.mem.unwrap_or(self.mem), "mem").map(bytes);
         self.isolation.measure(&stats, &mut usage);
-        usage
+        Some(usage)
     }
 }
 
@@ -54,7 +73,7 @@ pub(super) fn take_all<P: Process>(
     while left.peek().is_some() {
         let part: Vec<_> = left.by_ref().take(size).collect();
         let (n, tracker) = (part.len(), tracker.clone());
-        let taken = ctx.blocking(move || part.into_iter().map(|it| Some(it?.take(&*tracker, now))).collect());
+        let taken = ctx.blocking(move || part.into_iter().map(|it| it?.take(&*tracker, now)).collect());
         parts.push(taken.outcome().map(move |taken| taken.unwrap_or_else(|_| vec![None; n])));
     }
     Future::all(parts).map(|parts| parts.into_iter().flatten().collect())

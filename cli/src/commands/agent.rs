@@ -77,6 +77,10 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         None => Tls::from_env()?.map(crate::keys::admit_executors),
     };
     agent.resolve_isolation()?;
+    if agent.isolation.contains("cgroups") {
+        // For the files of the containers' statistics.
+        libprocess::open_files::reserve_cache();
+    }
     let access = agent.access_policy();
     agent.security.http.access.log(agent.security.http.authenticates_operators());
     // The agent itself reports an invalid --master, and waits for a missing file.

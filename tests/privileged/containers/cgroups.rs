@@ -62,7 +62,15 @@ fn a_running_container_is_resized_and_measured() {
     let limits = || files.map(|file| read(test, file).parse::<i64>().expect("a number"));
     launch("first");
     assert_eq!(limits(), [20_000, 204, 64 << 20]);
+    let sample = || {
+        let usage = &get_json(port, "/containers")[0]["statistics"];
+        ["processes", "threads", "mem_limit_bytes"].map(|name| usage[name].as_u64().expect("a number"))
+    };
+    let before = sample();
     launch("second");
+    eventually(SOON, "files that stay open show the second task", || {
+        sample().iter().zip(before).all(|(now, before)| *now > before)
+    });
     assert_eq!(limits(), [30_000, 307, 96 << 20]);
     framework.kill("second");
     // The memory limit is not lowered, because the memory may still be in use.

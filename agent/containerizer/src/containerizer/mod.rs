@@ -12,6 +12,7 @@ use super::docker::is_for_docker;
 use super::fetcher::cache::Cache;
 use super::images::{Images, PruneError, image_of};
 use super::isolators::{Isolation, Isolators};
+use super::measurement::Measurement;
 use super::tracker::Tracker;
 use super::{
     ContainerConfig, Containerizer, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination,
@@ -96,8 +97,9 @@ impl Containerizer for MesosContainerizer {
         limits: ResourceLimits,
     ) -> Future<()> {
         let id = container.clone();
-        let updated = self.actor.dispatch(move |it, _| match it.containers.get(&id) {
+        let updated = self.actor.dispatch(move |it, _| match it.containers.get_mut(&id) {
             Some(entry) => {
+                entry.measurement = Measurement::new(entry.isolation.clone(), &resources, limits);
                 entry.pid.dispatch(move |container, ctx| container.update(resources, limits, ctx)).flatten()
             }
             None => Future::ready(()),
@@ -116,15 +118,11 @@ impl Containerizer for MesosContainerizer {
     fn usages(&self, containers: Vec<ContainerId>) -> Future<Vec<Option<Usage>>> {
         let (promise, usages) = Promise::new();
         self.actor.call(move |it, ctx| {
-            let asked = containers.iter().map(|id| match it.containers.get(id) {
-                Some(entry) => entry.pid.dispatch(|container, _| container.measurement()).outcome(),
-                None => Future::ready(Ok(None)),
+            let all = containers.iter().map(|id| {
+                let entry = it.containers.get(id).filter(|entry| entry.was_forked && entry.ended.is_none());
+                entry.map(|entry| entry.measurement.clone())
             });
-            ctx.then(Future::all(asked), |it, all, ctx| {
-                // A container that has terminated in the meantime has no usage.
-                let all = all.into_iter().flatten().map(|one| one.ok().flatten()).collect();
-                promise.follow(measurement::take_all(all, &it.settings.tracker, ctx));
-            });
+            promise.follow(measurement::take_all(all.collect(), &it.settings.tracker, ctx));
         });
         usages
     }
@@ -161,6 +159,8 @@ impl Containerizer for MesosContainerizer {
 struct ContainerEntry {
     pid: Pid<Container>,
     isolation: Arc<Isolation>,
+    /// Kept here, so that a request for statistics does not wake the actor of every container.
+    measurement: Measurement,
     is_for_docker: bool,
     has_image: bool,
     report: Deferred<Report>,
@@ -236,6 +236,7 @@ impl Containers {
         let isolators = self.settings.docker.as_ref().filter(|_| is_for_docker);
         let isolators = isolators.unwrap_or(&self.settings.isolators).clone();
         let isolation = Arc::new(Isolation::new(id.clone(), isolators));
+        let measurement = Measurement::new(isolation.clone(), &config.resources, config.limits);
         let parent = id.parent.as_deref().and_then(|id| self.containers.get(id)).map(|it| it.pid.clone());
         let helpers = SharedActors {
             containers: ctx.pid(),
@@ -255,8 +256,16 @@ impl Containers {
         match ctx.spawn(Id::prefix("container"), container) {
             Ok(pid) => {
                 let (was_forked, ended) = (false, None);
-                let entry =
-                    ContainerEntry { pid, isolation, is_for_docker, has_image, report, was_forked, ended };
+                let entry = ContainerEntry {
+                    pid,
+                    isolation,
+                    measurement,
+                    is_for_docker,
+                    has_image,
+                    report,
+                    was_forked,
+                    ended,
+                };
                 self.containers.insert(id.clone(), entry);
                 ctx.then(gone, move |it, _, ctx| it.on_actor_exit(id, ctx));
             }

@@ -1,6 +1,7 @@
 //! The isolators of one container.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use libprocess::Future;
@@ -14,15 +15,21 @@ use crate::{ContainerConfig, ResourceLimits, Usage};
 /// Serializes the isolator calls for one container, and suppresses them after cleanup. Every method may
 /// block.
 pub(crate) struct Isolation {
-    container: ContainerId,
+    pub(crate) container: ContainerId,
     isolators: Isolators,
     /// Whether cleanup has run. The lock is held during isolator calls.
     is_cleaned_up: Mutex<bool>,
+    is_killed: AtomicBool,
 }
 
 impl Isolation {
     pub(crate) fn new(container: ContainerId, isolators: Isolators) -> Isolation {
-        Isolation { container, isolators, is_cleaned_up: Mutex::new(false) }
+        Isolation {
+            container,
+            isolators,
+            is_cleaned_up: Mutex::new(false),
+            is_killed: AtomicBool::new(false),
+        }
     }
 
     fn each(
@@ -86,7 +93,13 @@ impl Isolation {
     /// Kills the container without taking the lock, because another call may hang until the container is
     /// dead.
     pub(crate) fn kill(&self) {
+        self.is_killed.store(true, Ordering::Relaxed);
         self.isolators.iter().for_each(|isolator| isolator.kill(&self.container));
+    }
+
+    /// Returns whether [`Self::kill`] has been called, which also precedes the cleanup of a container that has exited.
+    pub(crate) fn is_killed(&self) -> bool {
+        self.is_killed.load(Ordering::Relaxed)
     }
 
     pub(crate) fn limitation_at_exit(&self) -> Option<Limitation> {

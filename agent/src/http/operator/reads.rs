@@ -85,7 +85,7 @@ fn shown(container: Container) -> response::get_containers::Container {
         executor_name,
         container_id: container.id.value.clone().into(),
         container_status: Some(container.status),
-        resource_statistics: container.statistics,
+        resource_statistics: container.statistics.map(|it| *it),
     }
 }
 

@@ -87,7 +87,7 @@ pub(in crate::http) struct Container {
     pub(in crate::http) executor: Option<Owner>,
     pub(in crate::http) status: ContainerStatus,
     /// `None` if the container is not running.
-    pub(in crate::http) statistics: Option<ResourceStatistics>,
+    pub(in crate::http) statistics: Option<Box<ResourceStatistics>>,
 }
 
 pub(in crate::http) struct Owner {
@@ -137,6 +137,9 @@ pub(in crate::http) fn with_usage(
     })
 }
 
+/// The typical size of a [`Document`] as JSON.
+const DOCUMENT_BYTES: usize = 1280;
+
 #[derive(Serialize)]
 struct Document<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -164,9 +167,12 @@ fn documents<'a>(containers: impl Iterator<Item = &'a Container>, with_status: b
             executor_name: owner.map(|it| &*it.name),
             framework_id: owner.map(|it| &*it.framework_id.value),
             source: owner.map(|it| &*it.source),
-            statistics: container.statistics.as_ref(),
+            statistics: container.statistics.as_deref(),
             status: with_status.then_some(&container.status),
         }
     });
-    mesos_api::json::to_vec(&documents.collect::<Vec<_>>())
+    let documents: Vec<_> = documents.collect();
+    let mut json = Vec::with_capacity(documents.len() * DOCUMENT_BYTES);
+    mesos_api::json::write(&mut json, &documents);
+    json
 }

@@ -17,9 +17,10 @@ mod pids;
 mod plain;
 mod teardown;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use cgroups_rs::fs::Cgroup;
@@ -27,7 +28,7 @@ use cgroups_rs::fs::error::Error;
 use libprocess::Future;
 use mesos_api::v1::{ContainerId, Resource, ResourceStatistics};
 
-use self::files::{CgroupFiles, RootCgroup};
+use self::files::{CgroupFiles, OpenFile, RootCgroup};
 use self::hierarchy::Hierarchy;
 use self::oom::OomWatch;
 use self::teardown::remove;
@@ -110,6 +111,8 @@ pub(crate) struct Cgroups {
     is_v2: bool,
     removes_root: bool,
     oom: OomWatch,
+    /// The statistics files of each container that has been sampled.
+    open_files: Mutex<HashMap<ContainerId, Vec<OpenFile>>>,
 }
 
 /// Returns whether `name` is a cgroup isolator or `cgroups/all`.
@@ -198,12 +201,17 @@ impl Cgroups {
             is_v2,
             removes_root: settings.removes_root,
             oom,
+            open_files: Mutex::default(),
         })
     }
 
     /// Returns whether `cgroups/devices` is enabled.
     pub(super) fn limits_devices(&self) -> bool {
         self.controllers.iter().any(|it| it.name() == devices::NAME)
+    }
+
+    fn open_files(&self) -> MutexGuard<'_, HashMap<ContainerId, Vec<OpenFile>>> {
+        self.open_files.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn path(&self, container: &ContainerId) -> String {
@@ -379,7 +387,7 @@ impl Isolator for Cgroups {
             // Do not blame the pids limit: the task may have handled the failed fork.
             return cause;
         }
-        cause.or_else(|| pids::limitation(&CgroupFiles::new(&self.roots, &container.value, self.is_v2)))
+        cause.or_else(|| pids::limitation(&CgroupFiles::new(&self.roots, container, self.is_v2)))
     }
 
     fn update(
@@ -393,10 +401,13 @@ impl Isolator for Cgroups {
 
     fn usage(&self, container: &ContainerId, _: &[Stat], usage: &mut ResourceStatistics) {
         if self.has_own_cgroup(container) {
-            let name = name_of(container);
-            let name = name.to_string_lossy();
-            let files = CgroupFiles::new(&self.roots, &name, self.is_v2);
+            // The calls for one container are serialized, so its files can leave the map while they are read.
+            let (id, open) =
+                self.open_files().remove_entry(container).unwrap_or_else(|| (container.clone(), Vec::new()));
+            let mut files = CgroupFiles::new(&self.roots, container, self.is_v2);
+            files.open = open.into();
             self.controllers.iter().for_each(|it| it.usage(&files, usage));
+            self.open_files().insert(id, files.open.into_inner());
         }
     }
 
@@ -428,6 +439,7 @@ impl Isolator for Cgroups {
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
+        self.open_files().remove(container);
         if self.has_own_cgroup(container) {
             for directory in self.directories() {
                 remove(&directory.join(name_of(container)));

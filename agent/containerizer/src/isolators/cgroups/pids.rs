@@ -6,6 +6,7 @@ use cgroups_rs::fs::{Cgroup, MaxValue};
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{Resource, ResourceStatistics};
 
+use super::files::parse_flat_keyed;
 use super::{CgroupFiles, Controller, LEAF};
 use crate::ResourceLimits;
 use crate::isolators::Limitation;
@@ -34,7 +35,8 @@ impl Controller for Pids {
         // The kernel counts threads.
         usage.threads = files.number("pids", "pids.current").map(|it| it as u32).or(usage.threads);
         let list = if files.is_v2 { &format!("{LEAF}/cgroup.procs") } else { "cgroup.procs" };
-        let processes = files.read("pids", list, |text| text.lines().count() as u32);
+        // For a file that stays open, cgroups v1 would repeat the previous list.
+        let processes = files.read_once("pids", list, |text| text.lines().count() as u32);
         usage.processes = processes.filter(|it| *it > 0).or(usage.processes);
     }
 }
@@ -43,7 +45,9 @@ impl Controller for Pids {
 /// threads.
 pub(super) fn limitation(files: &CgroupFiles<'_>) -> Option<Limitation> {
     // Older kernels count the event in the process's cgroup, newer ones in the cgroup that has the limit.
-    let was_refused = |file: &str| files.numbers("pids", file, ["max"])[0] > Some(0);
+    let was_refused = |file: &str| {
+        files.read_once("pids", file, |text| parse_flat_keyed(text, ["max"])[0]).flatten() > Some(0)
+    };
     if !(was_refused("pids.events") || files.is_v2 && was_refused(&format!("{LEAF}/pids.events"))) {
         return None;
     }
