@@ -191,6 +191,11 @@ impl Layout {
         self.work_dir.join("provisioner/containers")
     }
 
+    /// The root file systems of terminated containers, while they are being removed.
+    pub fn provisioner_trash(&self) -> PathBuf {
+        self.work_dir.join("provisioner/trash")
+    }
+
     /// The provisioner directory of one container and its nested containers.
     pub fn provisioned(&self, container: &ContainerId) -> PathBuf {
         let above = match &container.parent {

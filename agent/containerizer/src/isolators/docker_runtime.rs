@@ -13,6 +13,7 @@ use nix::mount::MsFlags;
 use nix::sched::{CloneFlags, unshare};
 
 use super::filesystem_linux::FilesystemLinux;
+use super::trash::Trash;
 use super::{Isolator, IsolatorError, Settings, SetupError, namespaces};
 use crate::ContainerConfig;
 use crate::flags::{Backend, ImageSemantics};
@@ -40,6 +41,7 @@ pub(super) struct DockerRuntime {
     /// `None` unless the agent is rootless.
     leases: Option<Leases>,
     semantics: ImageSemantics,
+    trash: Trash,
 }
 
 impl DockerRuntime {
@@ -66,6 +68,7 @@ impl DockerRuntime {
             copies,
             leases: is_rootless().then(|| Leases::new(settings.layout.clone(), settings.launcher.clone())),
             semantics: settings.flags.image_semantics,
+            trash: Trash::new(settings.layout.provisioner_trash()),
         })
     }
 
@@ -283,6 +286,7 @@ impl Isolator for DockerRuntime {
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
         self.leases.iter().for_each(|leases| leases.recover(running));
+        self.trash.recover();
         let all = fs::read_dir(self.layout.all_provisioned()).into_iter().flatten().flatten();
         for entry in all.filter(|entry| !running.iter().any(|id| *entry.file_name() == *id.root().value)) {
             let _ = mesos_checkpoint::remove_tree(entry.path());
@@ -294,11 +298,10 @@ impl Isolator for DockerRuntime {
         if let Some(leases) = &self.leases {
             leases.release(container).map_err(failed("reclaim the container's files"))?;
         }
-        match mesos_checkpoint::remove_tree(self.layout.provisioned(container)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(failed("remove the root file system")(error))
-            }
-            _ => Ok(()),
-        }
+        self.trash.discard(&self.layout.provisioned(container)).map_err(failed("remove the root file system"))
+    }
+
+    fn shut_down(&self) {
+        self.trash.flush();
     }
 }

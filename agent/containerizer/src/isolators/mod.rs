@@ -25,6 +25,7 @@ mod sandbox_links;
 pub mod seccomp;
 pub mod secrets;
 mod setup_error;
+mod trash;
 
 use std::io;
 use std::path::PathBuf;

@@ -184,10 +184,10 @@ impl<'a> MountView<'a> {
     /// anywhere.
     fn sees_host(&self) -> io::Result<bool> {
         let users =
-            rustix::fs::openat(&self.proc, "self/ns/user", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-        let users = users.ok().map(FileId::of).transpose()?;
+            || rustix::fs::openat(&self.proc, "self/ns/user", OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         Ok(FileId::at("/")? == self.host_root
-            && (users == self.host_users || !self.user.differs_from_launcher()))
+            && (!self.user.differs_from_launcher()
+                || users().ok().map(FileId::of).transpose()? == self.host_users))
     }
 
     /// Opens a path in the top-level sandbox without following symlinks. Also returns whether it is on the

@@ -69,7 +69,8 @@ pub(super) fn drop_privileges(
     // (CVE-2022-24769).
     let inherited = if nix::unistd::geteuid().is_root() { caps::CapsHashSet::new() } else { wanted };
     caps::set(None, CapSet::Inheritable, &inherited).map_err(changing)?;
-    caps::set(None, CapSet::Ambient, &inherited).map_err(changing)?;
+    // The kernel has just removed every other capability from the ambient set.
+    inherited.iter().try_for_each(|it| caps::raise(None, CapSet::Ambient, *it)).map_err(changing)?;
     apply_no_new_privs(plan)
 }
 

@@ -23,7 +23,10 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgrp, getsid};
 use procfs::FromRead;
-use rustix::process::{Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, prlimit, waitid};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{
+    PidfdFlags, Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, pidfd_open, prlimit, waitid,
+};
 
 use super::Tracker;
 use crate::images::Stop;
@@ -92,7 +95,6 @@ impl ProcessTrees {
     }
 
     /// Waits up to `n_pauses` pauses for the container's logger to exit, then forgets it.
-    #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
     fn release_logger(&self, container: &ContainerId, n_pauses: usize) {
         let Some(pid) = self.loggers().iter().find(|(_, of)| *of == container).map(|(pid, _)| *pid) else {
             return;
@@ -101,7 +103,7 @@ impl ProcessTrees {
         let runs =
             || is_marked(pid) && waitpid(child, Some(WaitPidFlag::WNOHANG)) == Ok(WaitStatus::StillAlive);
         for _ in (0..n_pauses).take_while(|_| runs()) {
-            std::thread::sleep(SWEEP_PAUSE);
+            pause_until_exit(pid);
         }
         if is_marked(pid) {
             // Clear the mark, so that the logger is reaped with a later container's orphans.
@@ -228,6 +230,14 @@ impl Drop for ProcessTrees {
             self.kill_and_wait(container);
         }
     }
+}
+
+/// Sleeps for [`SWEEP_PAUSE`], or until the process exits. See pidfd_open(2), which needs Linux 5.3.
+fn pause_until_exit(pid: u32) {
+    let pid = rustix::process::Pid::from_raw(pid.cast_signed());
+    let process = pid.and_then(|pid| pidfd_open(pid, PidfdFlags::empty()).ok());
+    let mut exit = process.as_ref().map(|it| PollFd::new(it, PollFlags::IN));
+    let _ = poll(exit.as_mut_slice(), Some(&Timespec::try_from(SWEEP_PAUSE).unwrap_or_default()));
 }
 
 /// Marks a child of this process as the first process of a container.
