@@ -1,34 +1,38 @@
 //! `cargo bench -p mesos-benches --bench containers`: isolation overhead, compared with other container
 //! runtimes. Needs root and the release binary: run `cargo build --release` first.
 //!
-//! - Start: median time from the ACCEPT to TASK_RUNNING without isolators, with all namespaces and cgroups,
-//!   and with an image.
-//! - Lifecycle: a container that runs `/bin/true` from an image, through the agent API, `runc run` and `crun
-//!   run`.
-//! - Launch storm: one ACCEPT launches 500 `true` tasks. Time to the last TASK_FINISHED.
-//! - Statistics: latency and agent CPU time of `GET /containers` with 1,000 containers.
-//! - Pull: from the ACCEPT to TASK_RUNNING with a 200 MB image of ten layers from a local registry, compared
+//! The agent runs with `--isolation=auto`. To select parts, append their names: `-- host bridge statistics`.
+//!
+//! - `start`: median time from the ACCEPT to TASK_RUNNING without isolators, with them, and with an image.
+//! - `host`: a container that runs `/bin/true` from an image on the host network, through the agent API, `runc run` and
+//!   `crun run`.
+//! - `bridge`: the same on `mesos-bridge`, compared with `docker run`.
+//! - `storm`: one ACCEPT launches 500 `true` tasks. Time to the last TASK_FINISHED.
+//! - `pull`: from the ACCEPT to TASK_RUNNING with a 200 MB image of ten layers from a local registry, compared
 //!   with `skopeo copy` to a directory.
+//! - `statistics`: latency of `GET /containers` with 1,000 containers, and all CPU time of an agent that is polled once a
+//!   second.
 
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mesos_api::v1::scheduler::call;
-use mesos_api::v1::{ContainerInfo, Image, TaskState, container_info, image};
+use mesos_api::v1::{ContainerInfo, Image, NetworkInfo, TaskState, container_info, image};
 use mesos_benches::daemons::{Daemon, eventually, scratch};
 use mesos_benches::http::{Connection, JSON, get_json};
 use mesos_benches::images::{Registry, layer, programs};
 use mesos_benches::launch::{accept, offer_of, task};
 use mesos_benches::scheduler::{Scheduler, of};
-use mesos_benches::{Target, daemons, is_full, ms, note, peers, percentile, print_load, row, sized};
+use mesos_benches::{
+    Target, chosen_parts, daemons, is_full, ms, note, peers, percentile, print_load, row, runs, sized,
+};
 use rand::RngCore;
 use serde_json::{Value, json};
 
-const ISOLATION: &str =
-    "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc,linux/nnp,cgroups/all";
+const PARTS: [&str; 6] = ["start", "host", "bridge", "storm", "pull", "statistics"];
 const RESOURCES: &str = "--resources=cpus:1000;mem:262144;disk:65536";
 
 fn main() {
@@ -88,7 +92,11 @@ fn bench() -> Result<(), Box<dyn Error>> {
         println!("skipped: containers with isolators need root");
         return Ok(());
     }
+    if let Some(part) = chosen_parts().iter().find(|it| !PARTS.contains(&it.as_str())) {
+        return Err(format!("unknown part `{part}`; choose from {}", PARTS.join(", ")).into());
+    }
     print_load();
+    peers::leave_host_network()?;
     let work = scratch()?;
     let registry = Registry::start()?;
     let root = layer(&programs(&["/bin/sh", "/bin/sleep", "/bin/true"])?, b"")?;
@@ -97,19 +105,32 @@ fn bench() -> Result<(), Box<dyn Error>> {
     registry.add("layers", std::iter::once(Ok(root.clone())).chain(above).collect::<io::Result<_>>()?);
     let groups = format!("mesos-bench-{}", std::process::id());
     let flags = [
-        ISOLATION,
+        "--isolation=auto",
         &format!("--cgroups_root={groups}"),
         &format!("--docker_registry=http://{}", registry.address),
     ];
-    let mut plain = Cluster::start(&work.join("plain"), &[])?;
     let mut isolated = Cluster::start(&work.join("isolated"), &flags)?;
 
-    starts(&mut plain, &mut isolated)?;
-    plain.agent.stop();
-    lifecycles(&work, isolated.agent.address)?;
-    storm(&mut isolated.scheduler)?;
-    pulls(&work, &mut isolated, &registry, &root)?;
-    statistics(&mut isolated)?;
+    if runs("start") {
+        let mut plain = Cluster::start(&work.join("plain"), &[])?;
+        starts(&mut plain, &mut isolated)?;
+        plain.agent.stop();
+    }
+    if runs("host") {
+        on_host_network(&work.join("bundle"), isolated.agent.address)?;
+    }
+    if runs("bridge") {
+        on_bridge(&work.join("docker"), isolated.agent.address, &groups, &root)?;
+    }
+    if runs("storm") {
+        storm(&mut isolated.scheduler)?;
+    }
+    if runs("pull") {
+        pulls(&work, &mut isolated, &registry, &root)?;
+    }
+    if runs("statistics") {
+        statistics(&mut isolated)?;
+    }
 
     isolated.agent.stop();
     // The agent does not remove its root cgroup.
@@ -149,14 +170,14 @@ fn call_agent(agent: &mut Connection, call: &Value) -> io::Result<Value> {
     Ok(serde_json::from_slice(&body).unwrap_or_default())
 }
 
-/// Measures containers that run `/bin/true`, from launch to exit.
-fn lifecycles(work: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
+/// Runs `/bin/true` in `n` containers, one after the other, and returns the milliseconds from each launch to the exit.
+fn lifecycles(agent: SocketAddr, container: &ContainerInfo, n: usize) -> Result<Vec<f64>, Box<dyn Error>> {
     let mut agent = Connection::open(agent)?;
     let mut took = Vec::new();
-    for n in 0..sized(50) {
-        let id = json!({ "value": format!("life-{n}") });
+    for _ in 0..n {
+        let id = json!({ "value": format!("life-{:x}", rand::rng().next_u64()) });
         let launch = json!({ "type": "LAUNCH_CONTAINER", "launch_container": {
-            "container_id": id, "command": { "shell": false, "value": "/bin/true" }, "container": container_json("small"),
+            "container_id": id, "command": { "shell": false, "value": "/bin/true" }, "container": container,
             "resources": [{ "name": "mem", "type": "SCALAR", "scalar": { "value": 32.0 } }],
         } });
         let wait = json!({ "type": "WAIT_CONTAINER", "wait_container": { "container_id": id } });
@@ -168,27 +189,58 @@ fn lifecycles(work: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
             return Err(format!("/bin/true has failed: {ended}").into());
         }
     }
-    let ours = percentile(&mut took, 0.5);
-    let bundle = work.join("bundle");
-    std::fs::create_dir_all(&bundle)?;
+    Ok(took)
+}
+
+/// Compares the agent with a peer, which `run_peer` runs a given number of times. The two take turns, because a
+/// machine's speed drifts. The agent should be `factor` times as fast.
+fn compare(
+    agent: SocketAddr,
+    container: &ContainerInfo,
+    peer: &str,
+    factor: f64,
+    run_peer: impl Fn(usize) -> io::Result<Vec<f64>>,
+) -> Result<(), Box<dyn Error>> {
+    let (n_turns, n_runs) = if is_full() { (5, 10) } else { (1, 1) };
+    let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+    for _ in 0..n_turns {
+        ours.extend(lifecycles(agent, container, n_runs)?);
+        theirs.extend(run_peer(n_runs)?);
+    }
+    let [ours, theirs] = [ours, theirs].map(|mut took| percentile(&mut took, 0.5));
+    note(&format!("  by `{peer} run`"), theirs, "ms");
+    row("  by the agent, taking turns with it", ours, "ms", Target::AtMost(theirs / factor));
+    Ok(())
+}
+
+fn on_host_network(bundle: &Path, agent: SocketAddr) -> Result<(), Box<dyn Error>> {
+    let container = container("small");
+    let mut took = lifecycles(agent, &container, sized(20))?;
+    note("launch to exit of /bin/true in an image, host network, median", percentile(&mut took, 0.5), "ms");
     // `runc` also generates the bundle that `crun` uses.
     if !peers::is_installed("runc") {
-        note("launch to exit of /bin/true in an image, median", ours, "ms");
         return Ok(());
     }
-    peers::make_bundle(&bundle, "/bin/true")?;
-    for (runtime, part) in [("runc", 3.0), ("crun", 1.0)] {
+    peers::make_bundle(bundle, "/bin/true")?;
+    for (runtime, factor) in [("runc", 3.0), ("crun", 1.0)] {
         if peers::is_installed(runtime) {
-            let theirs = percentile(&mut peers::run_bundle(runtime, &bundle, sized(50))?, 0.5);
-            note(&format!("launch to exit of /bin/true by {runtime}, median"), theirs, "ms");
-            row("  in an image by the agent", ours, "ms", Target::AtMost(theirs / part));
+            compare(agent, &container, runtime, factor, |n| peers::run_bundle(runtime, bundle, n))?;
         }
     }
     Ok(())
 }
 
-fn container_json(image: &str) -> Value {
-    mesos_api::json::to_value(&container(image))
+fn on_bridge(work: &Path, agent: SocketAddr, cgroup: &str, layer: &[u8]) -> Result<(), Box<dyn Error>> {
+    let bridge = NetworkInfo { name: Some("mesos-bridge".into()), ..Default::default() };
+    let container = ContainerInfo { network_infos: vec![bridge], ..container("small") };
+    let mut took = lifecycles(agent, &container, sized(20))?;
+    note("launch to exit of /bin/true in an image, bridge, median", percentile(&mut took, 0.5), "ms");
+    // The engine takes seconds to start, which is too long for a smoke test.
+    if !is_full() || !peers::is_installed("dockerd") {
+        return Ok(());
+    }
+    let docker = peers::Docker::start(work, cgroup, layer)?;
+    compare(agent, &container, "docker", 3.0, |n| (0..n).map(|_| docker.run("/bin/true")).collect())
 }
 
 fn storm(scheduler: &mut Scheduler) -> io::Result<()> {
@@ -245,7 +297,12 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
     for _ in 0..n_tasks {
         cluster.scheduler.wait_for(TaskState::TaskRunning)?;
     }
-    let n_looks: usize = sized(30);
+    let n_looks: usize = sized(20);
+    let interval = if is_full() { Duration::from_secs(1) } else { Duration::ZERO };
+    // Exclude the end of the launches, and the first request, which opens the files.
+    cluster.scheduler.settle()?;
+    get_json(cluster.agent.address, "/containers")?;
+    std::thread::sleep(interval);
     let (mut took, before) = (Vec::new(), cluster.agent.cpu_time()?);
     for _ in 0..n_looks {
         let start = Instant::now();
@@ -257,10 +314,11 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
         if measured.count() != n_tasks {
             return Err(format!("not all of {n_tasks} containers are measured").into());
         }
+        std::thread::sleep(interval.saturating_sub(start.elapsed()));
     }
     let used = (cluster.agent.cpu_time()? - before).as_secs_f64() / n_looks as f64;
     row("statistics of 1,000 containers, median", percentile(&mut took, 0.5), "ms", Target::AtMost(50.0));
-    row("  once a second: of a core", used * 100.0, "%", Target::AtMost(1.0));
+    row("  once a second: of a core", used * 100.0, "%", Target::AtMost(3.0));
     cluster.scheduler.call(of(call::Type::Teardown))?;
     cluster.scheduler.settle()?;
     let containers = || get_json(cluster.agent.address, "/containers").unwrap_or_default();

@@ -3,21 +3,24 @@
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use nix::sched::{CloneFlags, unshare};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
+use crate::daemons::eventually;
 use crate::images::programs;
 
 /// Returns whether `program` is installed, and prints a notice if not.
 pub fn is_installed(program: &str) -> bool {
     let found = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
     if found.is_err() {
-        println!("{program} is not installed, skipping the comparison (Debian package: {program})");
+        println!("{program} is not installed, skipping the comparison");
     }
     found.is_ok()
 }
@@ -31,6 +34,64 @@ fn run(command: &mut Command) -> io::Result<f64> {
     }
     let why = String::from_utf8_lossy(&done.stderr).into_owned();
     Err(io::Error::other(format!("{command:?} failed: {why}")))
+}
+
+/// Moves this thread, and the threads and processes that it starts, to new network and mount namespaces with an empty
+/// `/run`. Bridges, firewall rules and Docker engines then leave the host alone.
+pub fn leave_host_network() -> io::Result<()> {
+    let none = None::<&str>;
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)?;
+    mount(none, "/", none, MsFlags::MS_SLAVE | MsFlags::MS_REC, none)?;
+    mount(Some("tmpfs"), "/run", Some("tmpfs"), MsFlags::empty(), none)?;
+    run(Command::new("ip").args(["link", "set", "lo", "up"])).map(drop)
+}
+
+/// A Docker engine with default settings. It stops when dropped.
+pub struct Docker {
+    engine: Child,
+    directory: PathBuf,
+}
+
+impl Docker {
+    /// Starts an engine whose image has one layer. Call [`leave_host_network`] first.
+    pub fn start(directory: &Path, cgroup: &str, layer: &[u8]) -> io::Result<Docker> {
+        std::fs::create_dir_all(directory)?;
+        std::fs::write(directory.join("layer"), layer)?;
+        std::fs::write(directory.join("daemon.json"), "{}")?;
+        let mut engine = Command::new("dockerd");
+        engine
+            .arg("--data-root")
+            .arg(directory.join("data"))
+            .arg("--config-file")
+            .arg(directory.join("daemon.json"));
+        engine
+            .args(["--log-level=fatal", "--exec-opt=native.cgroupdriver=cgroupfs"])
+            .arg(format!("--cgroup-parent=/{cgroup}"));
+        let docker =
+            Docker { engine: engine.stdout(Stdio::null()).spawn()?, directory: directory.to_owned() };
+        eventually("dockerd answers", || docker.call(&["version"]).is_ok())?;
+        docker.call(&["import", "layer", "bench"])?;
+        Ok(docker)
+    }
+
+    /// Returns the milliseconds that `docker run` takes on the default bridge, without removing the container.
+    pub fn run(&self, program: &str) -> io::Result<f64> {
+        self.call(&["run", "bench", program])
+    }
+
+    fn call(&self, arguments: &[&str]) -> io::Result<f64> {
+        run(Command::new("docker")
+            .arg("--host=unix:///run/docker.sock")
+            .args(arguments)
+            .current_dir(&self.directory))
+    }
+}
+
+impl Drop for Docker {
+    fn drop(&mut self) {
+        let _ = kill(Pid::from_raw(self.engine.id().cast_signed()), Signal::SIGTERM);
+        let _ = self.engine.wait();
+    }
 }
 
 /// Creates an OCI bundle that runs `program` in the same kinds of namespaces as our containers.
