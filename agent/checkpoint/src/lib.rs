@@ -38,6 +38,14 @@ pub enum CheckpointError {
         /// The underlying I/O error.
         source: io::Error,
     },
+    /// [`Write::Empty`] failed.
+    #[error("could not erase the destroyed volume on `{path}`")]
+    Erase {
+        /// The disk's mount point.
+        path: PathBuf,
+        /// The underlying I/O error.
+        source: io::Error,
+    },
     /// An append failed, so the log's key file was deleted. See [`Write::Append`].
     #[error("could not write checkpoint `{path}`; its task is no longer checkpointed")]
     LeftOut {
@@ -209,7 +217,11 @@ impl Write {
             Write::Link { target, .. } => link(path, target),
             Write::Directory { .. } => fs::create_dir_all(path),
             Write::Rename { to, .. } => rename(path, to),
-            Write::Empty { disk, into } => disk.erase(into),
+            Write::Empty { disk, into } => {
+                return disk
+                    .erase(into)
+                    .map_err(|source| CheckpointError::Erase { path: path.to_owned(), source });
+            }
             Write::Remove { .. } => remove(path),
         };
         written.map_err(|source| CheckpointError::Write { path: path.to_owned(), source })

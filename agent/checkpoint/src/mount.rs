@@ -111,8 +111,9 @@ impl MountDisk {
 
     /// Returns the record of another mount point that expects this disk.
     pub fn other_record(&self) -> Option<PathBuf> {
-        let (id, record) = self.read_label().filter(|(_, record)| *record != self.identity)?;
-        fs::read_to_string(&record).ok()?.trim().ends_with(&id).then_some(record)
+        let (_, record) = self.read_label().filter(|(_, record)| *record != self.identity)?;
+        // `cp -a` copies the label to another disk.
+        is_same(&fs::read_to_string(&record).ok()?, &self.identify().ok()?).then_some(record)
     }
 
     /// Returns whether the disk has any files besides `lost+found` and destroyed volumes.

@@ -1,6 +1,5 @@
 //! Scheduled backups: the leader writes the registry to `--backup_dir`, and deletes the oldest backups.
 
-use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -54,7 +53,10 @@ impl Master {
 
 /// Writes `TIME_LINEAGE_INDEX.backup`, then deletes the expired backups. Blocks.
 fn save(backup: &Backup, directory: &Path, keep: usize) -> io::Result<()> {
-    fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    // Creating the directory would hide an unmounted disk.
+    if !fs::exists(directory)? {
+        return Err(io::Error::other("the directory does not exist; mount its disk, or create it"));
+    }
     let time = Timestamp(backup.taken_at_ms).to_string().replace(['-', ':'], "");
     let path = directory.join(format!("{time}_{}_{}.backup", backup.lineage(), backup.index));
     write_private(&path, &backup.encode())?;

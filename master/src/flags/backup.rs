@@ -11,7 +11,7 @@ use serde::Serialize;
 #[derive(Clone, Debug, Args, Serialize)]
 #[command(rename_all = "snake_case")]
 pub struct BackupFlags {
-    /// Write backups of the registry to this directory while this master leads. Use another disk than --work_dir.
+    /// Write backups of the registry to this existing directory while this master leads. Use another disk than --work_dir.
     #[arg(long, value_name = "DIR")]
     pub backup_dir: Option<PathBuf>,
     /// Time between backups to --backup_dir. A new leader writes its first backup immediately.

@@ -186,10 +186,9 @@ fn an_old_master_is_refused_by_agents_and_fenced_when_it_is_reached() {
 fn a_failing_scheduled_backup_is_reported_until_it_succeeds() {
     let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let (dir, backups) = (temporary.path(), temporary.path().join("backups"));
-    fs::write(&backups, "not a directory").expect("written");
     let _daemons = (master(port, dir, &[&format!("--backup_dir={}", backups.display())]), agent(port, dir));
     wait_for_problem(&address_list(&[port]), "Scheduled backups are failing");
-    fs::remove_file(&backups).expect("removed");
+    fs::create_dir(&backups).expect("created");
     wait_for_no_problems(&address_list(&[port]));
     let written = fs::read_dir(&backups).expect("a directory").flatten().next().expect("a backup");
     fs::copy(written.path(), dir.join("backup")).expect("copied");

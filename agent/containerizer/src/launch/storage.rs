@@ -96,12 +96,13 @@ fn verify_disk(layout: &Layout, root: &Path, volume_id: &str) -> Result<(), Stor
             return Err(StorageError::OtherDisk { root: disk.root, record: disk.identity });
         }
         _ if is_new && has_data()? => return Err(StorageError::NotEmpty { root: disk.root }),
-        DiskMatch::Unrecorded | DiskMatch::Inherited => {
+        DiskMatch::Same if !is_new => {}
+        // Each volume gets a new label, so that an image of the disk's previous volume does not match.
+        DiskMatch::Same | DiskMatch::Unrecorded | DiskMatch::Inherited => {
             let labeled = disk.write_label(&uuid::Uuid::new_v4().to_string());
             labeled.map_err(|source| CheckpointError::Write { path: root.to_owned(), source })?;
             Write::text(disk.identity.clone(), disk.identify().map_err(unreadable)?).durable().perform()?;
         }
-        DiskMatch::Same => {}
     }
     if is_mounted && !disk.mounted.exists() {
         Write::marker(disk.mounted).durable().perform()?;

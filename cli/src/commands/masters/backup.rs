@@ -50,3 +50,48 @@ pub(super) fn save(client: &Client, path: &Path) -> anyhow::Result<ExitCode> {
     );
     Ok(ExitCode::SUCCESS)
 }
+
+/// Warns if `file` is a scheduled backup whose directory has backups of another cluster. The newest file may then be from
+/// a rehearsal, or from a master that started with an empty registry.
+pub(super) fn warn_of_other_clusters(file: &Path) {
+    if let Some(other) = newest_of_other_cluster(file) {
+        eprintln!(
+            "mesos: warning: `{other}` in the same directory is from another cluster. One of the two may be from a rehearsal, or \
+             from a master that had lost its registry. Check that you chose the right backup before you start the master"
+        );
+    }
+}
+
+fn newest_of_other_cluster(file: &Path) -> Option<String> {
+    // The name is `TIME_CLUSTER-GENERATION_INDEX.backup`.
+    fn cluster(name: &str) -> Option<&str> {
+        Some(name.strip_suffix(".backup")?.split('_').nth(1)?.split_once('-')?.0)
+    }
+    let file = std::path::absolute(file).ok()?;
+    let own = cluster(file.file_name()?.to_str()?)?;
+    let names =
+        std::fs::read_dir(file.parent()?).ok()?.filter_map(|it| it.ok()?.file_name().into_string().ok());
+    names.filter(|name| cluster(name).is_some_and(|it| it != own)).max()
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_detector::Lineage;
+
+    use super::*;
+
+    #[test]
+    fn only_backups_of_another_cluster_cause_a_warning() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |cluster, generation| {
+            let name = format!("2026_{}_1.backup", Lineage { cluster, generation });
+            std::fs::write(dir.path().join(&name), "").unwrap();
+            name
+        };
+        let own = dir.path().join(write(1, 0));
+        write(1, 7);
+        assert_eq!(newest_of_other_cluster(&own), None);
+        let other = write(2, 0);
+        assert_eq!(newest_of_other_cluster(&own), Some(other));
+    }
+}

@@ -218,6 +218,7 @@ fn restore(
     options: RestoreOptions,
 ) -> anyhow::Result<ExitCode> {
     create(work_dir)?;
+    backup::warn_of_other_clusters(from);
     print_next_steps(
         own,
         &mesos_master::restore(from, &work_dir.join("registry"), &own.to_string(), options)?,

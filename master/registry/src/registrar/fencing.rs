@@ -137,7 +137,8 @@ impl Registrar {
         self.lease.revoke();
         let why = format!(
             "it is fenced, because the cluster was restored from a backup (generation {}). Stop it, move its \
-             <work_dir>/registry away, start it, and run `mesos masters add {}`",
+             <work_dir>/registry away, add the restored masters to its --masters, start it, and run \
+             `mesos masters add {}`",
             by.generation,
             self.own_address(ctx)
         );

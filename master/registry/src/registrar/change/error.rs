@@ -41,7 +41,7 @@ pub enum ChangeError {
     NotPromised(String),
     /// The log of the master to add belongs to another Raft group.
     #[error(
-        "master {0} belongs to another group; stop it, remove its directory, start it again, then try again"
+        "master {0} belongs to another group; stop it, move its directory away, start it with this group's members in --masters, then try again"
     )]
     OtherGroup(String),
     /// The group already has the maximum number of members.
