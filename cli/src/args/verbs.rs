@@ -146,7 +146,7 @@ mod tests {
             let is_open = |arg: &&clap::Arg| {
                 matches!(arg.get_action(), clap::ArgAction::Append) && !arg.is_required_set()
             };
-            let mut open = command.get_positionals().filter(is_open);
+            let mut open = command.get_positionals().filter(is_open).filter(|arg| !arg.is_last_set());
             // These arguments are a program to run, or tasks that must exist.
             let Some(arg) = open.find(|arg| !["command", "tasks"].contains(&arg.get_id().as_str())) else {
                 continue;

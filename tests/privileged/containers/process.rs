@@ -46,6 +46,9 @@ fn layer() -> Vec<u8> {
         }
     };
     use tar::EntryType::{Directory, Regular, Symlink};
+    // Some versions of Docker give implied directories the mode 0600.
+    add("bin", Directory, 0, "");
+    add("etc", Directory, 0, "");
     for name in "sh id env grep sort stat awk cat head wc sleep chmod".split(' ') {
         add(&format!("bin/{name}"), Symlink, 0, "busybox");
     }

@@ -101,7 +101,7 @@ fn volumes_are_opened_and_created_with_the_permissions_of_the_task() {
         launch(
             &framework,
             id,
-            "test -s deep/a/new && touch deep/own && cat deep/a/file",
+            "cd $MESOS_SANDBOX; test -s deep/a/new && touch deep/own && cat deep/a/file",
             container(image, &volumes),
         );
         assert_eq!(until_end(&cluster, id), "end\n");
