@@ -10,7 +10,7 @@ use std::process::{Command, ExitCode};
 
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, dup2_stderr, dup2_stdout};
 use rustix::io::retry_on_intr;
 use rustix::process::{WaitOptions, wait};
 
@@ -37,6 +37,8 @@ pub(super) fn follow(
     if let Some(mut status) = status {
         record_status(ended, &mut status);
     }
+    // Close the output pipes, so that the logger exits at the same time as this process.
+    let _ = dup2_stdout(&status_pipe).and_then(|()| dup2_stderr(&status_pipe));
     Ok(exit_with_status(ended))
 }
 
@@ -60,7 +62,9 @@ pub(super) fn run(mut program: Command, mut status: impl Write) -> std::io::Resu
 fn exit_with_status(ended: i32) -> ExitCode {
     match (ended >> 8) & 0xff {
         _ if ended & 0x7f != 0 => exit_by_signal(ended & 0x7f),
-        code => ExitCode::from(code as u8),
+        // The exit handlers of a forked process take longer than the exit itself: they fault in pages only to free them.
+        // SAFETY: _exit(2) is always safe to call, and this process has no buffered output.
+        code => unsafe { nix::libc::_exit(code) },
     }
 }
 

@@ -73,15 +73,19 @@ pub struct Mount {
     /// The path inside the container. Missing directories are created.
     pub(crate) target: PathBuf,
     /// An ancestor of `target` that the container's user controls. Symlinks under it are not followed.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inside: Option<PathBuf>,
     /// The filesystem type, such as `tmpfs` or `proc`. `None` bind-mounts `source`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) file_system: Option<String>,
     /// The filesystem's mount options.
     pub(crate) options: String,
     pub(crate) read_only: bool,
     /// If set, a file with this content is bind-mounted instead of `source`.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) secret: Option<Secret>,
     /// An overlay to mount at `source` first.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) overlay: Option<Overlay>,
     /// Whose permissions are used to open `source`.
     pub(crate) access: Access,
