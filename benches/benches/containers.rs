@@ -10,8 +10,8 @@
 //! - `storm`: one ACCEPT launches 500 `true` tasks. Time to the last TASK_FINISHED.
 //! - `pull`: from the ACCEPT to TASK_RUNNING with a 200 MB image of ten layers from a local registry, compared
 //!   with `skopeo copy` to a directory.
-//! - `statistics`: latency of `GET /containers` with 1,000 containers, and all CPU time of an agent that is polled once a
-//!   second.
+//! - `statistics`: latency of `GET /containers` with 1,000 containers, and the CPU time that one request per second adds
+//!   to an idle agent.
 
 use std::error::Error;
 use std::io;
@@ -303,6 +303,9 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
     cluster.scheduler.settle()?;
     get_json(cluster.agent.address, "/containers")?;
     std::thread::sleep(interval);
+    let before = cluster.agent.cpu_time()?;
+    std::thread::sleep(interval * n_looks as u32);
+    let idle = (cluster.agent.cpu_time()? - before).as_secs_f64() / n_looks as f64;
     let (mut took, before) = (Vec::new(), cluster.agent.cpu_time()?);
     for _ in 0..n_looks {
         let start = Instant::now();
@@ -318,7 +321,8 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
     }
     let used = (cluster.agent.cpu_time()? - before).as_secs_f64() / n_looks as f64;
     row("statistics of 1,000 containers, median", percentile(&mut took, 0.5), "ms", Target::AtMost(50.0));
-    row("  once a second: of a core", used * 100.0, "%", Target::AtMost(3.0));
+    note("  the agent without requests: of a core", idle * 100.0, "%");
+    row("  added by one request per second", (used - idle) * 100.0, "%", Target::AtMost(3.0));
     cluster.scheduler.call(of(call::Type::Teardown))?;
     cluster.scheduler.settle()?;
     let containers = || get_json(cluster.agent.address, "/containers").unwrap_or_default();

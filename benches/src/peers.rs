@@ -64,11 +64,11 @@ impl Docker {
             .arg(directory.join("data"))
             .arg("--config-file")
             .arg(directory.join("daemon.json"));
-        engine
-            .args(["--log-level=fatal", "--exec-opt=native.cgroupdriver=cgroupfs"])
-            .arg(format!("--cgroup-parent=/{cgroup}"));
-        let docker =
-            Docker { engine: engine.stdout(Stdio::null()).spawn()?, directory: directory.to_owned() };
+        engine.args(["--exec-opt=native.cgroupdriver=cgroupfs"]).arg(format!("--cgroup-parent=/{cgroup}"));
+        let docker = Docker {
+            engine: engine.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?,
+            directory: directory.to_owned(),
+        };
         eventually("dockerd answers", || docker.call(&["version"]).is_ok())?;
         docker.call(&["import", "layer", "bench"])?;
         Ok(docker)
