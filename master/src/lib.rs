@@ -20,6 +20,7 @@ pub use http::{Reader, View};
 pub use leadership::Contender;
 pub use mesos_registry::{
     Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
-    RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, is_managed, restore,
+    RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, read_directory,
+    restore,
 };
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

@@ -1,19 +1,23 @@
 //! `mesos init`: creates a managed cluster on this machine.
 
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::{ArgAction, Args};
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
+use mesos_auth::token::Key;
 use mesos_detector::Masters;
 use nix::unistd::{User, geteuid};
 
 use super::login::bootstrap_admin;
 use crate::error::CommandError;
+use crate::keys::NodeKeys;
 use crate::output::outln;
 use crate::setup::Setup;
+use crate::setup::daemon::Daemon;
 use crate::setup::flags::SetupFlags;
 use crate::setup::token::JoinToken;
 
@@ -43,16 +47,10 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
         );
         return Err(CommandError::Conflict(why).into());
     }
-    let registry = setup.layout.work_dir(Master).join("registry");
-    if !flags.keys_lost && !keys.has_cluster() && setup.has_registry() && mesos_master::is_managed(&registry)?
-    {
-        let why = format!(
-            "`{}` belongs to a cluster whose keys are not in `{}`. Restore the keys, move the registry away, or pass \
-             --keys_lost; see docs/secure.md#keep-the-keys",
-            registry.display(),
-            keys.dir().display()
-        );
-        return Err(CommandError::Conflict(why).into());
+    // The master of an interrupted `mesos init` may be writing to its registry.
+    let is_resumed = keys.has_certificate() && Daemon::new(&setup.layout, Master).is_configured();
+    if !flags.keys_lost && !is_resumed && setup.has_registry() {
+        check_restored_keys(&keys, &setup.layout.work_dir(Master).join("registry"))?;
     }
     let masters = [setup.master_address()?];
     keys.ensure_cluster_keys()?;
@@ -79,6 +77,25 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     outln!("To add a master, which gets the cluster's keys:\n  {}", for_masters.command(Master));
     setup.warn();
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if `registry` is of a managed cluster, and `keys` are missing or do not decrypt its secrets.
+fn check_restored_keys(keys: &NodeKeys, registry: &Path) -> anyhow::Result<()> {
+    let Some(directory) = mesos_master::read_directory(registry)? else { return Ok(()) };
+    let problem = if !keys.has_cluster() {
+        "whose keys are not in"
+    } else if !directory.matches_cluster_key(&Key::read(&keys.dir().join("token.key"))?) {
+        "whose secrets were not encrypted with the `token.key` in"
+    } else {
+        return Ok(());
+    };
+    let why = format!(
+        "`{}` belongs to a cluster {problem} `{}`. Restore the keys, move the registry away, or pass --keys_lost; see \
+         docs/secure.md#keep-the-keys",
+        registry.display(),
+        keys.dir().display()
+    );
+    Err(CommandError::Conflict(why).into())
 }
 
 /// Also signs in the user who ran sudo(8), with a separate token. The login runs as that user, because root must

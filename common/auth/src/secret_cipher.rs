@@ -8,6 +8,7 @@ use ring::error::Unspecified;
 use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::Managed;
+use crate::directory::Directory;
 use crate::directory::secrets::{SecretError, SecretName};
 use crate::token::Key;
 
@@ -32,6 +33,15 @@ impl Managed {
             directory.secrets.get(name.as_str()).ok_or_else(|| SecretError::NotFound(name.clone()))?;
         open(&self.key, name.as_str(), &record.ciphertext)
             .map_err(|Unspecified| SecretError::Decrypt(name.clone()))
+    }
+}
+
+impl Directory {
+    /// Returns false if there are secrets, and `key` decrypts none of them. One secret is enough, because a cluster
+    /// that has lost an earlier key may still have secrets from that time.
+    pub fn matches_cluster_key(&self, key: &Key) -> bool {
+        self.secrets.is_empty()
+            || self.secrets.iter().any(|(name, it)| open(key, name, &it.ciphertext).is_ok())
     }
 }
 

@@ -17,7 +17,7 @@ mod state;
 
 pub use disk::{
     Backup, BackupError, ImportError, LogError, MemoryDisk, RestoreError, RestoreOptions, import_answer,
-    import_log, is_managed, restore, write_private,
+    import_log, read_directory, restore, write_private,
 };
 pub use raft::Lease;
 pub use registrar::{

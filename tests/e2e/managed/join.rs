@@ -158,6 +158,9 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let cluster = ManagedCluster::start();
     let (admin, dir) = (cluster.admin(), cluster.dir.path());
     let backup = dir.join("backup").display().to_string();
+    cluster.add_team("eng");
+    fs::write(dir.join("value"), "hunter2").unwrap();
+    admin.ok(&["secrets", "set", "eng/db", "--file", dir.join("value").to_str().unwrap()]);
     admin.ok(&["masters", "backup", &backup]);
     let token = admin.ok(&["nodes", "token"]);
     assert_eq!(cluster.join("a2", &[&token]).code, Some(0));
@@ -171,8 +174,17 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let keyless = cluster.machine("m2");
     restore(&keyless);
     let ports = ["port", "agent_port"].map(|flag| format!("--{flag}={}", free_port()));
-    let refused = admin.run(&["init", "--ip=127.0.0.1", &dir_flag(&keyless), &ports[0], &ports[1]]);
+    let init = || admin.run(&["init", "--ip=127.0.0.1", &dir_flag(&keyless), &ports[0], &ports[1]]);
+    let refused = init();
     assert!(refused.code == Some(6) && refused.stderr.contains("--keys_lost"), "{refused:?}");
+    let wrong_keys = keyless.join("master-keys");
+    fs::create_dir_all(&wrong_keys).unwrap();
+    for file in ["authority.crt", "authority.key"] {
+        fs::copy(cluster.master_keys.join(file), wrong_keys.join(file)).unwrap();
+    }
+    fs::copy(cluster.agent_keys.join("token.key"), wrong_keys.join("token.key")).unwrap();
+    let refused = init();
+    assert!(refused.code == Some(6) && refused.stderr.contains("were not encrypted with"), "{refused:?}");
 
     admin.ok(&["nodes", "stop", &dir_flag(dir)]);
     fs::remove_dir_all(dir.join("master/registry")).unwrap();

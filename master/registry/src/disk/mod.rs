@@ -34,7 +34,7 @@ pub use import::{ImportError, import_answer, import_log};
 pub(super) use log::Log;
 pub use log::LogError;
 pub use memory::MemoryDisk;
-pub use restore::{RestoreError, RestoreOptions, is_managed, restore};
+pub use restore::{RestoreError, RestoreOptions, read_directory, restore};
 use system::System;
 
 use crate::raft::{Members, Stored, Write};

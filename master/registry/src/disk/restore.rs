@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use mesos_auth::directory::Directory;
+
 use super::files::{FENCED, disk_error, read_lineage, write_lineage};
 use super::log::{Log, LogError, sync_directory};
 use super::{Backup, Disk as _};
@@ -91,15 +93,16 @@ pub(super) fn restore_as(
     bootstrap_from(state, term, registry, own, (group, id))
 }
 
-/// Returns whether the directory `registry` belongs to a cluster that `mesos init` created. Blocks.
+/// Returns the nodes, accounts and secrets in `registry`, or `None` unless `mesos init` created its cluster. Blocks.
 ///
 /// # Errors
 ///
 /// Fails if the registry is unreadable or corrupt.
-pub fn is_managed(registry: &Path) -> Result<bool, RestoreError> {
-    let Some(stored) = Log::read(registry)?.filter(|stored| !stored.is_unused()) else { return Ok(false) };
+pub fn read_directory(registry: &Path) -> Result<Option<Directory>, RestoreError> {
+    let Some(stored) = Log::read(registry)?.filter(|stored| !stored.is_unused()) else { return Ok(None) };
     let (state, _) = stored.replay().map_err(|what| unusable(registry, what))?;
-    Ok(!state.registry.directory.nodes.is_empty())
+    let directory = &state.registry.directory;
+    Ok((!directory.nodes.is_empty()).then(|| Directory::clone(directory)))
 }
 
 fn unusable(path: &Path, what: impl std::error::Error + Send + Sync + 'static) -> RestoreError {
