@@ -10,10 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use mesos_auth::directory::nodes::NodeRole;
+use mesos_detector::Masters;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User, setsid};
 
 use super::POLL_INTERVAL;
+use super::diagnosis::is_removed;
 use super::layout::Layout;
 use super::settings::Settings;
 use crate::error::CommandError;
@@ -94,7 +96,7 @@ impl Daemon {
     }
 
     /// Like [`start`](Self::start), but also waits for a new agent process to register, as its systemd unit does.
-    /// Returns false if the agent is still trying.
+    /// Returns false if the agent is still trying. Stops the agent and fails if its node was removed.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
     pub(crate) fn start_and_register(&mut self) -> anyhow::Result<bool> {
         let keys = self.layout.keys(self.role);
@@ -105,6 +107,12 @@ impl Daemon {
         }
         let (start, has_registered) = (Instant::now(), || keys.joined_at() != before);
         self.wait_until("register", || has_registered() || start.elapsed() > REGISTRATION_TIMEOUT)?;
+        if !has_registered() && is_removed(&keys.client()?, &Masters::File(self.layout.masters_file())) {
+            self.stop()?;
+            let why =
+                "this agent was removed from the cluster; to join again, see docs/secure.md#remove-a-machine";
+            return Err(CommandError::NotAllowed(why.to_owned()).into());
+        }
         Ok(has_registered())
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use libprocess::Tls;
 use mesos_api::error::ErrorCode;
+use mesos_auth::directory::nodes::REMOVED_HEADER;
 use mesos_client::HttpClient;
 use mesos_detector::{HostPort, Masters};
 use serde::Deserialize;
@@ -69,6 +70,13 @@ pub(crate) fn watch_for_missing_keys(agent: mesos_agent::Handle, masters: Master
         }
     };
     std::thread::Builder::new().name("missing-keys".to_owned()).spawn(run).map(drop)
+}
+
+/// Returns whether one of `masters` reports that the node whose certificate `http` presents was removed.
+pub(super) fn is_removed(http: &HttpClient, masters: &Masters) -> bool {
+    masters.hosts().unwrap_or_default().iter().any(|master| {
+        http.send(master, "GET", "/master/flags", "").is_ok_and(|it| it.header(REMOVED_HEADER).is_some())
+    })
 }
 
 /// Returns the names of the flags in which the master `own` differs from the first of the other `masters` that answers.

@@ -86,7 +86,7 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     let removed = dir_flag(&cluster.machine("a2"));
     admin.ok(&["nodes", "stop", &removed]);
     let started = admin.run(&["nodes", "start", &removed]);
-    assert!(started.code != Some(0) || started.stdout.contains("has not registered"), "{started:?}");
+    assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
 }
 
 #[test]

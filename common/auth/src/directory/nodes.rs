@@ -9,6 +9,9 @@ use subtle::ConstantTimeEq;
 
 use super::Directory;
 
+/// The response header that tells a node that its certificate is revoked.
+pub const REMOVED_HEADER: &str = "mesos-node-removed";
+
 const NODES_MAX: usize = 100_000;
 const JOIN_TOKENS_MAX: usize = 1000;
 const JOIN_TOKEN_SECS_MAX: u64 = 366 * 24 * 3600;

@@ -4,7 +4,7 @@ use libprocess::access::{PeerPolicy, refusal};
 use libprocess::http::{Principal, RequestInfo, Response, header};
 
 use crate::Managed;
-use crate::directory::nodes::NodeRole;
+use crate::directory::nodes::{NodeRole, REMOVED_HEADER};
 use crate::grant::Grant;
 use crate::peers::is_master;
 use crate::token::{InvalidToken, unverified_subject};
@@ -12,7 +12,9 @@ use crate::token::{InvalidToken, unverified_subject};
 /// Returns `None` if the request must be authenticated in another way.
 pub(super) fn authenticate(own: &Managed, request: &RequestInfo<'_>) -> Result<Option<Principal>, Response> {
     if request.certificate.is_some_and(|name| own.is_revoked(name)) {
-        return Err(refusal("This node was removed from the cluster. `mesos join` adds it again."));
+        let why =
+            "This node was removed from the cluster. To join again, see docs/secure.md#remove-a-machine.";
+        return Err(refusal(why).header(REMOVED_HEADER, "true"));
     }
     // A master that acts for a client sends this header, and must not lend its own identity to that client.
     let Some(authorization) = request.headers.get(header::AUTHORIZATION) else {
