@@ -34,7 +34,8 @@ fn files_named(name: &str, directory: PathBuf) -> Vec<PathBuf> {
 fn with_agent(test: &str, check: impl FnOnce(&Cluster, &Framework)) {
     let images = shared_dir();
     let mut image = TestImage::new();
-    image.config["config"]["Env"] = json!(["HOME="]);
+    // Neither variable may take effect. See MESOS-7027.
+    image.config["config"]["Env"] = json!(["HOME=", "LIBPROCESS_IP=192.0.2.1"]);
     image.save(&images.path().join("test:1.tar"));
     let (cluster, _) = cluster_with(test, &|agent| {
         agent.args(["--isolation=auto", &format!("--docker_registry={}", images.path().display())]);
@@ -78,7 +79,7 @@ fn a_sandbox_path_in_an_image_leads_to_the_persistent_volume_at_that_path() {
     eventually_is(SOON, "both volumes have the file", 2, || {
         files_named("row", directory.join("agent/volumes")).len()
     });
-    agent.signal("USR1");
+    agent.signal("-USR1");
     agent.wait(SOON);
 }
 
@@ -136,6 +137,8 @@ fn exec_has_the_rlimits_of_its_task_and_returns_despite_a_background_process() {
         assert_eq!(until_end(cluster, "task"), "end\n");
         let exec = |script: &str| cluster.run(&["exec", "-i=false", "task", "--", "sh", "-c", script]);
         assert_eq!(exec("(sleep 60; echo late) & ulimit -n").stdout, "77\n");
+        // MESOS-8654
+        assert!(exec("cat /proc/mounts").stdout.contains(" /proc/sys proc ro,nosuid,nodev,noexec"));
         assert!(exec(&"x".repeat(100_000)).stderr.contains("longer than 64 KiB"));
         // Only the freezer of cgroups v1 holds back SIGKILL.
         for group in groups(test).iter().filter(|it| it.contains("/freezer/")) {

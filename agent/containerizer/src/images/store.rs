@@ -15,6 +15,7 @@ use super::error::PullError;
 use super::manifest::{ArchiveManifest, ImageConfig, Manifest};
 use super::progress::{Cancellable, Progress};
 use super::reference::Reference;
+use super::registry::DOCUMENT_MAX;
 use super::registry::ImageRegistry;
 use super::{Image, ImageSettings, address, layer};
 use crate::compression::Compression;
@@ -57,7 +58,13 @@ pub(super) struct Store {
 }
 
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, PullError> {
-    let text = fs::read(path).map_err(|source| PullError::ReadDocument { path: path.to_owned(), source })?;
+    let text = match fs::metadata(path) {
+        Ok(found) if found.len() > DOCUMENT_MAX => {
+            Err(io::Error::other(format!("it is larger than {} MiB", DOCUMENT_MAX >> 20)))
+        }
+        _ => fs::read(path),
+    };
+    let text = text.map_err(|source| PullError::ReadDocument { path: path.to_owned(), source })?;
     serde_json::from_slice(&text).map_err(|source| PullError::ParseDocument { path: path.to_owned(), source })
 }
 
@@ -285,6 +292,14 @@ mod tests {
         fn drop(&mut self) {
             self.shell("umount -l mnt");
         }
+    }
+
+    /// CVE-2023-25153
+    #[test]
+    fn an_oversized_document_is_not_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_len(DOCUMENT_MAX + 1).unwrap();
+        assert!(matches!(read::<Manifest>(file.path()), Err(PullError::ReadDocument { .. })));
     }
 
     #[test]

@@ -129,7 +129,10 @@ fn anonymous_volumes(config: &ContainerConfig, image: &Image, place: &Path) -> i
 
 /// Returns `HOME` and the image's variables, except those with which an executor finds its agent.
 fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, String> {
-    let is_reserved = |name: &str| name.starts_with("MESOS_") && config.environment.contains_key(name);
+    let is_reserved = |name: &str| {
+        ["LIBPROCESS_IP", "LIBPROCESS_PORT"].contains(&name)
+            || name.starts_with("MESOS_") && config.environment.contains_key(name)
+    };
     let of_image = image
         .runtime
         .env

@@ -371,7 +371,8 @@ impl<'a> MountView<'a> {
             self.private.push(mount_id(&mounted)?);
         }
         if each.read_only && each.file_system.is_none() {
-            let flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID;
+            let mut flags = MsFlags::MS_BIND | MsFlags::MS_REMOUNT | MsFlags::MS_RDONLY | MsFlags::MS_NOSUID;
+            flags.set(MsFlags::MS_NODEV | MsFlags::MS_NOEXEC, each.source.starts_with("/proc"));
             mount(NONE, &in_proc(&mounted), NONE, flags | locked_flags(&mounted)?, NONE)?;
             protect_mounts_below(&mounted)?;
         }

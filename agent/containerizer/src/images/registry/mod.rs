@@ -30,7 +30,7 @@ const MANIFESTS: &str = "application/vnd.docker.distribution.manifest.v2+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
     application/vnd.oci.image.index.v1+json";
 /// The maximum size of a manifest or an image config, in bytes.
-const DOCUMENT_MAX: u64 = 8 << 20;
+pub(super) const DOCUMENT_MAX: u64 = 8 << 20;
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// The number of layers that are downloaded concurrently.
