@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use mesos_api::error::with_causes;
+use mesos_containerizer::rootless::EXECUTOR_PORT_VARIABLE;
 use mesos_containerizer::tracker::process_tree;
 use mesos_driver::{EnvironmentError, Executor, ExecutorDriver, ExecutorEnvironment, ExecutorError};
 
@@ -48,6 +49,7 @@ fn run_to_completion<E: Executor>(
     reaper::start().map_err(StartupError::Reaper)?;
     // The executor runs on the agent's host, so it can listen on the agent's address.
     environment.ip = environment.ip.or(Some(environment.agent.address().ip()));
+    environment.port = variable(EXECUTOR_PORT_VARIABLE).and_then(|port| port.parse().ok()).unwrap_or(0);
     ExecutorDriver::run_on_this_thread(executor(&environment), environment)?;
     process_tree::kill_descendants(std::process::id());
     Ok(())

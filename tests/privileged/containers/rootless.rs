@@ -69,7 +69,13 @@ impl Laptop {
         fs::write(home.path().join("subids"), subids).expect("a file");
         let mut command = Command::new("unshare");
         command.args(["--mount", "sh", "-ec", AS_NOBODY]).arg(binary());
-        command.args(["local", "--work_dir=work", "--services_port=0", &format!("--port={port}")]);
+        command.args([
+            "local",
+            "--logging_level=ERROR",
+            "--work_dir=work",
+            "--services_port=0",
+            &format!("--port={port}"),
+        ]);
         command.arg(format!("--resources=cpus:8;mem:4096;disk:4096;ports:[{task_port}-{task_port}]"));
         command.current_dir(home.path()).env("HOME", home.path()).env("TUN_MODE", tun_mode);
         let (_registry, host) = registry(home.path(), false, false);
@@ -96,8 +102,8 @@ impl Laptop {
     }
 
     fn stop_and_delete(mut self) {
-        self.local.signal("TERM");
-        assert!(self.local.wait(SOON).success(), "{}", self.local.output());
+        self.local.signal("-TERM");
+        assert!(self.local.wait(SOON).success());
         let mut remove = Command::new("rm");
         remove.arg("-rf").arg(self.home.path().join("work")).uid(NOBODY).gid(NOBODY);
         assert_eq!(capture(&mut remove).into_combined(), (Some(0), String::new()));
@@ -127,7 +133,7 @@ fn a_server_switches_users_publishes_its_port_and_keeps_its_volume() {
     assert_eq!(code, Some(0), "{output}");
     eventually_is(SOON, "the second start", "hello\nhello\n".to_owned(), page);
     let script = "id -u; stat -c %u /data; umount /data 2>/dev/null || echo confined";
-    let inside = laptop.run(&["exec", "-i=false", "web", "--", "sh", "-c", script]);
+    let inside = laptop.run(&["exec", "-i=false", "app:web", "--", "sh", "-c", script]);
     assert_eq!(inside.stdout, "0\n999\nconfined\n", "{}", inside.stderr);
     laptop.stop_and_delete();
 }

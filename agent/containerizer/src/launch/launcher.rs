@@ -146,9 +146,11 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     if let Some(account) = plan.account.as_ref().filter(|_| plan.is_rootless) {
         rootless::set_groups(account).map_err(step("set the supplementary groups"))?;
     }
+    let built_in = if let Run::Program(program) = &plan.run { built_in(program) } else { None };
     if let Some(address) = executor_address {
         plan.environment.insert("LIBPROCESS_IP".to_owned(), address.ip().to_string());
-        plan.environment.insert("LIBPROCESS_PORT".to_owned(), address.port().to_string());
+        let name = if built_in.is_some() { rootless::EXECUTOR_PORT_VARIABLE } else { "LIBPROCESS_PORT" };
+        plan.environment.insert(name.to_owned(), address.port().to_string());
     }
     privileges::limit(&plan.limits).map_err(step("set rlimits"))?;
     privileges::drop_privileges(&plan, || user.switch_user())?;
@@ -168,7 +170,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         }
         Run::Program(program) => program,
     };
-    if let Some(run) = built_in(&program) {
+    if let Some(run) = built_in {
         filters.iter().try_for_each(Filters::install).map_err(step("limit the system calls"))?;
         return Ok(run());
     }
