@@ -229,6 +229,7 @@ pub struct Flags {
     pub sandbox_directory: PathBuf,
     /// Default image source: a registry URL, or a directory of archives such as `alpine:3.tar`.
     #[arg(long, value_name = "URL", default_value = "https://registry-1.docker.io")]
+    #[serde(serialize_with = "mesos_containerizer::flags::redacted_url")]
     pub docker_registry: String,
     /// Image store directory, not to be shared between agents. Defaults to `store/docker` in the work
     /// directory.

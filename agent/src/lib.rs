@@ -64,4 +64,4 @@ pub use self::resources::Machine;
 pub use self::resources::oversubscription::{
     Estimate, Estimator, MakeEstimator, Observation, ObservedContainer, SystemLoad,
 };
-pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, StartError, clean_up, prepare, start};
+pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, StartError, clean_up, prepare, reset_umask, start};

@@ -297,12 +297,17 @@ fn own_program(launcher: &Path) -> Option<OwnedFd> {
     opened.inspect_err(warn).ok()
 }
 
-/// Creates an agent that runs on this machine.
-fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Isolators), StartError> {
+/// Sets the umask to 022 if this process runs as root, because tasks of other users must be able to traverse the
+/// directories that lead to their sandboxes and mounts. Call it before anything creates the work directory.
+pub fn reset_umask() {
     if geteuid().is_root() {
-        // Tasks of other users must be able to traverse the directories that lead to their sandboxes and mounts.
         umask(Mode::from_bits_truncate(0o022));
     }
+}
+
+/// Creates an agent that runs on this machine.
+fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Isolators), StartError> {
+    reset_umask();
     // Executors need absolute paths, because they start in another directory.
     fs::create_dir_all(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;

@@ -11,6 +11,7 @@ use mesos_api::v1::{ContainerInfo, container_info};
 use serde::{Serialize, Serializer};
 
 use crate::dns::DefaultDns;
+use crate::http::redact_in;
 
 /// The agent flags that configure containers.
 #[derive(Clone, Debug, Args, Serialize)]
@@ -62,6 +63,7 @@ pub struct IsolationFlags {
     pub image_semantics: ImageSemantics,
     /// Comma-separated registry mirrors to try before --docker_registry.
     #[arg(long, value_name = "URL,…")]
+    #[serde(serialize_with = "redacted_list")]
     pub docker_registry_mirrors: Option<String>,
 }
 
@@ -128,6 +130,16 @@ fn container(json: &str) -> Result<ContainerInfo, FlagError> {
 /// Serializes an unset launcher as `posix`. An agent on a real machine picks one at startup.
 fn launcher<S: Serializer>(chosen: &Option<LauncherKind>, serializer: S) -> Result<S::Ok, S::Error> {
     chosen.unwrap_or(LauncherKind::Posix).serialize(serializer)
+}
+
+/// Serializes a URL for `/flags`, without its user and password.
+pub fn redacted_url<S: Serializer>(url: &str, serializer: S) -> Result<S::Ok, S::Error> {
+    redact_in(url, url).serialize(serializer)
+}
+
+fn redacted_list<S: Serializer>(urls: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+    let redact = |urls: &str| urls.split(',').map(|url| redact_in(url, url)).collect::<Vec<_>>().join(",");
+    urls.as_deref().map(redact).serialize(serializer)
 }
 
 fn without_secrets<S: Serializer>(

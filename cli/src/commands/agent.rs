@@ -58,6 +58,7 @@ enum Stop {
 }
 
 pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
+    mesos_agent::reset_umask();
     let log_file = flags.log.start("agent")?;
     let AgentFlags { port, listen, log, mut agent } = *flags;
     if agent.recover == mesos_agent::Recover::Cleanup {

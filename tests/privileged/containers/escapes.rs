@@ -134,10 +134,10 @@ fn the_links_of_an_image_do_not_lead_to_the_host() {
     for name in ["through", "up", "mounts"] {
         framework.launch_in(container(&format!("{name}:1")), name, "echo > /dev/file; echo > file");
     }
-    for name in ["through", "up"] {
-        let failed = framework.until(name, "TASK_FAILED");
-        assert!(failed.message().contains("cannot unpack the image"), "{}", failed.message());
-    }
+    // An absolute symlink starts at the image's root.
+    framework.until("through", "TASK_FINISHED");
+    let failed = framework.until("up", "TASK_FAILED");
+    assert!(failed.message().contains("cannot unpack the image"), "{}", failed.message());
     eventually(SOON, "the last one has ended", || {
         framework.states("mounts").iter().any(|state| state == "TASK_FINISHED" || state == "TASK_FAILED")
     });

@@ -1,6 +1,7 @@
 //! Slow pulls, and layers that could harm the host or depend on it.
 
 use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 
 use nix::sys::stat::{Mode, umask};
@@ -24,6 +25,7 @@ fn a_pull_shows_progress_and_has_its_own_timeout() {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn an_image_gets_neither_host_devices_nor_the_umask_of_the_agent() {
+    let test = "an_image_gets_neither_host_devices_nor_the_umask_of_the_agent";
     let (mut layer, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
     header.set_entry_type(tar::EntryType::Char);
     header.set_mode(0o666);
@@ -34,8 +36,8 @@ fn an_image_gets_neither_host_devices_nor_the_umask_of_the_agent() {
     let images = tempfile::tempdir().expect("a directory");
     image.save(&images.path().join("test:1.tar"));
     for backend in ["overlay", "copy"] {
-        let (cluster, _) = cluster_with("an_image_gets_neither_host_devices_nor_the_umask", &|command| {
-            command.arg(ISOLATION).arg(format!("--image_provisioner_backend={backend}"));
+        let (cluster, _) = cluster_with(test, &|command| {
+            command.arg("--isolation=auto").arg(format!("--image_provisioner_backend={backend}"));
             command.arg(format!("--docker_registry={}", images.path().display()));
             let restrict = || {
                 umask(Mode::from_bits_truncate(0o077));
@@ -49,5 +51,6 @@ fn an_image_gets_neither_host_devices_nor_the_umask_of_the_agent() {
         let framework = Framework::start(cluster.port);
         framework.launch_in(container("test:1"), backend, script);
         framework.until(backend, "TASK_FINISHED");
+        assert_eq!(cluster.dir.path().join("agent").metadata().expect("a work directory").mode(), 0o40755);
     }
 }

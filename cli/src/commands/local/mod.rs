@@ -107,6 +107,7 @@ pub(crate) struct LocalFlags {
 }
 
 pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> {
+    mesos_agent::reset_umask();
     let is_watched = std::io::stderr().is_terminal();
     let level = flags.logging_level.as_deref().unwrap_or(if is_watched { "WARNING" } else { "INFO" });
     logging::start(level, flags.quiet);

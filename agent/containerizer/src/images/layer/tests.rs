@@ -193,7 +193,9 @@ fn words() -> impl Strategy<Value = String> {
 }
 
 proptest! {
-    /// 256 images by default. `PROPTEST_CASES` sets another number.
+    #![proptest_config(ProptestConfig::with_cases(100))]
+
+    /// `PROPTEST_CASES=1000` compares more images.
     #[test]
     #[ignore = "needs root: cargo xtask privileged"]
     fn both_backends_give_the_same_files_as_umoci(words in vec(words(), 1..5), repeats in any::<bool>()) {
