@@ -195,8 +195,9 @@ fn a_server_that_is_not_a_master_is_an_error() {
                     "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
                     body.len()
                 );
-                // Closing with an unread request body would reset the connection.
-                let _ = stream.read_to_end(&mut Vec::new());
+                // Closing with an unread request body would reset the connection. The client may keep it open.
+                let _ = stream.shutdown(std::net::Shutdown::Write);
+                std::thread::spawn(move || stream.read_to_end(&mut Vec::new()));
             }
         });
         for words in [&["roles", "weight", "a=2", "-y"][..], &["api", "GET_HEALTH"]] {

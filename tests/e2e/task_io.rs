@@ -125,7 +125,10 @@ fn commands_fail_if_their_output_is_lost() {
 fn exec_runs_a_command_in_a_task_container() {
     let cluster = Cluster::start();
     let framework = Framework::start(cluster.port);
-    framework.launch("web", "export COLOR=green; touch here; exec sleep 1000");
+    framework.launch_with("web", "export COLOR=red; touch here; exec sleep 1000", |task| {
+        let environment = mesos_api::json::from_slice(br#"{"variables":[{"name":"COLOR","value":"green"}]}"#);
+        task.command.as_mut().expect("a command").environment = Some(environment.expect("an environment"));
+    });
     framework.until("web", "TASK_RUNNING");
     eventually(SOON, "its file", || run(&cluster, &["exec", "web", "--", "ls", "here"]).0 == Some(0));
     let script = "echo $COLOR; echo bad >&2; exit 7";
