@@ -4,9 +4,10 @@ use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 
+use mesos_testkit::{SOON, eventually};
 use nix::sys::stat::{Mode, umask};
 
-use super::{Framework, TestImage, cluster, cluster_with, container};
+use super::{Framework, TestImage, cluster, cluster_with, container, groups, remove_roots};
 
 const ISOLATION: &str = "--isolation=filesystem/linux,docker/runtime";
 
@@ -52,5 +53,7 @@ fn an_image_gets_neither_host_devices_nor_the_umask_of_the_agent() {
         framework.launch_in(container("test:1"), backend, script);
         framework.until(backend, "TASK_FINISHED");
         assert_eq!(cluster.dir.path().join("agent").metadata().expect("a work directory").mode(), 0o40755);
+        eventually(SOON, "the cgroups are removed", || groups(test).is_empty());
     }
+    remove_roots(test);
 }
