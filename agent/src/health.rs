@@ -3,6 +3,7 @@
 //! Does no I/O and reads no clock. The master offers nothing of an agent that has a condition, so no condition rests on
 //! the failure of a task: a tenant could cause that with a bad command, user, URI or image.
 
+use std::path::Path;
 use std::time::Duration;
 
 use mesos_api::internal::AgentCondition;
@@ -147,6 +148,27 @@ impl Health {
             })
             .collect()
     }
+}
+
+/// The `PATH` and `MOUNT` disks that have volumes.
+#[derive(Debug, Default)]
+pub(crate) struct DataDisks {
+    /// One measurement runs at a time, so a hung disk blocks only one thread.
+    pub is_measuring: bool,
+    pub full: Vec<AgentCondition>,
+}
+
+/// Describes what the data disk at `root` lacks, or returns `None` if it is not full.
+pub(crate) fn shortage(root: &Path, space: DiskSpace) -> Option<AgentCondition> {
+    let (kind, available, total, unit) = if is_low(space.bytes, BYTES_MIN, false) {
+        (Type::DiskSpace, space.bytes.available >> 20, space.bytes.total >> 20, "MB")
+    } else if is_low(space.inodes, INODES_MIN, false) {
+        (Type::DiskInodes, space.inodes.available, space.inodes.total, "inodes")
+    } else {
+        return None;
+    };
+    let message = format!("{} has {available} of {total} {unit} free", root.display());
+    Some(AgentCondition { r#type: Some(kind.into()), message })
 }
 
 /// Returns whether too little is available. A disk that `was_low` needs half as much again, so that it does not flap.

@@ -144,6 +144,11 @@ impl Layout {
         Some(root.join(VOLUMES).join(role).join(&resource.persistence()?.id))
     }
 
+    /// The root of a volume's `PATH` or `MOUNT` disk. `None` for other resources.
+    pub fn data_disk(&self, resource: &Entry) -> Option<PathBuf> {
+        resource.persistence().and(resource.disk()?.source.as_ref()).map(|_| self.disk(resource))
+    }
+
     /// The marker that exists from the creation of the volume at `volume` until its first use.
     pub fn new_volume(&self, volume: &Path) -> PathBuf {
         self.mirrored("new_volumes", volume)

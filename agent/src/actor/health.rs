@@ -1,5 +1,6 @@
 //! Runs the checks that [`Health`] asks for, and reports its conditions to the master.
 
+use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use mesos_containerizer::environment::DEFAULT_PATH;
 use mesos_containerizer::{ContainerConfig, Report, ReportKind, Termination};
 
 use super::{Agent, AgentState};
-use crate::health::{DiskProbe, Health, TICK};
+use crate::health::{DiskProbe, Health, TICK, shortage};
 
 /// How long a test launch may take before it is destroyed and counts as failed.
 const TEST_LAUNCH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,6 +27,7 @@ impl Agent {
             self.drop_pending_launches(ctx);
         }
         self.probe_disk(ctx);
+        self.measure_data_disks(ctx);
         self.test_launch(ctx);
         ctx.delay(TICK, Self::check_health);
     }
@@ -34,7 +36,10 @@ impl Agent {
     pub(super) fn report_health(&self, ctx: &mut Context<Self>) {
         if let Some(master) = self.registration.registered_with().filter(|_| self.was_ever_unhealthy) {
             let (agent_id, conditions) = (self.workload.agent_id(), self.health.conditions());
-            ctx.send(master, AgentHealthMessage { agent_id, conditions });
+            ctx.send(
+                master,
+                AgentHealthMessage { agent_id, conditions, full_disks: self.data_disks.full.clone() },
+            );
         }
     }
 
@@ -79,6 +84,29 @@ impl Agent {
             // The disk has responded at last. The next probe shows whether it is fast again.
             self.probe_disk(ctx);
         }
+    }
+
+    /// Separate from the probe, so that a hung data disk does not make the agent unhealthy.
+    fn measure_data_disks(&mut self, ctx: &mut Context<Self>) {
+        let resources = Resources::from_checked(&self.workload.checkpointed_resources);
+        let (disk, layout) = (self.journal.disk(), &self.workload.settings.layout);
+        let roots: BTreeSet<_> = resources.iter().filter_map(|it| layout.data_disk(it)).collect();
+        if self.data_disks.is_measuring || roots.is_empty() && self.data_disks.full.is_empty() {
+            return;
+        }
+        self.data_disks.is_measuring = true;
+        let full = ctx.blocking(move || {
+            roots.iter().filter_map(|root| shortage(root, disk.space(root)?)).collect::<Vec<_>>()
+        });
+        ctx.then(full, |agent, full, ctx| {
+            agent.data_disks.is_measuring = false;
+            if let Ok(full) = full
+                && full != agent.data_disks.full
+            {
+                (agent.data_disks.full, agent.was_ever_unhealthy) = (full, true);
+                agent.report_health(ctx);
+            }
+        });
     }
 
     /// Launches a container that has no input from a tenant, if launches are suspect.

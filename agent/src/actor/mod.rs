@@ -162,6 +162,7 @@ pub struct Agent {
     pub(crate) health: Health,
     /// Until this is set, the registration has told the master all there is to know about `health`.
     was_ever_unhealthy: bool,
+    data_disks: crate::health::DataDisks,
     boot_id: String,
     failure: Arc<OnceLock<String>>,
     #[expect(dead_code, reason = "held open to keep the lock")]
@@ -225,6 +226,7 @@ impl Agent {
             checkpoints: Checkpoints::default(),
             health: Health::default(),
             was_ever_unhealthy: false,
+            data_disks: Default::default(),
             boot_id: setup.host.boot_id,
             failure: setup.failure,
             lock: setup.host.lock,

@@ -229,3 +229,23 @@ fn a_restarted_agent_collects_sandboxes_that_have_no_checkpoint() {
         Daemon::start(agent_command(cluster.port, cluster.dir.path()).arg("--gc_max_directories=0"));
     eventually(SOON, "the sandbox is deleted", || !framework.exists());
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_full_data_disk_is_reported_and_leaves_the_agent_healthy() {
+    let dir = mesos_testkit::shared_dir();
+    shell(dir.path(), "mkdir disk; mount -t tmpfs -o size=16m tmpfs disk");
+    let disk = SmallDisk(dir.path().join("disk"));
+    let mut resources = [("cpus", 1), ("mem", 512), ("disk", 16)]
+        .map(|(name, value)| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}}));
+    resources[2]["disk"] = json!({"source": {"type": "MOUNT", "mount": {"root": disk.0}}});
+    let resources = format!("--resources={}", json!(resources));
+    let local = mesos_testkit::Local::start(&["--agents=1", "--services_port=0", &resources]);
+    let masters = mesos_testkit::address_list(&[local.port]);
+    super::identity::create_database_on("mount", local.port, dir.path());
+    assert!(fs::write(disk.0.join("rows"), vec![1; 17 << 20]).is_err());
+    wait_for_problem(&masters, "has 0 of 16 MB free");
+    assert_eq!(get_json(local.port, "/metrics/snapshot")["master/slaves_unhealthy"], 0.0);
+    fs::remove_file(disk.0.join("rows")).expect("removed");
+    wait_for_no_problems(&masters);
+}

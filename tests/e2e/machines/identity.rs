@@ -17,7 +17,7 @@ fn create_database(port: u16, dir: &Path) {
     create_database_on("root", port, dir);
 }
 
-fn create_database_on(disk_type: &str, port: u16, dir: &Path) {
+pub(super) fn create_database_on(disk_type: &str, port: u16, dir: &Path) {
     let volume =
         json!({"containerPath": "data", "mode": "RW", "persistent": {"type": disk_type, "size": 10}});
     let cmd = format!("echo >> data/starts; cp data/starts {}; exec sleep 600", dir.display());

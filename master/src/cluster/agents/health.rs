@@ -17,14 +17,20 @@ const MESSAGE_CHARS_MAX: usize = 512;
 impl Cluster {
     /// Handles `AgentHealthMessage`.
     pub(crate) fn agent_health(&mut self, from: &Upid, message: AgentHealthMessage) {
-        let AgentHealthMessage { agent_id, conditions } = message;
+        let AgentHealthMessage { agent_id, conditions, full_disks } = message;
         if self.agent_of(&agent_id, from).is_some() {
-            self.update_conditions(&agent_id, &conditions);
+            self.update_conditions(&agent_id, &conditions, &full_disks);
         }
     }
 
     /// Replaces an agent's conditions, and stops or resumes its offers.
-    pub(super) fn update_conditions(&mut self, id: &AgentId, reported: &[AgentCondition]) {
+    pub(super) fn update_conditions(
+        &mut self,
+        id: &AgentId,
+        reported: &[AgentCondition],
+        full_disks: &[AgentCondition],
+    ) {
+        self.set_full_disks(id, full_disks.iter().take(CONDITIONS_MAX).map(sanitized).collect());
         let conditions: Vec<_> = reported.iter().take(CONDITIONS_MAX).map(sanitized).collect();
         let Some(agent) = self.agents.get(id).filter(|agent| agent.conditions != conditions) else { return };
         let was_healthy = agent.is_healthy();

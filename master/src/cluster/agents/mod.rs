@@ -55,6 +55,8 @@ pub(crate) struct Agent {
     pub unresponsive: bool,
     /// The faults that the agent last reported. Empty if it is healthy.
     pub conditions: Vec<AgentCondition>,
+    /// The data disks that the agent last reported as full.
+    pub full_disks: Vec<AgentCondition>,
     /// Whether its resources are offered: it is connected, responsive and healthy, and no operator deactivated it.
     pub active: bool,
     /// Connection counter, used to recognize stale timers from an earlier disconnection.

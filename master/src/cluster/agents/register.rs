@@ -153,7 +153,7 @@ impl Cluster {
         );
         self.add_agent(agent, Vec::new(), Vec::new());
         self.record_shortfall(&id, &message.checkpointed_resources);
-        self.update_conditions(&id, &message.conditions);
+        self.update_conditions(&id, &message.conditions, &[]);
         let message = self.registered_message(&id);
         self.send(&pid, message);
         self.supersede_agents_of_node(&id);
@@ -192,6 +192,7 @@ impl Cluster {
             connected: true,
             unresponsive: false,
             conditions: Vec::new(),
+            full_disks: Vec::new(),
             active: true,
             connection: 1,
             registered: self.wall_time,

@@ -173,7 +173,7 @@ impl Cluster {
         (agent.tasks, agent.used) = (task_ids, used);
         let duplicates = self.add_agent(agent, executors, tasks);
         self.record_shortfall(&id, &message.checkpointed_resources);
-        self.update_conditions(&id, &message.conditions);
+        self.update_conditions(&id, &message.conditions, &[]);
 
         let connection = Some(self.connection());
         self.send(
@@ -320,7 +320,7 @@ impl Cluster {
         self.remove_missing_executors(&id, &message.executor_infos);
         self.resend_kills(&id, &pid);
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: Some(pid.clone()) });
-        self.update_conditions(&id, &message.conditions);
+        self.update_conditions(&id, &message.conditions, &[]);
         self.update_activity(&id);
         self.update_frameworks_on_agent(&pid, &message.frameworks);
         self.resend_drain(&id);

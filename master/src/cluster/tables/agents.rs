@@ -321,6 +321,12 @@ impl Cluster {
         self.agents.inner.change(id, |agent| agent.conditions = conditions);
     }
 
+    pub(crate) fn set_full_disks(&mut self, id: &AgentId, full_disks: Vec<AgentCondition>) {
+        if self.agents.get(id).is_some_and(|agent| agent.full_disks != full_disks) {
+            self.agents.inner.change(id, |agent| agent.full_disks = full_disks);
+        }
+    }
+
     /// Marks an agent as disconnected and inactive.
     pub(crate) fn record_disconnection(&mut self, id: &AgentId) {
         self.agents

@@ -15,7 +15,10 @@ fn agent(world: &ClusterFixture) -> &Agent {
 
 /// Reports the conditions of S0 from the agent at port `n`.
 fn report(world: &mut ClusterFixture, n: u16, conditions: Vec<AgentCondition>) -> &Agent {
-    world.cluster.agent_health(&pid(n), AgentHealthMessage { agent_id: id("S0").into(), conditions });
+    world.cluster.agent_health(
+        &pid(n),
+        AgentHealthMessage { agent_id: id("S0").into(), conditions, full_disks: Vec::new() },
+    );
     world.settle();
     agent(world)
 }

@@ -141,6 +141,7 @@ fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     all.extend(lost_agents(seen));
     all.extend(missing_agents(seen));
     all.extend(unhealthy_agents(seen).take(PER_KIND_MAX));
+    all.extend(full_data_disks(seen).take(PER_KIND_MAX));
     all.extend(absent_schedulers(seen).into_iter().take(PER_KIND_MAX));
     all.extend(failed_tasks(seen));
     all.extend(framework_problems(seen).take(PER_KIND_MAX));
@@ -411,6 +412,20 @@ fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> 
             ..Problem::new(Kind::ReservationShortfall)
         }
     })
+}
+
+fn full_data_disks(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
+    seen.snapshot.agents.values().filter(|agent| agent.connected && !agent.full_disks.is_empty()).map(
+        |agent| Problem {
+            key: format!("full disks {}", agent.id),
+            what: format!("A data disk of {} is full", agent.info.hostname),
+            detail: agent.full_disks.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("; "),
+            link: format!("#/agents/{}", agent.id),
+            see: "Agent",
+            command: "mesos volumes".to_owned(),
+            ..Problem::new(Kind::DataDiskFull)
+        },
+    )
 }
 
 fn unhealthy_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {

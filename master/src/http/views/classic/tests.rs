@@ -25,6 +25,7 @@ fn agent(n: usize) -> Arc<Agent> {
         connected: true,
         unresponsive: false,
         conditions: Vec::new(),
+        full_disks: Vec::new(),
         active: true,
         connection: 1,
         registered: Time::EPOCH,
