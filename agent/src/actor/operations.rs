@@ -17,6 +17,7 @@ use mesos_api::resources::{Conversion, Entry, Resources};
 use mesos_api::v1::offer::Operation as Info;
 use mesos_api::v1::{FrameworkId, Operation, OperationState, OperationStatus, Resource, Uuid};
 use mesos_checkpoint::{Write, is_mount, journal};
+use mesos_containerizer::rootless;
 
 use super::{Agent, AgentState};
 
@@ -246,6 +247,14 @@ impl Agent {
             }
             let to = layout.destroyed_volumes(volume).join(format!("{}-{n}", ctx.now().as_nanos()));
             destroyed.push(to.clone());
+            if rootless::is_rootless() && self.flags.isolation.contains("docker/runtime") {
+                // The last task's container may still hold its lease, and only its owner can move a directory.
+                let (launcher, paths) = (self.flags.launcher.clone(), [path.clone()]);
+                // If this fails, the write reports the missing permission.
+                journal::wait(self, move |_, ctx| {
+                    ctx.blocking(move || drop(rootless::reclaim(&launcher, &paths)))
+                });
+            }
             self.write(match is_mount(volume) {
                 true => Write::Empty { disk: Box::new(layout.mount_disk(path, id)), into: to }.durable(),
                 false => Write::Rename { path: path.clone(), to }.durable(),

@@ -135,6 +135,12 @@ fn a_server_switches_users_publishes_its_port_and_keeps_its_volume() {
     let script = "id -u; stat -c %u /data; umount /data 2>/dev/null || echo confined";
     let inside = laptop.run(&["exec", "-i=false", "app:web", "--", "sh", "-c", script]);
     assert_eq!(inside.stdout, "0\n999\nconfined\n", "{}", inside.stderr);
+    let (code, output) = laptop.run(&["apps", "remove", "web", "--yes"]).into_combined();
+    assert_eq!(code, Some(0), "{output}");
+    let volumes = laptop.home.path().join("work/agent-1/volumes");
+    eventually_is(SOON, "the files of the destroyed volume", String::new(), || {
+        capture(Command::new("find").arg(&volumes).args(["-name", "index.html"])).stdout
+    });
     laptop.stop_and_delete();
 }
 

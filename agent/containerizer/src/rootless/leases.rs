@@ -65,10 +65,12 @@ impl Leases {
         let _lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
         let in_use: Vec<_> = self.all().filter(|other| other != lease).flat_map(|it| read(&it)).collect();
         let mut paths = read(lease);
-        paths.retain(|path| path.exists() && !in_use.contains(path));
-        if !paths.is_empty() {
-            reclaim(&self.launcher, &paths)?;
-        }
+        let mut attempt = || {
+            paths.retain(|path| path.exists() && !in_use.contains(path));
+            if paths.is_empty() { Ok(()) } else { reclaim(&self.launcher, &paths) }
+        };
+        // A volume may be destroyed during the first attempt.
+        attempt().or_else(|_| attempt())?;
         fs::remove_file(lease)
     }
 }
@@ -78,7 +80,11 @@ fn read(lease: &Path) -> Vec<PathBuf> {
 }
 
 /// Runs [`super::owners::main`] in a new process, because a process with threads cannot enter a user namespace.
-pub(crate) fn reclaim(launcher: &Path, paths: &[PathBuf]) -> io::Result<()> {
+///
+/// # Errors
+///
+/// Fails with the stderr of that process. `launcher` must be the `mesos` binary.
+pub fn reclaim(launcher: &Path, paths: &[PathBuf]) -> io::Result<()> {
     let output = Command::new(launcher).args(["containerizer", "reclaim"]).args(paths).output()?;
     if output.status.success() {
         return Ok(());

@@ -21,6 +21,7 @@ use nix::errno::Errno;
 use nix::unistd::{Gid, getegid, geteuid, setgroups};
 
 use self::id_map::SubordinateIds;
+pub use self::leases::reclaim;
 use self::slirp::Slirp;
 use crate::ContainerConfig;
 use crate::images::{Account, image_of};
