@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args};
 
@@ -14,6 +14,8 @@ use crate::task_io::sandbox::{Sandbox, Task, tasks};
 
 /// Polling interval while there is no new output.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long denied reads are retried. A new leader denies them until the task's agent has reregistered.
+const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -76,6 +78,8 @@ struct FollowedTask {
     ended: bool,
     /// Whether the next read is the final one.
     is_last: bool,
+    /// Since when reads have been denied.
+    denied_since: Option<Instant>,
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
@@ -128,9 +132,14 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
                 true => retry_during_outage(|| it.read(&client, &files, has_labels)),
                 false => it.read(&client, &files, has_labels),
             };
+            let is_denied = read
+                .as_ref()
+                .is_err_and(|error| matches!(error.downcast_ref(), Some(CommandError::NotAllowed(_))));
+            it.denied_since = is_denied.then(|| it.denied_since.unwrap_or_else(Instant::now));
+            let is_revoked = it.denied_since.is_some_and(|since| since.elapsed() > DENIAL_TIMEOUT);
             match read {
                 Ok(has_read) => is_quiet &= !has_read,
-                Err(error) if flags.follow && !it.ended => {
+                Err(error) if flags.follow && !it.ended && !is_revoked => {
                     // The agent may be restarting.
                     tracing::debug!(%error, "cannot read the output of a task");
                 }
@@ -179,7 +188,7 @@ fn daemon(client: &Client, flags: &LogsFlags) -> anyhow::Result<ExitCode> {
 
 impl FollowedTask {
     fn new(task: Task, begin: StartAt) -> FollowedTask {
-        FollowedTask { task, output: None, begin, ended: false, is_last: false }
+        FollowedTask { task, output: None, begin, ended: false, is_last: false, denied_since: None }
     }
 
     /// Prints the task's new output. Returns false if there is none.

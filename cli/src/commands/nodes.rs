@@ -148,14 +148,19 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
             outln!("removed {name} on {hostname}");
         }
         NodesCommand::Start(layout) => {
+            // A failed master must not keep the machine's agent down.
+            let mut result = Ok(());
             for (role, mut daemon) in daemons(&layout)? {
-                let but = if daemon.start_and_register()? {
-                    ""
-                } else {
-                    ", but has not registered yet; see `mesos status`"
-                };
-                outln!("the {role} is running{but}");
+                match daemon.start_and_register() {
+                    Ok(true) => outln!("the {role} is running"),
+                    Ok(false) => {
+                        outln!("the {role} is running, but has not registered yet; see `mesos status`")
+                    }
+                    Err(error) if result.is_ok() => result = Err(error),
+                    Err(error) => eprintln!("mesos: {error:#}"),
+                }
             }
+            result?;
         }
         NodesCommand::Stop(layout) => {
             for (role, daemon) in daemons(&layout)?.into_iter().rev() {

@@ -96,24 +96,36 @@ impl Daemon {
     }
 
     /// Like [`start`](Self::start), but also waits for a new agent process to register, as its systemd unit does.
-    /// Returns false if the agent is still trying. Stops the agent and fails if its node was removed.
+    /// Returns false if the agent is still trying. Stops the daemon and fails if its node was removed.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a daemon")]
     pub(crate) fn start_and_register(&mut self) -> anyhow::Result<bool> {
         let keys = self.layout.keys(self.role);
         let before = keys.joined_at();
         self.start()?;
+        if self.role == NodeRole::Master {
+            self.stop_if_removed()?;
+        }
         if self.role == NodeRole::Master || self.child.is_none() {
             return Ok(true);
         }
         let (start, has_registered) = (Instant::now(), || keys.joined_at() != before);
         self.wait_until("register", || has_registered() || start.elapsed() > REGISTRATION_TIMEOUT)?;
-        if !has_registered() && is_removed(&keys.client()?, &Masters::File(self.layout.masters_file())) {
-            self.stop()?;
-            let why =
-                "this agent was removed from the cluster; to join again, see docs/secure.md#remove-a-machine";
-            return Err(CommandError::NotAllowed(why.to_owned()).into());
+        if !has_registered() {
+            self.stop_if_removed()?;
         }
         Ok(has_registered())
+    }
+
+    fn stop_if_removed(&mut self) -> anyhow::Result<()> {
+        if is_removed(&self.layout.keys(self.role).client()?, &Masters::File(self.layout.masters_file())) {
+            self.stop()?;
+            let why = format!(
+                "this {} was removed from the cluster; to join again, see docs/secure.md#remove-a-machine",
+                self.role
+            );
+            return Err(CommandError::NotAllowed(why).into());
+        }
+        Ok(())
     }
 
     fn spawn(&self, settings: Settings) -> anyhow::Result<Child> {
