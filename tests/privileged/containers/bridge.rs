@@ -76,6 +76,12 @@ fn published_ports_answer_from_everywhere_and_nothing_else_does() {
     sh("nft delete table ip mesosbr0ae60801");
     eventually(SOON, "the rules are restored", || answers("127.0.0.1:31071"));
     framework.kill("web");
+    framework.until("web", "TASK_KILLED");
+    // The port is offered again while the previous container still exists.
+    for id in ["second", "third", "fourth"] {
+        launch(&framework, id, "true", Some(31_071));
+        framework.until(id, "TASK_FINISHED");
+    }
     eventually(SOON, "the port is unpublished", || {
         !sh("nft list table ip mesosbr0ae60801").contains("31071")
     });

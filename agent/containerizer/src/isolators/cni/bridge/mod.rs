@@ -23,7 +23,7 @@ use std::os::fd::OwnedFd;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{self as unix, UnixDatagram};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use mesos_api::v1::{ContainerId, NetworkInfo, ResourceStatistics};
@@ -41,6 +41,8 @@ pub(super) const NAME: &str = "mesos-bridge";
 const INTERFACE_PREFIX: &str = "mesosbr";
 /// How often the firewall is checked. Reloading the host's firewall deletes all rules.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a container waits for another container to release a host port.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A container cannot join or leave the bridge. Each message includes its cause.
 #[derive(Debug, thiserror::Error)]
@@ -230,6 +232,8 @@ pub(super) struct Bridge {
     /// The MAC address of the bridge device. It is derived from the work directory, so a restarted agent finds its device.
     mac: Mac,
     network: Arc<SharedNetwork>,
+    /// Notified when a container leaves `network`.
+    left: Condvar,
 }
 
 impl Bridge {
@@ -242,7 +246,7 @@ impl Bridge {
             Some(SocketAddr::V4(address)) => address,
             _ => SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0),
         };
-        Bridge { pool: settings.pool.clone(), agent, mac, network: Arc::default() }
+        Bridge { pool: settings.pool.clone(), agent, mac, network: Arc::default(), left: Condvar::new() }
     }
 
     /// Returns the subnet of this agent's bridge device, if the device exists.
@@ -299,6 +303,17 @@ impl Bridge {
         port.reserve(if self.agent.ip().is_loopback() { *self.agent.ip() } else { Ipv4Addr::UNSPECIFIED })
     }
 
+    /// Waits until no container publishes one of `ports`, or until the timeout. A task's ports are offered again as
+    /// soon as it is terminal, which is before its container is destroyed.
+    fn await_release(&self, ports: &[PublishedPort]) {
+        let is_taken = |network: &mut Option<HostNetwork>| {
+            let containers = network.iter().flat_map(|it| it.containers.values());
+            let mut published = containers.flat_map(|(endpoint, _)| &endpoint.ports);
+            published.any(|old| ports.iter().any(|new| (new.protocol, new.host) == (old.protocol, old.host)))
+        };
+        drop(self.left.wait_timeout_while(lock(&self.network), RELEASE_TIMEOUT, is_taken));
+    }
+
     /// Adds `interface` to the network namespace `ns`, and publishes the ports. Call `leave` even if it fails.
     pub(super) fn join(
         &self,
@@ -311,6 +326,7 @@ impl Bridge {
             return Err(BridgeError::RequestedAddress);
         }
         let ports: Vec<_> = info.port_mappings.iter().map(PublishedPort::parse).collect::<Result<_, _>>()?;
+        self.await_release(&ports);
         let sockets = ports.iter().map(|port| self.reserve(port)).collect::<Result<_, _>>()?;
         let links = links()?;
         let mut guard = lock(&self.network);
@@ -336,6 +352,7 @@ impl Bridge {
     pub(super) fn leave(&self, container: &ContainerId) -> Result<(), BridgeError> {
         let mut guard = lock(&self.network);
         let Some(network) = guard.as_mut() else { return Ok(()) };
+        self.left.notify_all();
         network
             .containers
             .remove(container)
