@@ -191,3 +191,37 @@ fn a_file_that_is_deleted_from_the_fetcher_cache_is_fetched_again() {
         fetch("second");
     });
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
+    let (directory, port, services) = (shared_dir(), free_port(), free_port());
+    let directory = directory.path();
+    let containers = [("70", "kept"), ("71", "shared"), ("72", "shared")].map(|(user, volume)| {
+        let image = TestImage { config: json!({ "config": { "User": user } }), ..TestImage::new() };
+        image.save(&directory.join(format!("user:{user}.tar")));
+        json!({ "name": format!("c{user}"), "resources": { "cpus": 0.1, "mem": 32 },
+            "image": { "kind": "DOCKER", "id": format!("user:{user}") },
+            "exec": { "command": { "shell": format!("touch /db/row{user}; sleep 1000") } },
+            "volumeMounts": [{ "name": volume, "mountPath": "/db" }] })
+    });
+    let _master = Daemon::start(
+        master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
+    );
+    let flags = [
+        "--isolation=filesystem/linux,docker/runtime",
+        &format!("--docker_registry={}", directory.display()),
+    ];
+    let mut agent = Daemon::start(agent_command(port, directory).args(flags));
+    let pod = json!({ "id": "/pod", "containers": containers,
+        "volumes": [{ "name": "kept", "persistent": { "size": 10 } }, { "name": "shared" }] });
+    let headers = [("Content-Type", "application/json")];
+    eventually_is(SOON, "the pod is accepted", Some(201), || {
+        post(services, "/v2/pods", &headers, pod.to_string().as_bytes()).map(|it| it.0)
+    });
+    for (name, below) in [("row70", "agent/volumes"), ("row71", "agent/slaves"), ("row72", "agent/slaves")] {
+        eventually_is(SOON, name, false, || files_named(name, directory.join(below)).is_empty());
+    }
+    agent.signal("-USR1");
+    agent.wait(SOON);
+}

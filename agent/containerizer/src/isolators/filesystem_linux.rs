@@ -9,7 +9,7 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::volume::{Mode, source};
 use mesos_api::v1::{ContainerId, ContainerInfo, Resource, Secret, Volume, volume};
 use mesos_checkpoint::Layout;
-use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chownat, mkdirat, openat2};
+use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chmodat, chownat, fstat, mkdirat, openat2};
 use rustix::io::Errno;
 
 use super::inherited::Inherited;
@@ -156,20 +156,23 @@ impl FilesystemLinux {
         let source = volume.source.join(below);
         let owner =
             owner_of(config)?.map(|it| (Uid::from_raw(it.uid.as_raw()), Gid::from_raw(it.gid.as_raw())));
+        let read_only = mount.read_only || volume.read_only;
         let identify = || -> io::Result<FileId> {
             if !volume.read_only {
-                create_dirs_beneath(&volume.source, &source, owner)?;
+                create_dirs_beneath(&volume.source, &source, owner, false)?;
+            }
+            // The volume was attached to an executor that runs as root, before the image's user was known.
+            if let Some((uid, _)) = owner.filter(|_| !read_only && source == volume.source) {
+                let directory = open_path(&source, &volume.source)?;
+                if fstat(&directory)?.st_uid == 0 {
+                    chownat(&directory, ".", Some(uid), None, AtFlags::empty())?;
+                }
             }
             FileId::of(open_path(&source, &volume.source)?)
         };
         let file = identify()
             .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
-        Ok(Mount {
-            source,
-            access: Access::Allowed(file),
-            read_only: mount.read_only || volume.read_only,
-            ..mount
-        })
+        Ok(Mount { source, access: Access::Allowed(file), read_only, ..mount })
     }
 
     /// Decides whose permissions are used to open an absolute host path. The operator's allowance does not
@@ -199,8 +202,8 @@ impl FilesystemLinux {
             let leads_up = found.components().any(|part| part == Component::ParentDir);
             let allowed = self.may_create.iter().find(|it| it.is_absolute() && found.starts_with(it));
             if let Some(allowed) = allowed.filter(|_| !leads_up && !found.exists()) {
-                let made =
-                    fs::create_dir_all(allowed).and_then(|()| Ok(create_dirs_beneath(allowed, found, None)?));
+                let made = fs::create_dir_all(allowed)
+                    .and_then(|()| Ok(create_dirs_beneath(allowed, found, None, false)?));
                 made.map_err(|source| VolumeError::CreateHostPath { path: path.into(), source })?;
             }
             return if found.exists() {
@@ -243,7 +246,10 @@ fn sandbox_subdirectory(
     }
     let found = sandbox.join(below);
     let owner = owner.map(|it| (Uid::from_raw(it.uid.as_raw()), Gid::from_raw(it.gid.as_raw())));
-    match create_dirs_beneath(config.outermost_sandbox(), &found, owner) {
+    // The images of a task group have different users, and any of them can start first. The executor's sandbox keeps
+    // the host's users out.
+    let is_shared = config.account.is_some() && sandbox != config.sandbox;
+    match create_dirs_beneath(config.outermost_sandbox(), &found, owner, is_shared) {
         Ok(()) => Ok(found),
         Err(Errno::LOOP) => Err(VolumeError::Symlink(path.into())),
         Err(source) => Err(VolumeError::CreateSandboxPath { path: path.into(), source }),
@@ -251,8 +257,13 @@ fn sandbox_subdirectory(
 }
 
 /// Creates the missing directories of `path`. Never follows symlinks under `base`, because tasks can modify
-/// it.
-fn create_dirs_beneath(base: &Path, path: &Path, owner: Option<(Uid, Gid)>) -> Result<(), Errno> {
+/// it. With `is_shared`, all users can write to the new directories.
+fn create_dirs_beneath(
+    base: &Path,
+    path: &Path,
+    owner: Option<(Uid, Gid)>,
+    is_shared: bool,
+) -> Result<(), Errno> {
     let mut reached = base.to_owned();
     let mut at = open_path(base, base)?;
     for part in path.strip_prefix(base).map_err(|_| Errno::XDEV)? {
@@ -262,6 +273,9 @@ fn create_dirs_beneath(base: &Path, path: &Path, owner: Option<(Uid, Gid)>) -> R
         };
         reached.push(part);
         at = open_path(&reached, base)?;
+        if is_new && is_shared {
+            chmodat(&at, ".", rustix::fs::Mode::from_raw_mode(0o777), AtFlags::empty())?;
+        }
         if let Some((uid, gid)) = owner.filter(|_| is_new) {
             // Fails if the directory has been replaced by a file.
             chownat(&at, ".", Some(uid), Some(gid), AtFlags::empty())?;

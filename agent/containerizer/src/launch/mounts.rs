@@ -345,6 +345,10 @@ impl<'a> MountView<'a> {
         fchdir(&self.proc)?;
         if each.is_populated {
             populate(&each.source, &in_proc(&at).join("."))?;
+            // The image expects to write here, and an imposed user cannot chown the directory.
+            if let Some(account) = self.plan.account.as_ref().filter(|it| it.is_imposed) {
+                std::os::unix::fs::chown(&each.source, Some(account.uid), Some(account.gid))?;
+            }
         }
         if let Some(kind) = &each.file_system {
             let mut flags = match kind.as_str() {
