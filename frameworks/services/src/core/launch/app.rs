@@ -58,7 +58,7 @@ pub(in crate::core) fn task(
         container: container(app, &ports),
         health_check: app.health_checks.first().filter(|it| it.is_on_agent()).map(|it| health(it, &ports)),
         check: app.check.as_ref().map(|it| check(it, &ports)),
-        kill_policy: kill_policy(app.task_kill_grace_period_seconds.map(f64::from)),
+        kill_policy: kill_policy(app.task_kill_grace_period_seconds.map(f64::from), has_image),
         labels: Some(labels(&app.labels)),
         discovery: Some(discovery(name(id), &app.networks, &ports)),
         limits: limits.collect(),

@@ -37,7 +37,11 @@ fn labels(labels: &super::super::definition::Labels) -> Labels {
     Labels { labels: labels.iter().map(label).collect() }
 }
 
-fn kill_policy(seconds: Option<f64>) -> Option<KillPolicy> {
+/// The default of `docker stop`, which images rely on to save their data.
+const IMAGE_GRACE_SECONDS: f64 = 10.0;
+
+fn kill_policy(seconds: Option<f64>, has_image: bool) -> Option<KillPolicy> {
+    let seconds = seconds.or(has_image.then_some(IMAGE_GRACE_SECONDS));
     let period = |secs: f64| DurationInfo { nanoseconds: (secs * 1e9) as i64 };
     seconds.map(|secs| KillPolicy { grace_period: Some(period(secs)) })
 }
@@ -238,5 +242,18 @@ fn pod_health_check(check: &Check, ports: &[AssignedPort<'_>]) -> HealthCheck {
         timeout_seconds: Some(check.timeout_seconds.into()),
         consecutive_failures: check.max_consecutive_failures,
         grace_period_seconds: check.grace_period_seconds.map(f64::from),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_has_ten_seconds_to_stop_by_default() {
+        let grace = |seconds, has_image| Some(kill_policy(seconds, has_image)?.grace_period?.nanoseconds);
+        assert_eq!(grace(None, true), Some(10_000_000_000));
+        assert_eq!(grace(Some(0.0), true), Some(0));
+        assert_eq!(grace(None, false), None);
     }
 }

@@ -98,7 +98,10 @@ fn task(
         container: Some(self::container(pod, container)),
         health_check: container.health_check.as_ref().map(|it| pod_health_check(it, &ports)),
         check: container.check.as_ref().map(|it| check(it, &ports)),
-        kill_policy: kill_policy(container.lifecycle.as_ref().and_then(|it| it.kill_grace_period_seconds)),
+        kill_policy: kill_policy(
+            container.lifecycle.as_ref().and_then(|it| it.kill_grace_period_seconds),
+            container.image.is_some(),
+        ),
         labels: Some(labels(&container.labels)),
         discovery: Some(discovery(own_name, &pod.networks, &ports)),
         limits: limits.map(|(name, it)| (name.to_owned(), value::Scalar { value: it.amount() })).collect(),
