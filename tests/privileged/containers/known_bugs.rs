@@ -225,3 +225,35 @@ fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
     agent.signal("-USR1");
     agent.wait(SOON);
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn an_imposed_user_can_write_to_the_volume_of_an_image() {
+    let (directory, port, services) = (shared_dir(), free_port(), free_port());
+    let directory = directory.path();
+    let image = TestImage { config: json!({ "config": { "Volumes": { "/db": {} } } }), ..TestImage::new() };
+    image.save(&directory.join("test:1.tar"));
+    // With ACLs, an app runs as a user of the host, as it does in a team.
+    let acls = r#"--acls={"run_tasks": [{"principals": {"type": "ANY"}, "users": {"type": "ANY"}}]}"#;
+    let _master = Daemon::start(master_command(port, directory).args([
+        "--services",
+        &format!("--services_port={services}"),
+        acls,
+    ]));
+    let flags = [
+        "--isolation=filesystem/linux,docker/runtime",
+        &format!("--docker_registry={}", directory.display()),
+    ];
+    let mut agent = Daemon::start(agent_command(port, directory).args(flags));
+    let app = json!({ "id": "/app", "cmd": "touch /db/row && touch $MESOS_SANDBOX/saved; sleep 1000", "user": "nobody",
+        "cpus": 0.1, "mem": 32, "container": { "type": "MESOS", "docker": { "image": "test:1" } } });
+    let headers = [("Content-Type", "application/json")];
+    eventually_is(SOON, "the app is accepted", Some(201), || {
+        post(services, "/v2/apps", &headers, app.to_string().as_bytes()).map(|it| it.0)
+    });
+    eventually_is(SOON, "the file is saved", false, || {
+        files_named("saved", directory.join("agent/slaves")).is_empty()
+    });
+    agent.signal("-USR1");
+    agent.wait(SOON);
+}
