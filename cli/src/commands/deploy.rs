@@ -107,6 +107,11 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         }
         None => BTreeSet::new(),
     };
+    for (id, warning) in
+        wanted.iter().filter_map(|(id, app)| Some((id, super::apps::data::outside_the_image(app)?)))
+    {
+        eprintln!("mesos: warning: {id}: {warning}");
+    }
     let mut plan = Plan::new(&running, wanted, &ends);
     if !groups.is_empty() {
         plan.add_groups(&groups_in(&services.get("/groups?embed=group.groups")?), groups);

@@ -127,6 +127,22 @@ fn anonymous_volumes(config: &ContainerConfig, image: &Image, place: &Path) -> i
     Ok(mounts)
 }
 
+/// Returns whether a volume is mounted at a relative path and nowhere else. A command that started in `/` would write
+/// that path to the container's own layer, and lose the data.
+fn has_volume_only_in_sandbox(config: &ContainerConfig) -> bool {
+    let volumes = || config.container.iter().flat_map(|it| &it.volumes);
+    let is_mapped = |path: &String| {
+        volumes().filter(|it| it.container_path.starts_with('/')).any(|it| {
+            let of_sandbox = it.source.as_ref().and_then(|it| it.sandbox_path.as_ref()).map(|it| &it.path);
+            it.host_path.as_ref().or(of_sandbox) == Some(path)
+        })
+    };
+    let persistent = config.resources.iter().filter_map(|it| it.disk.as_ref()?.volume.as_ref());
+    persistent
+        .chain(volumes())
+        .any(|it| !it.container_path.starts_with('/') && !is_mapped(&it.container_path))
+}
+
 /// Returns `HOME` and the image's variables, except those with which an executor finds its agent.
 fn environment(config: &ContainerConfig, image: &Image) -> BTreeMap<String, String> {
     let is_reserved = |name: &str| {
@@ -266,7 +282,8 @@ impl Isolator for DockerRuntime {
         };
         let (sandbox, working_dir) = (&self.filesystem.sandbox_directory, &image.runtime.working_dir);
         let is_docker = self.semantics == ImageSemantics::Docker;
-        let in_sandbox = built_in == Some("default") || !is_docker && working_dir.is_empty();
+        let in_sandbox = built_in == Some("default")
+            || working_dir.is_empty() && (!is_docker || has_volume_only_in_sandbox(config));
         let directory = if in_sandbox { sandbox.clone() } else { Path::new("/").join(working_dir) };
         // These are mounted first, so that only the image's own files are copied.
         let anonymous = if is_docker { anonymous_volumes(config, image, &place) } else { Ok(Vec::new()) };
@@ -306,5 +323,24 @@ impl Isolator for DockerRuntime {
 
     fn shut_down(&self) {
         self.trash.flush();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_api::json::from_value;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_relative_volume_is_only_in_the_sandbox_until_it_is_mapped() {
+        let disk = json!({"name": "disk", "type": "SCALAR", "disk": {"volume": {"container_path": "data", "mode": "RW"}}});
+        let mut config =
+            ContainerConfig { resources: vec![from_value(&disk).unwrap()], ..Default::default() };
+        assert!(has_volume_only_in_sandbox(&config));
+        let mapping = json!({"type": "MESOS", "volumes": [{"container_path": "/db", "host_path": "data", "mode": "RW"}]});
+        config.container = Some(from_value(&mapping).unwrap());
+        assert!(!has_volume_only_in_sandbox(&config));
     }
 }

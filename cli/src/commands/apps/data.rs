@@ -1,4 +1,4 @@
-//! Warnings about the persistent volumes that are deleted with an app or pod.
+//! Warnings about the persistent volumes of apps and pods.
 
 use serde_json::Value;
 
@@ -28,11 +28,37 @@ pub(crate) fn warnings<'a>(definitions: impl Iterator<Item = &'a Value>) -> Stri
     definitions.filter_map(|it| Some(format!("; {}: {}", super::api::id(it), deleted_with(it)?))).collect()
 }
 
+/// Returns a warning if an app with an image has a persistent volume that is mounted only in the sandbox.
+pub(crate) fn outside_the_image(app: &Value) -> Option<String> {
+    let container = Some(&app["container"]).filter(|it| it["docker"].is_object())?;
+    let volumes = container["volumes"].as_array()?;
+    let mut paths = volumes
+        .iter()
+        .filter(|it| it["persistent"].is_object())
+        .filter_map(|it| it["containerPath"].as_str());
+    let path =
+        paths.find(|path| !path.starts_with('/') && volumes.iter().all(|it| it["hostPath"] != *path))?;
+    Some(format!(
+        "the volume `{path}` is mounted at $MESOS_SANDBOX/{path}. If the image keeps its data elsewhere, that data is lost at \
+         each restart: use the absolute path as containerPath"
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_relative_volume_of_an_image_gets_a_warning_unless_it_is_mapped() {
+        let warns =
+            |volumes| outside_the_image(&json!({"container": {"docker": {}, "volumes": volumes}})).is_some();
+        let at = |path| json!({"containerPath": path, "persistent": {}});
+        assert!(warns(json!([at("data")])));
+        assert!(!warns(json!([at("/data")])));
+        assert!(!warns(json!([at("data"), {"containerPath": "/data", "hostPath": "data"}])));
+    }
 
     #[test]
     fn only_persistent_volumes_of_apps_and_pods_are_named() {
