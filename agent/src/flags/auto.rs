@@ -5,6 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use mesos_api::flag::Bytes;
+use mesos_containerizer::flags::ImageSemantics;
 use mesos_containerizer::isolators::{auto, privileges, seccomp};
 use mesos_containerizer::rootless::is_rootless;
 
@@ -17,13 +18,15 @@ const ROTATED_LOGS: u32 = 9;
 
 impl Flags {
     /// Replaces `auto` in `--isolation` with the isolators that work on this machine, sets the defaults of their flags,
-    /// and logs the result. Does nothing without `auto`. Call it before [`Flags::access_policy`]. Blocks.
+    /// and logs the result. Without `auto`, only sets the default bounding set of an agent that runs images. Call it
+    /// before [`Flags::access_policy`]. Blocks.
     ///
     /// # Errors
     ///
     /// Fails if the work directory cannot be created, or if a flag needs an isolator that was left out.
     pub fn resolve_isolation(&mut self) -> Result<(), StartError> {
         let Some((isolation, left_out)) = auto::resolve(&self.isolation, &self.isolators()) else {
+            self.bound_root_in_images();
             return Ok(());
         };
         for (flag, _, isolator) in self.restrictions().into_iter().filter(|(_, is_set, _)| *is_set) {
@@ -83,6 +86,20 @@ impl Flags {
         ]
     }
 
+    /// An image chooses its own user, so root must not have every capability by default. Earlier versions of
+    /// `mesos init` wrote such a list of isolators without a bounding set, and ran images as `nobody`.
+    fn bound_root_in_images(&mut self) {
+        let has = |isolator: &str| self.isolation.split(',').any(|name| name.trim() == isolator);
+        if has("docker/runtime")
+            && has("linux/capabilities")
+            && self.containers.image_semantics != ImageSemantics::Mesos
+            && self.effective_capabilities.is_none()
+        {
+            self.bounding_capabilities
+                .get_or_insert(privileges::default_bounding_set(has("cgroups/devices")));
+        }
+    }
+
     fn set_auto_defaults(&mut self) {
         let has = |isolator| self.isolation_left_out.reason(isolator).is_none();
         // `--effective_capabilities` alone is also the bounding set.
@@ -116,6 +133,20 @@ mod tests {
     use mesos_containerizer::flags::LauncherKind;
 
     use super::*;
+
+    #[test]
+    fn a_list_of_isolators_with_images_gets_a_bounding_set() {
+        let bounding = |isolation: &str| {
+            let mut flags = Flags { isolation: isolation.into(), ..Flags::new("m", "/w") };
+            flags.resolve_isolation().unwrap();
+            flags.bounding_capabilities
+        };
+        assert_eq!(
+            bounding("linux/capabilities,docker/runtime"),
+            Some(privileges::default_bounding_set(false))
+        );
+        assert_eq!(bounding("linux/capabilities"), None);
+    }
 
     #[test]
     fn explicit_flags_override_the_defaults_of_auto() {
