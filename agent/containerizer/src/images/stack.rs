@@ -1,7 +1,7 @@
 //! Looks up paths in unpacked layers as overlayfs would, without mounting them.
 //!
-//! A character device 0:0 is a whiteout. Stored layers have no opaque directories. Symlinks are resolved here, relative
-//! to the image's root, so the kernel never follows a symlink of an image on the host.
+//! A character device 0:0 is a whiteout. Only layers of the store's version 1 have opaque directories. Symlinks are
+//! resolved here, relative to the image's root, so the kernel never follows a symlink of an image on the host.
 
 use std::collections::BTreeSet;
 use std::ffi::{OsStr, OsString};
@@ -41,6 +41,11 @@ fn is_whiteout(metadata: &Metadata) -> bool {
     metadata.file_type().is_char_device() && metadata.rdev() == 0
 }
 
+fn is_opaque(directory: &Path) -> bool {
+    let has = |name: &str| rustix::fs::lgetxattr(directory, name, &mut [0u8; 1][..]).is_ok();
+    has("trusted.overlay.opaque") || has("user.overlay.opaque")
+}
+
 /// Like [`fs::symlink_metadata`], but a missing file is not an error.
 pub(super) fn lstat(path: &Path) -> io::Result<Option<Metadata>> {
     match fs::symlink_metadata(path) {
@@ -74,6 +79,7 @@ impl LayerStack {
             let path = self.0[layer].join(&node.path);
             let Some(metadata) = lstat(&path)? else { continue };
             let is_dir = metadata.is_dir();
+            let hides_lower = is_dir && Some(&layer) != parent.layers.last() && is_opaque(&path);
             if !is_whiteout(&metadata) {
                 node.file.get_or_insert((path, metadata));
             }
@@ -81,6 +87,9 @@ impl LayerStack {
                 break;
             }
             node.layers.push(layer);
+            if hides_lower {
+                break;
+            }
         }
         Ok(node)
     }
