@@ -40,10 +40,10 @@ pub(crate) struct InitFlags {
 pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     let setup = Setup::begin(flags.setup, &[Master, Agent], &[])?;
     let (keys, listed) = (setup.layout.keys(Master), Masters::File(setup.layout.masters_file()));
-    setup.check_authority(keys.read("authority.crt").ok().filter(|_| keys.has_cluster()).as_deref())?;
     if (setup.has_registry() || keys.has_certificate()) && listed.hosts().is_ok_and(|all| all.len() > 1) {
         let why = format!(
-            "this machine is one of the masters in {listed}; see docs/secure.md#convert-an-existing-cluster"
+            "this machine is one of the masters in {listed}. After a restore, list only this master there; \
+             otherwise see docs/secure.md#convert-an-existing-cluster"
         );
         return Err(CommandError::Conflict(why).into());
     }
@@ -52,6 +52,8 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     if !flags.keys_lost && !is_resumed && setup.has_registry() {
         check_restored_keys(&keys, &setup.layout.work_dir(Master).join("registry"))?;
     }
+    // Comes last: if the master's keys are only missing, the agent must not be told to leave its cluster.
+    setup.check_authority(keys.read("authority.crt").ok().filter(|_| keys.has_cluster()).as_deref())?;
     let masters = [setup.master_address()?];
     keys.ensure_cluster_keys()?;
     keys.ensure_private_key()?;

@@ -101,10 +101,12 @@ impl Daemon {
     pub(crate) fn start_and_register(&mut self) -> anyhow::Result<bool> {
         let keys = self.layout.keys(self.role);
         let before = keys.joined_at();
-        self.start()?;
-        if self.role == NodeRole::Master {
+        let started = self.start();
+        // A removed master usually fails to start, because the agent has deleted it from the masters file.
+        if self.role == NodeRole::Master || started.is_err() {
             self.stop_if_removed()?;
         }
+        started?;
         if self.role == NodeRole::Master || self.child.is_none() {
             return Ok(true);
         }
@@ -119,8 +121,10 @@ impl Daemon {
     fn stop_if_removed(&mut self) -> anyhow::Result<()> {
         if is_removed(&self.layout.keys(self.role).client()?, &Masters::File(self.layout.masters_file())) {
             self.stop()?;
+            let tasks =
+                if self.role == NodeRole::Agent { ", and its tasks may still be running" } else { "" };
             let why = format!(
-                "this {} was removed from the cluster; to join again, see docs/secure.md#remove-a-machine",
+                "this {} was removed from the cluster{tasks}; to join again, see docs/secure.md#remove-a-machine",
                 self.role
             );
             return Err(CommandError::NotAllowed(why).into());

@@ -87,6 +87,11 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     admin.ok(&["nodes", "stop", &removed]);
     let started = admin.run(&["nodes", "start", &removed]);
     assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
+    assert!(started.stderr.contains("tasks may still be running"), "{started:?}");
+    // The removal also explains a daemon that cannot start.
+    fs::write(cluster.machine("a2").join("agent.env"), "MESOS_PORT=none\n").unwrap();
+    let started = admin.run(&["nodes", "start", &removed]);
+    assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
 }
 
 #[test]
@@ -173,6 +178,11 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
 
     let keyless = cluster.machine("m2");
     restore(&keyless);
+    // The machine's agent has kept its keys.
+    fs::create_dir(keyless.join("agent-keys")).unwrap();
+    for file in ["authority.crt", "node.crt", "node.key", "token.key"] {
+        fs::copy(cluster.agent_keys.join(file), keyless.join("agent-keys").join(file)).unwrap();
+    }
     let ports = ["port", "agent_port"].map(|flag| format!("--{flag}={}", free_port()));
     let init = || admin.run(&["init", "--ip=127.0.0.1", &dir_flag(&keyless), &ports[0], &ports[1]]);
     let refused = init();
