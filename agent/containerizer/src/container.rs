@@ -523,7 +523,7 @@ impl Container {
             if !is_for_docker(config.container.as_ref()) {
                 launch::verify_storage(&settings.layout, &resources, &config.resources)?;
                 launch::detach_volumes(settings, config, &before, &resources, &method);
-                launch::attach_volumes(settings, config, &resources, &method, true)?;
+                launch::attach_volumes(settings, config, &resources, &method, Some(&before))?;
             }
             Ok::<_, LaunchFailure>(isolation.update(&resources, limits)?)
         });

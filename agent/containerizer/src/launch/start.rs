@@ -136,7 +136,7 @@ pub(crate) fn start(
     }
     if !preparation.runs_as_agent {
         let method = if has_mounts { AttachMethod::Plan } else { AttachMethod::Links };
-        attach_volumes(settings, config, &config.resources, &method, false)?;
+        attach_volumes(settings, config, &config.resources, &method, None)?;
     }
     let mut outputs = outputs(config, preparation.descriptors, owner.as_ref())?;
     let tty = config.container.as_ref().and_then(|container| container.tty_info.as_ref());

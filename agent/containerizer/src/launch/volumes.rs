@@ -57,16 +57,19 @@ pub(super) fn shares_mounts_with_agent(pid: u32) -> bool {
     mounts(pid) == mounts(std::process::id())
 }
 
-/// Attaches the volumes in `resources` to a container and chowns them to its user. If `runs` is true, the
-/// container's processes have started and could redirect subdirectories of the sandbox, so only
+/// Attaches the volumes in `resources` to a container and chowns the new ones to its user. `before` has the
+/// previous resources of a running container. Its processes could redirect subdirectories of the sandbox, so only
 /// single-component paths are used.
 pub(crate) fn attach_volumes(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     resources: &[Resource],
     method: &AttachMethod,
-    runs: bool,
+    before: Option<&[Resource]>,
 ) -> Result<(), SandboxError> {
+    let runs = before.is_some();
+    let in_use = Resources::from_checked(before.unwrap_or_default());
+    let in_use: Vec<_> = in_use.iter().filter_map(|it| settings.layout.volume(it)).collect();
     let of_launch = Resources::from_checked(&config.resources);
     let of_launch: Vec<_> = of_launch.iter().filter_map(|it| settings.layout.volume(it)).collect();
     let mut mounted_at = BTreeSet::new();
@@ -77,7 +80,8 @@ pub(crate) fn attach_volumes(
             continue;
         };
         let found = fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
-        let mut owner = owner_of(config)?;
+        // A running database may have given its volume to another user, and must still be able to write to it.
+        let mut owner = owner_of(config)?.filter(|_| !in_use.contains(&target));
         if let Some(owner) = owner.as_mut().filter(|_| volume.is_shared() && settings.has(gids::NAME)) {
             // Keep the group, through which the volume's other users access it.
             owner.gid = found.gid().into();
