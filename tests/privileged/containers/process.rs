@@ -193,3 +193,32 @@ fn apache_semantics_use_host_users_and_the_sandbox() {
         assert_eq!(until_end(&cluster, id), format!("{uid}\n/mnt/mesos/sandbox\nend\n"));
     }
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_children_of_a_shell_get_the_grace_period() {
+    let images = tempfile::tempdir().expect("a directory");
+    save(images.path(), "app", &json!({}));
+    let registry = format!("--docker_registry={}", images.path().display());
+    let (cluster, _) = cluster("children_of_a_shell", &[ISOLATION, &registry]);
+    let framework = Framework::start(cluster.port);
+    let script =
+        r#"sh -c 'trap "sleep 0.3; echo saved; exit" TERM; echo end; while :; do sleep 0.1; done'; true"#;
+    let configure = |task: &mut TaskInfo| {
+        task.container = container("app");
+        let policy = json!({ "grace_period": { "nanoseconds": 600_000_000_000_i64 } });
+        task.kill_policy = Some(mesos_api::json::from_value(&policy).expect("a policy"));
+    };
+    let stop = |id| {
+        until_end(&cluster, id);
+        framework.kill(id);
+        framework.until(id, "TASK_KILLED");
+        eventually_is(SOON, id, true, || cluster.run(&["logs", id]).stdout.contains("saved"));
+    };
+    framework.launch_with("single", script, configure);
+    stop("single");
+    let mut member = task("member", script);
+    configure(&mut member);
+    framework.launch_group(vec![member]);
+    stop("member");
+}

@@ -55,8 +55,11 @@ pub enum RuntimeError {
 pub enum Stop {
     /// This signal goes to the main process, which stops its own children.
     Main(i32),
-    /// This signal goes to all processes, because a shell does not forward it.
+    /// This signal goes to all processes, and the container terminates with the main process.
     All(i32),
+    /// This signal goes to all processes, and the container waits for them all. A shell does not forward the signal,
+    /// and dies while its children are still saving their data.
+    Shell(i32),
 }
 
 impl Default for Stop {
@@ -119,7 +122,7 @@ impl ImageCommand {
     /// Returns how to stop the [program](Self::program) of `command`.
     pub fn stop(&self, command: &CommandInfo) -> Stop {
         match self.stop_signal {
-            Some(signal) if command.shell() && command.value.is_some() => Stop::All(signal),
+            Some(signal) if command.shell() && command.value.is_some() => Stop::Shell(signal),
             Some(signal) => Stop::Main(signal),
             None => Stop::default(),
         }
@@ -164,7 +167,7 @@ mod tests {
             (&both, json!({}), "/run -v", Stop::Main(3)),
             (&both, arguments.clone(), "/run a", Stop::Main(3)),
             (&both, json!({"shell": false, "value": "/x", "arguments": ["x", "y"]}), "/x y", Stop::Main(3)),
-            (&both, json!({"value": "echo $A"}), "sh -c echo $A", Stop::All(3)),
+            (&both, json!({"value": "echo $A"}), "sh -c echo $A", Stop::Shell(3)),
             (&only_cmd, json!({}), "/cmd -v", Stop::Main(15)),
             (&only_cmd, arguments.clone(), "a", Stop::Main(15)),
         ] {

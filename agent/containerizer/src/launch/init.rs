@@ -52,11 +52,23 @@ fn record_status(ended: i32, status: &mut impl Write) {
 pub(super) fn run(mut program: Command, mut status: impl Write) -> std::io::Result<ExitCode> {
     let child = program.spawn()?.id();
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+    SigSet::from(process_tree::WAIT_FOR_ALL).thread_block()?;
     let ended = reap_until(child.cast_signed())?;
-    process_tree::kill_descendants(std::process::id());
+    if !is_pending(process_tree::WAIT_FOR_ALL) {
+        process_tree::kill_descendants(std::process::id());
+    }
     while retry_on_intr(|| wait(WaitOptions::empty())).is_ok() {}
     record_status(ended, &mut status);
     Ok(exit_with_status(ended))
+}
+
+fn is_pending(signal: Signal) -> bool {
+    let mut pending = *SigSet::empty().as_ref();
+    // SAFETY: both calls get a pointer to an initialized set.
+    unsafe {
+        nix::libc::sigpending(&raw mut pending) == 0
+            && nix::libc::sigismember(&raw const pending, signal as i32) == 1
+    }
 }
 
 fn exit_with_status(ended: i32) -> ExitCode {

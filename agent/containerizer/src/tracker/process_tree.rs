@@ -403,16 +403,28 @@ fn signal(pid: u32, signal: Signal) {
     let _ = kill(Pid::from_raw(pid as i32), signal);
 }
 
+/// Tells a container's init to wait for the processes that outlive the program. Executors ignore this signal by default.
+pub(crate) const WAIT_FOR_ALL: Signal = Signal::SIGURG;
+
+/// Whether any descendant of `pid` has yet to exit.
+pub fn has_live_descendants(pid: u32) -> bool {
+    descendants(pid).into_iter().filter_map(Stat::of).any(|it| it.state != 'Z' || it.threads > 1)
+}
+
 /// Asks a program to exit. `launcher` is the executor or the container's first process that has started it.
 pub fn request_stop(launcher: u32, stop: Stop) {
     let [own, of_children] =
         ["pid", "pid_for_children"].map(|kind| fs::read_link(format!("/proc/{launcher}/ns/{kind}")).ok());
     // A launcher outside the container's PID namespace has a second launcher as its only child.
-    let processes = descendants(launcher).into_iter().skip(usize::from(own != of_children));
+    let mut processes = descendants(launcher).into_iter();
+    let init = if own == of_children { Some(launcher) } else { processes.next() };
+    if let (Stop::Shell(_), Some(init)) = (stop, init) {
+        signal(init, WAIT_FOR_ALL);
+    }
     match stop {
         // The program is the oldest child.
         Stop::Main(number) => processes.take(1).for_each(|pid| signal_by_number(pid, number)),
-        Stop::All(number) => processes.for_each(|pid| signal_by_number(pid, number)),
+        Stop::All(number) | Stop::Shell(number) => processes.for_each(|pid| signal_by_number(pid, number)),
     }
 }
 

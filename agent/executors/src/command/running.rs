@@ -146,7 +146,7 @@ pub(crate) fn request_stop(pid: u32, stop: Stop) {
     match stop {
         // Each thread has its own children, so the task need not be listed before a check.
         Stop::Main(signal) => process_tree::signal_by_number(pid, signal),
-        Stop::All(_) => process_tree::request_stop(std::process::id(), stop),
+        Stop::All(_) | Stop::Shell(_) => process_tree::request_stop(std::process::id(), stop),
     }
 }
 

@@ -13,6 +13,7 @@ use mesos_containerizer::docker::{
     ContainerRequest, CreateRequest, Exit, RunError, Supervisor, SupervisorConfig,
 };
 use mesos_containerizer::images::Stop;
+use mesos_containerizer::tracker::process_tree;
 use mesos_containerizer::{ResourceLimits, logger};
 use mesos_driver::ExecutorCalls;
 use serde_json::Value;
@@ -24,6 +25,8 @@ use crate::checks::ProbeLocation;
 /// How often, and how many times, the executor checks whether the logger has flushed the task's output.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
 const FLUSH_CHECKS_MAX: u32 = 2_000;
+/// How often the executor checks whether the children of a stopped shell have exited.
+const EXIT_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Clone)]
 pub(super) enum TaskRuntime {
@@ -95,9 +98,7 @@ impl CommandExecutor {
                             if let (TaskState::TaskFailed, None, Some(hint)) = (state, reason, hint) {
                                 message = format!("{message} ({hint})");
                             }
-                            // Background processes could keep the pipes full.
-                            running::kill_all();
-                            executor.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);
+                            executor.finish_when_stopped(stop, state, reason, message, calls);
                         });
                     }
                     Ok(Err(error)) => {
@@ -119,6 +120,30 @@ impl CommandExecutor {
                 }
             },
         }
+    }
+
+    /// Called after the main process has exited. The children of a stopped shell get the rest of the grace period.
+    fn finish_when_stopped(
+        &mut self,
+        stop: Stop,
+        state: TaskState,
+        reason: Option<Reason>,
+        message: String,
+        calls: &mut ExecutorCalls<'_, Self>,
+    ) {
+        let deadline = self.task.as_ref().and_then(|running| running.deadline.as_ref());
+        if matches!(stop, Stop::Shell(_))
+            && deadline.is_some_and(|(at, _)| calls.now() < *at)
+            && process_tree::has_live_descendants(std::process::id())
+        {
+            calls.after(EXIT_INTERVAL, move |executor, calls| {
+                executor.finish_when_stopped(stop, state, reason, message, calls);
+            });
+            return;
+        }
+        // Background processes could keep the pipes full.
+        running::kill_all();
+        self.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);
     }
 
     /// Sends the terminal update once the output is in the sandbox, because the framework may read it
