@@ -29,7 +29,7 @@ const ACK_TIMEOUT_AT_SHUTDOWN: Duration = Duration::from_secs(1);
 /// SIGTERM.
 const LAST_GRACE: Duration = Duration::from_millis(100);
 /// The part of the executor's shutdown grace period that is reserved for sending the terminal update.
-const SHUTDOWN_SLACK: Duration = Duration::from_secs(2);
+pub(super) const SHUTDOWN_SLACK: Duration = Duration::from_secs(2);
 
 /// `mesos executor command`: runs until the agent has acknowledged the task's terminal update.
 pub fn main() -> ExitCode {

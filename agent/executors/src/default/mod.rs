@@ -24,6 +24,7 @@ use nix::sys::signal::Signal;
 use prost::Message as _;
 
 use super::checks::{CheckAction, CheckCommand, ProbeLocation, ProbeResult, TaskChecks};
+use super::command::SHUTDOWN_SLACK;
 use super::command::running::{KillReason, grace, terminal_state};
 use super::status::{send, status, supports_killing};
 use crate::{AgentCall, AgentCallResponse};
@@ -353,11 +354,12 @@ impl DefaultExecutor {
     fn shut_down(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
         self.shutting_down = true;
         let running = self.tasks.values().filter(|it| !it.is_terminal);
-        let running: Vec<_> = running.map(|it| it.task.task_id.clone()).collect();
-        for task_id in running {
-            // Use the default grace period, because the agent may not wait as long as the task's kill policy
-            // asks.
-            self.stop_task(&task_id, KillReason::Killed, grace(None, None), calls);
+        let running: Vec<_> = running.map(|it| (it.task.task_id.clone(), it.task.kill_policy)).collect();
+        // The agent may not wait as long as a task's kill policy asks.
+        let limit =
+            calls.environment().shutdown_grace_period.saturating_sub(SHUTDOWN_SLACK).max(grace(None, None));
+        for (task_id, policy) in running {
+            self.stop_task(&task_id, KillReason::Killed, grace(None, policy).min(limit), calls);
         }
         self.exit_if_done(calls);
     }

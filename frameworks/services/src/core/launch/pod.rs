@@ -2,8 +2,8 @@
 
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{
-    ContainerInfo, ExecutorInfo, Offer, Resource, TaskGroupInfo, TaskInfo, TtyInfo, Volume, container_info,
-    executor_info, value, volume,
+    ContainerInfo, DurationInfo, ExecutorInfo, Offer, Resource, TaskGroupInfo, TaskInfo, TtyInfo, Volume,
+    container_info, executor_info, value, volume,
 };
 
 use super::super::ports::{AssignedPort, assigned_ports};
@@ -14,6 +14,9 @@ use super::{
     pod_health_check, secret_volume, uris,
 };
 use crate::definition::{PathId, Pod, PodContainer, PodVolume};
+
+/// The executor's time to shut down beyond its tasks' kill policies. This is an agent's default for all of the shutdown.
+const SHUTDOWN_SLACK_NANOS: i64 = 5_000_000_000;
 
 pub(in crate::core) fn group(
     id: &PathId,
@@ -32,7 +35,7 @@ pub(in crate::core) fn group(
         linux_info: pod.linux_info.as_ref().map(linux),
         ..ContainerInfo::default()
     };
-    let executor = ExecutorInfo {
+    let mut executor = ExecutorInfo {
         r#type: Some(executor_info::Type::Default as i32),
         executor_id: format!("{}.{}", instance.id, instance.launches).into(),
         framework_id: Some(offer.framework_id.clone()),
@@ -46,7 +49,11 @@ pub(in crate::core) fn group(
     let tasks = tasks.map(|((container, task), resources)| {
         self::task(id, pod, container, instance, task, offer, resources, &ports)
     });
-    let group = operation::LaunchGroup { executor, task_group: TaskGroupInfo { tasks: tasks.collect() } };
+    let tasks: Vec<_> = tasks.collect();
+    let longest = tasks.iter().filter_map(|it| Some(it.kill_policy?.grace_period?.nanoseconds)).max();
+    executor.shutdown_grace_period =
+        longest.map(|it| DurationInfo { nanoseconds: it.saturating_add(SHUTDOWN_SLACK_NANOS) });
+    let group = operation::LaunchGroup { executor, task_group: TaskGroupInfo { tasks } };
     Operation {
         r#type: Some(operation::Type::LaunchGroup as i32),
         launch_group: Some(group),
