@@ -1,5 +1,7 @@
 //! Warnings about the persistent volumes of apps and pods.
 
+use std::path::Path;
+
 use serde_json::Value;
 
 use super::api::is_pod;
@@ -28,20 +30,44 @@ pub(crate) fn warnings<'a>(definitions: impl Iterator<Item = &'a Value>) -> Stri
     definitions.filter_map(|it| Some(format!("; {}: {}", super::api::id(it), deleted_with(it)?))).collect()
 }
 
-/// Returns a warning if an app with an image has a persistent volume that is mounted only in the sandbox.
-pub(crate) fn outside_the_image(app: &Value) -> Option<String> {
-    let container = Some(&app["container"]).filter(|it| it["docker"].is_object())?;
-    let volumes = container["volumes"].as_array()?;
-    let mut paths = volumes
-        .iter()
-        .filter(|it| it["persistent"].is_object())
-        .filter_map(|it| it["containerPath"].as_str());
-    let path =
-        paths.find(|path| !path.starts_with('/') && volumes.iter().all(|it| it["hostPath"] != *path))?;
+/// Returns a warning if the data of an image is likely to miss the persistent volumes of its app or pod.
+pub(crate) fn outside_the_image(definition: &Value) -> Option<String> {
+    if is_pod(definition) {
+        let is_kept =
+            |mount: &&Value| persistent(&definition["volumes"]).any(|it| it["name"] == mount["name"]);
+        let containers = items(&definition["containers"]).filter(|it| it["image"].is_object());
+        let mut mounts = containers.flat_map(|it| items(&it["volumeMounts"])).filter(is_kept);
+        return mounts.find_map(|it| relative(&it["mountPath"])).map(|path| in_sandbox(path, "mountPath"));
+    }
+    let volumes = &Some(&definition["container"]).filter(|it| it["docker"].is_object())?["volumes"];
+    let kept = || persistent(volumes).filter_map(|it| relative(&it["containerPath"]));
+    let mapped = || items(volumes).filter_map(|it| relative(&it["hostPath"]));
+    if let Some(path) = kept().find(|path| !mapped().any(|it| Path::new(it).starts_with(path))) {
+        return Some(in_sandbox(path, "containerPath"));
+    }
+    let path = mapped().find(|path| !kept().any(|it| Path::new(path).starts_with(it)))?;
     Some(format!(
-        "the volume `{path}` is mounted at $MESOS_SANDBOX/{path}. If the image keeps its data elsewhere, that data is lost at \
-         each restart: use the absolute path as containerPath"
+        "the hostPath `{path}` is in the sandbox and not in a persistent volume, so changes to it are lost at each restart"
     ))
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn persistent(volumes: &Value) -> impl Iterator<Item = &Value> {
+    items(volumes).filter(|it| it["persistent"].is_object())
+}
+
+fn relative(path: &Value) -> Option<&str> {
+    path.as_str().filter(|it| !it.starts_with('/')).map(|it| it.trim_start_matches("./"))
+}
+
+fn in_sandbox(path: &str, field: &str) -> String {
+    format!(
+        "the volume `{path}` is mounted at $MESOS_SANDBOX/{path}. If the image keeps its data elsewhere, that data is lost at \
+         each restart: use the absolute path as {field}"
+    )
 }
 
 #[cfg(test)]
@@ -57,7 +83,13 @@ mod tests {
         let at = |path| json!({"containerPath": path, "persistent": {}});
         assert!(warns(json!([at("data")])));
         assert!(!warns(json!([at("/data")])));
-        assert!(!warns(json!([at("data"), {"containerPath": "/data", "hostPath": "data"}])));
+        assert!(!warns(json!([at("data"), {"containerPath": "/data", "hostPath": "./data/db"}])));
+        assert!(warns(json!([{"containerPath": "/data", "hostPath": "data"}])));
+        for (path, expected) in [("data", true), ("/data", false)] {
+            let container = json!({"image": {}, "volumeMounts": [{"name": "db", "mountPath": path}]});
+            let pod = json!({"containers": [container], "volumes": [{"name": "db", "persistent": {}}]});
+            assert_eq!(outside_the_image(&pod).is_some(), expected);
+        }
     }
 
     #[test]
