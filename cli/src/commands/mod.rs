@@ -126,12 +126,17 @@ pub(crate) fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
         let mut promise = Some(promise);
         runtime.block_on(async move {
-            let Ok(mut signals) = kinds.into_iter().map(signal).collect::<Result<Vec<_>, _>>() else {
+            let Ok(mut signals) = kinds.iter().copied().map(signal).collect::<Result<Vec<_>, _>>() else {
                 return;
             };
             loop {
                 let mut any = |waker: &mut std::task::Context<'_>| {
-                    signals.iter_mut().any(|signal| signal.poll_recv(waker).is_ready())
+                    // A closing terminal sends two SIGHUPs: one from the shell, and one from the kernel.
+                    let counts = |kind: &SignalKind| promise.is_some() || *kind != SignalKind::hangup();
+                    signals
+                        .iter_mut()
+                        .zip(&kinds)
+                        .any(|(signal, kind)| counts(kind) && signal.poll_recv(waker).is_ready())
                 };
                 std::future::poll_fn(|waker| if any(waker) { Poll::Ready(()) } else { Poll::Pending }).await;
                 let Some(promise) = promise.take() else {

@@ -12,7 +12,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use mesos_auth::access::AccessFlags;
 
-use super::{first, interrupted, wait_for};
+use super::{first, wait_for};
 use crate::client::Client;
 use crate::commands::status;
 use crate::http::scheme;
@@ -111,7 +111,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let is_watched = std::io::stderr().is_terminal();
     let level = flags.logging_level.as_deref().unwrap_or(if is_watched { "WARNING" } else { "INFO" });
     logging::start(level, flags.quiet);
-    let interrupted = interrupted()?;
+    let interrupted = crate::framework::interrupted_or_hung_up()?;
     if !flags.access.trusted_networks.is_empty() {
         flags.access.log(flags.secure || flags.keys.is_some());
     }
