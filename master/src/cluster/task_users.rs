@@ -2,10 +2,14 @@
 //! authorized.
 
 use mesos_api::v1::{ExecutorInfo, FrameworkId, Label, TaskInfo, executor_info};
-use mesos_auth::admission::{IMAGE_USER, TEAM_LABEL, default_user, has_image, trusts_image_users};
+use mesos_auth::admission::{IMAGE_USER, NOBODY, TEAM_LABEL, default_user, has_image, trusts_image_users};
 
 use crate::cluster::Cluster;
 use crate::cluster::frameworks::Framework;
+
+/// Replaces `nobody` in a group that also has images with their own users. Root in an image can leave setuid programs in
+/// the group's sandbox, which other processes of `nobody` on the host could run. No team is allocated this UID.
+const MIXED_GROUP_USER: &str = "1900000000";
 
 impl Cluster {
     /// Sets the user of every command that names none. `executor` is the executor of a task group.
@@ -46,6 +50,8 @@ fn assign(user: &str, trusts_images: bool, tasks: &mut [TaskInfo], executor: Opt
     // As on an agent, the tasks of a group inherit their executor's user.
     let named = executor.as_ref().and_then(|it| it.command.as_ref()?.user.clone());
     let has_own_users = |task: &TaskInfo| trusts_images && has_image(task.container.as_ref());
+    let is_exposed = user == NOBODY && executor.is_some() && tasks.iter().any(has_own_users);
+    let user = if is_exposed { MIXED_GROUP_USER } else { user };
     for task in tasks.iter_mut() {
         let default = if has_own_users(task) { IMAGE_USER } else { user };
         if let Some(command) = &mut task.command {
@@ -76,15 +82,19 @@ mod tests {
     #[test]
     fn only_a_trusted_image_keeps_its_own_user() {
         let container = br#"{"type":"MESOS","mesos":{"image":{"type":"DOCKER","docker":{"name":"nginx"}}}}"#;
-        for (trusts_images, expected) in [(true, [IMAGE_USER, "web"]), (false, ["web", "web"])] {
+        for (user, trusts_images, expected) in [
+            ("web", true, [IMAGE_USER, "web"]),
+            (NOBODY, false, [NOBODY, NOBODY]),
+            (NOBODY, true, [IMAGE_USER, MIXED_GROUP_USER]),
+        ] {
             let mut tasks = [Some(mesos_api::json::from_slice(container).unwrap()), None].map(|container| {
                 TaskInfo { container, command: Some(CommandInfo::default()), ..Default::default() }
             });
             let mut executor =
                 ExecutorInfo { r#type: Some(executor_info::Type::Default.into()), ..Default::default() };
-            assign("web", trusts_images, &mut tasks, Some(&mut executor));
+            assign(user, trusts_images, &mut tasks, Some(&mut executor));
             assert_eq!(tasks.map(|task| task.command.unwrap().user.unwrap()), expected);
-            assert_eq!(executor.command.unwrap().user(), "web");
+            assert_eq!(executor.command.unwrap().user(), expected[1]);
         }
     }
 

@@ -15,7 +15,7 @@ const NAME_MAX: usize = 32;
 
 /// Allocated UIDs start above the ranges that systemd and `useradd` give to containers, and below 2^31, which
 /// some programs read as negative. See <https://systemd.io/UIDS-GIDS/>.
-const FIRST_UID: u64 = 1_900_000_000;
+const FIRST_UID: u64 = 1_900_000_001;
 
 /// The role in which the services scheduler keeps the volumes of apps that are in no team.
 const ROLE_OF_VOLUMES: &str = "marathon";
