@@ -492,7 +492,9 @@ impl Container {
     /// Applies resource updates that arrived before the container existed.
     fn apply_pending_update(&mut self, ctx: &mut Context<Self>) {
         if self.resources != self.config.resources || self.limits != self.config.limits {
-            drop(self.update(self.resources.clone(), self.limits, ctx));
+            // Only the volumes of the launch are attached so far.
+            let pending = std::mem::replace(&mut self.resources, self.config.resources.clone());
+            drop(self.update(pending, self.limits, ctx));
         }
     }
 
