@@ -197,7 +197,7 @@ fn a_file_that_is_deleted_from_the_fetcher_cache_is_fetched_again() {
 fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
     let (directory, port, services) = (shared_dir(), free_port(), free_port());
     let directory = directory.path();
-    let mut containers = [("70", "kept"), ("71", "shared"), ("72", "shared")].map(|(user, volume)| {
+    let mut containers = [("69", "kept"), ("70", "kept"), ("71", "shared"), ("72", "shared")].map(|(user, volume)| {
         let image = TestImage { config: json!({ "config": { "User": user } }), ..TestImage::new() };
         image.save(&directory.join(format!("user:{user}.tar")));
         json!({ "name": format!("c{user}"), "resources": { "cpus": 0.1, "mem": 32 },
@@ -214,7 +214,7 @@ fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
         &format!("--docker_registry={}", directory.display()),
     ];
     let mut agent = Daemon::start(agent_command(port, directory).args(flags));
-    containers[2]["exec"]["command"]["shell"] = "touch /db/row72".into();
+    containers[3]["exec"]["command"]["shell"] = "touch /db/row72".into();
     let pod = json!({ "id": "/pod", "containers": containers,
         "volumes": [{ "name": "kept", "persistent": { "size": 10 } }, { "name": "shared" }] });
     let headers = [("Content-Type", "application/json")];
@@ -222,7 +222,12 @@ fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
         post(services, "/v2/pods", &headers, pod.to_string().as_bytes()).map(|it| it.0)
     });
     // When a container finishes, the agent updates the pod's resources. The volume must keep its owner.
-    for (name, below) in [("row70", "agent/volumes"), ("row71", "agent/slaves"), ("row72", "agent/slaves")] {
+    for (name, below) in [
+        ("row69", "agent/volumes"),
+        ("row70", "agent/volumes"),
+        ("row71", "agent/slaves"),
+        ("row72", "agent/slaves"),
+    ] {
         eventually_is(SOON, name, false, || files_named(name, directory.join(below)).is_empty());
     }
     agent.signal("-USR1");

@@ -67,7 +67,7 @@ pub(crate) enum RegistryError {
     Write(io::Error),
     #[error("cannot read --docker_config: {0}")]
     DockerConfig(io::Error),
-    #[error(transparent)]
+    #[error("the registry's answer is not the expected JSON: {0}")]
     Json(serde_json::Error),
     #[error("the registry answered {status}")]
     Status { status: StatusCode, retry_after_secs: Option<u64> },
@@ -79,7 +79,9 @@ pub(crate) enum RegistryError {
     InvalidDigest,
     #[error("digest mismatch: expected {digest}, found sha256:{found}")]
     DigestMismatch { digest: String, found: String },
-    #[error("the registry requires credentials; set the image's `config` or --docker_config")]
+    #[error(
+        "the registry requires credentials, or has rejected them; check the image's `config` or --docker_config"
+    )]
     Unauthorized,
     #[error("the registry's challenge has no `realm`")]
     NoRealm,

@@ -162,11 +162,8 @@ impl FilesystemLinux {
                 create_dirs_beneath(&volume.source, &source, owner, false)?;
             }
             // The volume was attached to an executor that runs as root, before the image's user was known.
-            if let Some((uid, _)) = owner.filter(|_| !read_only && source == volume.source) {
-                let directory = open_path(&source, &volume.source)?;
-                if fstat(&directory)?.st_uid == 0 {
-                    chownat(&directory, ".", Some(uid), None, AtFlags::empty())?;
-                }
+            if let Some(user) = owner.filter(|_| !read_only && source == volume.source) {
+                admit_writer(&open_path(&source, &volume.source)?, user)?;
             }
             FileId::of(open_path(&source, &volume.source)?)
         };
@@ -254,6 +251,22 @@ fn sandbox_subdirectory(
         Err(Errno::LOOP) => Err(VolumeError::Symlink(path.into())),
         Err(source) => Err(VolumeError::CreateSandboxPath { path: path.into(), source }),
     }
+}
+
+/// Gives a task group's volume to its first non-root writer, and the volume's group to the second, because either may
+/// start first. Keeps a mode that a program has chosen: PostgreSQL refuses a directory that its group can write.
+fn admit_writer(volume: &impl std::os::fd::AsFd, (uid, gid): (Uid, Gid)) -> Result<(), Errno> {
+    // The tasks of a group are prepared concurrently.
+    static OWNERS: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _guard = OWNERS.lock();
+    let found = fstat(volume)?;
+    if found.st_uid == 0 {
+        chownat(volume, ".", Some(uid), None, AtFlags::empty())?;
+    } else if !uid.is_root() && found.st_uid != uid.as_raw() && found.st_mode & 0o7777 == 0o755 {
+        chownat(volume, ".", None, Some(gid), AtFlags::empty())?;
+        chmodat(volume, ".", rustix::fs::Mode::from_raw_mode(0o775), AtFlags::empty())?;
+    }
+    Ok(())
 }
 
 /// Creates the missing directories of `path`. Never follows symlinks under `base`, because tasks can modify

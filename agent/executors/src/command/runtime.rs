@@ -141,6 +141,13 @@ impl CommandExecutor {
             });
             return;
         }
+        // The shell's own status does not show that its children ran out of time.
+        let is_late = matches!(stop, Stop::Shell(_)) && deadline.is_some_and(|(at, _)| calls.now() >= *at);
+        let message = if is_late {
+            format!("{message}; its processes were killed after the grace period")
+        } else {
+            message
+        };
         // Background processes could keep the pipes full.
         running::kill_all();
         self.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);

@@ -44,7 +44,7 @@ static WINDOWS: List = List {
 #[command(after_help = "Examples:
   mesos maintenance schedule a71 a72 --from 'sat 02:00' --for 4h
   mesos maintenance schedule rack:r7 --from '2026-12-24 02:00' --for 4h
-  mesos maintenance start a71                kill its tasks so that it can be powered off
+  mesos maintenance start a71                kill its tasks and shut down its agent
   mesos maintenance stop a71                 bring it back up
   mesos maintenance cancel a72")]
 pub(crate) struct MaintenanceFlags {
@@ -114,6 +114,7 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
             take_down(&client, &machines)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();
             outln!("{shown}: down. To undo: mesos maintenance stop {}", names.join(" "));
+            eprintln!("tasks may still be stopping; power a machine off only after its agent has exited");
         }
         MaintenanceCommand::Stop(named) => {
             let client = named.flags.client()?;
