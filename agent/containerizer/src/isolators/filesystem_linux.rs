@@ -157,13 +157,22 @@ impl FilesystemLinux {
         let owner =
             owner_of(config)?.map(|it| (Uid::from_raw(it.uid.as_raw()), Gid::from_raw(it.gid.as_raw())));
         let read_only = mount.read_only || volume.read_only;
+        let is_of_parent = sandbox != config.sandbox;
         let identify = || -> io::Result<FileId> {
             if !volume.read_only {
                 create_dirs_beneath(&volume.source, &source, owner, false)?;
             }
             // The volume was attached to an executor that runs as root, before the image's user was known.
             if let Some(user) = owner.filter(|_| !read_only && source == volume.source) {
-                admit_writer(&open_path(&source, &volume.source)?, user)?;
+                let groups = config.account.as_ref().map_or(&[][..], |it| &it.groups);
+                // A container's own volumes are given to its user when they are attached.
+                if is_of_parent && !admit_writer(&open_path(&source, &volume.source)?, user, groups)? {
+                    return Err(io::Error::other(format!(
+                        "it belongs to another user, so user {} could not write to it; mount it read-only in the containers \
+                         that do not write, and `chown -R` that directory on the agent to the user that does",
+                        user.0.as_raw()
+                    )));
+                }
             }
             FileId::of(open_path(&source, &volume.source)?)
         };
@@ -255,7 +264,12 @@ fn sandbox_subdirectory(
 
 /// Gives a task group's volume to its first non-root writer, and the volume's group to the second, because either may
 /// start first. Keeps a mode that a program has chosen: PostgreSQL refuses a directory that its group can write.
-fn admit_writer(volume: &impl std::os::fd::AsFd, (uid, gid): (Uid, Gid)) -> Result<(), Errno> {
+/// Returns whether the user, with its supplementary `groups`, can write to the volume.
+fn admit_writer(
+    volume: &impl std::os::fd::AsFd,
+    (uid, gid): (Uid, Gid),
+    groups: &[u32],
+) -> Result<bool, Errno> {
     // The tasks of a group are prepared concurrently.
     static OWNERS: std::sync::Mutex<()> = std::sync::Mutex::new(());
     let _guard = OWNERS.lock();
@@ -266,7 +280,11 @@ fn admit_writer(volume: &impl std::os::fd::AsFd, (uid, gid): (Uid, Gid)) -> Resu
         chownat(volume, ".", None, Some(gid), AtFlags::empty())?;
         chmodat(volume, ".", rustix::fs::Mode::from_raw_mode(0o775), AtFlags::empty())?;
     }
-    Ok(())
+    let found = fstat(volume)?;
+    // With `--volume_gid_range`, the directory is setgid, and the task joins its group.
+    let is_in_group =
+        found.st_gid == gid.as_raw() || groups.contains(&found.st_gid) || found.st_mode & 0o2000 != 0;
+    Ok(found.st_uid == uid.as_raw() || found.st_mode & if is_in_group { 0o020 } else { 0o002 } != 0)
 }
 
 /// Creates the missing directories of `path`. Never follows symlinks under `base`, because tasks can modify
@@ -370,5 +388,25 @@ impl Isolator for FilesystemLinux {
             mounts,
             ..Preparation::default()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root: cargo xtask privileged"]
+    fn a_volume_admits_two_users_and_the_members_of_its_group() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
+        let volume = fs::File::open(&dir).unwrap();
+        let admits = |id, groups: &[u32]| {
+            admit_writer(&volume, (Uid::from_raw(id), Gid::from_raw(id)), groups).unwrap()
+        };
+        assert_eq!([70, 71, 72, 71, 70].map(|id| admits(id, &[])), [true, true, false, true, true]);
+        assert!(admits(72, &[71]));
     }
 }
