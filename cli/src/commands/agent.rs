@@ -135,7 +135,11 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let mut has_crashed = false;
     match stop {
         Some(Stop::Interrupted | Stop::AddressChanged(_)) => agent.leave(),
-        Some(Stop::Retired) => agent.retire("the agent was told to unregister"),
+        Some(Stop::Retired) => {
+            agent.retire("the agent was told to unregister");
+            // No later agent recovers the executors, so wait out their grace periods. A second signal cuts this short.
+            let _ = wait_for(agent.ended());
+        }
         Some(Stop::Terminated) | None => has_crashed = !agent.has_shut_down(),
     }
     let _ = agent.ended().wait(EXECUTORS_TIMEOUT);

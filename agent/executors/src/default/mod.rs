@@ -31,6 +31,8 @@ use crate::{AgentCall, AgentCallResponse};
 
 /// How long the executor waits for the agent to acknowledge the last updates before it exits anyway.
 const ACK_TIMEOUT: Duration = Duration::from_secs(60);
+/// Like [`ACK_TIMEOUT`], after a shutdown. An agent does not acknowledge the updates of a framework that it is shutting down.
+const SHUTDOWN_ACK_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the result of a check that was killed before its timeout is held back. When a task exits, the agent kills its running
 /// check first, and reports the exit afterwards.
 const KILLED_CHECK_DELAY: Duration = Duration::from_secs(5);
@@ -374,7 +376,8 @@ impl DefaultExecutor {
         if !calls.has_unacknowledged_updates() {
             return calls.stop();
         }
-        calls.timeout(ACK_TIMEOUT, |executor, calls| {
+        let timeout = if self.shutting_down { SHUTDOWN_ACK_TIMEOUT } else { ACK_TIMEOUT };
+        calls.timeout(timeout, |executor, calls| {
             if calls.is_waiting_for_agent() {
                 executor.exit_if_done(calls);
             } else if executor.tasks.values().all(|member| member.is_terminal) {
