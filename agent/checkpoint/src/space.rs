@@ -12,6 +12,11 @@ pub struct Capacity {
 }
 
 impl Capacity {
+    /// Leaves out the free space that is reserved for root, as the percentage of df(1) does.
+    fn unreserved(size: u64, free: u64, available: u64) -> Capacity {
+        Capacity { total: size.saturating_sub(free).saturating_add(available), available }
+    }
+
     fn usage(self) -> f64 {
         if self.total == 0 { 0.0 } else { 1.0 - self.available as f64 / self.total as f64 }
     }
@@ -32,7 +37,7 @@ impl DiskSpace {
         let stat = rustix::fs::statvfs(path).ok()?;
         let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
         Some(DiskSpace {
-            bytes: Capacity { total: bytes(stat.f_blocks), available: bytes(stat.f_bavail) },
+            bytes: Capacity::unreserved(bytes(stat.f_blocks), bytes(stat.f_bfree), bytes(stat.f_bavail)),
             inodes: Capacity { total: stat.f_files, available: stat.f_favail },
         })
     }
@@ -46,6 +51,11 @@ impl DiskSpace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reserved_blocks_do_not_count_as_used() {
+        assert_eq!(Capacity::unreserved(100, 95, 5).usage(), 0.5);
+    }
 
     #[test]
     fn usage_counts_inodes_if_they_are_scarcer_than_bytes() {

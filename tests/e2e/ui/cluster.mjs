@@ -61,7 +61,9 @@ export class Cluster {
     }
     for (let n = 1; n <= agents; n++) {
       cluster.run(`a${n}`, ['agent', '--ip=127.0.0.1', `--port=${await freePort()}`, `--master=${list}`, `--work_dir=${cluster.dir}/a${n}`, `--hostname=a${n}`,
-        `--attributes=rack:r${n % 3};kernel:6.12`, `--resources=cpus:${8 * (1 + n % 2)};mem:${16384 * (1 + n % 2)};disk:200000;ports:[31000-31100]`, '--registration_backoff_factor=10ms'])
+        `--attributes=rack:r${n % 3};kernel:6.12`, `--resources=cpus:${8 * (1 + n % 2)};mem:${16384 * (1 + n % 2)};disk:200000;ports:[31000-31100]`, '--registration_backoff_factor=10ms',
+        // On a nearly full disk, the default deletes the logs that the tests read.
+        '--gc_disk_headroom=0'])
     }
     try {
       await until('all agents are registered', async () => (await cluster.get('/views/summary')).agents === agents)
