@@ -160,7 +160,7 @@ impl DefaultExecutor {
         let is_ok = (200..300).contains(&told.status);
         let why = || String::from_utf8_lossy(&told.body).into_owned();
         match asked {
-            PendingCall::Launch if is_ok => self.launched(&task_id, calls),
+            PendingCall::Launch if is_ok => self.link_sandbox(task_id, calls),
             PendingCall::Launch => {
                 let was_killed =
                     self.tasks.get(&task_id).is_some_and(|task| task.kill_reason == Some(KillReason::Killed));
@@ -204,19 +204,36 @@ impl DefaultExecutor {
         }
     }
 
+    /// Makes the task's sandbox reachable as `tasks/TASK_ID`. Clients look there as soon as they see `TASK_RUNNING`.
+    fn link_sandbox(&mut self, task_id: TaskId, calls: &mut ExecutorCalls<'_, Self>) {
+        let Some(member) = self.tasks.get(&task_id) else { return };
+        let link = Path::new("tasks").join(task_id.as_str());
+        let target = Path::new("../containers").join(&member.container_id.value);
+        let linked = calls.context().blocking(move || {
+            std::fs::create_dir_all("tasks")?;
+            // An earlier task may have had the same ID.
+            let _ = std::fs::remove_file(&link);
+            std::os::unix::fs::symlink(target, link)
+        });
+        calls.then(linked, move |executor, linked, calls| {
+            if let Ok(Err(error)) = linked {
+                eprintln!("cannot link the sandbox of task {task_id}: {error}");
+            }
+            executor.launched(&task_id, calls);
+        });
+    }
+
     fn launched(&mut self, task_id: &TaskId, calls: &mut ExecutorCalls<'_, Self>) {
-        let Some(member) = self.tasks.get_mut(task_id) else { return };
+        // A launch is repeated if the agent restarts.
+        let Some(member) = self.tasks.get_mut(task_id).filter(|it| !it.runs && !it.is_terminal) else {
+            return;
+        };
         member.runs = true;
+        if member.kill_reason.is_some() && self.supports_killing {
+            // `TASK_RUNNING` must not follow `TASK_KILLING`.
+            return self.wait_for(task_id, calls);
+        }
         let max = member.task.max_completion_time;
-        // Also make the task's sandbox reachable as `tasks/TASK_ID`.
-        let (link, target) = (
-            Path::new("tasks").join(task_id.as_str()),
-            Path::new("../containers").join(&member.container_id.value),
-        );
-        drop(calls.context().blocking(move || {
-            let _ = std::fs::create_dir_all("tasks");
-            let _ = std::os::unix::fs::symlink(target, link);
-        }));
         self.report(task_id, TaskState::TaskRunning, None, "", calls);
         self.wait_for(task_id, calls);
         self.start_checks(task_id, calls);
