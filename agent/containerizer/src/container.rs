@@ -620,17 +620,20 @@ impl Container {
             Signal::SIGKILL => self.destroy(ctx),
             // The program has not started yet and must not start.
             Signal::SIGTERM if !matches!(self.state, State::Running | State::Terminated) => self.destroy(ctx),
-            Signal::SIGTERM if stop != Stop::default() => {
+            _ if matches!(self.state, State::Running) => {
                 let (settings, config) = (self.settings.clone(), self.config.clone());
+                // A signal that is sent while the launcher sets up the container would never reach the program.
+                let starting = self.launcher.clone().filter(|_| signal != Signal::SIGCONT);
                 drop(ctx.blocking(move || {
-                    if let Some(launcher) = settings.tracker.processes(&config.id).first() {
+                    if let Some(launcher) = starting {
+                        launcher.wait_until_set_up();
+                    }
+                    if signal != Signal::SIGTERM || stop == Stop::default() {
+                        settings.tracker.signal(&config.id, signal);
+                    } else if let Some(launcher) = settings.tracker.processes(&config.id).first() {
                         tracker::process_tree::request_stop(*launcher, stop);
                     }
                 }));
-            }
-            _ if matches!(self.state, State::Running) => {
-                let (settings, config) = (self.settings.clone(), self.config.clone());
-                drop(ctx.blocking(move || settings.tracker.signal(&config.id, signal)));
             }
             _ => {}
         }

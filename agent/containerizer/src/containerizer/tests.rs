@@ -269,3 +269,15 @@ fn if_the_actor_of_a_container_fails_before_the_first_process_the_launch_has_fai
     let stage = Fixture::launch("exit 1", vec![broken]);
     assert_eq!(stage.until_ended().reason, Some(Reason::ContainerLaunchFailed));
 }
+
+#[test]
+fn a_signal_during_the_setup_reaches_the_program() {
+    // Like PID 1 of a new namespace, this launcher ignores the signal.
+    let script = r#"trap '' TERM; read plan; read go; : >"$0.started"; sleep 0.5; trap - TERM; exec sleep 60 </dev/null"#;
+    let stage = Fixture::launch(script, vec![]);
+    stage.is_forked();
+    let marker = stage.directory.path().join("launcher.started");
+    eventually_some(LIMIT, "the setup begins", || marker.exists().then_some(()));
+    stage.containerizer.with(&"c".into(), |container, ctx| container.signal(Signal::SIGTERM, ctx));
+    assert_eq!(stage.until_ended().status, Some(Signal::SIGTERM as i32));
+}

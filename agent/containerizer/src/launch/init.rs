@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io::{PipeReader, Read, Write};
+use std::os::fd::OwnedFd;
 use std::process::{Command, ExitCode};
 
 use nix::sys::resource::{Resource, setrlimit};
@@ -48,11 +49,17 @@ fn record_status(ended: i32, status: &mut impl Write) {
     }
 }
 
-/// Runs the program to completion, records its wait status, and exits with the same status.
-pub(super) fn run(mut program: Command, mut status: impl Write) -> std::io::Result<ExitCode> {
+/// Runs the program to completion, records its wait status, and exits with the same status. Closes `agent`
+/// once the container can receive signals.
+pub(super) fn run(
+    mut program: Command,
+    agent: Option<OwnedFd>,
+    mut status: impl Write,
+) -> std::io::Result<ExitCode> {
     let child = program.spawn()?.id();
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
     SigSet::from(process_tree::WAIT_FOR_ALL).thread_block()?;
+    drop(agent);
     let ended = reap_until(child.cast_signed())?;
     if !is_pending(process_tree::WAIT_FOR_ALL) {
         process_tree::kill_descendants(std::process::id());

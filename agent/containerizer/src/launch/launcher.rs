@@ -9,6 +9,7 @@
 use std::ffi::CString;
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, IsTerminal, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -161,6 +162,9 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         // SAFETY: the launcher is single-threaded, so nothing reads the environment concurrently.
         unsafe { std::env::set_var(name, value) };
     }
+    // The agent holds back signals until the socket is closed, so keep it open until the program exists.
+    let spawns_program = built_in.is_none() && matches!(plan.run, Run::Program(_));
+    let agent = spawns_program.then(|| io::stdin().as_fd().try_clone_to_owned().ok()).flatten();
     dup2_stdin(&input).map_err(step("replace the standard input"))?;
     drop(input);
     let program = match plan.run {
@@ -179,7 +183,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         filters.limit(&mut command);
     }
     // Never `exec`: this process adopts the container's orphans, and an arbitrary program would not reap them.
-    init::run(command, status_writer).map_err(step(format!("execute `{}`", program.path)))
+    init::run(command, agent, status_writer).map_err(step(format!("execute `{}`", program.path)))
 }
 
 /// Adds the variables that Docker sets, and returns the program's stdin.

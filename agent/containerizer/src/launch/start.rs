@@ -42,7 +42,7 @@ impl Launcher {
     }
 
     /// Blocks until the launcher closes its end of the socket, which happens once it has set up its
-    /// namespaces and mounts or has exited.
+    /// namespaces and mounts and started the program, or has exited.
     pub(crate) fn wait_until_set_up(&self) {
         let mut socket = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
         while poll(&mut socket, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
