@@ -84,6 +84,13 @@ impl UserDatabase {
         self.users().find(|it| it.uid == uid && !it.home.is_empty()).map_or("/", |it| it.home).to_owned()
     }
 
+    /// Returns `/etc/passwd` with an entry for `account`, or `None` if the image has that entry or no such file.
+    pub(crate) fn passwd_with(&self, account: &Account) -> Option<String> {
+        let Account { uid, gid, .. } = account;
+        let is_missing = !self.passwd.is_empty() && self.users().all(|it| it.uid != *uid);
+        is_missing.then(|| format!("{}\nmesos-{uid}:*:{uid}:{gid}::/:/bin/sh\n", self.passwd.trim_end()))
+    }
+
     fn users(&self) -> impl Iterator<Item = PasswdEntry<'_>> {
         records(&self.passwd).filter_map(|[name, _, uid, gid, _, home]| {
             Some(PasswdEntry { name, uid: id(uid)?, gid: id(gid)?, home })
@@ -118,6 +125,14 @@ fn id(text: &str) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_missing_user_is_added_to_passwd() {
+        let database = UserDatabase { passwd: "app:x:70:71".into(), group: String::new() };
+        let with = |spec| database.passwd_with(&database.resolve(spec).unwrap());
+        assert_eq!(with("5:6").unwrap(), "app:x:70:71\nmesos-5:*:5:6::/:/bin/sh\n");
+        assert_eq!(with("70"), None);
+    }
 
     #[test]
     fn users_and_groups_resolve_as_under_docker() {

@@ -4,6 +4,7 @@
 //! Also implements `volume/image`, which mounts an image as a volume.
 
 use std::collections::BTreeMap;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -17,7 +18,7 @@ use super::trash::Trash;
 use super::{Isolator, IsolatorError, Settings, SetupError, namespaces};
 use crate::ContainerConfig;
 use crate::flags::{Backend, ImageSemantics};
-use crate::images::{Image, ImageCommand, LAYERS, RuntimeError, copy, make_private};
+use crate::images::{Image, ImageCommand, LAYERS, RuntimeError, UserDatabase, copy, make_private};
 use crate::launch::probe::rootless_overlay;
 use crate::launch::{IsolationFeature, Mount, Namespace, Overlay, Preparation, has_sys_admin};
 use crate::rootless::id_map::SubordinateIds;
@@ -90,6 +91,18 @@ impl DockerRuntime {
             copy(layers, &root).map_err(failed("copy the image"))?;
         }
         Ok((root, (!self.copies).then_some(overlay)))
+    }
+
+    /// Returns a mount that adds an imposed user to `/etc/passwd`, because programs such as `initdb` need a user name.
+    fn passwd(&self, config: &ContainerConfig, image: &Image, place: &Path) -> io::Result<Option<Mount>> {
+        let Some(account) = config.account.as_ref().filter(|it| it.is_imposed) else { return Ok(None) };
+        let layers: Vec<_> = image.layers.iter().map(|name| self.store.join("layers").join(name)).collect();
+        let database = UserDatabase::read(&layers).map_err(io::Error::other)?;
+        let Some(text) = database.passwd_with(account) else { return Ok(None) };
+        let file = place.join("passwd");
+        fs::write(&file, text)?;
+        fs::set_permissions(&file, fs::Permissions::from_mode(0o644))?;
+        Ok(Some(Mount::bind(file, "/etc/passwd").read_only()))
     }
 
     /// Returns the mounts for image volumes.
@@ -288,11 +301,13 @@ impl Isolator for DockerRuntime {
         // These are mounted first, so that only the image's own files are copied.
         let anonymous = if is_docker { anonymous_volumes(config, image, &place) } else { Ok(Vec::new()) };
         let anonymous = anonymous.map_err(failed("create the image's volumes"))?;
+        let passwd = self.passwd(config, image, &place).map_err(failed("add the user to /etc/passwd"))?;
         Ok(Preparation {
             grants,
             joins: config.id.parent.is_some(),
             namespaces: vec![Namespace::Mount],
-            mounts: [anonymous, default_mounts(&config.sandbox, sandbox), volumes].concat(),
+            mounts: [anonymous, Vec::from_iter(passwd), default_mounts(&config.sandbox, sandbox), volumes]
+                .concat(),
             overlay,
             root: Some(root),
             leased,
