@@ -241,6 +241,40 @@ fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn a_sidecar_without_an_image_does_not_take_the_volume_of_its_pod() {
+    let (directory, port, services) = (shared_dir(), free_port(), free_port());
+    let directory = directory.path();
+    let image = TestImage { config: json!({ "config": { "User": "70" } }), ..TestImage::new() };
+    image.save(&directory.join("test:1.tar"));
+    let _master = Daemon::start(
+        master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
+    );
+    let flags = [
+        "--isolation=filesystem/linux,docker/runtime",
+        &format!("--docker_registry={}", directory.display()),
+    ];
+    let mut agent = Daemon::start(agent_command(port, directory).args(flags));
+    // The first run fails, so that the pod is launched again on a volume with data.
+    let script = "[ -e /db/first ] || { touch /db/first; exit 1; }; touch /db/second; sleep 1000";
+    let resources = json!({ "cpus": 0.1, "mem": 32 });
+    let pod = json!({ "id": "/pod", "user": "nobody", "volumes": [{ "name": "db", "persistent": { "size": 10 } }], "containers": [
+        { "name": "sidecar", "resources": resources, "volumeMounts": [{ "name": "db", "mountPath": "db" }],
+          "exec": { "command": { "shell": "until [ -e db/second ]; do sleep 0.1; done; touch db/seen; sleep 1000" } } },
+        { "name": "db", "resources": resources, "volumeMounts": [{ "name": "db", "mountPath": "/db" }], "user": "70",
+          "image": { "kind": "DOCKER", "id": "test:1" }, "exec": { "command": { "shell": script } } }] });
+    let headers = [("Content-Type", "application/json")];
+    eventually_is(SOON, "the pod is accepted", Some(201), || {
+        post(services, "/v2/pods", &headers, pod.to_string().as_bytes()).map(|it| it.0)
+    });
+    eventually_is(SOON, "both containers write after the restart", false, || {
+        files_named("seen", directory.join("agent/volumes")).is_empty()
+    });
+    agent.signal("-USR1");
+    agent.wait(SOON);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn an_imposed_user_can_write_to_the_volume_of_an_image() {
     let (directory, port, services) = (shared_dir(), free_port(), free_port());
     let directory = directory.path();

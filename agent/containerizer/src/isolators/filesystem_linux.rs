@@ -1,6 +1,7 @@
 //! `filesystem/linux`: gives each container its own mount namespace. Volumes are bind-mounted instead of
 //! symlinked, so they can be read-only and are also visible in containers with an image.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -9,14 +10,14 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::volume::{Mode, source};
 use mesos_api::v1::{ContainerId, ContainerInfo, Resource, Secret, Volume, volume};
 use mesos_checkpoint::Layout;
-use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chmodat, chownat, fstat, mkdirat, openat2};
+use rustix::fs::{AtFlags, Gid, OFlags, ResolveFlags, Uid, chmodat, chownat, mkdirat, openat2};
 use rustix::io::Errno;
 
 use super::inherited::Inherited;
 use super::{Isolator, IsolatorError};
 use crate::launch::{
-    Access, FileId, IsolationFeature, Mount, Namespace, Preparation, SandboxError, make_sandbox, open_path,
-    owner_of,
+    Access, FileId, IsolationFeature, Mount, Namespace, Preparation, SandboxError, admit_writer,
+    make_sandbox, open_path, owner_of,
 };
 use crate::{ContainerConfig, ResourceLimits};
 
@@ -162,15 +163,17 @@ impl FilesystemLinux {
             if !volume.read_only {
                 create_dirs_beneath(&volume.source, &source, owner, false)?;
             }
-            // The volume was attached to an executor that runs as root, before the image's user was known.
-            if let Some(user) = owner.filter(|_| !read_only && source == volume.source) {
+            // A container's own volumes are given to its user when they are attached.
+            if let Some((uid, gid)) = owner.filter(|_| is_of_parent && !read_only && source == volume.source)
+            {
+                let (uid, gid) = (uid.as_raw(), gid.as_raw());
                 let groups = config.account.as_ref().map_or(&[][..], |it| &it.groups);
-                // A container's own volumes are given to its user when they are attached.
-                if is_of_parent && !admit_writer(&open_path(&source, &volume.source)?, user, groups)? {
+                let executor = fs::metadata(config.outermost_sandbox())?.uid();
+                if !admit_writer(&volume.source, (uid, gid), groups, executor)? {
                     return Err(io::Error::other(format!(
-                        "it belongs to another user, so user {} could not write to it; mount it read-only in the containers \
-                         that do not write, and `chown -R` that directory on the agent to the user that does",
-                        user.0.as_raw()
+                        "it belongs to user {}, so user {uid} could not write to it; mount it read-only in the containers \
+                         that do not write, give the others the same `user`, and `chown -R` that directory on the agent to that user",
+                        fs::metadata(&volume.source)?.uid()
                     )));
                 }
             }
@@ -260,31 +263,6 @@ fn sandbox_subdirectory(
         Err(Errno::LOOP) => Err(VolumeError::Symlink(path.into())),
         Err(source) => Err(VolumeError::CreateSandboxPath { path: path.into(), source }),
     }
-}
-
-/// Gives a task group's volume to its first non-root writer, and the volume's group to the second, because either may
-/// start first. Keeps a mode that a program has chosen: PostgreSQL refuses a directory that its group can write.
-/// Returns whether the user, with its supplementary `groups`, can write to the volume.
-fn admit_writer(
-    volume: &impl std::os::fd::AsFd,
-    (uid, gid): (Uid, Gid),
-    groups: &[u32],
-) -> Result<bool, Errno> {
-    // The tasks of a group are prepared concurrently.
-    static OWNERS: std::sync::Mutex<()> = std::sync::Mutex::new(());
-    let _guard = OWNERS.lock();
-    let found = fstat(volume)?;
-    if found.st_uid == 0 {
-        chownat(volume, ".", Some(uid), None, AtFlags::empty())?;
-    } else if !uid.is_root() && found.st_uid != uid.as_raw() && found.st_mode & 0o7777 == 0o755 {
-        chownat(volume, ".", None, Some(gid), AtFlags::empty())?;
-        chmodat(volume, ".", rustix::fs::Mode::from_raw_mode(0o775), AtFlags::empty())?;
-    }
-    let found = fstat(volume)?;
-    // With `--volume_gid_range`, the directory is setgid, and the task joins its group.
-    let is_in_group =
-        found.st_gid == gid.as_raw() || groups.contains(&found.st_gid) || found.st_mode & 0o2000 != 0;
-    Ok(found.st_uid == uid.as_raw() || found.st_mode & if is_in_group { 0o020 } else { 0o002 } != 0)
 }
 
 /// Creates the missing directories of `path`. Never follows symlinks under `base`, because tasks can modify
@@ -388,25 +366,5 @@ impl Isolator for FilesystemLinux {
             mounts,
             ..Preparation::default()
         })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt;
-
-    use super::*;
-
-    #[test]
-    #[ignore = "needs root: cargo xtask privileged"]
-    fn a_volume_admits_two_users_and_the_members_of_its_group() {
-        let dir = tempfile::tempdir().unwrap();
-        fs::set_permissions(&dir, fs::Permissions::from_mode(0o755)).unwrap();
-        let volume = fs::File::open(&dir).unwrap();
-        let admits = |id, groups: &[u32]| {
-            admit_writer(&volume, (Uid::from_raw(id), Gid::from_raw(id)), groups).unwrap()
-        };
-        assert_eq!([70, 71, 72, 71, 70].map(|id| admits(id, &[])), [true, true, false, true, true]);
-        assert!(admits(72, &[71]));
     }
 }

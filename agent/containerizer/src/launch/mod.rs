@@ -23,6 +23,7 @@ mod secret;
 mod start;
 mod storage;
 mod users;
+mod volume_owner;
 mod volumes;
 
 use std::path::Path;
@@ -48,6 +49,7 @@ pub(super) use self::secret::Secret;
 pub(super) use self::start::{Launcher, start};
 pub(super) use self::storage::{StorageError, verify_storage};
 pub(super) use self::users::{SingleIdMap, has_sys_admin, has_user_namespaces};
+pub(super) use self::volume_owner::admit_writer;
 pub use self::volumes::volume_at;
 pub(super) use self::volumes::{AttachMethod, attach_volumes, detach_volumes};
 

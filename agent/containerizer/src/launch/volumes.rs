@@ -23,7 +23,9 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, ope
 
 use super::mounts::{create_in_sandbox, path_of};
 use super::sandbox::{chown_to, failed, make_private, open_sandbox, owner_of};
+use super::volume_owner::is_unclaimed;
 use super::{FileId, SandboxError, own_program};
+use crate::flags::ImageSemantics;
 use crate::isolators::gids;
 use crate::{ContainerConfig, ContainerizerSettings};
 
@@ -57,7 +59,7 @@ pub(super) fn shares_mounts_with_agent(pid: u32) -> bool {
     mounts(pid) == mounts(std::process::id())
 }
 
-/// Attaches the volumes in `resources` to a container and chowns the new ones to its user. `before` has the
+/// Attaches the volumes in `resources` to a container and chowns the unclaimed ones to its user. `before` has the
 /// previous resources of a running container. Its processes could redirect subdirectories of the sandbox, so only
 /// single-component paths are used.
 pub(crate) fn attach_volumes(
@@ -82,14 +84,30 @@ pub(crate) fn attach_volumes(
         let found = fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
         // A running database may have given its volume to another user, and must still be able to write to it.
         let mut owner = owner_of(config)?.filter(|_| !in_use.contains(&target));
+        // Apache Mesos chowns the volume at every launch.
+        if let Some(user) = owner.as_ref().filter(|_| settings.image_semantics == ImageSemantics::Docker)
+            && !is_unclaimed(&target, user.uid.as_raw())
+                .map_err(failed(format!("the volume `{}`", target.display())))?
+        {
+            owner = None;
+        }
         if let Some(owner) = owner.as_mut().filter(|_| volume.is_shared() && settings.has(gids::NAME)) {
             // Keep the group, through which the volume's other users access it.
             owner.gid = found.gid().into();
         }
         chown_to(&target, owner.as_ref())?;
+        // A bind mount needs no access to the volume's host path, so that path can be closed whatever the volume's mode.
+        let volumes = settings.layout.volumes();
+        let is_hidden =
+            settings.separates_teams && settings.has("filesystem/linux") && target.starts_with(&volumes);
+        if is_hidden {
+            make_private(&volumes)?;
+        }
         // Close the volume to other tenants, like a sandbox. Root's volumes stay open, because programs in
         // images switch to their own users.
         let closed = match (settings.separates_teams, volume.is_shared()) {
+            // Only the containers that mount it can reach it, and those of a pod have different users.
+            (true, false) if is_hidden => 0,
             (true, false) => 0o077,
             (true, true) | (false, false) => 0o007,
             (false, true) => 0,
@@ -98,11 +116,6 @@ pub(crate) fn attach_volumes(
             let private = fs::Permissions::from_mode(found.mode() & !closed);
             fs::set_permissions(&target, private)
                 .map_err(failed(format!("the volume `{}`", target.display())))?;
-        }
-        // A bind mount needs no access to the volume's host path, so that path can be closed whatever the volume's mode.
-        let volumes = settings.layout.volumes();
-        if settings.separates_teams && settings.has("filesystem/linux") && target.starts_with(&volumes) {
-            make_private(&volumes)?;
         }
         let name = Path::new(&mounted.container_path);
         if matches!(method, AttachMethod::Plan) {
