@@ -62,6 +62,13 @@ pub enum Stop {
     Shell(i32),
 }
 
+impl Stop {
+    /// Returns how to stop a task that has no image.
+    pub fn without_image(command: &CommandInfo) -> Stop {
+        if command.shell() { Stop::Shell(Signal::SIGTERM as i32) } else { Stop::default() }
+    }
+}
+
 impl Default for Stop {
     fn default() -> Stop {
         Stop::All(Signal::SIGTERM as i32)

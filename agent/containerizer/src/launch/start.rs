@@ -107,7 +107,9 @@ pub(crate) fn start(
         Some(task) if config.stdio.is_some() && preparation.limits.is_empty() => task.limits.clone(),
         _ => preparation.limits,
     };
-    let record = record(config, &plan, in_image, preparation.stop.unwrap_or_default());
+    let is_task = config.parent.is_some() && config.stdio.is_none();
+    let stop = preparation.stop.or(is_task.then(|| Stop::without_image(&config.command)));
+    let record = record(config, &plan, in_image, stop.unwrap_or_default());
     plan.record = config.forked_pid.is_some().then(|| record.clone());
     plan.cgroups = preparation.cgroups;
     plan.gids = preparation.gids;

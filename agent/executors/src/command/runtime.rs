@@ -77,7 +77,8 @@ impl CommandExecutor {
             TaskRuntime::Local(_) => {
                 let start = CommandLaunch { command: task.command.clone().unwrap_or_default(), role };
                 let image = running::image();
-                let stop = image.as_ref().map(|it| it.stop(&start.command)).unwrap_or_default();
+                let stop =
+                    image.as_ref().map_or(Stop::without_image(&start.command), |it| it.stop(&start.command));
                 let hint = image.and_then(|it| it.failure_hint);
                 // Spawning a shell is cheaper than spawning a thread. Any other program may be on a hung
                 // filesystem.
@@ -131,23 +132,20 @@ impl CommandExecutor {
         message: String,
         calls: &mut ExecutorCalls<'_, Self>,
     ) {
-        let deadline = self.task.as_ref().and_then(|running| running.deadline.as_ref());
         if matches!(stop, Stop::Shell(_))
-            && deadline.is_some_and(|(at, _)| calls.now() < *at)
+            && self.is_in_grace_period(calls)
             && process_tree::has_live_descendants(std::process::id())
         {
             calls.after(EXIT_INTERVAL, move |executor, calls| {
+                // The shell's own status does not show that its children ran out of time.
+                let message = match executor.is_in_grace_period(calls) {
+                    true => message,
+                    false => format!("{message}; its processes were killed after the grace period"),
+                };
                 executor.finish_when_stopped(stop, state, reason, message, calls);
             });
             return;
         }
-        // The shell's own status does not show that its children ran out of time.
-        let is_late = matches!(stop, Stop::Shell(_)) && deadline.is_some_and(|(at, _)| calls.now() >= *at);
-        let message = if is_late {
-            format!("{message}; its processes were killed after the grace period")
-        } else {
-            message
-        };
         // Background processes could keep the pipes full.
         running::kill_all();
         self.finish_when_flushed(state, reason, message, FLUSH_CHECKS_MAX, calls);
@@ -169,6 +167,11 @@ impl CommandExecutor {
         calls.after(FLUSH_INTERVAL, move |executor, calls| {
             executor.finish_when_flushed(state, reason, message, n_checks_left - 1, calls);
         });
+    }
+
+    fn is_in_grace_period(&self, calls: &ExecutorCalls<'_, Self>) -> bool {
+        let deadline = self.task.as_ref().and_then(|running| running.deadline.as_ref());
+        deadline.is_some_and(|(at, _)| calls.now() < *at)
     }
 
     fn kill_reason(&self) -> Option<KillReason> {
