@@ -162,6 +162,16 @@ impl Handle {
         self.pid.call(move |agent, ctx| agent.halt(&reason, ctx));
     }
 
+    /// Returns the longest shutdown grace period of the agent's executors, or zero if it has none.
+    pub fn longest_grace_period(&self) -> Future<Duration> {
+        self.pid.dispatch(|agent, _| agent.workload.longest_grace_period())
+    }
+
+    /// Kills the executors that are shutting down, and their tasks, without waiting for their grace periods.
+    pub fn expire_grace_periods(&self) {
+        self.pid.call(|agent, ctx| agent.act(ctx, |workload| workload.expire_grace_periods()));
+    }
+
     /// Returns whether the agent has completed an orderly shutdown. False after a panic.
     pub fn has_shut_down(&self) -> bool {
         self.has_shut_down.load(Ordering::Acquire)

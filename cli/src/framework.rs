@@ -88,11 +88,11 @@ fn ignores_hangup() -> Option<bool> {
     Some(u64::from_str_radix(mask.trim(), 16).ok()? & 1 != 0)
 }
 
-/// Resolves on SIGINT or SIGTERM, or when the terminal is closed.
-pub(crate) fn interrupted_or_hung_up() -> anyhow::Result<libprocess::Future<()>> {
+/// Returns the signals that stop a foreground command: SIGINT, SIGTERM and, unless it is ignored, SIGHUP.
+pub(crate) fn stop_signals() -> Vec<SignalKind> {
     let mut signals = vec![SignalKind::interrupt(), SignalKind::terminate()];
     signals.extend((ignores_hangup() == Some(false)).then(SignalKind::hangup));
-    signalled(signals)
+    signals
 }
 
 /// Calls `run` with a node for the framework, the masters, and a `Cancel` triggered by Ctrl-C. Without
@@ -104,7 +104,7 @@ pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
     run: impl FnOnce(&Node, Masters, &Cancel) -> Result<T, E>,
 ) -> anyhow::Result<T> {
     let (_running, cancel) = (RUNNING.lock(), CANCEL.clone());
-    interrupted_or_hung_up()?.settled(|_| CANCEL.cancel());
+    signalled(stop_signals())?.settled(|_| CANCEL.cancel());
     let mut cluster = None;
     let (refuse, refused) = channel();
     let masters = match masters {

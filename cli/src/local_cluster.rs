@@ -3,6 +3,7 @@
 mod task_ports;
 
 use std::fs;
+use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -17,7 +18,7 @@ use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
 
 use crate::commands::agent::EXECUTORS_TIMEOUT;
-use crate::commands::{SHUTDOWN_TIMEOUT, start_node};
+use crate::commands::{SHUTDOWN_TIMEOUT, first, start_node};
 use crate::keys::{self, Keys};
 use crate::{Mesos, schedulers as services};
 
@@ -65,6 +66,9 @@ const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long requests wait for a single master to recover its registry.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long tasks may take to stop before the user is told why the cluster is still running.
+const STOP_NOTICE_DELAY: Duration = Duration::from_secs(1);
+
 /// A master or agent, by zero-based index.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DaemonId {
@@ -87,6 +91,8 @@ pub(crate) struct Cluster {
     /// The promise behind `fatal`. Taken when a master fails.
     failed: Arc<Mutex<Option<Promise<String>>>>,
     fatal: Option<Future<String>>,
+    /// Resolves on the second Ctrl-C.
+    force_stop: Option<Future<()>>,
     temp_dir: Option<TempDir>,
     keys: Option<Keys>,
     mesos: Mesos,
@@ -160,7 +166,17 @@ impl Cluster {
         let failed = Arc::new(Mutex::new(Some(promise)));
         let (masters, agents) = (Vec::new(), Vec::new());
         let (fatal, mesos) = (Some(fatal), plan.mesos);
-        let mut cluster = Cluster { masters, agents, failed, fatal, temp_dir, keys, mesos, services: None };
+        let mut cluster = Cluster {
+            masters,
+            agents,
+            failed,
+            fatal,
+            force_stop: None,
+            temp_dir,
+            keys,
+            mesos,
+            services: None,
+        };
         for (n, node) in nodes.into_iter().enumerate() {
             let dir =
                 if single { work_dir.join("master") } else { master_dir(&work_dir, u16::try_from(n + 1)?) };
@@ -352,17 +368,44 @@ impl Cluster {
         Ok(())
     }
 
+    /// Makes a stopping cluster kill its tasks as soon as `signal` resolves.
+    pub(crate) fn force_stop_on(&mut self, signal: Future<()>) {
+        self.force_stop = Some(signal);
+    }
+
     /// Stops the executors and agents, then the masters. The agents keep their IDs for the next start.
     fn stop(&mut self) {
-        for (_, agent) in self.agents.iter().filter_map(|agent| agent.running.as_ref()) {
-            agent.halt("the cluster is shutting down");
-        }
+        let running = self.agents.iter().filter_map(|agent| agent.running.as_ref());
+        let agents: Vec<_> = running.map(|(_, agent)| agent).collect();
+        stop_executors(&agents, self.force_stop.take());
         for (node, agent) in self.agents.drain(..).filter_map(|agent| agent.running) {
             let _ = agent.ended().wait(EXECUTORS_TIMEOUT);
             shut_down(Some((node, &agent)));
             agent.release_host();
         }
         self.masters.drain(..).for_each(|master| shut_down(master.running));
+    }
+}
+
+/// Halts the agents, and blocks until their executors have exited, the grace periods have passed, or `force` resolves.
+fn stop_executors(agents: &[&mesos_agent::Handle], force: Option<Future<()>>) {
+    agents.iter().for_each(|agent| agent.halt("the cluster is shutting down"));
+    let all_ended = || Future::all(agents.iter().map(|agent| agent.ended())).map(drop);
+    if all_ended().wait(STOP_NOTICE_DELAY).is_ok() {
+        return;
+    }
+    let periods = agents.iter().filter_map(|agent| agent.longest_grace_period().wait(EXECUTORS_TIMEOUT).ok());
+    let Some(grace) = periods.max().filter(|grace| !grace.is_zero()) else { return };
+    if force.is_some() {
+        // `eprintln!` would panic if the terminal has been closed.
+        let _ = writeln!(
+            std::io::stderr(),
+            "waiting up to {} s for tasks to stop; press Ctrl-C again to kill them",
+            grace.as_secs()
+        );
+    }
+    if first(force.into_iter().chain([all_ended()])).wait(grace).is_ok() {
+        agents.iter().for_each(|agent| agent.expire_grace_periods());
     }
 }
 

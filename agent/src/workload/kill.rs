@@ -1,5 +1,7 @@
 //! Kills tasks, and shuts down executors, frameworks and the whole workload.
 
+use std::time::Duration;
+
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId, KillPolicy, TaskId, TaskState};
 use mesos_containerizer::Termination;
@@ -156,6 +158,21 @@ impl Workload {
         let frameworks: Vec<_> = self.frameworks.keys().cloned().collect();
         for framework_id in frameworks {
             self.shutdown_framework(&framework_id);
+        }
+    }
+
+    /// Returns the longest shutdown grace period of all executors.
+    pub(crate) fn longest_grace_period(&self) -> Duration {
+        let default = *self.settings.flags.executor_shutdown_grace_period;
+        self.executors().map(|(_, executor)| executor.shutdown_grace(default)).max().unwrap_or_default()
+    }
+
+    /// Destroys the containers of all executors that are shutting down.
+    pub(crate) fn expire_grace_periods(&mut self) {
+        let containers: Vec<_> =
+            self.executors().map(|(_, executor)| executor.container_id.clone()).collect();
+        for container_id in containers {
+            self.shutdown_timeout(&container_id);
         }
     }
 

@@ -122,9 +122,15 @@ pub(crate) fn interrupted() -> anyhow::Result<Future<()>> {
 /// Resolves on the first of these signals. A second signal exits the process immediately.
 pub(crate) fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
     let (promise, future) = Promise::new();
+    on_signals(kinds, vec![promise])?;
+    Ok(future)
+}
+
+/// Sets the next promise on each of these signals. When no promise is left, a signal exits the process immediately.
+pub(crate) fn on_signals(kinds: Vec<SignalKind>, promises: Vec<Promise<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     std::thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        let mut promise = Some(promise);
+        let (mut promises, mut is_first) = (promises.into_iter(), true);
         runtime.block_on(async move {
             let Ok(mut signals) = kinds.iter().copied().map(signal).collect::<Result<Vec<_>, _>>() else {
                 return;
@@ -132,22 +138,23 @@ pub(crate) fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
             loop {
                 let mut any = |waker: &mut std::task::Context<'_>| {
                     // A closing terminal sends two SIGHUPs: one from the shell, and one from the kernel.
-                    let counts = |kind: &SignalKind| promise.is_some() || *kind != SignalKind::hangup();
+                    let counts = |kind: &SignalKind| is_first || *kind != SignalKind::hangup();
                     signals
                         .iter_mut()
                         .zip(&kinds)
                         .any(|(signal, kind)| counts(kind) && signal.poll_recv(waker).is_ready())
                 };
                 std::future::poll_fn(|waker| if any(waker) { Poll::Ready(()) } else { Poll::Pending }).await;
-                let Some(promise) = promise.take() else {
+                let Some(promise) = promises.next() else {
                     logging::finish("");
                     std::process::exit(130);
                 };
                 promise.set(());
+                is_first = false;
             }
         });
     })?;
-    Ok(future)
+    Ok(())
 }
 
 /// Blocks until the future resolves. Returns `None` if it was abandoned.

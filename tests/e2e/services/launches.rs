@@ -112,3 +112,41 @@ fn a_scheduler_with_a_principal_makes_uses_and_frees_a_volume() {
         get_json(port, "/slaves")["slaves"][0]["reserved_resources"] == json!({})
     });
 }
+
+#[test]
+fn local_cluster_waits_for_the_children_of_shells_until_a_second_interrupt() {
+    let (dir, port, sleep) = (mesos_testkit::shared_dir(), free_port(), mesos_testkit::unique_sleep());
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let mut local = mesos();
+    local.args(["local", &format!("--port={port}"), "--services_port=0", "--resources=cpus:2;mem:1024"]);
+    let mut local = Daemon::start(local.stdout(Stdio::null()).stderr(log.reopen().expect("a file")));
+    // The outer shell dies of SIGTERM. Its child starts the sleeper later, and never exits.
+    let command = |name: &str| {
+        let ready = dir.path().join(name).display().to_string();
+        format!(r#"sh -c 'trap "sleep 0.3; {sleep}" TERM; touch {ready}; while :; do sleep 0.1; done'; true"#)
+    };
+    eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments") == json!([]));
+    create(
+        port,
+        &json!({"id": "app", "cmd": command("app"), "cpus": 0.1, "taskKillGracePeriodSeconds": 600}),
+    );
+    let pod = json!({"id": "pod", "containers": [{
+        "name": "db",
+        "resources": {"cpus": 0.1, "mem": 64},
+        "exec": {"command": {"shell": command("pod")}},
+        "lifecycle": {"killGracePeriodSeconds": 300},
+    }]});
+    let headers = [("Content-Type", "application/json")];
+    let created = mesos_testkit::post(port, "/services/v2/pods", &headers, pod.to_string().as_bytes());
+    assert!(matches!(created, Some((201, _))), "{created:?}");
+    eventually(SOON, "both tasks run", || ["app", "pod"].iter().all(|name| dir.path().join(name).exists()));
+
+    local.signal("-INT");
+    eventually(SOON, "the children outlive their shells", || mesos_testkit::sleepers(&sleep).len() == 2);
+    eventually(SOON, "the cluster names the longest grace period", || {
+        std::fs::read_to_string(log.path()).expect("text").contains("waiting up to 602 s")
+    });
+    local.signal("-INT");
+    assert!(local.wait(SOON).success());
+    assert!(mesos_testkit::processes_with(&sleep).is_empty());
+}

@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
+use libprocess::Promise;
 use mesos_auth::access::AccessFlags;
 
-use super::{first, wait_for};
+use super::{first, on_signals, wait_for};
 use crate::client::Client;
 use crate::commands::status;
 use crate::http::scheme;
@@ -111,7 +112,9 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let is_watched = std::io::stderr().is_terminal();
     let level = flags.logging_level.as_deref().unwrap_or(if is_watched { "WARNING" } else { "INFO" });
     logging::start(level, flags.quiet);
-    let interrupted = crate::framework::interrupted_or_hung_up()?;
+    let (first_signal, interrupted) = Promise::new();
+    let (second_signal, interrupted_again) = Promise::new();
+    on_signals(crate::framework::stop_signals(), vec![first_signal, second_signal])?;
     if !flags.access.trusted_networks.is_empty() {
         flags.access.log(flags.secure || flags.keys.is_some());
     }
@@ -149,6 +152,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
             (None, false) => Security::None,
         },
     })?;
+    cluster.force_stop_on(interrupted_again);
     if let Some(made) = cluster.keys() {
         keys::install_credentials(Some(made.dir()), None)?;
     }
