@@ -162,3 +162,24 @@ fn images_with_one_user_need_nothing_and_errors_name_what_is_missing() {
     assert!(plain.contains(&capture(Command::new("sh").args(["-c", script])).stdout), "{plain}");
     laptop.stop_and_delete();
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_pod_on_the_host_network_switches_users_and_keeps_its_volume() {
+    let laptop = Laptop::start("nobody:200000:65536\n", "666");
+    // The first start fills the volume and fails. The second start serves the volume.
+    let script = format!(
+        "[ -e /data/db ] || {{ cp -a /db /data; exit 1; }}; exec su db -c 'exec httpd -f -p 127.0.0.1:{} -h /data/db'",
+        laptop.task_port
+    );
+    let pod = json!({ "id": "/db", "volumes": [{ "name": "data", "persistent": { "size": 10 } }], "containers": [{
+        "name": "db", "resources": { "cpus": 0.1, "mem": 64 }, "image": { "kind": "DOCKER", "id": laptop.image("root") },
+        "exec": { "command": { "shell": script } }, "volumeMounts": [{ "name": "data", "mountPath": "/data" }] }] });
+    let file = laptop.home.path().join("db.json");
+    fs::write(&file, pod.to_string()).expect("a file");
+    let (code, output) =
+        laptop.run(&["deploy", "--yes", "--no-wait", &file.to_string_lossy()]).into_combined();
+    assert_eq!(code, Some(0), "{output}");
+    eventually_is(SOON, "the second start", Some((200, "hello\n".to_owned())), || get(laptop.task_port, "/"));
+    laptop.stop_and_delete();
+}

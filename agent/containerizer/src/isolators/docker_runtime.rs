@@ -263,7 +263,9 @@ impl Isolator for DockerRuntime {
         let layers: Vec<_> =
             config.image.iter().chain(&config.volume_images).map(|it| it.layers.join("\n")).collect();
         fs::write(place.join(LAYERS), layers.join("\n")).map_err(failed("record the image's layers"))?;
-        let leased = self.leases.as_ref().map(|leases| leases.acquire(config)).transpose();
+        let requested = config.container.iter().flat_map(|container| &container.volumes);
+        let of_parent = requested.filter_map(|it| Some(self.filesystem.linked_volume(config, it)?.source));
+        let leased = self.leases.as_ref().map(|leases| leases.acquire(config, of_parent)).transpose();
         let leased = leased.map_err(failed("record the container's directories"))?.unwrap_or_default();
         let volumes = self.volumes(config, &place)?;
         let Some(image) = &config.image else {

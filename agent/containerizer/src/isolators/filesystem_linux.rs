@@ -19,6 +19,7 @@ use crate::launch::{
     Access, FileId, IsolationFeature, Mount, Namespace, Preparation, SandboxError, admit_writer,
     make_sandbox, open_path, owner_of,
 };
+use crate::rootless::is_rootless;
 use crate::{ContainerConfig, ResourceLimits};
 
 #[derive(Clone)]
@@ -39,7 +40,7 @@ pub(super) struct FilesystemLinux {
 #[derive(Clone)]
 pub(super) struct PersistentVolume {
     /// The volume's directory on the host.
-    source: PathBuf,
+    pub(super) source: PathBuf,
     container_path: String,
     read_only: bool,
 }
@@ -96,7 +97,47 @@ impl FilesystemLinux {
         Ok(requested(sandbox.join(path), Some(sandbox.clone())))
     }
 
+    /// Returns the parent's persistent volume that `volume` names, if the parent has it as a symlink. Without root, an
+    /// executor may have no mount namespace. The symlink is not followed, because tasks can replace it.
+    pub(super) fn linked_volume(
+        &self,
+        config: &ContainerConfig,
+        volume: &Volume,
+    ) -> Option<PersistentVolume> {
+        let named = volume.source.as_ref()?.sandbox_path.as_ref()?;
+        if !is_rootless() || named.r#type() != source::sandbox_path::Type::Parent {
+            return None;
+        }
+        let found = self
+            .persistent
+            .of_ancestor(&config.id)?
+            .into_iter()
+            .find(|it| it.container_path == named.path)?;
+        config.sandbox.ancestors().nth(2)?.join(&named.path).is_symlink().then_some(found)
+    }
+
+    fn persistent_mount(
+        &self,
+        config: &ContainerConfig,
+        volume: PersistentVolume,
+    ) -> Result<Mount, VolumeError> {
+        let PersistentVolume { source, container_path, read_only } = volume;
+        let file = FileId::at(&source)
+            .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
+        Ok(Mount {
+            source,
+            access: Access::Allowed(file),
+            read_only,
+            ..self.mount_at(config, &container_path)?
+        })
+    }
+
     fn volume(&self, config: &ContainerConfig, volume: &Volume) -> Result<Mount, VolumeError> {
+        if let Some(mut linked) = self.linked_volume(config, volume) {
+            linked.container_path.clone_from(&volume.container_path);
+            linked.read_only |= volume.mode() == Mode::Ro;
+            return self.persistent_mount(config, linked);
+        }
         let on_host = |path: &str| -> Result<_, VolumeError> {
             let source = self.host_path(config, path)?;
             let access =
@@ -335,13 +376,8 @@ impl Isolator for FilesystemLinux {
         }
         let mut mounts = Vec::new();
         let mut add = || -> Result<(), VolumeError> {
-            for PersistentVolume { source, container_path, read_only } in
-                self.persistent_volumes(&config.resources)
-            {
-                let volume = FileId::at(&source)
-                    .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
-                let (place, access) = (self.mount_at(config, &container_path)?, Access::Allowed(volume));
-                mounts.push(Mount { source, access, read_only, ..place });
+            for volume in self.persistent_volumes(&config.resources) {
+                mounts.push(self.persistent_mount(config, volume)?);
             }
             let volumes = config.container.iter().flat_map(|container| &container.volumes);
             // `volume/secret` and `docker/runtime` mount secret and image volumes.

@@ -27,10 +27,16 @@ impl Leases {
         Leases { layout, directory, launcher, lock: Mutex::default() }
     }
 
-    /// Returns the container's sandbox and persistent volumes. The lease also covers its root filesystem.
-    pub(crate) fn acquire(&self, config: &ContainerConfig) -> io::Result<Vec<PathBuf>> {
+    /// Returns the container's sandbox and persistent volumes, including the parent's volumes that it mounts. The lease
+    /// also covers its root filesystem.
+    pub(crate) fn acquire(
+        &self,
+        config: &ContainerConfig,
+        of_parent: impl Iterator<Item = PathBuf>,
+    ) -> io::Result<Vec<PathBuf>> {
         let resources = Resources::from_checked(&config.resources);
-        let mut paths: Vec<_> = resources.iter().filter_map(|it| self.layout.volume(it)).collect();
+        let mut paths: Vec<_> =
+            resources.iter().filter_map(|it| self.layout.volume(it)).chain(of_parent).collect();
         paths.push(config.outermost_sandbox().to_owned());
         let bytes = serde_json::to_vec(&[&paths[..], &[self.layout.provisioned(&config.id)]].concat())?;
         let _lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
