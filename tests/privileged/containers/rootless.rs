@@ -183,3 +183,22 @@ fn a_pod_on_the_host_network_switches_users_and_keeps_its_volume() {
     eventually_is(SOON, "the second start", Some((200, "hello\n".to_owned())), || get(laptop.task_port, "/"));
     laptop.stop_and_delete();
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn exec_enters_a_pod_on_the_bridge() {
+    let laptop = Laptop::start("nobody:200000:65536\n", "666");
+    let pod = json!({ "id": "/db", "networks": [{ "mode": "container/bridge" }], "containers": [{
+        "name": "db", "resources": { "cpus": 0.1, "mem": 64 }, "image": { "kind": "DOCKER", "id": laptop.image("root") },
+        "user": "db", "exec": { "command": { "shell": "exec httpd -f -p 8000 -h /db" } } }] });
+    let file = laptop.home.path().join("db.json");
+    fs::write(&file, pod.to_string()).expect("a file");
+    let (code, output) =
+        laptop.run(&["deploy", "--yes", "--timeout=1mins", &file.to_string_lossy()]).into_combined();
+    assert_eq!(code, Some(0), "{output}");
+    let script = "id -u; wget -Y off -qO- http://127.0.0.1:8000/";
+    eventually_is(SOON, "the user and the page", "999\nhello\n".to_owned(), || {
+        laptop.run(&["exec", "-i=false", "app:db", "--", "sh", "-c", script]).stdout
+    });
+    laptop.stop_and_delete();
+}

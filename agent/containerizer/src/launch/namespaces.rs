@@ -2,8 +2,8 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
-use std::path::PathBuf;
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::path::{Path, PathBuf};
 
 use nix::libc;
 use nix::mount::{MsFlags, mount};
@@ -11,7 +11,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 
 use super::error::{LaunchError, step};
 use super::mounts::MountView;
-use super::{LaunchPlan, Namespace, users};
+use super::{FileId, LaunchPlan, Namespace, users};
 
 const NONE: Option<&str> = None;
 
@@ -67,12 +67,30 @@ pub(super) fn join_parent(plan: &LaunchPlan) -> Result<bool, LaunchError> {
                 entered.push((file, flag));
             }
         }
+        if plan.is_rootless
+            && let Some((user, flag)) = entered.first_mut()
+            && *flag == CloneFlags::CLONE_NEWUSER
+            && let Some(of_executor) = intermediate_user_namespace(user)
+        {
+            // The executor's user namespace owns the network of a task group, so the task's user namespace comes last.
+            let of_task = std::mem::replace(user, of_executor);
+            entered.push((of_task, CloneFlags::CLONE_NEWUSER));
+        }
         for (file, flag) in entered {
             has_own_pids |= flag == CloneFlags::CLONE_NEWPID;
             setns(&file, flag).map_err(step("join the parent container's namespaces"))?;
         }
     }
     Ok(has_own_pids)
+}
+
+/// Returns the parent of a user namespace, unless this process is in that parent. See ioctl_ns(2).
+fn intermediate_user_namespace(user: &File) -> Option<File> {
+    // SAFETY: NS_GET_PARENT takes no argument.
+    let parent = unsafe { libc::ioctl(user.as_raw_fd(), libc::NS_GET_PARENT) };
+    // SAFETY: the descriptor is new, so nothing else owns it.
+    let parent = (parent >= 0).then(|| unsafe { File::from_raw_fd(parent) })?;
+    (FileId::of(&parent).ok()? != FileId::at(Path::new("/proc/self/ns/user")).ok()?).then_some(parent)
 }
 
 /// Creates the container's PID namespace, if it has one. Returns true if the caller must fork.
