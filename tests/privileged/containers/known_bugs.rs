@@ -241,7 +241,7 @@ fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn a_sidecar_without_an_image_does_not_take_the_volume_of_its_pod() {
+fn a_sidecar_without_an_image_shares_the_volume_of_its_pod_after_a_restart() {
     let (directory, port, services) = (shared_dir(), free_port(), free_port());
     let directory = directory.path();
     let image = TestImage { config: json!({ "config": { "User": "70" } }), ..TestImage::new() };

@@ -161,7 +161,7 @@ impl FilesystemLinux {
         };
         let read_only = volume.mode() == Mode::Ro;
         let mount = Mount { source, access, read_only, ..self.mount_at(config, &volume.container_path)? };
-        if access == Access::Agent && has_image(config.container.as_ref()) {
+        if access == Access::Agent {
             return self.resolve_persistent(config, mount);
         }
         Ok(mount)
@@ -181,7 +181,8 @@ impl FilesystemLinux {
     }
 
     /// Redirects a source in a sandbox to the persistent volume at that path, if any. With an image, the launcher sees
-    /// the host's view of the sandbox, in which a persistent volume is only an empty mount point.
+    /// the host's view of the sandbox, in which a persistent volume is only an empty mount point. Also admits the
+    /// writers of a task group, with or without an image.
     fn resolve_persistent(&self, config: &ContainerConfig, mount: Mount) -> Result<Mount, VolumeError> {
         let (sandbox, volumes) = match config.sandbox.ancestors().nth(2) {
             Some(parent) if !mount.source.starts_with(&config.sandbox) => {
@@ -200,8 +201,12 @@ impl FilesystemLinux {
             owner_of(config)?.map(|it| (Uid::from_raw(it.uid.as_raw()), Gid::from_raw(it.gid.as_raw())));
         let read_only = mount.read_only || volume.read_only;
         let is_of_parent = sandbox != config.sandbox;
+        let has_image = has_image(config.container.as_ref());
+        if !has_image && (!is_of_parent || source != volume.source) {
+            return Ok(mount);
+        }
         let identify = || -> io::Result<FileId> {
-            if !volume.read_only {
+            if has_image && !volume.read_only {
                 create_dirs_beneath(&volume.source, &source, owner, false)?;
             }
             // A container's own volumes are given to its user when they are attached.
@@ -210,7 +215,8 @@ impl FilesystemLinux {
                 let (uid, gid) = (uid.as_raw(), gid.as_raw());
                 let groups = config.account.as_ref().map_or(&[][..], |it| &it.groups);
                 let executor = fs::metadata(config.outermost_sandbox())?.uid();
-                if !admit_writer(&volume.source, (uid, gid), groups, executor)? {
+                // The supplementary groups of a host user are not known here, so that user may still have access.
+                if !admit_writer(&volume.source, (uid, gid), groups, executor)? && has_image {
                     return Err(io::Error::other(format!(
                         "it belongs to user {}, so user {uid} could not write to it; mount it read-only in the containers \
                          that do not write, give the others the same `user`, and `chown -R` that directory on the agent to that user",
@@ -222,7 +228,11 @@ impl FilesystemLinux {
         };
         let file = identify()
             .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
-        Ok(Mount { source, access: Access::Allowed(file), read_only, ..mount })
+        Ok(if has_image {
+            Mount { source, access: Access::Allowed(file), read_only, ..mount }
+        } else {
+            mount
+        })
     }
 
     /// Decides whose permissions are used to open an absolute host path. The operator's allowance does not
