@@ -167,7 +167,7 @@ impl Handle {
         self.pid.dispatch(|agent, _| agent.workload.longest_grace_period())
     }
 
-    /// Kills the executors that are shutting down, and their tasks, without waiting for their grace periods.
+    /// After [`Handle::halt`], kills the executors and their tasks without waiting for their grace periods.
     pub fn expire_grace_periods(&self) {
         self.pid.call(|agent, ctx| agent.act(ctx, |workload| workload.expire_grace_periods()));
     }

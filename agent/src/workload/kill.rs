@@ -167,8 +167,10 @@ impl Workload {
         self.executors().map(|(_, executor)| executor.shutdown_grace(default)).max().unwrap_or_default()
     }
 
-    /// Destroys the containers of all executors that are shutting down.
+    /// Destroys the containers of all executors.
     pub(crate) fn expire_grace_periods(&mut self) {
+        // A halt may still be waiting for recovery.
+        self.shutdown_all();
         let containers: Vec<_> =
             self.executors().map(|(_, executor)| executor.container_id.clone()).collect();
         for container_id in containers {

@@ -150,3 +150,28 @@ fn local_cluster_waits_for_the_children_of_shells_until_a_second_interrupt() {
     assert!(local.wait(SOON).success());
     assert!(mesos_testkit::processes_with(&sleep).is_empty());
 }
+
+#[test]
+fn local_cluster_interrupted_during_recovery_stops_its_tasks_gracefully() {
+    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
+    let start = || {
+        let mut local = mesos();
+        local.args(["local", &format!("--port={port}"), "--services_port=0", "--resources=cpus:2;mem:1024"]);
+        local.arg("--work_dir").arg(dir.path().join("work"));
+        Daemon::start(local.stdout(Stdio::null()).stderr(Stdio::null()))
+    };
+    let mut crashed = start();
+    let cmd = format!("cd {}; trap 'touch saved' TERM; touch ready; sleep 300 & wait", dir.path().display());
+    create(port, &json!({"id": "db", "cmd": cmd, "cpus": 0.1, "taskKillGracePeriodSeconds": 60}));
+    eventually(SOON, "the task runs", || {
+        dir.path().join("ready").exists() && get_json(port, "/tasks")["tasks"][0]["state"] == "TASK_RUNNING"
+    });
+    crashed.signal("-KILL");
+    assert!(!crashed.wait(SOON).success());
+
+    let mut local = start();
+    eventually(SOON, "the master listens", || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok());
+    local.signal("-INT");
+    assert!(local.wait(SOON).success());
+    assert!(dir.path().join("saved").exists(), "the task got no stop signal");
+}
