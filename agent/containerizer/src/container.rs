@@ -141,6 +141,8 @@ pub(super) struct Container {
     destroying: bool,
     /// Whether the container was launched by a previous agent run and is being recovered.
     is_recovered: bool,
+    /// The signals that arrived during recovery.
+    pending_signals: Vec<Signal>,
     /// Whether the executor has registered, which implies that the launcher has set up all mounts.
     has_started: bool,
     /// The termination to report instead of the first process's exit status.
@@ -181,6 +183,7 @@ impl Container {
             destroying: false,
             is_recovered,
             has_started: is_recovered,
+            pending_signals: Vec::new(),
             failure: None,
             alive,
         }
@@ -388,6 +391,9 @@ impl Container {
         self.send_report(ReportKind::Forked { pid, networks: self.isolation.networks() });
         self.watch(pid, ctx);
         Self::watch_limits(self.isolation.watch(), ctx);
+        for signal in std::mem::take(&mut self.pending_signals) {
+            self.signal(signal, ctx);
+        }
         // Apply the updates that arrived during recovery.
         self.apply_pending_update(ctx);
         if self.destroying {
@@ -618,6 +624,10 @@ impl Container {
         let stop = self.record.as_ref().map(|record| record.stop).unwrap_or_default();
         match signal {
             Signal::SIGKILL => self.destroy(ctx),
+            // The program may be running, but its processes and its stop signal are not known yet.
+            _ if self.is_recovered && matches!(self.state, State::Queued) => {
+                self.pending_signals.push(signal)
+            }
             // The program has not started yet and must not start.
             Signal::SIGTERM if !matches!(self.state, State::Running | State::Terminated) => self.destroy(ctx),
             _ if matches!(self.state, State::Running) => {
