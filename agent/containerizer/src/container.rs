@@ -480,6 +480,11 @@ impl Container {
         }
     }
 
+    /// Whether the container is from a previous agent run, and its processes have not been found yet.
+    fn is_recovering(&self) -> bool {
+        self.is_recovered && matches!(self.state, State::Queued)
+    }
+
     fn report_forked(&mut self) {
         if let Some(forked) = self.forked.take() {
             self.send_report(forked);
@@ -625,9 +630,7 @@ impl Container {
         match signal {
             Signal::SIGKILL => self.destroy(ctx),
             // The program may be running, but its processes and its stop signal are not known yet.
-            _ if self.is_recovered && matches!(self.state, State::Queued) => {
-                self.pending_signals.push(signal)
-            }
+            _ if self.is_recovering() => self.pending_signals.push(signal),
             // The program has not started yet and must not start.
             Signal::SIGTERM if !matches!(self.state, State::Running | State::Terminated) => self.destroy(ctx),
             _ if matches!(self.state, State::Running) => {
@@ -694,6 +697,7 @@ impl Container {
                 let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
                 let message = match not_started {
                     Some(why) => format!("the container did not start: {why}"),
+                    None if container.config.id.parent.is_some() => format!("the container {ended}"),
                     None => format!("the executor {ended}"),
                 };
                 Termination { message, ..Default::default() }
@@ -764,7 +768,10 @@ impl Process for Container {
     /// Called on agent shutdown. The container keeps running if the next agent can recover it.
     fn finalize(&mut self, _ctx: &mut Context<Self>) {
         match self.state {
-            State::Running if self.config.forked_pid.is_some() && !self.destroying => {
+            _ if (matches!(self.state, State::Running) || self.is_recovering())
+                && self.config.forked_pid.is_some()
+                && !self.destroying =>
+            {
                 self.settings.tracker.leave(&self.config.id);
                 let id = self.config.id.clone();
                 self.helpers.containers.call(move |containers, _| containers.leave(&id));

@@ -191,6 +191,8 @@ pub struct Agent {
     pub(crate) fingerprint: Fingerprint,
     /// Applies in the state `Terminating`.
     exit_mode: ExitMode,
+    /// The reason for a shutdown that waits for the end of recovery.
+    pending_shutdown: Option<String>,
     /// Set at the end of an orderly shutdown.
     pub(crate) has_shut_down: Arc<AtomicBool>,
 }
@@ -243,6 +245,7 @@ impl Agent {
             last_epoch: None,
             last_fingerprint: Fingerprint::default(),
             fingerprint: Fingerprint::default(),
+            pending_shutdown: None,
             exit_mode: ExitMode::DiscardId,
             has_shut_down: Arc::default(),
         }
@@ -301,6 +304,13 @@ impl Agent {
 
     /// Shuts down all executors, then terminates the agent.
     pub fn shut_down(&mut self, reason: &str, ctx: &mut Context<Self>) {
+        // An executor that has not reregistered yet would be destroyed without its tasks' grace periods. The
+        // reregistration timeout bounds the wait.
+        if self.state == AgentState::Recovering && self.workload.is_recovering() {
+            tracing::warn!(reason, "agent shutting down once its executors have reregistered");
+            self.pending_shutdown = Some(reason.to_owned());
+            return;
+        }
         tracing::info!(reason, "agent shutting down");
         self.launch_queued_tasks(ctx);
         self.state = AgentState::Terminating;

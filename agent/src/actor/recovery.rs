@@ -19,9 +19,6 @@ use crate::workload::Workload;
 /// reregistration timeout, as pymesos does.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
-/// How often a deferred halt checks whether recovery has finished.
-const HALT_RETRY_INTERVAL: Duration = Duration::from_millis(50);
-
 impl Agent {
     /// Recovers the checkpointed state, then starts leader detection.
     pub(super) fn recover(&mut self, ctx: &mut Context<Self>) {
@@ -132,6 +129,9 @@ impl Agent {
         if self.workload.is_recovering() {
             return;
         }
+        if let Some(reason) = self.pending_shutdown.take() {
+            return self.shut_down(&reason, ctx);
+        }
         let took = ctx.now() - self.started;
         ctx.metrics().gauge("slave/recovery_time_secs").set(took.as_secs_f64());
         let executors = self.workload.executors().count();
@@ -171,13 +171,6 @@ impl Agent {
 
     /// Shuts down all executors and terminates the agent. The next agent keeps the ID.
     pub(crate) fn halt(&mut self, reason: &str, ctx: &mut Context<Self>) {
-        // An executor that has not reregistered yet would be destroyed without its tasks' grace periods. The
-        // reregistration timeout bounds the wait.
-        if self.state == AgentState::Recovering {
-            let reason = reason.to_owned();
-            ctx.delay(HALT_RETRY_INTERVAL, move |agent, ctx| agent.halt(&reason, ctx));
-            return;
-        }
         if self.state != AgentState::Terminating {
             self.exit_mode = ExitMode::KeepId;
         }

@@ -148,3 +148,35 @@ fn reconnect_is_retried_until_the_timeout() {
     eventually(SOON, "three requests", || silent.dispatch(|it, _| it.0 >= 3).wait(SOON) == Ok(true));
     assert_eq!(framework.until("t", "TASK_GONE").reason(), Reason::ExecutorReregistrationTimeout);
 }
+
+#[test]
+fn an_agent_that_unregisters_during_recovery_stops_its_tasks_gracefully() {
+    let (mut it, dir, sleep) = (Restarting::start(), mesos_testkit::shared_dir(), unique_sleep());
+    let saved = dir.path().join("saved");
+    let _framework = it.killed_under(&format!("trap ': >{}' TERM; {sleep} & wait", saved.display()));
+    eventually(SOON, "the trap is set", || mesos_testkit::sleepers(&sleep).len() == 1);
+    // A stopped executor keeps the agent in recovery. The executor leads the task's process group.
+    let group = format!("-{}", fs::read_to_string(it.checkpoint("pids/forked.pid")).expect("a pid").trim());
+    let signal = |name| {
+        assert!(
+            std::process::Command::new("kill")
+                .args([name, "--", &group])
+                .status()
+                .expect("kill runs")
+                .success()
+        )
+    };
+    signal("-STOP");
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let mut agent = it.agent_command();
+    agent.arg("--executor_reregistration_timeout=15secs");
+    it.cluster.agent = mesos_testkit::Daemon::start(agent.stderr(log.reopen().expect("a file")));
+    eventually(SOON, "the agent has started", || it.metric("slave/registered").is_some());
+    it.cluster.agent.signal("-USR1");
+    eventually(SOON, "the agent has handled the signal", || {
+        fs::read_to_string(log.path()).expect("text").contains("agent shutting down")
+    });
+    signal("-CONT");
+    assert!(it.cluster.agent.wait(SOON).success());
+    assert!(saved.exists(), "the task got no stop signal");
+}

@@ -17,7 +17,7 @@ use crate::fetcher::FetcherSettings;
 use crate::images::ImageSettings;
 use crate::isolators::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Program};
-use crate::tracker::{ProcessTrees, Stat};
+use crate::tracker::{ProcessTrees, Stat, Tracker};
 
 const LIMIT: Duration = Duration::from_secs(30);
 
@@ -34,6 +34,7 @@ struct Fixture {
     listener: Pid<Listener>,
     containerizer: Arc<MesosContainerizer>,
     directory: tempfile::TempDir,
+    config: ContainerConfig,
 }
 
 impl Fixture {
@@ -93,15 +94,16 @@ impl Fixture {
         };
         let node = Node::local().unwrap();
         let listener = node.spawn("listener", Listener::default()).unwrap();
+        let launched = config.clone();
         let started = listener.dispatch(move |_, ctx| {
             let containerizer = Arc::new(MesosContainerizer::start(settings, ctx).unwrap());
             let news =
                 ctx.defer(|listener: &mut Listener, news: Report, _| listener.news.push_back(news.kind));
-            containerizer.launch(config, news);
+            containerizer.launch(launched, news);
             containerizer
         });
         let containerizer = started.wait(LIMIT).unwrap();
-        Fixture { node, listener, containerizer, directory }
+        Fixture { node, listener, containerizer, directory, config }
     }
 
     #[track_caller]
@@ -279,5 +281,46 @@ fn a_signal_during_the_setup_reaches_the_program() {
     let marker = stage.directory.path().join("launcher.started");
     eventually_some(LIMIT, "the setup begins", || marker.exists().then_some(()));
     stage.containerizer.with(&"c".into(), |container, ctx| container.signal(Signal::SIGTERM, ctx));
+    assert_eq!(stage.until_ended().status, Some(Signal::SIGTERM as i32));
+}
+
+/// Blocks the recovery of a container until the sender is dropped.
+struct SlowRecovery(Mutex<std::sync::mpsc::Receiver<()>>);
+
+impl Isolator for SlowRecovery {
+    fn name(&self) -> &'static str {
+        "slow"
+    }
+
+    fn resume(&self, _: &ContainerConfig) {
+        let _ = self.0.lock().unwrap().recv();
+    }
+}
+
+#[test]
+fn a_signal_during_recovery_reaches_the_program() {
+    let (gate, closed) = std::sync::mpsc::channel();
+    let stage = Fixture::launch("read plan; read go", vec![Arc::new(SlowRecovery(Mutex::new(closed)))]);
+    stage.is_forked();
+    assert!(matches!(stage.next_report(), ReportKind::Terminated(_)));
+
+    // The container's actor reaps it.
+    let pid = Command::new("sleep").arg("60").spawn().map(|child| child.id()).unwrap();
+    let previous = ProcessTrees::new();
+    previous.add(&"old".into(), pid);
+    previous.leave(&"old".into());
+    let pid_file = stage.directory.path().join("forked.pid");
+    crate::tracker::orphans::checkpoint_pid(&pid_file, pid).unwrap();
+    let config = ContainerConfig { id: "old".into(), forked_pid: Some(pid_file), ..stage.config.clone() };
+    let containerizer = stage.containerizer.clone();
+    stage.listener.call(move |_, ctx| {
+        let report = ctx.defer(|listener: &mut Listener, it: Report, _| listener.news.push_back(it.kind));
+        containerizer.recover(config, report);
+        containerizer.with(&"old".into(), move |container, ctx| {
+            container.signal(Signal::SIGTERM, ctx);
+            drop(gate);
+        });
+    });
+    stage.is_forked();
     assert_eq!(stage.until_ended().status, Some(Signal::SIGTERM as i32));
 }
