@@ -225,7 +225,14 @@ impl Tracker for ProcessTrees {
 /// Kills the containers that were being launched when the agent shut down.
 impl Drop for ProcessTrees {
     fn drop(&mut self) {
-        let left: BTreeSet<ContainerId> = self.started().values().map(|it| it.container.clone()).collect();
+        // Adopted containers are checkpointed, so the next agent recovers them. `adopt` runs on another thread, and
+        // can follow the `leave` of an agent that exits during recovery.
+        let left: BTreeSet<ContainerId> = self
+            .started()
+            .values()
+            .filter(|it| it.adopted.is_none())
+            .map(|it| it.container.clone())
+            .collect();
         for container in &left {
             self.kill_and_wait(container);
         }
@@ -563,5 +570,17 @@ mod tests {
         eventually(Duration::from_secs(10), "the grandchild is killed", || {
             Stat::of(grandchild).is_none_or(|stat| stat.state == 'Z')
         });
+    }
+
+    #[test]
+    fn dropping_the_tracker_spares_an_adopted_container() {
+        let mut program = Command::new("sleep").arg("60").spawn().unwrap();
+        mark(program.id()).unwrap();
+        let tracker = ProcessTrees::new();
+        assert!(tracker.adopt(&"c".into(), program.id()));
+        drop(tracker);
+        assert!(matches!(program.try_wait(), Ok(None)), "the container was killed");
+        program.kill().unwrap();
+        program.wait().unwrap();
     }
 }
