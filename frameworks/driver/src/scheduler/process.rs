@@ -43,6 +43,8 @@ pub struct SchedulerProcess<S: Scheduler> {
     retry: Option<Timer>,
     /// The master that the driver has authenticated with.
     authenticated_with: Option<Upid>,
+    /// Identifies the latest authentication attempt.
+    n_authentications: u64,
     has_begun: bool,
     /// Identifies the current registration, so that reconciliation timers of earlier registrations are ignored.
     n_registrations: u64,
@@ -108,6 +110,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             options,
             retry: None,
             authenticated_with: None,
+            n_authentications: 0,
             has_begun: false,
             n_registrations: 0,
             is_agent_loss_pending: false,
@@ -236,8 +239,11 @@ impl<S: Scheduler> SchedulerProcess<S> {
     fn authenticate_and_subscribe(&mut self, account: Account, master: Upid, ctx: &mut Context<Self>) {
         let (process, principal) = (ctx.upid().clone(), account.principal.clone());
         let proved = cram_md5::authenticate(account, &master, &process, ctx);
+        self.n_authentications += 1;
+        let attempt = self.n_authentications;
         ctx.then(proved, move |this, proved, ctx| {
-            if this.session.master() != Some(&master) {
+            // A new attempt voids this one at the master, which would then refuse the subscription.
+            if attempt != this.n_authentications || this.session.master() != Some(&master) {
                 return;
             }
             match proved {
