@@ -72,3 +72,15 @@ fn without_mounts_the_tasks_of_a_group_share_a_directory_by_links() {
     framework.launch_group(members.into());
     assert_eq!(until_end(&cluster, "reads"), "end\n");
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_task_of_a_group_joins_its_own_network_without_an_image() {
+    let test = "a_task_of_a_group_joins_its_own_network";
+    let (cluster, _) = cluster(test, &["--isolation=auto", "--network_bridge_pool=10.219.0.0/16"]);
+    let framework = Framework::start(cluster.port);
+    let mut member = task("own", "grep -c ' eth0:' /proc/net/dev; echo end; sleep 1000");
+    member.container = described(json!({ "network_infos": [{ "name": "mesos-bridge" }] }));
+    framework.launch_group(vec![member]);
+    assert_eq!(until_end(&cluster, "own"), "1\nend\n");
+}

@@ -62,7 +62,10 @@ pub(super) fn join_parent(plan: &LaunchPlan) -> Result<bool, LaunchError> {
                 "pid" => plan.namespaces.contains(&Namespace::Pid),
                 _ => false,
             };
-            if differ && !has_own {
+            if let ("net", Some(network)) = (kind, &plan.network) {
+                // Open it now, because its mount may not have propagated to the parent's mount namespace.
+                entered.push((File::open(network).map_err(step("open the container's network"))?, flag));
+            } else if differ && !has_own {
                 let file = File::open(&theirs).map_err(step("open the parent container's namespaces"))?;
                 entered.push((file, flag));
             }
@@ -107,7 +110,8 @@ pub(super) fn unshare_pids(plan: &LaunchPlan) -> Result<bool, LaunchError> {
 
 /// Creates the remaining namespaces, performs the plan's mounts and changes the root directory.
 pub(super) fn setup_rootfs(plan: &LaunchPlan, view: &mut MountView<'_>) -> Result<(), LaunchError> {
-    if let Some(network) = &plan.network {
+    // A nested container has entered its network in `join_parent`.
+    if let (Some(network), None) = (&plan.network, plan.enter) {
         let enter = || -> io::Result<()> { Ok(setns(File::open(network)?, CloneFlags::CLONE_NEWNET)?) };
         enter().map_err(step("enter the container's network"))?;
     }
