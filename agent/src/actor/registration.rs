@@ -51,6 +51,8 @@ pub(crate) struct Registration {
     pub(super) registered_with: Option<Upid>,
     /// The master that this agent has authenticated with.
     pub(super) authenticated_with: Option<Upid>,
+    /// Identifies the latest authentication attempt.
+    n_authentications: u64,
     pub(super) attempt: Option<Timer>,
     pub(super) ping: Option<Timer>,
     ping_timeout: Duration,
@@ -70,6 +72,7 @@ impl Registration {
             spread: Duration::MAX,
             registered_with: None,
             authenticated_with: None,
+            n_authentications: 0,
             attempt: None,
             ping: None,
             ping_timeout: PING_TIMEOUT,
@@ -220,8 +223,14 @@ impl Agent {
     ) {
         let process = ctx.upid().clone();
         let proved = cram_md5::authenticate(account, &master, &process, ctx);
+        self.registration.n_authentications += 1;
+        let attempt = self.registration.n_authentications;
         ctx.then(proved, move |agent, proved, ctx| {
-            if agent.state != AgentState::Disconnected || agent.registration.leader() != Some(&master) {
+            // A new attempt voids this one at the master, which would then refuse the registration.
+            if attempt != agent.registration.n_authentications
+                || agent.state != AgentState::Disconnected
+                || agent.registration.leader() != Some(&master)
+            {
                 return;
             }
             match proved {
