@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use libprocess::Pid;
 use libprocess::sim::{Seed, SimNode, Simulation};
+use libprocess::{Context, Pid, Process, Upid};
+use mesos_api::internal::{AuthenticateMessage, AuthenticationCompletedMessage};
+use mesos_api::v0::scheduler::Call;
 use mesos_api::v0::scheduler::call::Type;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
+use mesos_auth::Account;
 use mesos_detector::Masters;
 use mesos_driver::{Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
@@ -132,4 +135,45 @@ fn a_leader_that_appears_and_disappears_is_asked_once_a_second() {
     }
     setup.is_connected(true, SECOND);
     assert!(setup.attempts(0) <= 4, "{} attempts", setup.attempts(0));
+}
+
+/// A master whose authentications complete only when the test says so.
+#[derive(Default)]
+struct SlowAuthenticator {
+    attempts: Vec<Upid>,
+    has_subscription: bool,
+}
+
+impl Process for SlowAuthenticator {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(|it: &mut Self, from: &Upid, _: AuthenticateMessage, _: &mut Context<Self>| {
+            it.attempts.push(from.clone())
+        });
+        ctx.install(|it: &mut Self, _: &Upid, _: Call, _: &mut Context<Self>| it.has_subscription = true);
+    }
+}
+
+#[test]
+fn the_driver_subscribes_only_after_its_latest_authentication() {
+    let mut sim = Simulation::new(Seed(1));
+    let [node, home] = ["10.0.0.1:5050", "10.0.1.1:6000"].map(|address| sim.node(address.parse().unwrap()));
+    let master = sim.spawn(node, "master", SlowAuthenticator::default()).unwrap();
+    let leader = master.upid().clone();
+    let options = SchedulerOptions { account: Some(Account::new("eng", "secret")), ..Default::default() };
+    let (process, _) =
+        SchedulerProcess::new(ConnectionState::default(), FrameworkInfo::default(), leader.clone(), options);
+    let driver = sim.spawn(home, "scheduler", process).unwrap();
+    sim.run_for(SECOND);
+    // The same leader is reported again during the first attempt.
+    driver.call(move |driver, ctx| {
+        driver.set_master(leader.sibling("other"), ctx);
+        driver.set_master(leader, ctx);
+    });
+    sim.run_for(SECOND);
+    assert_eq!(sim.with(&master, |it| it.attempts.len()).unwrap(), 2);
+    for (attempt, subscribes) in [(0, false), (1, true)] {
+        master.call(move |it, ctx| ctx.send(&it.attempts[attempt], AuthenticationCompletedMessage {}));
+        sim.run_for(SECOND / 10);
+        assert_eq!(sim.with(&master, |it| it.has_subscription).unwrap(), subscribes, "attempt {attempt}");
+    }
 }
