@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 
 use super::checks::{Check, HealthCheck, ReadinessCheck};
 use super::container::{Container, Persistent};
+use super::extensions::{Extensions, is_default};
 use super::limits::{LONG_LIST_MAX, RequestBudget, check_count, checked_length, refuse_lost_fields};
 use super::parts::{
     Constraint, Env, ExecutorResources, Fetch, Labels, Network, Port, PortDefinition, PortMapping,
@@ -108,6 +109,9 @@ pub struct App {
     /// Whether to allocate a TTY.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tty: Option<bool>,
+    /// Settings that Marathon lacks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub extensions: Extensions,
     /// The time of the last change.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub version: String,
@@ -164,6 +168,7 @@ impl Default for App {
             task_kill_grace_period_seconds: None,
             unreachable_strategy: Unreachable::default(),
             tty: None,
+            extensions: Extensions::default(),
             version: String::new(),
             version_info: None,
         }

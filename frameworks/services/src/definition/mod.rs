@@ -5,6 +5,7 @@
 //! | `app`, `pod` | the two kinds of definition |
 //! | `service` | the common interface that the core uses for both |
 //! | `parts`, `checks`, `container` | their components |
+//! | `extensions` | settings that Marathon lacks |
 //! | `legacy` | deprecated fields from older Marathon versions |
 //! | `limits` | size limits, and rejection of unknown fields |
 //! | `validate` | validation rules |
@@ -12,6 +13,7 @@
 mod app;
 mod checks;
 mod container;
+pub mod extensions;
 mod id;
 mod legacy;
 mod limits;

@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 use super::app::{from_json, remove_nulls};
 use super::checks::{Check, Exec};
 use super::container::{LinuxInfo, Persistent, PullConfig};
+use super::extensions::{Extensions, is_default};
 use super::limits::{RequestBudget, checked_length};
 use super::parts::{
     Constraint, Env, ExecutorResources, Fetch, Labels, Limit, Network, Port, ResourceLimits, Secrets,
@@ -48,6 +49,9 @@ pub struct Pod {
     /// The role that the pod's resources are allocated to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) role: Option<String>,
+    /// Settings that Marathon lacks.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) extensions: Extensions,
 }
 
 /// The desired number of instances.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::container::Persistent;
+use super::extensions::Extensions;
 use super::parts::{Constraint, ExecutorResources, Network, Port, Secrets, UpgradeStrategy};
 use super::{App, Pod, Unreachable, VersionInfo};
 
@@ -64,6 +65,14 @@ impl Service {
         match self {
             Service::Pod(pod) => Some(pod),
             Service::App(_) => None,
+        }
+    }
+
+    /// Returns the settings that Marathon lacks.
+    pub fn extensions(&self) -> &Extensions {
+        match self {
+            Service::App(app) => &app.extensions,
+            Service::Pod(pod) => &pod.extensions,
         }
     }
 

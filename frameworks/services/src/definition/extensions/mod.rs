@@ -1,0 +1,30 @@
+//! The settings of a service that Marathon's format lacks. Compose files and the CLI's flags translate to them.
+
+pub mod lifecycle;
+pub mod network;
+pub mod process;
+pub mod update;
+
+use serde::{Deserialize, Serialize};
+
+/// The `extensions` field of an app or pod.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct Extensions {
+    /// How instances are replaced. `None` keeps Marathon's behaviour.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub update: Option<update::UpdatePolicy>,
+    /// Where and when instances run.
+    #[serde(skip_serializing_if = "is_default")]
+    pub lifecycle: lifecycle::Lifecycle,
+    /// The service's stable addresses.
+    #[serde(skip_serializing_if = "is_default")]
+    pub network: network::Addresses,
+    /// The settings of each instance's process.
+    #[serde(skip_serializing_if = "is_default")]
+    pub process: process::Process,
+}
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
