@@ -1,0 +1,148 @@
+//! The contents of the service table. It is sent and stored as JSON, so a new field needs a default.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::Subnet;
+
+/// The addresses of services. Masters have all services, and agents have the [routed](Service::is_routed) services.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ServiceTable {
+    /// The framework that runs the services. Task IDs are unique only within it.
+    pub framework_id: String,
+    /// Contains every virtual IP and overlay IP.
+    pub subnet: Subnet,
+    /// The addresses of the cluster's agents, including agents without instances.
+    pub agents: BTreeSet<IpAddr>,
+    /// Apps and pods by their absolute IDs, such as `/shop/web`.
+    pub services: BTreeMap<String, Service>,
+}
+
+/// The addresses of an app or pod.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Service {
+    /// Set if the service belongs to a stack.
+    pub stack: Option<StackMember>,
+    /// Additional entries for the `/etc/hosts` of its instances.
+    pub extra_hosts: BTreeMap<String, IpAddr>,
+    /// The ports of its definition, for SRV records.
+    pub ports: Vec<Port>,
+    /// The ports that answer on every agent.
+    pub published: Vec<PublishedPort>,
+    /// Its instances from before their launch until their termination, by instance ID.
+    pub instances: BTreeMap<String, Instance>,
+}
+
+impl Service {
+    /// Returns whether agents need to know the service.
+    pub fn is_routed(&self) -> bool {
+        self.stack.is_some() || !self.published.is_empty() || !self.extra_hosts.is_empty()
+    }
+
+    /// Returns the instances that may get new connections.
+    pub fn published_instances(&self) -> impl Iterator<Item = &Instance> {
+        self.instances.values().filter(|it| it.is_published)
+    }
+}
+
+/// How the other services of a stack reach a service.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct StackMember {
+    /// The ID of the stack's group, such as `/shop`.
+    pub stack: String,
+    /// The service's host names within the stack: the last segment of its ID, then its aliases.
+    pub names: Vec<String>,
+    /// Reaches a published instance on every port. It is constant while the service exists.
+    pub virtual_ip: Ipv4Addr,
+}
+
+/// A port in a service's definition.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct Port {
+    /// The first label of its SRV record, without the underscore.
+    pub name: Option<String>,
+    /// One or both protocols.
+    pub protocols: Vec<Protocol>,
+}
+
+/// A transport protocol. Displayed as `tcp` or `udp`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[allow(missing_docs)]
+pub enum Protocol {
+    Tcp,
+    Udp,
+}
+
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Protocol::Tcp => "tcp",
+            Protocol::Udp => "udp",
+        })
+    }
+}
+
+/// A port that answers on every agent. Its number and protocol are unique in a table. Displayed as `80/tcp`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PublishedPort {
+    /// The port that clients connect to.
+    pub port: u16,
+    /// A port with both protocols is listed twice.
+    pub protocol: Protocol,
+    /// Whether the port answers only on each agent's loopback address.
+    pub loopback_only: bool,
+}
+
+impl fmt::Display for PublishedPort {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.port, self.protocol)
+    }
+}
+
+/// The addresses of one running copy of a service.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Instance {
+    /// The ID of its first task. For an app, it is also the ID of the command executor.
+    pub task_id: String,
+    /// The agent that runs it.
+    pub agent_id: String,
+    /// That agent's address.
+    pub agent_ip: Option<IpAddr>,
+    /// Its cluster-wide address, if it is in a stack and on the bridge network.
+    pub overlay_ip: Option<Ipv4Addr>,
+    /// Its address in DNS: the container's on a container network, otherwise the agent's.
+    pub address: Option<IpAddr>,
+    /// For each of [`Service::ports`], its address in DNS.
+    pub endpoints: Vec<Option<SocketAddr>>,
+    /// Where the published ports lead. An instance of an older version may lack some.
+    pub targets: Vec<Target>,
+    /// Whether it may get new connections.
+    pub is_published: bool,
+}
+
+impl Instance {
+    /// Returns where `published` leads on this instance.
+    pub fn target(&self, published: PublishedPort) -> Option<&Target> {
+        self.targets.iter().find(|it| (it.published, it.protocol) == (published.port, published.protocol))
+    }
+}
+
+/// The port of an instance to which a published port leads.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Target {
+    /// See [`PublishedPort::port`].
+    pub published: u16,
+    /// See [`PublishedPort::protocol`].
+    pub protocol: Protocol,
+    /// The port at [`Instance::agent_ip`], if the instance has a host port.
+    pub host_port: Option<u16>,
+    /// The port on which the program listens, which is the port at [`Instance::overlay_ip`].
+    pub container_port: u16,
+}
