@@ -31,6 +31,8 @@ pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_IDLE: usize = 8;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
+/// Asks the services scheduler for the fields that Marathon lacks.
+const EXTENSIONS: (&str, &str) = ("Mesos-Extensions", "1");
 const MAX_RESPONSE_BYTES: u64 = 256 << 20;
 /// Maximum size of a response's headers, and of an error body.
 pub(crate) const MAX_HEAD_BYTES: u64 = 64 << 10;
@@ -120,14 +122,17 @@ impl HttpClient {
         let mut connection = self.connect(to, TIMEOUT)?;
         let timeouts = connection.socket.set_timeouts(Some(CHANGE_TIMEOUT), Some(TIMEOUT));
         timeouts.map_err(|error| Error::from_io(to, error))?;
-        connection.request(method, path, &[JSON, ("Connection", "close")], body.as_bytes())?.into_text()
+        connection
+            .request(method, path, &[JSON, EXTENSIONS, ("Connection", "close")], body.as_bytes())?
+            .into_text()
     }
 
     /// Repeats the request on a new connection if the server has closed the idle one (RFC 9112, section 9.3.1).
     #[expect(clippy::disallowed_methods, reason = "not an actor")]
     fn get(&self, to: &HostPort, path: &str, body: &str) -> Result<Response, Error> {
         let get = |mut connection: Connection| {
-            let response = connection.request("GET", path, &[JSON], body.as_bytes())?.into_text()?;
+            let response =
+                connection.request("GET", path, &[JSON, EXTENSIONS], body.as_bytes())?.into_text()?;
             let mut idle = lock(&self.idle);
             if idle.len() < MAX_IDLE {
                 idle.push((connection, Instant::now()));

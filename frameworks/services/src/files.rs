@@ -120,7 +120,7 @@ fn read_root(group: &Map<String, Value>, request: &mut Request) -> Result<(), Do
     let id = group.get("id").and_then(Value::as_str).unwrap_or("/");
     let id = PathId::resolve(id, &PathId::root())
         .map_err(|why| DocumentError::GroupId { id: id.to_owned(), why })?;
-    let (no_groups, allow_all) = (BTreeMap::new(), |_: &PathId| Ok(()));
+    let (no_groups, allow_all) = (BTreeMap::new(), |_: &PathId, _: &mut Map<String, Value>| Ok(()));
     let mut reader = GroupReader::new(&no_groups, &allow_all);
     reader.read(group, &id).map_err(|why| DocumentError::Group { id: id.clone(), reason: why.text() })?;
     request.services.extend(reader.into_request().services);

@@ -6,7 +6,8 @@ import { poll } from './live.js'
 
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
-  const response = await fetch(`${path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'}${path}`, { method, ...body && { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) } })
+  const headers = { 'Mesos-Extensions': '1', ...body && { 'Content-Type': 'application/json' } }
+  const response = await fetch(`${path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'}${path}`, { method, headers, body: body && JSON.stringify(body) })
   const text = await response.text()
   const reply = (() => { try { return JSON.parse(text) } catch { return undefined } })()
   if (response.ok) return reply

@@ -8,7 +8,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use super::render::{self, Embedded};
-use super::{ApiError, ApiResult, Call, created, created_by_change, deployed, id_in, labels, ok};
+use super::{ApiError, ApiResult, Call, Dialect, created, created_by_change, deployed, id_in, labels, ok};
 use crate::access::Audience;
 use crate::core::{Group, ManagedService, Request, StartedDeployment, Timestamp};
 use crate::definition;
@@ -43,7 +43,7 @@ impl Call<'_, '_> {
             ([id @ .., "versions", version], &Method::GET) => {
                 let id = path_id(id)?;
                 let app = self.version(&id, version)?;
-                ok(&app)
+                ok(&self.dialect().render(&app))
             }
             ([id @ .., "tasks"], _) if !id.is_empty() => self.tasks_of(&path_id(id)?, None),
             ([id @ .., "tasks", task], _) if !id.is_empty() => {
@@ -54,7 +54,7 @@ impl Call<'_, '_> {
             }
             (id, &Method::GET) => {
                 let id = path_id(id)?;
-                let embedded = Embedded::read(&self.request.query_string).with(&["tasks", "lastTaskFailure"]);
+                let embedded = Embedded::read(&self.request).with(&["tasks", "lastTaskFailure"]);
                 let (managed, app) = self.app(&id)?;
                 ok(
                     &json!({"app": render::app(&self.marathon.services, &id, managed, app, &embedded, self.now)}),
@@ -155,7 +155,7 @@ impl Call<'_, '_> {
         let event = match &request.services.values().collect::<Vec<_>>()[..] {
             [Some(service @ Service::App(app))] => {
                 let mut event = self.event("api_post_event");
-                event["appDefinition"] = json!(app);
+                event["appDefinition"] = Dialect::Marathon.render(app);
                 Some((event, Audience::of([service])))
             }
             _ => None,
@@ -178,7 +178,7 @@ impl Call<'_, '_> {
 
     fn list_apps(&self) -> ApiResult {
         let query = &self.request.query;
-        let embedded = Embedded::read(&self.request.query_string);
+        let embedded = Embedded::read(&self.request);
         let selector = query.get("label").map(|text| labels::Selector::parse(text)).transpose();
         let selector = selector.map_err(|error| ApiError::new(400, error.to_string()))?;
         let mut apps = Vec::new();
@@ -207,7 +207,7 @@ impl Call<'_, '_> {
         }
         let started = self.update_services([(id.clone(), Some(Service::App(Box::new(app))))].into())?;
         let (managed, app) = self.app(&id)?;
-        let embedded = Embedded::default().with(&["tasks"]);
+        let embedded = Embedded::read(&self.request).with(&["tasks"]);
         let body = render::app(&self.marathon.services, &id, managed, app, &embedded, self.now);
         if self.request.method == Method::PUT {
             created_by_change(&started, body)
@@ -260,6 +260,7 @@ impl Call<'_, '_> {
         if is_partial && let Ok((_, app)) = self.app(id) {
             definition = definition::merged(app, definition);
         }
+        self.dialect().keep_extensions(&self.marathon.services, id, &mut definition);
         Ok(Service::App(Box::new(definition::read_within(definition, &PathId::root(), budget)?.1)))
     }
 

@@ -5,7 +5,7 @@ use mesos_auth::Permissions;
 use serde_json::{Value, json};
 
 use super::apps::path_id;
-use super::{ApiError, ApiResult, Call, deployed, ok, render};
+use super::{ApiError, ApiResult, Call, Dialect, deployed, ok, render};
 use crate::access::Audience;
 use crate::core::{Action, Deployment, ManagedService, Mismatch, Request, Step};
 use crate::responses::{
@@ -127,7 +127,7 @@ impl Call<'_, '_> {
         let service = managed.service();
         let mut other = json!({"processedOffersSummary": offers});
         if let Some(pod) = service.as_pod() {
-            other["pod"] = json!(pod);
+            other["pod"] = self.dialect().render(pod);
         }
         // Some clients fail on this field.
         if let Some(role) = service.role().filter(|role| *role != "*") {
@@ -138,8 +138,12 @@ impl Call<'_, '_> {
             reason: vec![why.name()],
             timestamp: at.to_string(),
         });
+        let mut app = service.as_app().cloned();
+        if let (Dialect::Marathon, Some(app)) = (self.dialect(), &mut app) {
+            app.extensions = Default::default();
+        }
         QueueItem {
-            app: service.as_app().cloned(),
+            app,
             count: managed.to_launch,
             delay: LaunchDelay { time_left_seconds: left, overdue: left == 0 },
             since: queue.since.map(|at| at.to_string()),

@@ -80,7 +80,7 @@ impl Call<'_, '_> {
         Tree {
             services: &self.marathon.services,
             permissions: &self.permissions,
-            embedded: Embedded::read(query),
+            embedded: Embedded::read(&self.request),
             has_apps: wants("apps"),
             has_pods: wants("pods"),
             has_groups: wants("groups"),
@@ -153,8 +153,10 @@ impl Call<'_, '_> {
         if self.exists(&group) {
             return Err(ApiError::new(409, format!("{group} is an app or a pod, not a group.")));
         }
-        let authorize = |id: &PathId| self.check_change(id);
-        let mut reader = GroupReader::new(&services.groups, &authorize);
+        let prepare = |id: &PathId, member: &mut Map<String, Value>| {
+            self.check_change(id).map(|()| self.dialect().keep_extensions(services, id, member))
+        };
+        let mut reader = GroupReader::new(&services.groups, &prepare);
         reader.read(&definition, &group)?;
         if !is_new && !self.has("partialUpdate") {
             reader.delete_unlisted(services, &group);
@@ -249,7 +251,7 @@ impl Serialize for GroupView<'_> {
             map.serialize_entry("deploymentId", &started.id)?;
         }
         map.serialize_entry("apps", &LazySeq(apps))?;
-        map.serialize_entry("pods", &pods.collect::<Vec<_>>())?;
+        map.serialize_entry("pods", &LazySeq(pods.map(|pod| tree.embedded.dialect.render(pod))))?;
         map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
         map.end()
     }
@@ -262,11 +264,13 @@ fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {
     Ok(())
 }
 
+/// Authorizes the change of an app or pod, and completes its definition before it is parsed.
+type Prepare<'a> = &'a dyn Fn(&PathId, &mut Map<String, Value>) -> Result<(), ApiError>;
+
 /// Parses a group's JSON body into a change request.
 pub(crate) struct GroupReader<'a> {
     old: &'a BTreeMap<PathId, Group>,
-    /// Called with the ID of each app and pod before its definition is parsed.
-    authorize: &'a dyn Fn(&PathId) -> Result<(), ApiError>,
+    prepare: Prepare<'a>,
     budget: RequestBudget,
     request: Request,
     /// The groups whose body has an `apps` list, and those with a `groups` list.
@@ -275,13 +279,10 @@ pub(crate) struct GroupReader<'a> {
 }
 
 impl<'a> GroupReader<'a> {
-    pub(crate) fn new(
-        old: &'a BTreeMap<PathId, Group>,
-        authorize: &'a dyn Fn(&PathId) -> Result<(), ApiError>,
-    ) -> GroupReader<'a> {
+    pub(crate) fn new(old: &'a BTreeMap<PathId, Group>, prepare: Prepare<'a>) -> GroupReader<'a> {
         GroupReader {
             old,
-            authorize,
+            prepare,
             budget: RequestBudget::default(),
             request: Request::default(),
             with_apps: BTreeSet::new(),
@@ -336,13 +337,12 @@ impl<'a> GroupReader<'a> {
         if kind == "groups" {
             return self.read(definition, &id);
         }
-        (self.authorize)(&id)?;
+        let mut definition = definition.clone();
+        (self.prepare)(&id, &mut definition)?;
         let service = if kind == "apps" {
-            Service::App(Box::new(definition::read_within(definition.clone(), group, &mut self.budget)?.1))
+            Service::App(Box::new(definition::read_within(definition, group, &mut self.budget)?.1))
         } else {
-            Service::Pod(Box::new(
-                definition::read_pod_within(definition.clone(), group, &mut self.budget)?.1,
-            ))
+            Service::Pod(Box::new(definition::read_pod_within(definition, group, &mut self.budget)?.1))
         };
         if self.request.services.insert(id.clone(), Some(service)).is_some() {
             return Err(Invalid::value("/id", format!("`{id}` is listed twice")).into());

@@ -11,11 +11,13 @@
 //! | `monitoring` | none; serves the top-level `/metrics` and `/logging` |
 //! | `views` | `views/apps`: a summary list for display (not in Marathon) |
 //! | `authorize` | none; what the client may see and change |
+//! | `dialect` | none; whether the client knows the keys that Marathon lacks |
 //! | `parameters` | the query parameters of every path |
 
 mod apps;
 mod authorize;
 mod deployments;
+mod dialect;
 mod groups;
 mod info;
 mod labels;
@@ -27,6 +29,7 @@ mod render;
 mod tasks;
 mod views;
 
+use dialect::Dialect;
 pub(super) use groups::GroupReader;
 use libprocess::http::{Method, Request, Response, StatusCode};
 use mesos_api::error::ErrorCode;
@@ -217,6 +220,10 @@ impl Call<'_, '_> {
             ["pods", ref path @ ..] => self.pods(path),
             _ => Err(ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))),
         }
+    }
+
+    fn dialect(&self) -> Dialect {
+        Dialect::of(&self.request)
     }
 
     fn has(&self, flag: &str) -> bool {

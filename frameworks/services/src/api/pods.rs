@@ -20,18 +20,20 @@ impl Call<'_, '_> {
             return match (&subresource[..], method) {
                 // Clients use this to detect pod support.
                 ([], Method::HEAD) => Ok(Response::new(StatusCode::OK)),
-                ([], Method::GET) => ok(&self.all_pods().map(|(_, pod)| pod).collect::<Vec<_>>()),
+                ([], Method::GET) => {
+                    ok(&self.all_pods().map(|(_, pod)| self.dialect().render(pod)).collect::<Vec<_>>())
+                }
                 ([], Method::POST) => self.create_pod(),
                 (["status"], Method::GET) => ok(&self
                     .all_pods()
-                    .map(|(managed, pod)| pod_status::of(managed, pod, self.marathon.is_held()))
+                    .map(|(managed, pod)| self.pod_status(managed, pod))
                     .collect::<Vec<_>>()),
                 _ => self.method_not_allowed(),
             };
         }
         let id = PathId::resolve(&format!("/{id}"), &PathId::root()).map_err(|_| no_pod(id))?;
         match (&subresource[..], method) {
-            ([], Method::GET) => ok(self.pod(&id)?.1),
+            ([], Method::GET) => ok(&self.dialect().render(self.pod(&id)?.1)),
             ([], Method::PUT) => self.change_pod(&id),
             ([], Method::DELETE) => {
                 self.pod(&id)?;
@@ -43,7 +45,7 @@ impl Call<'_, '_> {
             }
             (["status"], Method::GET) => {
                 let (managed, pod) = self.pod(&id)?;
-                ok(&pod_status::of(managed, pod, self.marathon.is_held()))
+                ok(&self.pod_status(managed, pod))
             }
             (["restart"], Method::POST) => self.restart_pod(&id),
             (["versions"], Method::GET) => ok(&self.pod(&id)?.0.versions.keys().rev().collect::<Vec<_>>()),
@@ -53,7 +55,7 @@ impl Call<'_, '_> {
                     .and_then(|version| versions.get(&version))
                     .filter(|pod| self.may_view(pod));
                 let missing = || ApiError::new(404, format!("Pod '{id}' has no version {version}"));
-                ok(&**found.ok_or_else(missing)?)
+                ok(&self.dialect().render(&**found.ok_or_else(missing)?))
             }
             (["instances"], Method::DELETE) => {
                 let ids = serde_json::from_value(self.body()?);
@@ -82,6 +84,12 @@ impl Call<'_, '_> {
         found.ok_or_else(|| no_pod(id.as_str()))
     }
 
+    fn pod_status(&self, managed: &ManagedService, pod: &Pod) -> Value {
+        let mut status = pod_status::of(managed, pod, self.marathon.is_held());
+        status["spec"] = self.dialect().render(pod);
+        status
+    }
+
     fn create_pod(&mut self) -> ApiResult {
         let definition = self.object()?;
         self.check_change(&id_in(&definition, &PathId::root())?)?;
@@ -100,6 +108,7 @@ impl Call<'_, '_> {
         self.pod(id)?;
         let mut definition = self.object()?;
         definition.entry("id").or_insert_with(|| id.as_str().into());
+        self.dialect().keep_extensions(&self.marathon.services, id, &mut definition);
         let (own, pod) = definition::read_pod(definition, &PathId::root())?;
         if own != *id {
             return Err(ApiError::new(400, format!("'{id}' does not match definition's id ('{own}')")));
@@ -124,7 +133,7 @@ impl Call<'_, '_> {
     /// Builds the response to a change, which contains the new definition.
     fn changed_pod(&self, id: &PathId, started: &StartedDeployment, status: StatusCode) -> ApiResult {
         let (_, pod) = self.pod(id)?;
-        Ok(response(status, pod).header("Marathon-Deployment-Id", &started.id))
+        Ok(response(status, &self.dialect().render(pod)).header("Marathon-Deployment-Id", &started.id))
     }
 
     /// Kills instances, which are then replaced. Returns their last status.

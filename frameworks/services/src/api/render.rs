@@ -1,31 +1,36 @@
 //! Renders apps and tasks as JSON. Optional fields are omitted, because some clients fail on unknown fields.
 
+use libprocess::http::Request;
 use serde_json::{Value, json};
 
+use super::Dialect;
 use crate::core::{Instance, ManagedService, Services, Timestamp, addresses_of};
 use crate::definition::{App, PathId};
 use crate::responses::{AppStatus, DeploymentRef, HealthCheckResult, Task, TaskFailure, fields};
 
 /// The extra fields requested with `embed`: `tasks`, `deployments`, `lastTaskFailure`, `readiness`,
 /// `taskStats`.
-#[derive(Default)]
-pub(super) struct Embedded(Vec<String>);
+pub(super) struct Embedded {
+    parts: Vec<String>,
+    pub(super) dialect: Dialect,
+}
 
 impl Embedded {
     /// Parses `embed` parameters such as `apps.tasks`. Counts and deployments are always included.
-    pub(super) fn read(query: &str) -> Embedded {
-        let values = query.split('&').filter_map(|pair| pair.strip_prefix("embed="));
-        let parts = Embedded(values.map(|it| it.rsplit('.').next().unwrap_or(it).to_owned()).collect());
-        if parts.has("failures") { parts.with(&["lastTaskFailure", "tasks"]) } else { parts }
+    pub(super) fn read(request: &Request) -> Embedded {
+        let values = request.query_string.split('&').filter_map(|pair| pair.strip_prefix("embed="));
+        let parts = values.map(|it| it.rsplit('.').next().unwrap_or(it).to_owned()).collect();
+        let embedded = Embedded { parts, dialect: Dialect::of(request) };
+        if embedded.has("failures") { embedded.with(&["lastTaskFailure", "tasks"]) } else { embedded }
     }
 
     pub(super) fn with(mut self, parts: &[&str]) -> Embedded {
-        self.0.extend(parts.iter().map(|part| (*part).to_owned()));
+        self.parts.extend(parts.iter().map(|part| (*part).to_owned()));
         self
     }
 
     fn has(&self, part: &str) -> bool {
-        self.0.iter().any(|it| it == part)
+        self.parts.iter().any(|it| it == part)
     }
 }
 
@@ -57,7 +62,7 @@ pub(super) fn app(
             other: fields(json!({"appId": it.app_id, "taskId": it.task_id, "slaveId": it.slave_id, "version": it.version})),
         }),
     };
-    let mut shown = fields(serde_json::to_value(app).unwrap_or_default());
+    let mut shown = fields(embedded.dialect.render(app));
     shown.extend(fields(json!(status)));
     let mut shown = Value::Object(shown);
     if embedded.has("readiness") {

@@ -9,7 +9,8 @@ use serde_json::{Map, Value};
 use super::checks::{Check, HealthCheck, ReadinessCheck};
 use super::container::{Container, Persistent};
 use super::extensions::{Extensions, is_default};
-use super::limits::{LONG_LIST_MAX, RequestBudget, check_count, checked_length, refuse_lost_fields};
+use super::fields::refuse_lost_fields;
+use super::limits::{LONG_LIST_MAX, RequestBudget, check_count, checked_length};
 use super::parts::{
     Constraint, Env, ExecutorResources, Fetch, Labels, Network, Port, PortDefinition, PortMapping,
     ResourceLimits, Secrets, Unreachable, UpgradeStrategy, lists, number,

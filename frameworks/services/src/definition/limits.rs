@@ -3,10 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use libprocess::quoted;
 use mesos_api::pattern::{Budget, Pattern, PatternError};
 use serde::Serialize;
-use serde_json::{Map, Value};
 
 use super::Invalid;
 
@@ -93,47 +91,4 @@ pub fn check_count(n: usize, max: usize, path: &str) -> Result<(), Invalid> {
     } else {
         Ok(())
     }
-}
-
-/// Returns whether a value is null, false or empty. Clients send such values for every field they know,
-/// including fields of other Marathon versions.
-pub fn is_blank(value: &Value) -> bool {
-    match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(list) => list.is_empty(),
-        Value::Object(object) => object.values().all(is_blank),
-        Value::Bool(true) | Value::Number(_) => false,
-    }
-}
-
-fn unknown(path: &str) -> Invalid {
-    Invalid::value(quoted(path).to_string(), "is not supported; check the spelling, or leave the field out")
-}
-
-/// Rejects the first field that is neither `known` nor blank.
-pub fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
-    let other = object.iter().find(|(name, value)| !known.contains(&name.as_str()) && !is_blank(value));
-    other.map_or(Ok(()), |(name, _)| Err(unknown(&format!("/{name}"))))
-}
-
-/// Rejects the first non-blank field of `given` that was dropped when it was deserialized into `read`.
-pub fn refuse_lost_fields(given: &Value, read: &impl Serialize) -> Result<(), Invalid> {
-    fn find(given: &Value, kept: &Value) -> Option<String> {
-        match (given, kept) {
-            (Value::Object(given), Value::Object(kept)) => given.iter().find_map(|(name, value)| {
-                let below = match kept.get(name) {
-                    Some(kept) => find(value, kept),
-                    None => (!is_blank(value)).then(String::new),
-                };
-                Some(format!("/{name}{}", below?))
-            }),
-            (Value::Array(given), Value::Array(kept)) => {
-                let mut pairs = given.iter().zip(kept).enumerate();
-                pairs.find_map(|(n, (given, kept))| Some(format!("/{n}{}", find(given, kept)?)))
-            }
-            _ => None,
-        }
-    }
-    find(given, &serde_json::to_value(read).unwrap_or_default()).map_or(Ok(()), |path| Err(unknown(&path)))
 }

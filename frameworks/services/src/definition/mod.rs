@@ -7,13 +7,15 @@
 //! | `parts`, `checks`, `container` | their components |
 //! | `extensions` | settings that Marathon lacks |
 //! | `legacy` | deprecated fields from older Marathon versions |
-//! | `limits` | size limits, and rejection of unknown fields |
+//! | `limits` | size limits |
+//! | `fields` | unknown and misspelled fields |
 //! | `validate` | validation rules |
 
 mod app;
 mod checks;
 mod container;
 pub mod extensions;
+mod fields;
 mod id;
 mod legacy;
 mod limits;
@@ -25,10 +27,10 @@ mod validate;
 pub use app::{App, VersionInfo, merged, read, read_within};
 pub use checks::{Check, CheckTarget, Command, Exec, HealthCheck, ReadinessCheck};
 pub use container::{Container, Docker, External, LinuxInfo, Parameter, Persistent, PullConfig, Volume};
+pub use fields::{is_blank, nearest_match, refuse_lost_fields, refuse_other_fields};
 pub use id::{PathId, PathIdError};
 pub use limits::{
-    CHECK_TIMEOUT_MAX, LONG_LIST_MAX, RequestBudget, SHORT_LIST_MAX, check_count, compile_pattern, is_blank,
-    length_of, refuse_lost_fields, refuse_other_fields,
+    CHECK_TIMEOUT_MAX, LONG_LIST_MAX, RequestBudget, SHORT_LIST_MAX, check_count, compile_pattern, length_of,
 };
 pub use parts::{
     Constraint, Env, EnvValue, Fetch, Labels, Network, Port, Secrets, Unreachable, UpgradeStrategy,

@@ -52,7 +52,7 @@ use self::proxy::LeaderAddress;
 pub use self::query::{Parameter, check_query, has_flag};
 pub use self::requests::Port;
 use self::requests::add_routes;
-pub use self::responses::response;
+pub use self::responses::{EXTENSIONS_HEADER, response};
 pub use self::restore::{Consequence, Difference, Inventory, RestorePlan};
 pub use self::roles::subscribe_roles;
 

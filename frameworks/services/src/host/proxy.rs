@@ -5,7 +5,7 @@ use libprocess::{Address, Context, Future, Process};
 use mesos_detector::Leader;
 use mesos_driver::store::percent_encode;
 
-use super::responses::unavailable;
+use super::responses::{EXTENSIONS_HEADER, unavailable};
 
 /// The `Via` header value that marks a proxied request.
 const VIA: &str = "1.1 mesos-standby";
@@ -57,7 +57,8 @@ impl Proxied {
         outgoing.headers.insert(header::VIA, HeaderValue::from_static(VIA));
         // Without this header, the client would be authenticated by this node's certificate.
         outgoing.headers.insert(header::AUTHORIZATION, HeaderValue::from_static("None"));
-        for name in [header::ACCEPT, header::CONTENT_TYPE, header::AUTHORIZATION] {
+        let extensions = header::HeaderName::from_static(EXTENSIONS_HEADER);
+        for name in [header::ACCEPT, header::CONTENT_TYPE, header::AUTHORIZATION, extensions] {
             if let Some(value) = request.headers.get(&name) {
                 outgoing.headers.insert(name, value.clone());
             }

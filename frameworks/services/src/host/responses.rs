@@ -4,6 +4,9 @@ use libprocess::http::{Response, StatusCode};
 use serde::Serialize;
 use serde_json::json;
 
+/// The request header with which a client declares, by the value `1`, that it knows our additions to the API.
+pub const EXTENSIONS_HEADER: &str = "mesos-extensions";
+
 /// Builds a JSON response.
 pub fn response(status: StatusCode, body: &impl Serialize) -> Response {
     let body = serde_json::to_vec(body).unwrap_or_default();

@@ -1,0 +1,241 @@
+//! Finds the fields of a JSON document that its type lacks, and suggests the nearest known name.
+//!
+//! `deny_unknown_fields` does not fit: clients send blank values for the fields of other Marathon versions, and
+//! stored definitions must load after a downgrade.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use libprocess::quoted;
+use serde::de::value::{MapDeserializer, SeqDeserializer};
+use serde::de::{DeserializeOwned, IntoDeserializer, Visitor};
+use serde::{Deserializer, Serialize};
+use serde_json::{Error, Map, Value};
+
+use super::Invalid;
+
+/// A longer name is not a misspelling, and the edit distance takes quadratic time.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Returns the `known` name that `name` most likely misspells. Case, `_` and `-` are ignored. A name matches if at
+/// most a third of its letters differ (Damerau-Levenshtein), or if one name abbreviates the other.
+///
+/// ```
+/// use mesos_services::definition::nearest_match;
+///
+/// assert_eq!(nearest_match("instnaces", ["mem", "instances"]), Some("instances"));
+/// assert_eq!(nearest_match("colour", ["mem", "instances"]), None);
+/// ```
+pub fn nearest_match<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+    if name.len() > NAME_BYTES_MAX {
+        return None;
+    }
+    let fold = |name: &str| name.replace(['_', '-'], "").to_lowercase();
+    let name = fold(name);
+    let scored = known.into_iter().filter_map(|candidate| {
+        let other = fold(candidate);
+        let distance = strsim::osa_distance(&name, &other);
+        let abbreviates =
+            name.len().min(other.len()) >= 3 && (name.starts_with(&other) || other.starts_with(&name));
+        (distance * 3 <= name.len().max(other.len()) || abbreviates).then_some((distance, candidate))
+    });
+    scored.min().map(|(_, candidate)| candidate)
+}
+
+/// Returns whether a value is null, false or empty. Clients send such values for every field they know,
+/// including fields of other Marathon versions.
+pub fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null | Value::Bool(false) => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(list) => list.is_empty(),
+        Value::Object(object) => object.values().all(is_blank),
+        Value::Bool(true) | Value::Number(_) => false,
+    }
+}
+
+/// A field that is neither known nor blank.
+pub(crate) struct UnknownField {
+    /// For example `/container/dockr`.
+    pub(crate) path: String,
+    pub(crate) nearest: Option<String>,
+}
+
+impl UnknownField {
+    fn new(parent: &[String], name: &str, known: &[&str]) -> UnknownField {
+        let parents: String = parent.iter().flat_map(|it| ["/", it.as_str()]).collect();
+        UnknownField {
+            path: quoted(&format!("{parents}/{name}")).to_string(),
+            nearest: nearest_match(name, known.iter().copied()).map(str::to_owned),
+        }
+    }
+}
+
+/// Fails with one problem for each of `fields`.
+pub(super) fn refuse(fields: impl IntoIterator<Item = UnknownField>) -> Result<(), Invalid> {
+    let invalid = |field: UnknownField| match field.nearest {
+        Some(nearest) => Invalid::value(field.path, format!("is not supported; did you mean `{nearest}`?")),
+        None => Invalid::value(field.path, "is not supported; check the spelling, or leave the field out"),
+    };
+    let all = fields.into_iter().take(super::SHORT_LIST_MAX).map(invalid).reduce(|mut all, next| {
+        all.details.extend(next.details);
+        all
+    });
+    all.map_or(Ok(()), Err)
+}
+
+/// Rejects the fields that are neither `known` nor blank.
+pub fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
+    let others = object.iter().filter(|(name, value)| !known.contains(&name.as_str()) && !is_blank(value));
+    refuse(others.map(|(name, _)| UnknownField::new(&[], name, known)))
+}
+
+/// Rejects the non-blank fields of `given` that were dropped when it was deserialized into `read`.
+pub fn refuse_lost_fields<T: Serialize + DeserializeOwned>(given: &Value, read: &T) -> Result<(), Invalid> {
+    refuse(lost_fields(given, read))
+}
+
+pub(super) fn lost_fields<T: Serialize + DeserializeOwned>(given: &Value, read: &T) -> Vec<UnknownField> {
+    let structs = RefCell::default();
+    // `given` has been deserialized before. This pass only records the field names.
+    let _ = T::deserialize(Recorder { value: given, structs: &structs });
+    let mut search = Search { structs: structs.into_inner(), path: Vec::new(), found: Vec::new() };
+    search.visit(given, &serde_json::to_value(read).unwrap_or_default());
+    search.found
+}
+
+/// The field names of the struct that each JSON object became, by the object's address.
+type Structs = BTreeMap<*const Value, &'static [&'static str]>;
+
+struct Search {
+    structs: Structs,
+    path: Vec<String>,
+    found: Vec<UnknownField>,
+}
+
+impl Search {
+    /// serde does not reveal the fields of enums and of flattened structs. Their known fields are the keys of `kept`,
+    /// the value after a round trip.
+    fn visit(&mut self, given: &Value, kept: &Value) {
+        for (n, element) in given.as_array().into_iter().flatten().enumerate() {
+            self.descend(n.to_string(), element, &kept[n]);
+        }
+        let declared = self.structs.get(&std::ptr::from_ref(given)).copied();
+        for (name, value) in given.as_object().into_iter().flatten() {
+            let is_known = match declared {
+                Some(names) => names.contains(&name.as_str()),
+                None => kept.as_object().is_none_or(|kept| kept.contains_key(name)),
+            };
+            if is_known {
+                self.descend(name.clone(), value, &kept[name]);
+            } else if !is_blank(value) && self.found.len() < super::SHORT_LIST_MAX {
+                let kept_names =
+                    || kept.as_object().into_iter().flat_map(Map::keys).map(String::as_str).collect();
+                let known: Vec<&str> = declared.map_or_else(kept_names, <[&str]>::to_vec);
+                self.found.push(UnknownField::new(&self.path, name, &known));
+            }
+        }
+    }
+
+    fn descend(&mut self, name: String, given: &Value, kept: &Value) {
+        self.path.push(name);
+        self.visit(given, kept);
+        self.path.pop();
+    }
+}
+
+/// Deserializes `value`, and fills `structs`.
+#[derive(Clone, Copy)]
+struct Recorder<'a> {
+    value: &'a Value,
+    structs: &'a RefCell<Structs>,
+}
+
+impl<'de> IntoDeserializer<'de, Error> for Recorder<'de> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'de> Deserializer<'de> for Recorder<'de> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let inner = |value: &'de Value| Recorder { value, ..self };
+        match self.value {
+            Value::Array(list) => visitor.visit_seq(SeqDeserializer::new(list.iter().map(inner))),
+            Value::Object(object) => {
+                let entries = object.iter().map(|(name, value)| (name.as_str(), inner(value)));
+                visitor.visit_map(MapDeserializer::new(entries))
+            }
+            scalar => scalar.deserialize_any(visitor),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        if self.value.is_null() { visitor.visit_none() } else { visitor.visit_some(self) }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.structs.borrow_mut().insert(std::ptr::from_ref(self.value), fields);
+        self.deserialize_any(visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        self.value.deserialize_enum(name, variants, visitor)
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool i8 i16 i32 i64 u8 u16 u32 u64 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
+        tuple_struct map identifier ignored_any
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::definition::App;
+
+    #[test]
+    fn every_unknown_field_is_named_with_its_nearest_match() {
+        let given = json!({
+            "instnaces": 3, "memory": 512, "usr": "www", "colour": "red", "storeUrls": [], "labels": {"any": "name"},
+            "healthChecks": [{"port_index": 1}], "unreachableStrategy": {"expungeAfterSecond": 1},
+        });
+        let app: App = serde_json::from_value(given.clone()).unwrap();
+        let found = lost_fields(&given, &app);
+        let found: BTreeMap<_, _> =
+            found.iter().map(|it| (it.path.as_str(), it.nearest.as_deref())).collect();
+        let expected = [
+            ("/colour", None),
+            ("/healthChecks/0/port_index", Some("portIndex")),
+            ("/instnaces", Some("instances")),
+            ("/memory", Some("mem")),
+            ("/unreachableStrategy/expungeAfterSecond", Some("expungeAfterSeconds")),
+            ("/usr", Some("user")),
+        ];
+        assert_eq!(found, BTreeMap::from(expected));
+    }
+}
