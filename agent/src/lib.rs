@@ -52,7 +52,7 @@ pub use mesos_containerizer::launch::Preparation;
 pub use mesos_containerizer::rotation::counter_file as rotation_counter_file;
 pub use mesos_containerizer::tracker::Stat;
 pub use mesos_containerizer::{
-    ContainerConfig, Containerizer, Report, ReportKind, ResourceLimits, Termination, Usage,
+    ContainerConfig, Containerizer, Report, ReportKind, ResourceLimits, Termination, Usage, wait_status,
 };
 
 pub use self::actor::{Agent, Host, NotRegistered, StartContainerizer};

@@ -154,3 +154,38 @@ fn a_job_of_chronos_fails_when_it_takes_too_long() {
         get_json(cluster.port, "/jobs/v1/scheduler/jobs")[0]["errorCount"] == 1
     });
 }
+
+#[test]
+fn all_commands_take_the_same_task_flags() {
+    let directory = mesos_testkit::shared_dir();
+    let path = directory.path();
+    let cluster = Local::start(&["--resources=cpus:4;mem:8192"]);
+    let commands: [(&[&str], _); 4] = [
+        (&["execute"], ""),
+        (&["submit"], ""),
+        (&["run", "web"], "sleep 1000"),
+        (&["jobs", "add", "nightly", "--cron=@daily"], ""),
+    ];
+    for (words, then) in commands {
+        let line = format!("echo \"$A\" > {}; {then}", path.join(words[0]).display());
+        let flags = ["--env", "A=b=c d", "--cpus", "0.5", "--mem", "1.5G", "--", &line];
+        let (code, text) = mesos(&cluster, path, &[words, &flags].concat());
+        assert_eq!(code, 0, "{words:?}: {text}");
+    }
+    assert_eq!(mesos(&cluster, path, &["jobs", "run", "nightly"]).0, 0);
+    for (words, _) in commands {
+        eventually(SOON, words[0], || {
+            std::fs::read_to_string(path.join(words[0])).is_ok_and(|it| it == "b=c d\n")
+        });
+    }
+    let shown = mesos(&cluster, path, &["jobs", "show", "nightly"]).1;
+    assert!(shown.contains("cpus:0.5;mem:1536"), "{shown}");
+    for (words, expected) in [
+        (&["execute", "--", "sh", "-c", "exit 42"][..], 42),
+        (&["execute", "--", "kill -TERM $$"], 143),
+        (&["execute", r#"--env={"A":"7"}"#, "--command=exit $A"], 7),
+    ] {
+        let (code, text) = mesos(&cluster, path, words);
+        assert_eq!(code, expected, "{words:?}: {text}");
+    }
+}

@@ -374,7 +374,7 @@ fn output_is_kept_in_files_of_limited_size_and_read_as_one() {
 fn execute_streams_task_output() {
     let cluster = Cluster::start();
     let (code, out, error) = run(&cluster, &["execute", "--command=echo one; echo bad >&2; exit 3"]);
-    assert_eq!((code, out.as_str()), (Some(1), "one\n"), "{out}{error}");
+    assert_eq!((code, out.as_str()), (Some(3), "one\n"), "{out}{error}");
     assert!(error.contains("\nbad\nTASK_FAILED"), "{out}{error}");
     assert!(error.contains("exited with status 3"), "{out}{error}");
     let small = "--resources=cpus:0.1;mem:32";

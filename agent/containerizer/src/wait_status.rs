@@ -55,9 +55,29 @@ pub fn describe(status: i32) -> String {
     }
 }
 
+/// Returns the status that a shell would report for a task: its exit code, or 128 + its signal.
+///
+/// `TaskStatus` has no field for it. The built-in executors, like Apache's, send the text of [`describe`] after the word
+/// `Command` or `Container`. Returns `None` for any other message.
+pub fn shell_status_in(message: &str) -> Option<u8> {
+    let line = message.lines().next()?.trim_end_matches(" (core dumped)");
+    let text = line.strip_prefix("Command ").or_else(|| line.strip_prefix("Container "))?;
+    let exited = (0..=255).find(|code| describe(i32::from(*code) << 8) == text);
+    exited
+        .or_else(|| (1..128u8).find(|signal| describe(i32::from(*signal)) == text).map(|signal| 128 + signal))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_message_gives_the_status_of_a_shell() {
+        for (status, expected) in [(0, 0), (255 << 8, 255), (9, 137), (6 | 0x80, 134), (60, 188)] {
+            assert_eq!(shell_status_in(&format!("Command {}", describe(status))), Some(expected));
+        }
+        assert_eq!(shell_status_in("the executor exited with status 2"), None);
+    }
 
     #[test]
     fn a_status_is_an_exit_code_or_a_signal() {

@@ -40,7 +40,7 @@ const REFUSED: &[Rule] = &[
     (&["secrets set"], &["timeout", "wait", "force"], With(&["roll"])),
     (&["secrets set"], &["timeout"], With(&["wait"])),
     (&["jobs add"], &["time_zone"], With(&["cron"])),
-    (&["execute"], &["secret_env", "secret_mount"], Without(&["task", "task_group"])),
+    (&["execute"], &["secret_env", "secret_mount", "cpus", "mem", "disk", "gpus"], Without(&["task", "task_group"])),
     (&["execute"], &["argv", "env", "uris", "resources", "image", "containerizer", "volumes", "shell"], Without(&["task", "task_group"])),
     (&["execute"], &["instances", "tty"], Without(&["task_group"])),
     (&["logs"], &["stdout", "stderr"], Without(&["agent", "leader"])),

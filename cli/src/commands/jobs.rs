@@ -14,15 +14,15 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use crate::args::without_list;
-use crate::change::{ChangeFlags, counted, resources};
+use crate::change::{ChangeFlags, counted};
 use crate::client::{Client, ClusterFlags, percent_encode};
 use crate::commands::scheduler_error::SchedulerError;
-use crate::commands::secrets::SecretReferenceFlags;
 use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::{List, OutputFlags, amount, column, find_scheduler, print_filtered};
 use crate::output::{Rows, now, number, outln, print, span};
 use crate::problems::{Problem, conditions};
+use crate::task_flags::TaskFlags;
 
 /// How long to retry while the scheduler is starting.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,8 +33,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[command(after_help = "Examples:
   mesos jobs                                 list jobs and their schedules
   mesos jobs show report                     show a job and its recent runs
-  mesos jobs add report --cron='0 6 * * MON-FRI' --time_zone=Europe/Berlin --command=./report
-  mesos jobs add mail --after=report --command=./mail
+  mesos jobs add report --cron='0 6 * * MON-FRI' --time_zone=Europe/Berlin -- ./report
+  mesos jobs add backup --cron=@daily --image=postgres:18 --mem=1G --volume=/srv/backups:/out -- pg_dump -h db -f /out/db.sql
+  mesos jobs add mail --after=report -- ./mail
   mesos jobs run report                      run it now; `mesos logs report` shows its output
   mesos jobs stop report                     stop its active runs
 
@@ -88,10 +89,16 @@ enum JobsCommand {
 struct AddFlags {
     /// Job name. The job eng.nightly belongs to the team eng.
     name: String,
-    /// Shell command to run.
-    #[arg(long = "command", value_name = "COMMAND")]
-    command: String,
-    /// Cron schedule: minute, hour, day, month and day of week. By default the job has no schedule.
+    #[command(flatten)]
+    task: TaskFlags,
+    /// Shell command to run, instead of a command after `--`.
+    #[arg(long = "command", value_name = "COMMAND", conflicts_with = "arguments")]
+    command: Option<String>,
+    /// Docker or OCI image to run, e.g. alpine:3.
+    #[arg(long = "image", value_name = "NAME")]
+    image: Option<String>,
+    /// Cron schedule: minute, hour, day, month and day of week; or @hourly, @daily, @weekly, @monthly or @yearly. By default
+    /// the job has no schedule.
     #[arg(long = "cron", value_name = "CRON")]
     cron: Option<String>,
     /// Time zone for --cron.
@@ -103,11 +110,9 @@ struct AddFlags {
     /// Unix user to run as. In a team, defaults to the team's user.
     #[arg(long = "user")]
     user: Option<String>,
-    /// Resources for each run.
+    /// Resources for each run. --cpus, --mem, --disk and --gpus take precedence.
     #[arg(long = "resources", default_value = "cpus:0.1;mem:64")]
     resources: String,
-    #[command(flatten)]
-    secrets: SecretReferenceFlags,
     #[command(flatten)]
     change: ChangeFlags,
 }
@@ -232,7 +237,12 @@ fn refuse_dependents(all: &[Job], removed: &[String]) -> Result<(), CommandError
 }
 
 fn add(flags: &AddFlags) -> anyhow::Result<()> {
-    let needed = resources(&flags.resources)?.to_messages();
+    if flags.command.is_none() && flags.task.arguments.is_empty() && flags.image.is_none() {
+        return Err(
+            CommandError::Usage("nothing to run; pass a command after `--`, or --image".to_owned()).into()
+        );
+    }
+    let needed = flags.task.resources(&flags.resources)?.to_messages();
     if let Some(other) = needed.iter().find(|it| !["cpus", "mem", "disk", "gpus"].contains(&&*it.name)) {
         let why = format!("--resources: a job cannot have `{}`, only cpus, mem, disk and gpus", other.name);
         return Err(CommandError::Usage(why).into());
@@ -270,8 +280,18 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
             job[name] = old[name].clone();
         }
     }
+    if let Some(image) = &flags.image {
+        match job["run"].get_mut("docker") {
+            Some(docker) => docker["image"] = json!(image),
+            None => job["run"]["ucr"]["image"]["id"] = json!(image),
+        }
+    }
     if let Some(run) = job["run"].as_object_mut() {
-        flags.secrets.apply_to_job(run)?;
+        run.retain(|_, value| !value.is_null());
+        let has_image = run.contains_key("ucr") || run.contains_key("docker");
+        flags.task.apply(run, has_image)?;
+        flags.task.volumes.iter().try_for_each(|volume| volume.add_to_job(run))?;
+        flags.task.secrets.apply_to_job(run)?;
     }
     let plan = if is_known {
         "its command, resources, schedule and dependencies are replaced"

@@ -16,9 +16,11 @@ use crate::tenancy;
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos run web --instances=3 -- 'exec python3 -m http.server $PORT0'
-  mesos run web --image=nginx:1 --port=80 --instances=3
-  mesos run /shop/db --image=postgres:18 --port=5432 --env=POSTGRES_PASSWORD=x --mem=1024 --label=team=shop
+  mesos run web --image=nginx:1 --publish=8000:80 --instances=3
+  mesos run /shop/db --image=postgres:18 --port=5432 --env=POSTGRES_PASSWORD=x --mem=1G --volume=db:/var/lib/postgresql
   mesos run api --check=/health --port=8080 -- ./api --listen=8080
+
+Each instance has 1 CPU and 128 MB of memory, unless --cpus and --mem say otherwise.
 
 Waits until all instances are running. An instance is replaced if it or its agent fails. `mesos apps` shows and changes apps, and
 `mesos execute` runs a command once. Exits with 6 if the app already exists, and with 7 if it takes longer than --timeout.")]

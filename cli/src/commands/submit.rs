@@ -11,7 +11,7 @@ use clap::{ArgAction, Args};
 use mesos_api::v1::Label;
 use mesos_api::v1::master::call;
 use mesos_batch::arrays;
-use mesos_batch::arrays::{ArrayError, ArrayIndices, ArrayTaskOutcome, Results, State, Summary};
+use mesos_batch::arrays::{ArrayError, ArrayIndices, ArrayTaskOutcome, Inputs, Results, State, Summary};
 use mesos_detector::Masters;
 use mesos_driver::run::{Cancel, ExecutorCommand, ProgressCounters, ProgressObserver};
 
@@ -21,6 +21,7 @@ use crate::error::CommandError;
 use crate::framework::run_framework;
 use crate::output::{counted, number, outln, span};
 use crate::progress::StderrProgress;
+use crate::task_flags::TaskFlags;
 use crate::tenancy::TenancyFlags;
 use crate::{flags, http, logging};
 
@@ -32,9 +33,9 @@ const FAILURES_SHOWN_MAX: usize = 10;
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos submit --array=1-10000 -- ./process {}
-  mesos submit --array=0-100:10 --resources='cpus:2;mem:4096' -- python3 train.py --rate={}
+  mesos submit --array=0-100:10 --cpus=2 --mem=4G --env=SEED={} -- python3 train.py --rate={}
   mesos submit --array=1-50 --after=process --name=merge -- ./merge {}   after all tasks of `process` have succeeded
-  mesos submit --array=1-9 -- sh -c 'gzip < {}.txt > {}.gz'
+  mesos submit --array=1-9 -- 'gzip < {}.txt > {}.gz'
 
 {} is replaced by the array index, which is also in $MESOS_STEP and $SLURM_ARRAY_TASK_ID. The command runs in this directory, on agents that
 share it. Each array task adds a line to NAME.results/results.jsonl. The output of index 17 is in NAME.results/17.out and 17.err.
@@ -54,9 +55,11 @@ pub(crate) struct SubmitFlags {
     /// Wait until these arrays have succeeded. They must have been submitted from this directory.
     #[arg(long = "after", value_name = "NAME,…", value_delimiter = ',', action = ArgAction::Set)]
     after: Vec<String>,
-    /// Resources for each array task.
+    /// Resources for each array task. --cpus, --mem, --disk and --gpus take precedence.
     #[arg(long = "resources", default_value = "cpus:1;mem:128")]
     resources: String,
+    #[command(flatten)]
+    task: Box<TaskFlags>,
     /// Maximum number of array tasks running concurrently.
     #[arg(long = "at_once", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     at_once: Option<u32>,
@@ -70,21 +73,36 @@ pub(crate) struct SubmitFlags {
     logging_level: String,
     #[command(flatten)]
     cluster: ClusterFlags,
-    /// Program to run, and its arguments.
-    #[arg(value_name = "COMMAND", last = true, required = true)]
-    command: Vec<String>,
 }
 
 #[expect(clippy::disallowed_methods, reason = "not an actor; the time is only shown")]
 pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     logging::start(&flags.logging_level, false);
-    let program = Path::new(&flags.command[0]).file_stem().map(|it| it.to_string_lossy().into_owned());
+    let (program, command) = match (flags.task.shell_line(true), &flags.task.arguments[..]) {
+        (Some(line), _) => (
+            line.split_whitespace().next().unwrap_or_default(),
+            ["/bin/sh", "-c", line].map(str::to_owned).to_vec(),
+        ),
+        (None, words @ [program, ..]) => (program.as_str(), words.to_vec()),
+        (None, []) => {
+            return Err(CommandError::Usage("nothing to run; pass a command after `--`".to_owned()).into());
+        }
+    };
+    let resources = flags.task.resources(&flags.resources)?;
+    let (env, volumes) = (flags.task.env(), flags.task.task_volumes()?);
+    let program = Path::new(program).file_stem().map(|it| it.to_string_lossy().into_owned());
     let name = flags.name.or(program).filter(|name| !name.is_empty() && !name.contains('/'));
     let name =
         name.ok_or_else(|| CommandError::Usage("--name must not be empty or contain `/`".to_owned()))?;
     let directory = directory(&name);
     let is_resumed = directory.exists();
-    let results = Results::open(&directory, &flags.command, flags.chdir.as_deref(), &flags.array)?;
+    let mounts = volumes.iter().map(|it| format!("--volume={}:{}", it.host_path(), it.container_path));
+    let inputs = Inputs {
+        command: command.clone(),
+        chdir: flags.chdir.clone(),
+        flags: env.iter().map(|(name, value)| format!("--env={name}={value}")).chain(mounts).collect(),
+    };
+    let results = Results::open(&directory, inputs, &flags.array)?;
     let before = results.summary(&flags.array).n_succeeded;
     let n = flags.array.n();
     if before == n {
@@ -101,14 +119,17 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let options = arrays::Options {
         name,
         label: label(&directory)?,
-        command: flags.command,
+        command,
+        env,
+        secret_env: flags.task.secrets.variables().collect(),
+        volumes,
         is_shared: flags.chdir.is_none(),
         directory: match flags.chdir {
             Some(directory) => directory,
             None => std::env::current_dir()?.to_string_lossy().into_owned(),
         },
         n_agents: None,
-        resources: flags.resources,
+        resources,
         at_once_max: flags.at_once.map(|n| n as usize),
         role: tenancy.role,
         executor: ExecutorCommand::this_program("submit-executor")?.or_in_path("mesos").with_user(user),
@@ -124,7 +145,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         started = Instant::now();
         let (waits, starts) = channel();
         let _ = waits.send(options.name.clone());
-        let (asked, needed) = (masters.clone(), options.resources.clone());
+        let (asked, needed) = (masters.clone(), options.resources.clone().to_unreserved().to_string());
         std::thread::Builder::new()
             .name("explains".to_owned())
             .spawn(move || explain(&asked, &needed, &starts))?;

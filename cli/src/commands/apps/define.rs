@@ -3,8 +3,9 @@
 use clap::{ArgAction, Args};
 use serde_json::{Map, Value, json};
 
-use crate::commands::secrets::SecretReferenceFlags;
+use super::publish::{PublishFlag, publish, set_published};
 use crate::error::CommandError;
+use crate::task_flags::TaskFlags;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct DefinitionFlags {
@@ -19,6 +20,13 @@ pub(crate) struct DefinitionFlags {
     /// networking the app listens on this port, and $PORT0 is the host port mapped to it.
     #[arg(long = "port", value_name = "[NAME:]PORT", action = ArgAction::Append, value_parser = port)]
     ports: Vec<Port>,
+    /// Publish a port on every agent: 8000, or 8000:80 if the container listens on 80. Connections reach a ready
+    /// instance. With host networking the app must listen on $PORT0. Repeatable.
+    #[arg(long = "publish", value_name = "PORT[:TARGET]", action = ArgAction::Append)]
+    publish: Vec<PublishFlag>,
+    /// Remove the app's published ports.
+    #[arg(long = "unpublish", default_value_t = false, action = ArgAction::Set, conflicts_with = "publish")]
+    unpublish: bool,
     /// Network: host, bridge, or a network name. Defaults to bridge if there is an image and a port,
     /// otherwise host.
     #[arg(long = "network", value_name = "NETWORK")]
@@ -26,26 +34,11 @@ pub(crate) struct DefinitionFlags {
     /// Number of instances.
     #[arg(long = "instances", value_name = "N")]
     instances: Option<u32>,
-    /// CPUs per instance. Defaults to 1.
-    #[arg(long = "cpus", value_name = "N")]
-    cpus: Option<f64>,
-    /// Memory per instance in MB. Defaults to 128.
-    #[arg(long = "mem", value_name = "MB")]
-    mem: Option<f64>,
-    /// Disk space per instance in MB.
-    #[arg(long = "disk", value_name = "MB")]
-    disk: Option<f64>,
-    /// GPUs per instance.
-    #[arg(long = "gpus", value_name = "N")]
-    gpus: Option<u32>,
-    /// Set an environment variable. Repeatable.
-    #[arg(long = "env", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
-    env: Vec<(String, String)>,
+    #[command(flatten)]
+    task: TaskFlags,
     /// Unix user to run as. Defaults to the team's user, or outside teams to the image's user.
     #[arg(long = "user")]
     user: Option<String>,
-    #[command(flatten)]
-    secrets: SecretReferenceFlags,
     /// Set a label. Repeatable.
     #[arg(long = "label", value_name = "NAME=VALUE", action = ArgAction::Append, value_parser = pair)]
     labels: Vec<(String, String)>,
@@ -53,11 +46,6 @@ pub(crate) struct DefinitionFlags {
     /// replaced.
     #[arg(long = "check", value_name = "PATH")]
     check: Option<String>,
-    /// Command to run. A single argument is run by the shell: 'exec ./web --port=$PORT0'. Several are a
-    /// program and its arguments. With an image, several arguments or one plain word replace the image's command, as in
-    /// `docker run`.
-    #[arg(value_name = "COMMAND", last = true)]
-    command: Vec<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -99,39 +87,17 @@ impl DefinitionFlags {
     }
 
     pub(crate) fn has_command_or_image(&self) -> bool {
-        !self.command.is_empty() || self.image.is_some()
+        !self.task.arguments.is_empty() || self.image.is_some()
     }
 
     /// Applies the given flags to an app definition, leaving other fields unchanged.
     pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
         let has_image = self.image.is_some() || has_image(app);
-        let is_word = |text: &str| text.chars().all(|it| it.is_alphanumeric() || "-_./=:,@+".contains(it));
-        match &self.command[..] {
-            [] => {}
-            [line] if !(has_image && is_word(line)) => {
-                app.remove("args");
-                app.insert("cmd".to_owned(), line.as_str().into());
-            }
-            words => {
-                app.remove("cmd");
-                app.insert("args".to_owned(), words.into());
-            }
-        }
+        self.task.apply(app, has_image)?;
         app.extend(self.user.as_deref().map(|user| ("user".to_owned(), Value::from(user))));
-        let amounts = [("cpus", self.cpus), ("mem", self.mem), ("disk", self.disk)];
-        let counts = [("instances", self.instances), ("gpus", self.gpus)];
-        let counts = counts.map(|(name, count)| (name, count.map(Value::from)));
-        for (name, value) in
-            amounts.map(|(name, amount)| (name, amount.map(Value::from))).into_iter().chain(counts)
-        {
-            if let Some(value) = value {
-                app.insert(name.to_owned(), value);
-            }
-        }
-        for (name, pairs) in [("env", &self.env), ("labels", &self.labels)] {
-            let all = object(app, name)?;
-            all.extend(pairs.iter().map(|(name, value)| (name.clone(), value.as_str().into())));
-        }
+        app.extend(self.instances.map(|n| ("instances".to_owned(), n.into())));
+        object(app, "labels")?
+            .extend(self.labels.iter().map(|(name, value)| (name.clone(), value.as_str().into())));
         if let Some(image) = &self.image {
             let container = object(app, "container")?;
             let kind = self.containerizer.as_ref().map(|kind| kind.to_uppercase().into());
@@ -139,7 +105,13 @@ impl DefinitionFlags {
             container.insert("type".to_owned(), kind);
             object(container, "docker")?.insert("image".to_owned(), image.as_str().into());
         }
-        if !self.ports.is_empty() || self.network.is_some() {
+        for volume in &self.task.volumes {
+            volume.add_to_app(container(app)?)?;
+        }
+        if self.unpublish {
+            set_published(app, Vec::new())?;
+        }
+        if !self.ports.is_empty() || !self.publish.is_empty() || self.network.is_some() {
             self.connect(app)?;
         }
         if let Some(path) = &self.check {
@@ -148,7 +120,7 @@ impl DefinitionFlags {
             });
             app.insert("healthChecks".to_owned(), json!([check]));
         }
-        self.secrets.apply_to_app(app)
+        self.task.secrets.apply_to_app(app)
     }
 
     fn connect(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
@@ -184,14 +156,20 @@ impl DefinitionFlags {
             }
         } else {
             app.remove("portDefinitions");
+            let container = container(app)?;
             if !self.ports.is_empty() {
-                let container = object(app, "container")?;
-                container.entry("type").or_insert_with(|| "MESOS".into());
                 container.insert("portMappings".to_owned(), of("containerPort"));
             }
         }
-        Ok(())
+        if self.publish.is_empty() { Ok(()) } else { publish(&self.publish, app, is_host) }
     }
+}
+
+/// Returns an app's `container` object, creating one for the Mesos containerizer if it is missing.
+pub(crate) fn container(app: &mut Map<String, Value>) -> anyhow::Result<&mut Map<String, Value>> {
+    let container = object(app, "container")?;
+    container.entry("type").or_insert_with(|| "MESOS".into());
+    Ok(container)
 }
 
 /// Returns the object in field `name`, creating it if it is missing.
@@ -239,6 +217,17 @@ mod tests {
         assert_eq!(changed["container"]["docker"]["image"], "nginx:2");
         assert_eq!(changed["container"]["portMappings"][0]["containerPort"], 80);
         assert_eq!(changed["args"], json!(["nginx", "-t"]));
+    }
+
+    #[test]
+    fn a_published_port_declares_its_target_once() {
+        let app = applied(json!({}), &["--image=dns", "--publish=8000:80", "--publish=127.0.0.1:53/udp"]);
+        let app = applied(app, &["--publish=5353:53/udp"]);
+        let mappings =
+            json!([{"containerPort": 80, "protocol": "tcp"}, {"containerPort": 53, "protocol": "udp"}]);
+        assert_eq!(app["container"]["portMappings"], mappings);
+        let published = json!([{"published": 5353, "portIndex": 1, "loopbackOnly": false}]);
+        assert_eq!(app["extensions"]["network"]["ports"], published);
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub(crate) mod define;
 pub(crate) mod follow;
 mod list;
 pub(crate) mod plan;
+mod publish;
 mod show;
 pub(crate) mod why;
 

@@ -9,17 +9,19 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::Duration;
 
 use clap::{ArgAction, Args};
-use mesos_api::v1::TaskState;
+use mesos_agent::wait_status;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch::execute;
 use mesos_batch::execute::Event;
 use mesos_detector::Masters;
 use show::EventPrinter;
 
 use crate::client::{Client, ClusterFlags};
-use crate::commands::secrets::SecretReferenceFlags;
 use crate::commands::why::{short_text, why};
 use crate::error::CommandError;
 use crate::framework::run_framework;
+use crate::task_flags::TaskFlags;
 use crate::tenancy::TenancyFlags;
 use crate::{flags, http, logging};
 
@@ -30,43 +32,39 @@ const EXPLAIN_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
-  mesos execute --command='echo hello'
-  mesos execute --name=top --tty --command=top
-  mesos execute --name=web --instances=3 --uri=https://example.org/web.tar.gz --command='./web/run'
+  mesos execute -- echo hello
+  mesos execute --cpus=2 --mem=1G --env=LEVEL=9 -- 'xz -$LEVEL < /etc/services | wc -c'
+  mesos execute --name=top --tty -- top
+  mesos execute --name=web --instances=3 --uri=https://example.org/web.tar.gz -- ./web/run
   mesos execute --image=python:3 -- python -V
-  mesos execute --image=alpine:3 --volume=/data:/data:ro --command='ls /data' --kill_after=10mins
+  mesos execute --image=alpine:3 --volume=/data:/data:ro --kill_after=10mins -- ls /data
   mesos execute --master=m1:5050,m2:5050,m3:5050 --name=ls --no-shell --command=/bin/ls --argv=/bin/ls --argv=-l
   mesos execute --task_group=file:///tmp/group.json
 
 The task's output goes to stdout and stderr, and status updates go to stderr. Ctrl-C kills the task.
 
-Exit codes: 0 if all tasks finish, 1 if one does not, 4 if TLS or authentication is required, 5 if no master answers within a
-minute, 9 if the tasks finish but their output cannot be read, 141 if stdout is closed, which kills the tasks.")]
+Exits with the task's exit status, or with 128 + N if signal N terminated it. Of several tasks, a failed task determines the status.
+Other exit codes come with an error on stderr: 1 if the task did not start, was lost or was killed, 4 if TLS or authentication is required,
+5 if no master answers within a minute, 9 if the output cannot be read. Closing stdout kills the tasks, with exit code 141.")]
 pub(crate) struct ExecuteFlags {
     /// Task name.
     #[arg(long = "name", default_value = "command")]
     name: String,
-    /// Shell command to run. With --no-shell, the path of the executable. Defaults to the image's own command.
-    #[arg(long = "command", value_name = "COMMAND", required_unless_present_any = ["task", "task_group", "image"])]
+    #[command(flatten)]
+    common: Box<TaskFlags>,
+    /// Shell command to run, instead of a command after `--`. With --no-shell, the path of the executable.
+    #[arg(long = "command", value_name = "COMMAND", conflicts_with = "arguments")]
     command: Option<String>,
-    /// Arguments that replace the image's command, as in `docker run IMAGE ARG…`.
-    #[arg(value_name = "ARG", last = true, requires = "image", conflicts_with_all = ["command", "task", "task_group"])]
-    arguments: Vec<String>,
     /// Run the command in a shell.
     #[arg(long = "shell", default_value_t = true, action = ArgAction::Set)]
     shell: bool,
     /// Program argument, starting with argv[0]. Repeatable. Requires --no-shell.
     #[arg(long = "argv", value_name = "ARG", action = ArgAction::Append, allow_hyphen_values = true)]
     argv: Vec<String>,
-    /// Environment variables as a JSON object of strings: {"KEY":"value"}.
-    #[arg(long = "env", value_name = "JSON")]
-    env: Option<String>,
-    #[command(flatten)]
-    secrets: SecretReferenceFlags,
     /// URL to download into the task's sandbox. Archives are extracted. Repeatable.
     #[arg(long = "uri", value_name = "URL", action = ArgAction::Append)]
     uris: Vec<String>,
-    /// Resources for the task.
+    /// Resources for the task. --cpus, --mem, --disk and --gpus take precedence.
     #[arg(long = "resources", default_value = "cpus:1;mem:128")]
     resources: String,
     #[command(flatten)]
@@ -84,19 +82,15 @@ pub(crate) struct ExecuteFlags {
     /// --containerizers=docker,mesos.
     #[arg(long = "containerizer", default_value = "mesos", value_parser = ["mesos", "docker"])]
     containerizer: String,
-    /// Mount a host directory: /data:/data, or /data:/data:ro for read-only. Repeatable. Also accepts a JSON
-    /// array of `Volume`.
-    #[arg(long = "volume", alias = "volumes", value_name = "HOST:TASK", action = ArgAction::Append)]
-    volumes: Vec<String>,
     /// Allocate a pseudo-TTY and attach this terminal to it, if there is one. Others can connect with `mesos
     /// attach`.
     #[arg(long = "tty", default_value_t = false, action = ArgAction::Set)]
     tty: bool,
     /// A complete `TaskInfo` as JSON. IDs are optional. Use file:///path to read it from a file.
-    #[arg(long = "task", value_name = "JSON", conflicts_with_all = ["command", "task_group"])]
+    #[arg(long = "task", value_name = "JSON", conflicts_with_all = ["command", "arguments", "task_group"])]
     task: Option<String>,
     /// A `TaskGroupInfo` as JSON: {"tasks":[…]}. The tasks run together on one agent.
-    #[arg(long = "task_group", value_name = "JSON", conflicts_with = "command")]
+    #[arg(long = "task_group", value_name = "JSON", conflicts_with_all = ["command", "arguments"])]
     task_group: Option<String>,
     /// Minimum level logged to stderr.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]
@@ -160,17 +154,29 @@ pub(crate) fn run(flags: ExecuteFlags) -> anyhow::Result<ExitCode> {
     });
     let _ = happens.send(None);
     let unreadable = shows.join().unwrap_or_else(|_| Some("the thread that prints it panicked".to_owned()));
-    let finished = ended?.iter().all(|status| status.state() == TaskState::TaskFinished);
-    match (finished, unreadable) {
-        (true, None) => Ok(ExitCode::SUCCESS),
-        (true, Some(reason)) => Err(CommandError::OutputIncomplete(reason).into()),
-        (false, unreadable) => {
+    match (exit_code(&ended?), unreadable) {
+        (0, None) => Ok(ExitCode::SUCCESS),
+        (0, Some(reason)) => Err(CommandError::OutputIncomplete(reason).into()),
+        (code, unreadable) => {
             if let Some(reason) = unreadable {
                 eprintln!("the output cannot be read: {reason}");
             }
-            Ok(ExitCode::FAILURE)
+            Ok(code.into())
         }
     }
+}
+
+/// Returns the exit code for the final statuses of all tasks. It is 0 only if all have finished.
+fn exit_code(statuses: &[TaskStatus]) -> u8 {
+    const KILLED_BY_SIGKILL: u8 = 128 + 9;
+    if statuses.iter().all(|status| status.state() == TaskState::TaskFinished) {
+        return 0;
+    }
+    let of_task = |status: &TaskStatus| match status.reason.map(|_| status.reason()) {
+        Some(Reason::ContainerLimitationMemory) => Some(KILLED_BY_SIGKILL),
+        _ => wait_status::shell_status_in(status.message()).filter(|code| *code != 0),
+    };
+    statuses.iter().filter(|status| status.state() == TaskState::TaskFailed).find_map(of_task).unwrap_or(1)
 }
 
 /// Prints why a task is still pending. `starts` delivers the framework's ID or name, and closes once all

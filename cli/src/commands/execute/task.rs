@@ -1,13 +1,10 @@
 //! Builds `TaskInfo`s from the flags of `mesos execute`.
 
-use std::collections::BTreeMap;
-
 use mesos_api::resources::Resources;
 use mesos_api::v1::command_info::Uri;
 use mesos_api::v1::tty_info::WindowSize;
 use mesos_api::v1::{
-    CommandInfo, ContainerInfo, Environment, Image, TaskInfo, TtyInfo, Volume, container_info, environment,
-    image, volume,
+    CommandInfo, ContainerInfo, Environment, Image, TaskInfo, TtyInfo, container_info, image,
 };
 use serde_json::{Value, json};
 
@@ -68,7 +65,7 @@ fn task_from_json(mut task: Value, name: &str) -> Result<TaskInfo, CommandError>
         .map_err(|error| usage_error(format!("task {name} is not valid: {error}")))
 }
 
-/// Builds the task for `--command`.
+/// Builds the task for a command or an image.
 fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
     if flags.image.is_none() && flags.containerizer == "docker" {
         return Err(usage_error("--containerizer=docker needs --image".to_owned()));
@@ -79,40 +76,31 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
     if !flags.argv.is_empty() && flags.shell {
         return Err(usage_error("--argv needs --no-shell".to_owned()));
     }
-    let variables: BTreeMap<String, String> = match &flags.env {
-        Some(text) => serde_json::from_str(text)
-            .map_err(|error| usage_error(format!("--env is not a JSON object of strings: {error}")))?,
-        None => BTreeMap::new(),
-    };
-    let variables = variables.into_iter().map(|(name, value)| environment::Variable {
-        name,
-        value: Some(value),
-        ..Default::default()
-    });
-    let arguments = match &flags.command {
-        None if flags.argv.is_empty() => flags.arguments.clone(),
-        None => {
-            return Err(usage_error(
-                "--argv needs --command; pass an image's arguments after `--`".to_owned(),
-            ));
+    let (words, has_image) = (&flags.common.arguments, flags.image.is_some());
+    let (shell, value, arguments) = match (&flags.command, flags.common.shell_line(has_image)) {
+        (Some(program), _) if !flags.shell && flags.argv.is_empty() => {
+            (false, Some(program.clone()), vec![program.clone()])
         }
-        Some(program) if !flags.shell && flags.argv.is_empty() => vec![program.clone()],
-        Some(_) => flags.argv.clone(),
+        (Some(command), _) => (flags.shell, Some(command.clone()), flags.argv.clone()),
+        (None, _) if !flags.argv.is_empty() => {
+            return Err(usage_error("--argv needs --command; pass the arguments after `--`".to_owned()));
+        }
+        (None, _) if words.is_empty() && !has_image => {
+            return Err(usage_error("nothing to run; pass a command after `--`, or --image".to_owned()));
+        }
+        (None, Some(line)) if flags.shell => (true, Some(line.to_owned()), Vec::new()),
+        // Without `value`, the image's entrypoint receives the arguments.
+        (None, _) => (false, words.first().filter(|_| !has_image).cloned(), words.clone()),
     };
     let command = CommandInfo {
-        shell: Some(flags.shell && flags.command.is_some()),
-        value: flags.command.clone(),
+        shell: Some(shell),
+        value,
         arguments,
-        environment: Some(Environment { variables: variables.chain(flags.secrets.variables()).collect() }),
+        environment: Some(Environment { variables: flags.common.task_variables() }),
         uris: flags.uris.iter().map(|uri| Uri { value: uri.clone(), ..Default::default() }).collect(),
         ..Default::default()
     };
-    let resources = Resources::parse(&flags.resources, "*").map_err(|error| {
-        usage_error(format!(
-            "`{}` is not a list of resources: {error}; expected for example cpus:1;mem:128",
-            flags.resources
-        ))
-    })?;
+    let resources = flags.common.resources(&flags.resources)?;
     Ok(TaskInfo {
         name: flags.name.clone(),
         task_id: flags.name.as_str().into(),
@@ -124,9 +112,7 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
 }
 
 fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError> {
-    let volumes: Vec<Vec<Volume>> =
-        flags.volumes.iter().map(|text| volumes(text)).collect::<Result<_, _>>()?;
-    let volumes: Vec<_> = volumes.into_iter().flatten().chain(flags.secrets.volumes()).collect();
+    let volumes = flags.common.task_volumes()?;
     if let Some(image) = flags.image.clone().filter(|_| flags.containerizer == "docker") {
         return Ok(Some(ContainerInfo {
             r#type: container_info::Type::Docker as i32,
@@ -150,30 +136,6 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError
         volumes,
         ..Default::default()
     }))
-}
-
-/// Parses `/data:/data:ro`, or a JSON array of `Volume`.
-fn volumes(text: &str) -> Result<Vec<Volume>, CommandError> {
-    if text.trim_start().starts_with('[') {
-        let all = parse("volumes", text)?;
-        let all = all.as_array().into_iter().flatten().map(mesos_api::json::from_value_strict::<Volume>);
-        return all
-            .collect::<Result<_, _>>()
-            .map_err(|error| usage_error(format!("--volumes is not valid: {error}")));
-    }
-    let parts: Vec<_> = text.split(':').collect();
-    let (host, inside, mode) = match parts[..] {
-        [host, inside] | [host, inside, "rw"] => (host, inside, volume::Mode::Rw),
-        [host, inside, "ro"] => (host, inside, volume::Mode::Ro),
-        _ => ("", "", volume::Mode::Rw),
-    };
-    if host.is_empty() || inside.is_empty() {
-        return Err(usage_error(format!(
-            "`{text}` is not a volume; expected HOST:TASK or HOST:TASK:ro, such as /data:/data:ro"
-        )));
-    }
-    let (host_path, container_path) = (Some(host.to_owned()), inside.to_owned());
-    Ok(vec![Volume { mode: mode as i32, container_path, host_path, ..Default::default() }])
 }
 
 #[cfg(test)]
@@ -205,10 +167,8 @@ mod tests {
             let container = tasks(words).unwrap().remove(0).container.unwrap();
             let volume = &container.volumes[0];
             assert_eq!((volume.host_path(), &*volume.container_path), ("/out", "/in"));
-            assert_eq!(volume.mode(), volume::Mode::Ro);
+            assert_eq!(volume.mode(), mesos_api::v1::volume::Mode::Ro);
         }
-        let error = tasks(&["--command=true", "--volume=/out"]).unwrap_err().to_string();
-        assert!(error.contains("HOST:TASK"), "{error:?}");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use mesos_api::v1::{Secret, Volume, environment, secret, volume};
 use mesos_auth::directory::secrets::{SecretError, SecretName};
 use serde_json::{Map, Value, json};
 
-use crate::commands::apps::define::object;
+use crate::commands::apps::define::{container, object};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SecretReferenceFlags {
@@ -35,9 +35,7 @@ impl SecretReferenceFlags {
     /// Adds the secrets to an app's definition.
     pub(crate) fn apply_to_app(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
         if !self.secret_mount.is_empty() {
-            let container = object(app, "container")?;
-            container.entry("type").or_insert_with(|| "MESOS".into());
-            self.add_volumes(container);
+            self.add_volumes(container(app)?);
         }
         self.add_sources_and_env(app)
     }

@@ -11,6 +11,9 @@ pub(super) struct Program {
     /// Verifies that `directory` on the agent is the submitter's directory, not another with the same path.
     #[prost(message, optional, tag = "3")]
     pub(super) marker: Option<Marker>,
+    /// `{}` in a value is replaced with the array task's index.
+    #[prost(btree_map = "string, string", tag = "4")]
+    pub(super) env: std::collections::BTreeMap<String, String>,
 }
 
 /// A file that the scheduler writes for this run.

@@ -20,17 +20,20 @@ mod runner;
 mod scheduler;
 mod worker;
 
+use std::collections::BTreeMap;
+
 pub use indices::{ArrayIndices, ArrayIndicesError};
 use libprocess::{Node, Promise, SpawnError};
-use mesos_api::resources::{ParseError, Resources};
-use mesos_api::v1::{FrameworkInfo, Label, Labels};
+use mesos_api::resources::Resources;
+use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_api::v1::{FrameworkInfo, Label, Labels, Volume, environment};
 use mesos_auth::Account;
 use mesos_detector::Masters;
 use mesos_driver::run::{
     Cancel, ExecutorCommand, FAILOVER_TIMEOUT, NoMaster, ProgressObserver, WaitErrors, wait_for_result,
 };
 use mesos_driver::{ExecutorDriver, ExecutorError, Outcome, SchedulerDriver, SchedulerOptions};
-pub use results::{Outcome as ArrayTaskOutcome, Results, ResultsError, State, Summary, state};
+pub use results::{Inputs, Outcome as ArrayTaskOutcome, Results, ResultsError, State, Summary, state};
 
 /// Options for running a job array.
 #[derive(Clone, Debug)]
@@ -41,6 +44,12 @@ pub struct Options {
     pub label: Label,
     /// The program and its arguments. `{}` is replaced with the array task's index.
     pub command: Vec<String>,
+    /// Environment variables of the program. `{}` in a value is replaced too.
+    pub env: BTreeMap<String, String>,
+    /// Variables that the agent resolves for each worker, and that the program inherits.
+    pub secret_env: Vec<environment::Variable>,
+    /// The volumes of each worker.
+    pub volumes: Vec<Volume>,
     /// The working directory. Agents that lack it get no array tasks.
     pub directory: String,
     /// Whether `directory` must be the same shared directory that holds the results, rather than any
@@ -50,7 +59,7 @@ pub struct Options {
     /// unknown, it keeps waiting.
     pub n_agents: Option<usize>,
     /// Resources per array task, such as `cpus:1;mem:128`.
-    pub resources: String,
+    pub resources: Resources,
     /// Maximum number of concurrent array tasks.
     pub at_once_max: Option<usize>,
     /// The role to which resources are allocated.
@@ -64,14 +73,6 @@ pub struct Options {
 /// An error that aborts a run. Results written before it stay on disk.
 #[derive(Debug, thiserror::Error)]
 pub enum ArrayError {
-    /// `Options::resources` is invalid.
-    #[error("`{text}` is not a list of resources; expected for example cpus:1;mem:128")]
-    Resources {
-        /// The invalid value.
-        text: String,
-        /// The parse error.
-        source: ParseError,
-    },
     /// The resources per array task do not cover the worker's overhead.
     #[error("insufficient resources `{0}`: an array task needs at least {min}", min = scheduler::RESOURCES_MIN)]
     InsufficientResources(String),
@@ -123,25 +124,22 @@ pub fn run(
     progress: impl ProgressObserver,
     cancel: &Cancel,
 ) -> Result<Summary, ArrayError> {
+    let gpus = (options.resources.gpus().to_f64() > 0.0).then_some(capability::Type::GpuResources);
+    let capabilities = std::iter::once(capability::Type::MultiRole).chain(gpus);
     let framework = FrameworkInfo {
         user: mesos_driver::user(),
         name: options.name.clone(),
         roles: vec![options.role.clone()],
-        capabilities: vec![mesos_api::v1::framework_info::Capability {
-            r#type: Some(mesos_api::v1::framework_info::capability::Type::MultiRole as i32),
-        }],
+        capabilities: capabilities.map(|it| Capability { r#type: Some(it as i32) }).collect(),
         // Workers survive agent restarts. If this program exits, the master shuts them down.
         checkpoint: Some(true),
         failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
         labels: Some(Labels { labels: vec![options.label.clone()] }),
         ..FrameworkInfo::default()
     };
-    let needed = Resources::parse(&options.resources, "*")
-        .map_err(|source| ArrayError::Resources { text: options.resources.clone(), source })?;
     let (promise, future) = Promise::new();
     let account = options.account.clone();
-    let scheduler =
-        scheduler::ArrayScheduler::new(options, needed, indices, results, Box::new(progress), promise)?;
+    let scheduler = scheduler::ArrayScheduler::new(options, indices, results, Box::new(progress), promise)?;
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, options)?;
     let errors = WaitErrors { terminated: ArrayError::SchedulerTerminated, cancelled: ArrayError::Cancelled };

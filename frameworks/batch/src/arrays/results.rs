@@ -62,13 +62,35 @@ impl Outcome {
     }
 }
 
+/// What the results of an array depend on. A run resumes only a run with the same inputs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inputs {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// The value of `--chdir`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub chdir: Option<String>,
+    /// The `--env` and `--volume` flags.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flags: Vec<String>,
+}
+
+impl std::fmt::Display for Inputs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let flags: Vec<_> =
+            self.chdir.iter().map(|it| format!("--chdir={it}")).chain(self.flags.clone()).collect();
+        if !flags.is_empty() {
+            write!(f, "{} -- ", flags.join(" "))?;
+        }
+        f.write_str(&self.command.join(" "))
+    }
+}
+
 /// The header line, which describes the run.
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Header {
-    command: Vec<String>,
-    /// The value of `--chdir`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    chdir: Option<String>,
+    #[serde(flatten)]
+    inputs: Inputs,
     /// The index ranges of the latest run.
     #[serde(rename = "steps")]
     indices: String,
@@ -130,14 +152,9 @@ impl Results {
     ///
     /// # Errors
     ///
-    /// Returns `ResultsError::Other` if it belongs to another command or has successes from another `chdir`,
+    /// Returns `ResultsError::Other` if it belongs to another command or has successes from other inputs,
     /// `Used` if another run has locked it, and `Disk` or `Unreadable` if it cannot be read.
-    pub fn open(
-        directory: &Path,
-        command: &[String],
-        chdir: Option<&str>,
-        indices: &ArrayIndices,
-    ) -> Result<Results, ResultsError> {
+    pub fn open(directory: &Path, inputs: Inputs, indices: &ArrayIndices) -> Result<Results, ResultsError> {
         let path = directory.join("results.jsonl");
         let failed = |source| ResultsError::Disk { path: path.clone(), source };
         fs::create_dir_all(directory).map_err(failed)?;
@@ -151,22 +168,18 @@ impl Results {
         let mut journal = lock(file).ok_or_else(|| ResultsError::Used(directory.to_owned()))?;
         let (head, outcomes, length) = read(&mut journal, directory)?;
         if let Some(head) = &head
-            && (head.command != command || head.chdir.as_deref() != chdir && !outcomes.succeeded.is_empty())
+            && (head.inputs.command != inputs.command
+                || head.inputs != inputs && !outcomes.succeeded.is_empty())
         {
-            let chdir = head.chdir.as_ref().map(|it| format!("--chdir={it} -- ")).unwrap_or_default();
             return Err(ResultsError::Other {
                 directory: directory.to_owned(),
-                command: chdir + &head.command.join(" "),
+                command: head.inputs.to_string(),
             });
         }
         // Truncate a partial last line left by a crash.
         journal.set_len(length).and_then(|()| journal.seek(SeekFrom::End(0))).map_err(failed)?;
         let mut results = Results { directory: directory.to_owned(), journal, outcomes, n_truncated: 0 };
-        let next = Header {
-            command: command.to_vec(),
-            chdir: chdir.map(str::to_owned),
-            indices: indices.to_string(),
-        };
+        let next = Header { inputs, indices: indices.to_string() };
         if head.as_ref() != Some(&next) {
             results.append(&line(&next)).map_err(failed)?;
         }
@@ -339,6 +352,10 @@ fn line(value: &impl Serialize) -> Vec<u8> {
 mod tests {
     use super::*;
 
+    fn inputs(program: &str) -> Inputs {
+        Inputs { command: vec![program.to_owned()], ..Inputs::default() }
+    }
+
     fn result(index: u64, exit: i32, stdout: &str) -> ArrayTaskResult {
         ArrayTaskResult { index, exit: Some(exit), stdout: stdout.into(), ..ArrayTaskResult::default() }
     }
@@ -346,8 +363,8 @@ mod tests {
     #[test]
     fn second_run_resumes_an_interrupted_run() {
         let directory = tempfile::tempdir().unwrap();
-        let (command, indices) = (["x".to_owned(), "{}".to_owned()], "1-4".parse::<ArrayIndices>().unwrap());
-        let open = || Results::open(directory.path(), &command, None, &indices);
+        let indices = "1-4".parse::<ArrayIndices>().unwrap();
+        let open = || Results::open(directory.path(), inputs("x"), &indices);
         let mut results = open().unwrap();
         assert!(matches!(open(), Err(ResultsError::Used(_))));
         assert!(matches!(state(directory.path()), Ok(State::Running)));
@@ -367,18 +384,22 @@ mod tests {
         assert!(!directory.path().join("2.out").exists(), "the output of a failed attempt");
         assert_eq!(fs::read(directory.path().join("1.out")).unwrap(), b"a");
         assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 4, n: 4 })));
-        let other = Results::open(directory.path(), &["y".to_owned()], None, &indices);
-        assert!(matches!(other, Err(ResultsError::Other { .. })));
-        let elsewhere = Results::open(directory.path(), &command, Some("/usr"), &indices);
-        assert!(matches!(elsewhere, Err(ResultsError::Other { .. })));
+        for other in [
+            inputs("y"),
+            Inputs { chdir: Some("/usr".to_owned()), ..inputs("x") },
+            Inputs { flags: vec!["--env=A=1".to_owned()], ..inputs("x") },
+        ] {
+            assert!(matches!(
+                Results::open(directory.path(), other, &indices),
+                Err(ResultsError::Other { .. })
+            ));
+        }
     }
 
     #[test]
     fn a_narrower_run_does_not_hide_a_failed_task() {
         let directory = tempfile::tempdir().unwrap();
-        let open = |indices: &str| {
-            Results::open(directory.path(), &["x".to_owned()], None, &indices.parse().unwrap())
-        };
+        let open = |indices: &str| Results::open(directory.path(), inputs("x"), &indices.parse().unwrap());
         open("1-2").unwrap().write(&[("h", &result(1, 0, "")), ("h", &result(2, 1, ""))]).unwrap();
         drop(open("1").unwrap());
         assert!(matches!(state(directory.path()), Ok(State::Idle { n_succeeded: 1, n: 2 })));

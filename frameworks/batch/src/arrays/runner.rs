@@ -86,6 +86,7 @@ impl Runner {
         command.args(words).stdin(Stdio::null());
         // Not files: `echo > /dev/stderr` would truncate them.
         command.stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.envs(self.program.env.iter().map(|(name, value)| (name, value.replace("{}", &number))));
         // Programs written for Slurm job arrays read `SLURM_ARRAY_TASK_ID`.
         command.env("MESOS_STEP", &number).env("SLURM_ARRAY_TASK_ID", &number);
         let mut child = command.current_dir(&self.program.directory).process_group(0).spawn()?;
@@ -175,7 +176,7 @@ mod tests {
         let run = |command: &[&str], indices: &[u64]| {
             let command = command.iter().map(|word| (*word).to_owned()).collect();
             let mut runner =
-                Runner::new(Program { command, directory: "/tmp".to_owned(), marker: None }).unwrap();
+                Runner::new(Program { command, directory: "/tmp".to_owned(), ..Program::default() }).unwrap();
             let (mut left, mut results): (VecDeque<u64>, _) = (indices.iter().copied().collect(), Vec::new());
             while !left.is_empty() {
                 results.extend(runner.run(&mut left));
@@ -211,7 +212,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let runner = |path: &Path| {
             let marker = Some(crate::arrays::messages::Marker { path: "m".into(), content: "new".into() });
-            Runner::new(Program { command: Vec::new(), directory: path.display().to_string(), marker })
+            Runner::new(Program { directory: path.display().to_string(), marker, ..Program::default() })
         };
         assert!(matches!(runner(&directory.path().join("none")), Err(DirectoryError::Missing(..))));
         std::fs::write(directory.path().join("m"), "old").unwrap();

@@ -7,8 +7,8 @@ use std::time::Duration;
 use libprocess::Promise;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{
-    AgentId, ExecutorId, ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskId, TaskInfo, TaskState,
-    TaskStatus,
+    AgentId, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskId, TaskInfo,
+    TaskState, TaskStatus, container_info,
 };
 use mesos_driver::run::{NoMaster, ProgressCounters, ProgressObserver};
 use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
@@ -38,7 +38,6 @@ type Received = (TaskId, String, ArrayTaskResult);
 
 pub(super) struct ArrayScheduler {
     options: Options,
-    needed: Resources,
     plan: Plan,
     marker: Option<Marker>,
     /// Agents that lack the working directory.
@@ -96,7 +95,7 @@ impl Scheduler for ArrayScheduler {
             let mut offered = OfferRemainder::new(&offer);
             let mut tasks = Vec::new();
             while self.plan.n_wanted() > 0
-                && let Some(taken) = offered.take(&self.needed)
+                && let Some(taken) = offered.take(&self.options.resources)
             {
                 let id = self.plan.add_worker(offer.agent_id.clone(), offer.hostname.clone());
                 tasks.push(self.task(id, &offer, taken));
@@ -176,15 +175,15 @@ impl Scheduler for ArrayScheduler {
 impl ArrayScheduler {
     pub(super) fn new(
         options: Options,
-        needed: Resources,
         indices: ArrayIndices,
         results: Results,
         progress: Box<dyn ProgressObserver>,
         done: Done,
     ) -> Result<ArrayScheduler, ArrayError> {
         let least = Resources::parse(RESOURCES_MIN, "*").unwrap_or_default();
+        let needed = &options.resources;
         if needed.cpus() < least.cpus() || needed.mem() < least.mem() {
-            return Err(ArrayError::InsufficientResources(options.resources));
+            return Err(ArrayError::InsufficientResources(needed.to_string()));
         }
         let waiting: VecDeque<u64> = indices.iter().filter(|index| !results.has_succeeded(*index)).collect();
         Ok(ArrayScheduler {
@@ -193,7 +192,6 @@ impl ArrayScheduler {
             marker: options.is_shared.then(|| results.write_marker()).transpose()?,
             excluded: BTreeSet::new(),
             options,
-            needed,
             results: Some(results),
             unwritten: Vec::new(),
             n_written: 0,
@@ -213,12 +211,21 @@ impl ArrayScheduler {
             command: self.options.command.clone(),
             directory: self.options.directory.clone(),
             marker: self.marker.clone(),
+            env: self.options.env.clone(),
         };
+        let mut command = self.options.executor.to_command_info();
+        command.environment.get_or_insert_default().variables.extend_from_slice(&self.options.secret_env);
+        let container = (!self.options.volumes.is_empty()).then(|| ContainerInfo {
+            r#type: container_info::Type::Mesos as i32,
+            volumes: self.options.volumes.clone(),
+            ..ContainerInfo::default()
+        });
         let executor = ExecutorInfo {
             executor_id: id.to_string().into(),
             name: Some(self.options.name.clone()),
             source: Some(self.options.name.clone()),
-            command: Some(self.options.executor.to_command_info()),
+            command: Some(command),
+            container,
             resources: of_executor.to_messages(),
             ..ExecutorInfo::default()
         };

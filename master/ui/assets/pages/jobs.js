@@ -48,7 +48,7 @@ export default function Jobs() {
   const jobs = reply?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
   return html`<${Page} title="Jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
     ${!jobs && error && html`<${Empty} title="The job scheduler is not responding.">${error.message}<//>`}
-    ${jobs?.length === 0 && html`<${Empty} title="There are no jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' --command=date</code><//>`}
+    ${jobs?.length === 0 && html`<${Empty} title="There are no jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' -- date</code><//>`}
     ${jobs?.length > 0 && html`<div class="scroll"><table>
       <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last run</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
         <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th></tr></thead>
