@@ -10,7 +10,7 @@
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `access` | who may see and run a workload; shared with jobs |
 //! | `api` | Marathon's HTTP API |
-//! | `responses` | response bodies of that API, shared with the CLI |
+//! | `responses`, `rollout` | response bodies of that API, shared with the CLI |
 //! | `files` | definition files, for the CLI |
 
 pub mod access;
@@ -23,6 +23,7 @@ mod files;
 mod health;
 pub mod host;
 pub mod responses;
+pub mod rollout;
 mod scheduler;
 
 pub use endpoints::NameServer;

@@ -402,6 +402,9 @@ impl Marathon {
 
     fn tick(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
+        if self.leader.is_none() {
+            self.services.postpone_deadlines(now);
+        }
         self.services.tick(now);
         if (now.0 / 1000).is_multiple_of(HEARTBEAT_SECS) {
             self.directory.heartbeat();

@@ -90,6 +90,7 @@ impl Call<'_, '_> {
     /// Assigns roles and users. Then checks that the client is authorized for the change, and that the store has room.
     pub(super) fn check(&mut self, request: &mut Request) -> Result<(), ApiError> {
         self.assign_owners(request)?;
+        request.force |= self.marathon.services.corrects_failure(request);
         // `force` cancels whole deployments, including their other services.
         let deployments = self.marathon.services.deployments.iter();
         let cancelled =

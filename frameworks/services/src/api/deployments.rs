@@ -30,13 +30,14 @@ impl Call<'_, '_> {
                 let deployment = deployment
                     .ok_or_else(|| ApiError::new(404, format!("DeploymentPlan {id} does not exist")))?;
                 if self.has("force") {
-                    self.marathon.services.cancel_deployment(id, self.now);
+                    self.marathon.services.stop_deployment(id, self.now);
                     return Ok(Response::new(StatusCode::ACCEPTED));
                 }
                 // The rollback replaces the deployment.
                 let services = deployment.before.clone();
                 self.check_rollback(&services)?;
-                let started = self.update(Request { services, force: true, ..Request::default() })?;
+                let started =
+                    self.update(Request { services, force: true, reverts: true, ..Request::default() })?;
                 deployed(&started)
             }
             _ => self.method_not_allowed(),

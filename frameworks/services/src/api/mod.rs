@@ -10,6 +10,7 @@
 //! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints` (not in Marathon) |
 //! | `monitoring` | none; serves the top-level `/metrics` and `/logging` |
 //! | `views` | `views/apps`: a summary list for display (not in Marathon) |
+//! | `rollouts` | `rollouts`: the progress of a change, and promotion (not in Marathon) |
 //! | `authorize` | none; what the client may see and change |
 //! | `dialect` | none; whether the client knows the keys that Marathon lacks |
 //! | `parameters` | the query parameters of every path |
@@ -26,6 +27,7 @@ mod parameters;
 mod pod_status;
 mod pods;
 mod render;
+mod rollouts;
 mod tasks;
 mod views;
 
@@ -209,6 +211,7 @@ impl Call<'_, '_> {
             ["groups", ref path @ ..] => self.groups(path),
             ["tasks", ref path @ ..] => self.tasks(path),
             ["deployments", ref path @ ..] => self.deployments(path),
+            ["rollouts", ref path @ ..] => self.rollouts(path),
             ["queue", ref path @ ..] => self.queue(path),
             ["info" | "events" | "endpoints" | "plugins"] if !is_read => self.method_not_allowed(),
             ["info"] => self.info(),

@@ -39,6 +39,8 @@ pub(crate) struct Request {
     pub(crate) groups: BTreeMap<PathId, Option<Group>>,
     /// Restarts the instances even if the definition is unchanged.
     pub(crate) restarts: bool,
+    /// Keeps the instances of the last healthy version, even if a restart has made them outdated.
+    pub(crate) reverts: bool,
     /// Cancels conflicting deployments.
     pub(crate) force: bool,
 }
@@ -46,6 +48,13 @@ pub(crate) struct Request {
 impl Request {
     fn restarts(&self, service: &PathId) -> bool {
         self.restarts && self.services.contains_key(service)
+    }
+
+    /// Returns the existing configuration whose instances can run `new`.
+    fn config(&self, id: &PathId, managed: &ManagedService, new: &Service) -> Option<Timestamp> {
+        let healthy =
+            (self.reverts && self.services.contains_key(id)).then(|| managed.healthy_config_of(new));
+        healthy.flatten().or_else(|| managed.config_of(new)).filter(|_| !self.restarts(id))
     }
 }
 
@@ -94,8 +103,7 @@ impl Services {
         for (id, new) in plan.services {
             match (plan.changes.get(&id), new) {
                 (Some((change, _)), Some(service)) => {
-                    let restarts = request.restarts(&id);
-                    self.define(id.clone(), service, *change, restarts, version);
+                    self.define(id.clone(), service, *change, &request, version);
                     self.all.entry(id).and_modify(|managed| managed.changed_at = Some(now));
                 }
                 (Some(_), None) => self.record_deletion(&id, version),
@@ -158,7 +166,7 @@ impl Services {
             // An action inherited from a cancelled deployment may have started already, but its dependents
             // must still wait for it.
             let waiting = (!request.services.contains_key(id)).then_some(ServiceChange::Scale);
-            let change = self.change(id, new.as_ref(), request.restarts(id)).or(waiting)?;
+            let change = self.change(id, new.as_ref(), request).or(waiting)?;
             let service = new.as_ref().or_else(|| self.all.get(id).map(|it| &**it.service()))?;
             Some((id.clone(), (change, service.is_pod())))
         };
@@ -274,12 +282,17 @@ impl Services {
     }
 
     /// Classifies the change that a new definition causes. Returns `None` if there is nothing to do.
-    fn change(&self, id: &PathId, new: Option<&Service>, restarts: bool) -> Option<ServiceChange> {
+    fn change(&self, id: &PathId, new: Option<&Service>, request: &Request) -> Option<ServiceChange> {
         match (self.all.get(id), new) {
             (None, Some(new)) => Some(ServiceChange::Start { instances: new.instances() }),
-            (Some(managed), Some(new)) if !restarts && managed.config_of(new) == Some(managed.config) => {
-                let is_same = !managed.is_being_deleted && managed.service().instances() == new.instances();
-                let is_done = managed.wanted == new.instances() && managed.enforced == managed.latest();
+            (Some(managed), Some(new)) if request.config(id, managed, new) == Some(managed.config) => {
+                let is_same = !managed.is_being_deleted
+                    && managed.service().instances() == new.instances()
+                    && managed.service().extensions().update == new.extensions().update;
+                // A deployment that this request cancels needs a successor, or nothing would supervise the upgrade.
+                let is_done = managed.wanted == new.instances()
+                    && managed.enforced == managed.latest()
+                    && !self.deployments.iter().any(|it| it.affects(id));
                 (!is_same || !is_done).then_some(ServiceChange::Scale)
             }
             (Some(_), Some(_)) => Some(ServiceChange::Restart),
@@ -294,14 +307,14 @@ impl Services {
         id: PathId,
         mut service: Service,
         change: ServiceChange,
-        restarts: bool,
+        request: &Request,
         version: Timestamp,
     ) {
         let managed = self.all.get(&id);
         let last = managed.map(|managed| managed.service().version_info()).unwrap_or_default();
-        let config = managed.and_then(|it| it.config_of(&service)).filter(|_| !restarts).unwrap_or(version);
+        let config = managed.and_then(|it| request.config(&id, it, &service)).unwrap_or(version);
         let now = version.to_string();
-        let is_config = !matches!(change, ServiceChange::Scale) && !restarts;
+        let is_config = !matches!(change, ServiceChange::Scale) && !request.restarts(&id);
         let last_config_change_at = if is_config || last.last_config_change_at.is_empty() {
             now.clone()
         } else {
@@ -320,6 +333,9 @@ impl Services {
                     }
                 }
                 managed.add_version(service, version, config);
+                if request.services.contains_key(&id) {
+                    managed.forget_failure();
+                }
                 managed.is_being_deleted = false;
             }
             None => _ = self.all.insert(id.clone(), ManagedService::new(service, version)),

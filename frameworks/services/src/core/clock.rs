@@ -21,6 +21,7 @@ impl Services {
             } else {
                 managed.delay.until = Timestamp::default();
             }
+            managed.rollout.progress.iter_mut().for_each(|it| step.apply(&mut it.at));
             managed.queue.since.iter_mut().for_each(|since| step.apply(since));
             for instance in managed.instances.values_mut() {
                 let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());

@@ -6,7 +6,7 @@ use super::{Instance, ManagedService, Timestamp};
 /// An instance that ran for this many seconds does not continue a series of crashes.
 const SERIES_SECS: u64 = 60;
 /// The number of consecutive crashes that make a crash loop.
-const LOOP_MIN: u32 = 3;
+pub(super) const LOOP_MIN: u32 = 3;
 /// Seconds that a replacement must stay up. In a crash loop, it must outlive its predecessor by this much.
 const STABLE_SECS: u64 = 5;
 

@@ -118,6 +118,7 @@ impl Services {
         let is_done = |action: &Action| match (action.kind, self.all.get(&action.id)) {
             (ActionKind::Stop, managed) => managed.is_none(),
             (ActionKind::Start, _) | (_, None) => true,
+            (ActionKind::Scale, Some(managed)) if managed.is_scaled_after_cancel() => true,
             (ActionKind::Scale | ActionKind::Restart, Some(managed)) => managed.is_settled(),
         };
         let actions = deployment.actions();
@@ -130,6 +131,11 @@ impl Services {
         self.dirty.deployments = true;
         self.effects.push(self.deployments[n].step_event(self, "deployment_step_success", now));
         let deployment = &mut self.deployments[n];
+        for action in deployment.actions() {
+            if self.all.get_mut(&action.id).is_some_and(|managed| managed.finish_rollout()) {
+                self.dirty.services.insert(action.id.clone());
+            }
+        }
         deployment.current += 1;
         if deployment.current < deployment.steps.len() {
             return self.begin_step(n, now);
@@ -145,6 +151,9 @@ impl Services {
         for action in actions {
             let Some(managed) = self.all.get_mut(&action.id) else { continue };
             let (old, wanted_before) = (managed.enforced().clone(), managed.wanted);
+            if action.kind == ActionKind::Restart {
+                managed.begin_upgrade();
+            }
             managed.enforced = managed.latest();
             let new = managed.enforced().clone();
             match action.kind {

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::crashes::Crashes;
 use super::replace::Counts;
 use super::residency::DataLoss;
+use super::rollout::Rollout;
 use super::{Instance, Timestamp};
 use crate::definition::{App, Service};
 
@@ -44,6 +45,8 @@ pub(crate) struct ManagedService {
     pub(crate) is_being_deleted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_loss: Option<DataLoss>,
+    #[serde(default)]
+    pub(super) rollout: Rollout,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
@@ -124,6 +127,7 @@ impl ManagedService {
             changed_at: None,
             is_being_deleted: false,
             data_loss: None,
+            rollout: Rollout::default(),
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
             last_failure: None,
@@ -179,9 +183,11 @@ impl ManagedService {
         self.configs.insert(version, config);
         self.versions.insert(version, Arc::new(service));
         while self.versions.len() > VERSIONS {
-            let oldest = self.versions.keys().copied().find(|version| *version != self.enforced);
+            let needed = [Some(self.enforced), self.last_healthy()];
+            let oldest = self.versions.keys().copied().find(|version| !needed.contains(&Some(*version)));
             oldest.and_then(|version| self.versions.remove(&version));
             self.configs.retain(|version, _| self.versions.contains_key(version));
+            self.rollout.healthy.retain(|version| self.versions.contains_key(version));
         }
     }
 

@@ -7,6 +7,7 @@
 //! | `deployment`, `dependencies` | running a change as steps in dependency order |
 //! | `managed`, `instance` | an app or pod, and one running copy of it |
 //! | `replace` | rolling upgrades |
+//! | `rollout` | canaries, deadlines and automatic rollbacks |
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
@@ -36,6 +37,7 @@ mod problems;
 mod replace;
 mod residency;
 mod restore;
+mod rollout;
 mod stored;
 mod tasks;
 #[cfg(test)]

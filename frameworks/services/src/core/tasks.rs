@@ -365,6 +365,7 @@ impl Services {
         for id in affected {
             self.drive(&id, now);
         }
+        self.supervise_rollouts(now);
     }
 }
 

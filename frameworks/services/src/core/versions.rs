@@ -90,11 +90,16 @@ impl ManagedService {
             visit(&mut config);
             self.configs.insert(version, config);
         }
+        for mut version in take(&mut self.rollout.healthy) {
+            visit(&mut version);
+            self.rollout.healthy.insert(version);
+        }
         let instances = self.instances.values_mut().chain(self.terminated.iter_mut().map(|(it, _)| it));
         instances
             .flat_map(|it| [&mut it.version, &mut it.config])
             .chain([&mut self.enforced, &mut self.config])
             .chain(&mut self.created)
+            .chain(self.rollout.failure.as_mut().map(|it| &mut it.version))
             .chain(self.data_loss.as_mut().map(|it| &mut it.version))
             .chain(self.last_failure.as_mut().map(|it| &mut it.version))
             .chain(self.crashes.as_mut().map(|it| &mut it.config))

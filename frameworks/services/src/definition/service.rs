@@ -110,11 +110,16 @@ impl Service {
         service
     }
 
-    /// Returns whether two definitions are equal apart from instance count and version.
+    /// Returns whether two definitions are equal apart from instance count, update policy and version, so that they
+    /// can share instances.
     pub(crate) fn differs_only_in_instances(&self, other: &Service) -> bool {
         let comparable = |it: &Service| {
             let mut it = it.with_instances(0);
             it.set_version(String::new(), None);
+            match &mut it {
+                Service::App(app) => app.extensions.update = None,
+                Service::Pod(pod) => pod.extensions.update = None,
+            }
             it
         };
         comparable(self) == comparable(other)

@@ -4,6 +4,7 @@ mod app;
 mod pod;
 #[cfg(test)]
 mod tests;
+mod update;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

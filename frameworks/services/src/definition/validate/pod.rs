@@ -19,6 +19,7 @@ pub(in crate::definition) fn check(
     counts(pod)?;
     let mut validator = Validator::default();
     validator.id(id);
+    validator.update_policy(pod.extensions.update, pod.persistent_volumes().next().is_some());
     let longest = pod.containers.iter().map(|it| it.name.len()).max().unwrap_or(0);
     validator.reject_if(
         id.as_str().len() + longest > IDS_MAX,
