@@ -62,6 +62,11 @@ const TASKS: &[Task] = &[
     suite!("guides", "guides", "Build and run the program of each guide as a package outside the workspace"),
     suite!("ui", "e2e/ui", "Test the web UI in Chromium"),
     suite!("failover", "privileged/failover", "Test master failover across network namespaces (root)"),
+    suite!(
+        "stack",
+        "privileged/stack",
+        "Upgrade and drain nginx, PostgreSQL and Redis on three machines (root)"
+    ),
     suite!("stalls", "privileged/stalls", "Test stalled processes and network outages (root)"),
     suite!("vm", "privileged/vm", "Test cgroup v2, disk quotas and systemd in QEMU (root)"),
     Task {
