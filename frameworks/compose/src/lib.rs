@@ -1,0 +1,1 @@
+//! Translates Compose files into the definitions of apps and jobs.
