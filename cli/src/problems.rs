@@ -82,6 +82,11 @@ fn stderr_of(client: &Client, problem: &Problem) -> anyhow::Result<Vec<String>> 
     let (Some(id), Some(framework)) = (&problem.task_id, &problem.framework_id) else {
         return Ok(Vec::new());
     };
+    stderr_of_task(client, framework, id)
+}
+
+/// Like [`stderr_tail`], for a task that the master may have forgotten.
+pub(crate) fn stderr_of_task(client: &Client, framework: &str, id: &str) -> anyhow::Result<Vec<String>> {
     let filter = format!("id:\"={id}\" framework_id:\"={framework}\"");
     let tasks: Page<TaskRow<'static>> =
         client.get_json(&with_query("/views/tasks", &[("filter", &filter)]))?;

@@ -23,8 +23,16 @@ enum Requirement {
 use Requirement::{Isolator, List, Never, With, Without};
 
 const LISTS: &[&str] = &["agents", "frameworks", "masters", "offers", "roles", "tasks"];
-const APP_UPDATE_COMMANDS: &[&str] =
-    &["run", "deploy", "apps scale", "apps update", "apps restart", "apps rollback", "apps remove"];
+const APP_UPDATE_COMMANDS: &[&str] = &[
+    "run",
+    "deploy",
+    "apps scale",
+    "apps update",
+    "apps restart",
+    "apps promote",
+    "apps rollback",
+    "apps remove",
+];
 const AGENT: &[&str] = &["agent"];
 
 /// The commands a rule applies to, the argument IDs, and the arguments' requirement.

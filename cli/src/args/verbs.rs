@@ -7,8 +7,8 @@ use clap::{ArgMatches, Command};
 const VERBS: &[&str] = &[
     "abort", "activate", "add", "apply", "attach", "cancel", "change", "clear", "cordon", "create", "deactivate", "decline", "del",
     "delete", "deploy", "describe", "destroy", "disable", "drain", "drop", "edit", "enable", "end", "evict", "exec", "get", "gone",
-    "grow", "help", "info", "inspect", "kill", "launch", "list", "log", "logs", "ls", "modify", "move", "new", "pause", "prune",
-    "purge", "reactivate", "reboot", "reload", "remove", "rename", "rescind", "reserve", "resize", "restart", "resume", "rm",
+    "grow", "help", "info", "inspect", "kill", "launch", "list", "log", "logs", "ls", "modify", "move", "new", "pause", "promote",
+    "prune", "purge", "reactivate", "reboot", "reload", "remove", "rename", "rescind", "reserve", "resize", "restart", "resume", "rm",
     "rollback", "run", "scale", "set", "show", "shrink", "shutdown", "start", "status", "stop", "submit", "suspend", "teardown",
     "terminate", "trigger", "uncordon", "undo", "unreserve", "update", "upgrade", "wait", "watch", "wipe",
 ];

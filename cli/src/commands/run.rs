@@ -9,6 +9,7 @@ use serde_json::{Map, json};
 use crate::commands::apps::define::DefinitionFlags;
 use crate::commands::apps::follow::StartedChange;
 use crate::commands::apps::plan::Plan;
+use crate::commands::apps::policy::PolicyFlags;
 use crate::commands::apps::{DeploymentFlags, id};
 use crate::error::CommandError;
 use crate::tenancy;
@@ -23,7 +24,8 @@ use crate::tenancy;
 Each instance has 1 CPU and 128 MB of memory, unless --cpus and --mem say otherwise.
 
 Waits until all instances are running. An instance is replaced if it or its agent fails. `mesos apps` shows and changes apps, and
-`mesos execute` runs a command once. Exits with 6 if the app already exists, and with 7 if it takes longer than --timeout.")]
+`mesos execute` runs a command once. Exits with 1 if the instances keep crashing or miss --deadline, with 6 if the app already exists,
+and with 7 if it takes longer than --timeout.")]
 pub(crate) struct RunFlags {
     /// App name. A name such as /shop/web places the app in the group /shop. If you are a member of one team, a name
     /// without a slash places the app in that team.
@@ -31,6 +33,8 @@ pub(crate) struct RunFlags {
     name: String,
     #[command(flatten)]
     definition: Box<DefinitionFlags>,
+    #[command(flatten)]
+    policy: PolicyFlags,
     #[command(flatten)]
     go: DeploymentFlags,
 }
@@ -47,7 +51,9 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     {
         app.insert("id".to_owned(), json!(format!("/{team}/{}", flags.name)));
     }
-    let wanted = apps_in(app.into()).map_err(|why| CommandError::Usage(why.to_string()))?;
+    let mut app = app.into();
+    flags.policy.apply(&mut app);
+    let wanted = apps_in(app).map_err(|why| CommandError::Usage(why.to_string()))?;
     let plan = Plan::new(&Default::default(), wanted, &Default::default());
     if flags.go.change.dry_run {
         flags.go.change.confirm(&plan.text(), false)?;

@@ -15,7 +15,10 @@ use crate::definition::{App, Pod};
 pub struct AppRow {
     /// App ID, such as `/shop/web`.
     pub id: String,
-    /// `unknown`, `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
+    /// Whether the row is a pod. Its resources are then the sum over its containers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pod: bool,
+    /// `unknown`, `canary`, `paused`, `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -37,7 +40,7 @@ pub struct AppRow {
     pub cpus: f64,
     /// Megabytes of memory per instance.
     pub mem: f64,
-    /// The app's image or command.
+    /// The app's image or command, or the names of the pod's containers.
     pub runs: String,
     /// Time of the latest version, in Unix seconds.
     pub since: f64,

@@ -21,6 +21,8 @@ pub struct RolloutStatus {
     pub stable: usize,
     /// The number of outdated instances whose tasks have not terminated.
     pub outdated: usize,
+    /// Whether the service needs no more launches or kills.
+    pub is_settled: bool,
     /// Whether the instances have health checks.
     pub is_checked: bool,
     /// The latest crash or failing check of an up-to-date instance, until the service recovers.
@@ -40,7 +42,9 @@ pub enum RolloutState {
     /// No deployment affects the service.
     #[default]
     Idle,
-    /// Instances start and stop, or wait for their step of the deployment.
+    /// The deployment has not reached the service yet.
+    Pending,
+    /// Instances start and stop.
     Deploying,
     /// The canaries are not stable yet.
     StartingCanaries,

@@ -151,17 +151,27 @@ impl Services {
 
     /// Finds the app with this ID, or else the only app with this name in any group.
     pub(crate) fn find(&self, name: &str) -> anyhow::Result<App> {
-        let apps = self.apps()?;
+        App::parse(Services::select(&self.apps()?, name)?)
+    }
+
+    /// Like [`Services::find`], for the definition of an app or a pod.
+    pub(crate) fn find_app_or_pod(&self, name: &str) -> anyhow::Result<Value> {
+        let mut all = self.apps()?;
+        all.extend(self.get_json::<Vec<Value>>("/pods")?);
+        Services::select(&all, name)
+    }
+
+    fn select(apps: &[Value], name: &str) -> anyhow::Result<Value> {
         let wanted = format!("/{}", name.trim_matches('/'));
         if let Some(app) = apps.iter().find(|app| id(app) == wanted) {
-            return App::parse(app.clone());
+            return Ok(app.clone());
         }
         let named: Vec<_> = apps.iter().filter(|app| id(app).ends_with(&wanted)).collect();
         let list = |apps: &[&Value]| {
             apps.iter().take(CANDIDATES_MAX).map(|app| id(app)).collect::<Vec<_>>().join(", ")
         };
         Err(match &named[..] {
-            [one] => return App::parse((*one).clone()),
+            [one] => return Ok((*one).clone()),
             [] if apps.is_empty() => {
                 CommandError::NotFound(format!("no app `{name}`; the cluster has no apps"))
             }
@@ -195,6 +205,18 @@ pub(crate) fn path_of(id: &str) -> String {
 
 pub(crate) fn path_of_pod(id: &str) -> String {
     format!("/pods/{}", percent_encode(id.trim_matches('/')))
+}
+
+/// Returns the API path of a subresource of an app or pod, such as `versions`.
+pub(crate) fn subresource(definition: &Value, name: &str) -> String {
+    match is_pod(definition) {
+        true => format!("{}::{name}", path_of_pod(id(definition))),
+        false => format!("{}/{name}", path_of(id(definition))),
+    }
+}
+
+pub(super) fn is_missing(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
 }
 
 /// Formats an error response, including the invalid fields.

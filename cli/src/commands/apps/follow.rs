@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use mesos_services::responses::{Deployment, DeploymentStarted, PodState, PodStatus, Queue, Task};
+use mesos_services::rollout::{FailureOutcome, RolloutState, rollback_id};
 use serde_json::Value;
 
-use super::api::{App, Services, path_of, path_of_pod};
+use super::api::{App, Services, is_missing, path_of, path_of_pod};
 use super::plan::needs_replacing;
-use super::{definition, why};
+use super::{definition, rollout, why};
 use crate::error::CommandError;
 use crate::output::{print, span};
 
@@ -20,6 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STALL_THRESHOLD: Duration = Duration::from_secs(3);
 /// Maximum number of apps shown at once.
 const APPS_SHOWN_MAX: usize = 8;
+/// Maximum number of failures that are shown with their stderr. Each takes several requests.
+const REPORTS_MAX: usize = 5;
 /// Maximum number of addresses in the final summary.
 const ADDRESSES_SHOWN_MAX: usize = 3;
 
@@ -32,6 +35,11 @@ pub(crate) struct StartedChange {
 }
 
 impl StartedChange {
+    /// Returns whether `deployment` applies this change or rolls it back.
+    fn is_part_of(&self, deployment: &Deployment) -> bool {
+        deployment.id == self.deployment || deployment.id == rollback_id(&self.deployment)
+    }
+
     /// Reads the scheduler's response to an update of `apps`.
     pub(crate) fn of(reply: Value, apps: Vec<String>) -> anyhow::Result<StartedChange> {
         let DeploymentStarted { deployment_id, version } = serde_json::from_value(reply)
@@ -69,38 +77,83 @@ impl StartedChange {
         let found = deployments.into_iter().find(|it| it.affected_pods.contains(&id));
         Ok(StartedChange {
             deployment: found.map(|it| it.id).unwrap_or_default(),
-            version: Some(String::new()),
+            version: Some(
+                rollout::status(services, &id)?.map(|it| it.version.to_string()).unwrap_or_default(),
+            ),
             apps: vec![id],
         })
     }
 }
 
-/// Waits for the deployments, then prints each app's status.
+/// Waits until the deployments have finished, have been rolled back or need a decision. Then prints each app's status.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 pub(crate) fn follow(services: &Services, all: &[StartedChange], timeout: Duration) -> anyhow::Result<()> {
     let begin = Instant::now();
     let mut shown = Progress::new();
-    loop {
-        match poll_progress(services, all, &mut shown) {
-            Ok(true) => break,
-            Ok(false) => {}
+    let mut idle = BTreeSet::new();
+    let held = loop {
+        match poll_progress(services, all, &mut idle, &mut shown) {
+            Ok(Some(held)) => break held,
+            Ok(None) => {}
             // A new leader or a restarted scheduler resumes the deployment.
-            Err(error) if is_transient(&error) => shown.set("", format!("{error:#}")),
+            Err(error) if is_transient(&error) => {
+                shown.keep(&[""].into());
+                shown.set("", format!("{error:#}"));
+            }
             Err(error) => return Err(error),
         }
         shown.draw();
         if begin.elapsed() > timeout {
             let (state, after) = (shown.text(), span(begin.elapsed().as_secs_f64()));
-            let app = all.iter().flat_map(|it| &it.apps).next().map(String::as_str).unwrap_or_default();
+            let mut apps = shown.states.keys().chain(all.iter().flat_map(|it| &it.apps));
+            let app = apps.next().map(String::as_str).unwrap_or_default();
             let why = format!(
                 "timed out after {after}; the deployment continues:\n{state}\nTo roll back: mesos apps rollback {app}"
             );
             return Err(CommandError::TimedOut(why).into());
         }
         std::thread::sleep(POLL_INTERVAL);
-    }
+    };
     drop(shown);
-    all.iter().try_for_each(|started| started.apps.iter().try_for_each(|app| outcome(services, app, started)))
+    summarize(services, all, &held)
+}
+
+/// Fails with a report of each failed app, or else prints the status of all apps. `held` are the unfinished deployments.
+fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) -> anyhow::Result<()> {
+    let (mut reports, mut others) = (Vec::new(), Vec::new());
+    for (started, app) in all.iter().flat_map(|it| it.apps.iter().map(move |app| (it, app))) {
+        let status = rollout::status(services, app)?.unwrap_or_default();
+        // A rollback that began before this command is history.
+        let is_ours = started.version.is_some()
+            || !(started.deployment.is_empty() || started.deployment == rollback_id(&started.deployment));
+        match status.failure.as_ref().filter(|it| is_ours || it.outcome != FailureOutcome::RolledBack) {
+            Some(failure) if reports.len() < REPORTS_MAX => {
+                reports.push(rollout::report(services, app, status.state, failure))
+            }
+            Some(failure) => reports.push(format!("{app}: {failure}")),
+            None => others.push((started, app, status)),
+        }
+    }
+    anyhow::ensure!(reports.is_empty(), "{}", reports.join("\n"));
+    let has_canaries = others.iter().any(|(.., it)| it.state == RolloutState::AwaitingPromotion);
+    for (started, app, status) in others {
+        if started.version.as_ref().is_some_and(|ours| !ours.is_empty() && status.version.to_string() > *ours)
+        {
+            return Err(CommandError::Conflict(format!("{app}: superseded by another deployment")).into());
+        }
+        if let Some(advice) = rollout::advice(app, status.state) {
+            let text = format!("{app}: {}; {advice}", rollout::progress(&status));
+            anyhow::ensure!(status.state == RolloutState::AwaitingPromotion, CommandError::Conflict(text));
+            print(&format!("{text}\n"));
+        } else if status.state == RolloutState::Pending && held.iter().any(|it| started.is_part_of(it)) {
+            let text = format!("{app}: not changed yet; it waits for an earlier step of its deployment");
+            anyhow::ensure!(has_canaries, CommandError::Conflict(text));
+            print(&format!("{text}\n"));
+        } else {
+            outcome(services, app, started)?;
+        }
+    }
+    Ok(())
 }
 
 fn is_transient(error: &anyhow::Error) -> bool {
@@ -110,10 +163,6 @@ fn is_transient(error: &anyhow::Error) -> bool {
             CommandError::NoAnswer(_) | CommandError::SchedulerUnreachable(_) | CommandError::Starting(_)
         )
     )
-}
-
-fn is_missing(error: &anyhow::Error) -> bool {
-    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
 }
 
 struct Pod {
@@ -135,56 +184,60 @@ fn pod(services: &Services, id: &str) -> anyhow::Result<Option<Pod>> {
     Ok(Some(Pod { text, is_stable: status.status == PodState::Stable }))
 }
 
-/// Polls the apps being deployed and updates the progress display. Returns true when all deployments have
-/// finished.
-fn poll_progress(services: &Services, all: &[StartedChange], shown: &mut Progress) -> anyhow::Result<bool> {
-    let deployments: Vec<Deployment> = services.get_json("/deployments")?;
-    let ours = deployments.into_iter().filter(|it| all.iter().any(|started| it.id == started.deployment));
-    let actions: Vec<(String, bool)> = ours
-        .flat_map(|it| it.current_actions)
-        .map(|it| (it.app.or(it.pod).unwrap_or_default(), it.action == "RestartApplication"))
-        .collect();
-    shown.keep(&actions.iter().map(|(app, _)| &**app).collect());
-    let mut queue: Option<Queue> = None;
-    for (app, replaces) in actions.iter().take(APPS_SHOWN_MAX) {
-        let state = match services.app(app) {
-            Ok(app) => state(&app, *replaces),
-            Err(error) if is_missing(&error) => match pod(services, app)? {
-                Some(pod) => pod.text,
-                None => continue,
-            },
-            Err(error) => return Err(error),
-        };
-        let reason = if shown.is_stalled(app, &state) {
-            let queue = match &mut queue {
-                Some(queue) => queue,
-                none => none.insert(services.get_json("/queue?embed=lastUnusedOffers")?),
+/// Polls the apps being deployed and updates the progress display. Once every unfinished deployment needs a decision,
+/// returns these deployments. `idle` caches the apps that are not worth polling while others are busy.
+fn poll_progress(
+    services: &Services,
+    all: &[StartedChange],
+    idle: &mut BTreeSet<String>,
+    shown: &mut Progress,
+) -> anyhow::Result<Option<Vec<Deployment>>> {
+    let mut deployments: Vec<Deployment> = services.get_json("/deployments")?;
+    deployments.retain(|it| all.iter().any(|started| started.is_part_of(it)));
+    let is_complete = idle.is_empty();
+    let (mut busy, mut held) = (BTreeSet::new(), BTreeSet::new());
+    let mut queue = None;
+    for deployment in &deployments {
+        for app in deployment.current_actions.iter().filter_map(|it| it.app.as_ref().or(it.pod.as_ref())) {
+            if idle.contains(app) || busy.len() == APPS_SHOWN_MAX {
+                continue;
+            }
+            let state = match rollout::status(services, app)? {
+                Some(status) if rollout::needs_decision(&status) || status.is_settled => {
+                    held.extend((!status.is_settled).then_some(&deployment.id));
+                    idle.insert(app.clone());
+                    continue;
+                }
+                Some(status) => rollout::progress(&status),
+                None => "waiting for its instances".to_owned(),
             };
-            why::short_summary(queue, app).or_else(|| super::list::row(services, app).ok()?.pull_progress)
-        } else {
-            None
-        };
-        shown.set_state(app, state, reason);
+            let reason =
+                if shown.is_stalled(app, &state) { stall_reason(services, app, &mut queue)? } else { None };
+            shown.set_state(app, state, reason);
+            busy.insert(app.as_str());
+        }
     }
-    Ok(actions.is_empty())
+    shown.keep(&busy);
+    if busy.len() + idle.len() <= APPS_SHOWN_MAX || busy.is_empty() {
+        idle.clear();
+    }
+    let is_over =
+        deployments.is_empty() || (is_complete && busy.is_empty() && held.len() == deployments.len());
+    Ok(is_over.then_some(deployments))
 }
 
-/// Formats an app's progress, e.g. `2 of 3 new ones running, 1 old left`.
-fn state(app: &App, replaces: bool) -> String {
-    let tasks = app.tasks();
-    let has_checks = !app.spec.health_checks.is_empty();
-    let is_new = |task: &&Task| !replaces || task.version.as_ref().is_some_and(|it| *it >= app.spec.version);
-    let is_good = |task: &&Task| {
-        is_running(task) && (!has_checks || task.health_check_results.first().is_some_and(|it| it.alive))
+/// Explains why an app makes no progress. `queue` caches the launch queue.
+fn stall_reason(services: &Services, app: &str, queue: &mut Option<Queue>) -> anyhow::Result<Option<String>> {
+    let queue = match queue {
+        Some(queue) => queue,
+        none => none.insert(services.get_json("/queue?embed=lastUnusedOffers")?),
     };
-    let n_new = tasks.iter().filter(is_new).count();
-    let n_good = tasks.iter().filter(is_new).filter(is_good).count();
-    let verb = if has_checks { "healthy" } else { "running" };
-    let new = if replaces { "new ones " } else { "" };
-    let mut text = format!("{n_good} of {} {new}{verb}", app.spec.instances);
-    if tasks.len() > n_new {
-        text.push_str(&format!(", {} old left", tasks.len() - n_new));
-    }
+    Ok(why::short_summary(queue, app).or_else(|| super::list::row(services, app).ok()?.pull_progress))
+}
+
+/// Describes an app that has too few instances.
+fn state(app: &App, n_running: usize) -> String {
+    let mut text = format!("{n_running} of {} running", app.spec.instances);
     if let Some(failure) = app.status.last_task_failure.as_ref().filter(|_| has_failed(app)) {
         let message = if failure.message.is_empty() { &failure.state } else { &failure.message };
         text.push_str(&format!("; the last failure, on {}: {message}", failure.host));
@@ -218,9 +271,6 @@ fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::
         }
         Err(error) => return Err(error),
     };
-    if started.version.as_deref().is_some_and(|ours| app.spec.version.as_str() > ours) {
-        return Err(CommandError::Conflict(format!("{name}: superseded by another deployment")).into());
-    }
     if started.version.is_none() && !super::list::row(services, app.id())?.disconnected_agents.is_empty() {
         let why = format!(
             "{name}: the agent of an instance does not respond; run `mesos why app:{name}` for details"
@@ -230,7 +280,7 @@ fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::
     let running: Vec<_> = app.tasks().iter().filter(|task| is_running(task)).collect();
     let n_running = running.len();
     if n_running < app.spec.instances {
-        let state = state(&app, false);
+        let state = state(&app, n_running);
         if has_failed(&app) {
             anyhow::bail!("{name}: {state}. `mesos logs app:{name}` shows its output");
         }

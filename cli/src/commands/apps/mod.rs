@@ -6,9 +6,10 @@
 //! | `api` | scheduler API client |
 //! | `data` | warnings about deleted persistent volumes |
 //! | `define` | flags that define an app |
+//! | `policy` | flags that control upgrades |
 //! | `plan` | the diff between definition files and the cluster |
 //! | `list`, `show` | app listings |
-//! | `follow` | waits for deployments |
+//! | `follow`, `rollout` | wait for deployments, and report their progress and failures |
 //! | `why` | explains why an app is waiting |
 
 pub(crate) mod api;
@@ -17,7 +18,9 @@ pub(crate) mod define;
 pub(crate) mod follow;
 mod list;
 pub(crate) mod plan;
+pub(crate) mod policy;
 mod publish;
+mod rollout;
 mod show;
 pub(crate) mod why;
 
@@ -25,14 +28,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Subcommand};
-use mesos_services::responses::Versions;
+use mesos_services::responses::AppRow;
 use serde_json::Value;
 
-use self::api::App;
 pub(crate) use self::api::{SchedulerFlags, Services, id, path_of};
+use self::api::{is_pod, path_of_pod, subresource};
 use self::define::DefinitionFlags;
 use self::follow::StartedChange;
 use self::plan::Plan;
+use self::policy::PolicyFlags;
 use crate::change::ChangeFlags;
 use crate::error::CommandError;
 use crate::flags;
@@ -41,11 +45,13 @@ use crate::output::{counted, outln};
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos apps                                 list apps and their instance counts
+  mesos apps                                 list apps and pods with their instance counts
   mesos apps show web                        show an app's instances and versions
   mesos apps scale web 5                     scale to five instances
   mesos apps update web --image=web:2        a rolling upgrade
-  mesos apps rollback web                    roll back to the previous version
+  mesos apps update web --canaries=1         begin later upgrades with one canary
+  mesos apps promote web                     continue an upgrade past its canaries
+  mesos apps rollback web                    roll back to the last healthy version
   mesos apps remove web --yes                remove without confirmation
 
 `mesos run` starts an app, `mesos logs app:web` shows its output, and `mesos why app:web` why it waits.")]
@@ -68,11 +74,16 @@ enum AppsCommand {
         go: DeploymentFlags,
     },
     /// Update an app's definition with a rolling upgrade.
+    ///
+    /// If the new version keeps crashing or misses --deadline, the app is rolled back and the exit code is 1. With
+    /// canaries, the command exits with 0 once they await promotion.
     Update {
         #[arg(value_name = "APP")]
         name: String,
         #[command(flatten)]
         definition: Box<DefinitionFlags>,
+        #[command(flatten)]
+        policy: PolicyFlags,
         #[command(flatten)]
         go: DeploymentFlags,
     },
@@ -83,7 +94,16 @@ enum AppsCommand {
         #[command(flatten)]
         go: DeploymentFlags,
     },
-    /// Roll an app back to its previous version, or to one listed by `mesos apps show`.
+    /// Continue an upgrade that waits at its canaries, or that was paused.
+    ///
+    /// --force promotes canaries that are not stable yet.
+    Promote {
+        #[arg(value_name = "APP")]
+        name: String,
+        #[command(flatten)]
+        go: DeploymentFlags,
+    },
+    /// Roll an app back to its last healthy version, or to a version listed by `mesos apps show`.
     Rollback {
         #[arg(value_name = "APP")]
         name: String,
@@ -146,20 +166,37 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
         None => list::run(flags.list),
         Some(AppsCommand::Scale { name, instances, go }) => change(&name, &go, |app| {
-            app["instances"] = instances.into();
+            let scaling = if is_pod(app) { &mut app["scaling"] } else { app };
+            scaling["instances"] = instances.into();
             Ok(())
         }),
-        Some(AppsCommand::Update { definition, .. }) if definition.is_empty() => Err(CommandError::Usage(
-            "nothing to update; `mesos apps update --help` lists the flags".to_owned(),
-        )
-        .into()),
-        Some(AppsCommand::Update { name, definition, go }) => {
-            change(&name, &go, |app| app.as_object_mut().map_or(Ok(()), |app| definition.apply(app)))
+        Some(AppsCommand::Update { definition, policy, .. })
+            if definition.is_empty() && policy.is_empty() =>
+        {
+            Err(CommandError::Usage(
+                "nothing to update; `mesos apps update --help` lists the flags".to_owned(),
+            )
+            .into())
+        }
+        Some(AppsCommand::Update { name, definition, policy, go }) => {
+            change(&name, &go, |app| update(app, &definition, &policy))
         }
         Some(AppsCommand::Restart { names, go }) => restart(&names, &go),
+        Some(AppsCommand::Promote { name, go }) => promote(&name, &go),
         Some(AppsCommand::Rollback { name, version, go }) => rollback(&name, version, &go),
         Some(AppsCommand::Remove { names, go }) => remove(&names, &go),
     }
+}
+
+fn update(app: &mut Value, definition: &DefinitionFlags, policy: &PolicyFlags) -> anyhow::Result<()> {
+    if !is_pod(app) {
+        app.as_object_mut().map_or(Ok(()), |app| definition.apply(app))?;
+    } else if !definition.is_empty() {
+        let why = format!("{} is a pod; change it with `mesos deploy FILE` or `mesos apps scale`", id(app));
+        return Err(CommandError::Usage(why).into());
+    }
+    policy.apply(app);
+    Ok(())
 }
 
 /// Applies `change` to an app's definition and deploys the result.
@@ -169,12 +206,11 @@ fn change(
     change: impl FnOnce(&mut Value) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let app = services.find(name)?;
-    let id = app.id().to_owned();
-    let old = definition(&app.json)?;
+    let app = services.find_app_or_pod(name)?;
+    let old = definition(&app)?;
     let mut new = old.clone();
     change(&mut new)?;
-    let plan = plan(&id, old, &new)?;
+    let plan = plan(id(&app), old, &new)?;
     super::deploy::apply_plan(&plan, &services, go)
 }
 
@@ -190,37 +226,56 @@ fn definition(app: &Value) -> anyhow::Result<Value> {
     Ok(apps.remove(id(app)).unwrap_or_default())
 }
 
+/// Looks up apps and pods, and returns their definitions and their rows in the list.
+fn find_all(services: &Services, names: &[String]) -> anyhow::Result<(Vec<Value>, Vec<AppRow>)> {
+    let apps = names.iter().map(|name| services.find_app_or_pod(name)).collect::<Result<Vec<_>, _>>()?;
+    let rows = apps.iter().map(|app| list::row(services, id(app))).collect::<Result<_, _>>()?;
+    Ok((apps, rows))
+}
+
 fn restart(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let apps = names.iter().map(|name| services.find(name)).collect::<Result<Vec<_>, _>>()?;
-    if let Some(app) = apps.iter().find(|app| app.spec.instances == 0) {
-        let why = format!("{0} has no instances to restart; `mesos apps scale {0} 1` starts one", app.id());
+    let (apps, rows) = find_all(&services, names)?;
+    if let Some(row) = rows.iter().find(|row| row.instances == 0) {
+        let why = format!("{0} has no instances to restart; `mesos apps scale {0} 1` starts one", row.id);
         return Err(CommandError::Conflict(why).into());
     }
     go.change
-        .confirm(&format!("{} will be replaced in a rolling restart", instances_of(&apps)), apps.len() > 1)?;
+        .confirm(&format!("{} will be replaced in a rolling restart", instances_of(&rows)), apps.len() > 1)?;
     let all = apps.iter().map(|app| {
-        let path = go.path(&format!("{}/restart", path_of(app.id())));
-        StartedChange::of(services.ask("POST", &path, None)?, vec![app.id().to_owned()])
+        let path = go.path(&subresource(app, "restart"));
+        StartedChange::of(services.ask("POST", &path, None)?, vec![id(app).to_owned()])
     });
     let all = all.collect::<anyhow::Result<_>>()?;
     go.wait(&services, all)
 }
 
+fn promote(name: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
+    let services = go.services()?;
+    let app = services.find_app_or_pod(name)?;
+    go.change.confirm(&format!("{}: the old instances will be replaced", id(&app)), false)?;
+    let started = StartedChange::unchanged(&services, [id(&app)].into_iter())?;
+    services.ask("POST", &go.path(&format!("{}/promote", rollout::path_of(id(&app)))), None)?;
+    outln!("{}: promoted", id(&app));
+    go.wait(&services, started)
+}
+
 fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let app = services.find(name)?;
-    let path = path_of(app.id());
+    let app = services.find_app_or_pod(name)?;
+    let id = id(&app);
     let version = match version {
         Some(version) => version,
         None => {
-            let Versions { versions } = services.get_json(&format!("{path}/versions"))?;
-            let before = versions.into_iter().nth(1);
-            before.ok_or_else(|| CommandError::Conflict(format!("{} has no previous version", app.id())))?
+            let healthy = rollout::status(&services, id)?.and_then(|it| it.rollback_version);
+            let why = format!(
+                "no earlier version of {id} is known to be healthy; name one from `mesos apps show {id}`"
+            );
+            healthy.ok_or(CommandError::Conflict(why))?.to_string()
         }
     };
-    let earlier = definition(&services.get(&format!("{path}/versions/{version}"))?)?;
-    let plan = plan(app.id(), definition(&app.json)?, &earlier)?;
+    let earlier = definition(&services.get(&subresource(&app, &format!("versions/{version}")))?)?;
+    let plan = plan(id, definition(&app)?, &earlier)?;
     // A rollback usually targets a deployment that is still in progress.
     let go = DeploymentFlags { force: true, ..go.clone() };
     super::deploy::apply_plan(&plan, &services, &go)
@@ -228,23 +283,27 @@ fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow
 
 fn remove(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let apps = names.iter().map(|name| services.find(name)).collect::<Result<Vec<_>, _>>()?;
-    let deleted = data::warnings(apps.iter().map(|app| &app.json));
-    go.change.confirm(&format!("{} will be stopped{deleted}", instances_of(&apps)), true)?;
+    let (apps, rows) = find_all(&services, names)?;
+    let deleted = data::warnings(apps.iter());
+    go.change.confirm(&format!("{} will be stopped{deleted}", instances_of(&rows)), true)?;
     if let Some(deleted) = deleted.strip_prefix("; ") {
         outln!("{deleted}");
     }
     let all = apps.iter().map(|app| {
-        let said = services.ask("DELETE", &go.path(&path_of(app.id())), None)?;
-        StartedChange::of(said, vec![app.id().to_owned()])
+        if is_pod(app) {
+            services.ask("DELETE", &go.path(&path_of_pod(id(app))), None)?;
+            return StartedChange::of_pod(&services, id(app).to_owned());
+        }
+        let said = services.ask("DELETE", &go.path(&path_of(id(app))), None)?;
+        StartedChange::of(said, vec![id(app).to_owned()])
     });
     let all = all.collect::<anyhow::Result<_>>()?;
     go.wait(&services, all)
 }
 
 /// `/web, /db: 4 instances`
-fn instances_of(apps: &[App]) -> String {
-    let names: Vec<_> = apps.iter().map(App::id).collect();
-    let instances = apps.iter().map(|app| app.status.tasks_running as f64).sum();
+fn instances_of(rows: &[AppRow]) -> String {
+    let names: Vec<_> = rows.iter().map(|row| &*row.id).collect();
+    let instances = rows.iter().map(|row| row.running as f64).sum();
     format!("{}: {}", names.join(", "), counted(instances, "instance"))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Value, json};
 
 use super::api::is_pod;
-use super::data;
+use super::{data, policy};
 use crate::output::{counted, megabytes, number};
 
 /// Longer values are truncated.
@@ -92,10 +92,15 @@ impl Plan {
         })
     }
 
-    /// Returns the definitions to create or update.
+    /// Returns the definitions to create or update. A definition whose instances are new gets an update policy.
     pub(crate) fn wanted(&self) -> Vec<Value> {
         let wanted = self.steps.iter().filter_map(|step| match &step.kind {
-            StepKind::New(new) | StepKind::Change { new, .. } => Some(new.clone()),
+            StepKind::New(new) | StepKind::Change { new, replaces: true, .. } => {
+                let mut new = new.clone();
+                policy::insert_default(&mut new);
+                Some(new)
+            }
+            StepKind::Change { new, .. } => Some(new.clone()),
             StepKind::Group { .. } | StepKind::Unchanged | StepKind::Remove(_) => None,
         });
         wanted.collect()
@@ -218,12 +223,22 @@ pub(crate) fn needs_replacing(old: &Value, new: Value) -> bool {
 fn change(old: &Value, mut new: Value) -> StepKind {
     keep_assigned(old, &mut new);
     let mut fields = Vec::new();
-    compare("", Some(old), Some(&new), &mut fields);
+    let mut old = old.clone();
+    if policy::is_set(&old) {
+        policy::insert_default(&mut new);
+    } else if policy::is_set(&new) && old["extensions"].is_null() {
+        // List the policy as a field of its own.
+        old["extensions"] = json!({});
+    }
+    compare("", Some(&old), Some(&new), &mut fields);
     if fields.is_empty() {
         return StepKind::Unchanged;
     }
-    let replaces = fields.iter().any(|field| !matches!(&*field.path, "instances" | "scaling.instances"));
-    StepKind::Change { old: old.clone(), new, fields, replaces }
+    let keeps_instances = |path: &str| {
+        matches!(path, "instances" | "scaling.instances") || path.starts_with("extensions.update")
+    };
+    let replaces = !fields.iter().all(|field| keeps_instances(&field.path));
+    StepKind::Change { old, new, fields, replaces }
 }
 
 /// Keeps the values that the scheduler assigned: the role if `new` has none, and service ports that are 0 in

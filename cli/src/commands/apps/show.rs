@@ -1,12 +1,14 @@
-//! `mesos apps show web`: an app with its instances and versions.
+//! `mesos apps show web`: an app or pod with its instances and versions.
 
 use std::process::ExitCode;
 
-use mesos_services::responses::{AppRow, Task, TaskFailure, Versions};
+use mesos_services::responses::{AppRow, PodInstance, PodStatus, Task, Versions};
+use mesos_services::rollout::{RolloutState, RolloutStatus};
 use mesos_services::seconds_of;
 
-use super::api::{App, Services, path_of};
+use super::api::{App, Services, id, is_pod, subresource};
 use super::list::{row, running};
+use super::rollout;
 use crate::output::{Rows, megabytes, now, number, print, span};
 
 /// Maximum number of versions shown.
@@ -15,25 +17,53 @@ const VERSIONS: usize = 5;
 const SKEW_SECS: f64 = 60.0;
 
 pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
-    let app = services.app(services.find(name)?.id())?;
+    let found = services.find_app_or_pod(name)?;
+    let id = id(&found);
+    let json =
+        if is_pod(&found) { services.get(&subresource(&found, "status"))? } else { services.app(id)?.json };
     if let Some(form @ ("json" | "jsonl" | "name")) = form {
-        print(&if form == "name" { format!("{}\n", app.id()) } else { format!("{}\n", app.json) });
+        print(&if form == "name" { format!("{id}\n") } else { format!("{json}\n") });
         return Ok(ExitCode::SUCCESS);
     }
-    let row = row(services, app.id())?;
-    let Versions { versions } = services.get_json(&format!("{}/versions", path_of(app.id())))?;
-    print(&facts(&app, &row));
-    let tasks: Vec<_> = app.tasks().iter().map(|task| instance(task, &row)).collect();
-    if !tasks.is_empty() {
+    let (row, rollout) = (row(services, id)?, rollout::status(services, id)?.unwrap_or_default());
+    let versions = subresource(&found, "versions");
+    let (instances, last_failure, versions): (Vec<_>, _, Vec<String>) = if is_pod(&found) {
+        let pod: PodStatus = serde_json::from_value(json)?;
+        (
+            pod.instances.iter().map(|it| pod_instance(it, &row)).collect(),
+            pod.message,
+            services.get_json(&versions)?,
+        )
+    } else {
+        let app = App::parse(json)?;
+        let failure = app.status.last_task_failure.as_ref();
+        let failure = failure.map(|it| format!("{}, on {}: {}", ago(&it.timestamp), it.host, it.message));
+        (
+            app.tasks().iter().map(|task| instance(task, &row)).collect(),
+            failure,
+            services.get_json::<Versions>(&versions)?.versions,
+        )
+    };
+    print(&facts(&row, &rollout, last_failure));
+    if !instances.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "VERSION", "ID"].map(|head| (head, false));
-        print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&tasks)));
+        print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&instances)));
     }
-    let shown = versions.iter().take(VERSIONS).map(|version| vec![version.clone(), ago(version)]);
-    print(&format!(
-        "\n{}",
-        Rows::new(vec![("VERSIONS", false), ("", false)], true).lines(&shown.collect::<Vec<_>>())
-    ));
+    let shown: Vec<_> = versions.iter().take(VERSIONS).map(|it| version(it, &rollout)).collect();
+    let heads = ["VERSIONS", "", ""].map(|head| (head, false));
+    print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&shown)));
     Ok(ExitCode::SUCCESS)
+}
+
+fn version(version: &str, rollout: &RolloutStatus) -> Vec<String> {
+    let verdict = if rollout.healthy_versions.iter().any(|it| it.to_string() == version) {
+        "healthy"
+    } else if rollout.failure.as_ref().is_some_and(|it| it.version.to_string() == version) {
+        "failed"
+    } else {
+        ""
+    };
+    vec![version.to_owned(), ago(version), verdict.to_owned()]
 }
 
 fn ago(time: &str) -> String {
@@ -42,20 +72,38 @@ fn ago(time: &str) -> String {
         .map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
-fn facts(app: &App, row: &AppRow) -> String {
+fn facts(row: &AppRow, rollout: &RolloutStatus, last_failure: Option<String>) -> String {
     let mut facts = vec![
-        ("app", app.id().to_owned()),
+        (if row.is_pod { "pod" } else { "app" }, row.id.clone()),
         ("state", row.state.clone()),
-        ("running", format!("{} of {}", running(row), number(app.spec.instances as f64))),
+        ("running", format!("{} of {}", running(row), number(row.instances as f64))),
         ("runs", row.runs.clone()),
-        ("per instance", format!("cpus {}, {}", number(app.spec.cpus), megabytes(app.spec.mem))),
+        ("per instance", format!("cpus {}, {}", number(row.cpus), megabytes(row.mem))),
     ];
     facts.extend(row.pull_progress.clone().map(|it| ("progress", it)));
-    if let Some(TaskFailure { host, message, timestamp: at, .. }) = &app.status.last_task_failure {
-        facts.push(("last failure", format!("{}, on {host}: {message}", ago(at))));
+    if rollout.state != RolloutState::Idle {
+        facts.push(("deployment", rollout::progress(rollout)));
     }
+    facts.extend(rollout.failure.as_ref().map(|it| ("last change", format!("failed: {it}"))));
+    facts.extend(rollout::advice(&row.id, rollout.state).map(|it| ("next", it)));
+    facts.extend(last_failure.map(|it| ("last failure", it)));
     let rows: Vec<_> = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)
+}
+
+fn pod_instance(instance: &PodInstance, pod: &AppRow) -> Vec<String> {
+    let text =
+        |name: &str| instance.other.get(name).and_then(|it| it.as_str()).unwrap_or_default().to_owned();
+    let state = if pod.is_held {
+        "unknown".to_owned()
+    } else if pod.disconnected_agents.contains(&text("agentId")) {
+        "disconnected".to_owned()
+    } else {
+        format!("{:?}", instance.status).to_ascii_lowercase()
+    };
+    let age = seconds_of(&text("statusSince")).map_or("–".to_owned(), |at| span(now() - at));
+    let version = text("specReference").rsplit('/').next().unwrap_or_default().to_owned();
+    vec![state, age, text("agentHostname"), version, text("id")]
 }
 
 fn instance(task: &Task, app: &AppRow) -> Vec<String> {

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::api::{App, Services, path_of_pod};
 use super::list::row;
+use super::rollout;
 use crate::client::with_query;
 use crate::commands::why::full_text;
 use crate::output::{Rows, counted, now, number, span, wrapped};
@@ -113,6 +114,11 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
     let row = row(services, name)?;
     if row.is_held {
         return Ok(format!("{name} {HELD}"));
+    }
+    if let Some(status) = rollout::status(services, name)?
+        && let Some(advice) = rollout::advice(name, status.state)
+    {
+        return Ok(format!("{name}: {}; {advice}.", rollout::progress(&status)));
     }
     let (wanted, running) = (app.spec.instances as f64, app.status.tasks_running as f64);
     let failed =

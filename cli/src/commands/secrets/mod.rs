@@ -13,9 +13,9 @@ use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRow, SetSecr
 use serde_json::Value;
 
 pub(crate) use self::references::SecretReferenceFlags;
-use super::apps::api::{is_pod, path_of_pod};
+use super::apps::api::subresource;
 use super::apps::follow::StartedChange;
-use super::apps::{DeploymentFlags, Services, id, path_of};
+use super::apps::{DeploymentFlags, Services, id};
 use crate::args::without_list;
 use crate::change::ChangeFlags;
 use crate::client::ClusterFlags;
@@ -182,9 +182,7 @@ fn ids(definitions: &[Value]) -> String {
 fn restart(users: &[Value], services: &Services, deployment: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let (mut started, mut failures) = (Vec::new(), Vec::new());
     for user in users {
-        let path =
-            if is_pod(user) { path_of_pod(id(user)) + "::restart" } else { path_of(id(user)) + "/restart" };
-        match services.ask("POST", &deployment.path(&path), None) {
+        match services.ask("POST", &deployment.path(&subresource(user, "restart")), None) {
             Ok(reply) => started.push(StartedChange::of(reply, vec![id(user).to_owned()])?),
             Err(error) => failures.push(format!("{} was not restarted: {error:#}", id(user))),
         }

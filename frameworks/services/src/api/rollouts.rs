@@ -12,8 +12,10 @@ impl Call<'_, '_> {
                 let id = path_id(id)?;
                 let managed = self.find(&id).filter(|it| !it.is_being_deleted);
                 let managed = managed.ok_or_else(|| ApiError::no_app(id.as_str()))?;
-                ok(&managed
-                    .rollout_status(self.marathon.services.deployments.iter().any(|it| it.affects(&id))))
+                ok(&managed.rollout_status(
+                    &id,
+                    self.marathon.services.deployments.iter().find(|it| it.affects(&id)),
+                ))
             }
             ([id @ .., "promote"], &Method::POST) => {
                 let id = path_id(id)?;

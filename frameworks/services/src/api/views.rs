@@ -10,8 +10,9 @@ use serde_json::{Map, Value, json};
 
 use super::{ApiError, ApiResult, Call, ok};
 use crate::core::{ManagedService, Phase, Task, Timestamp};
-use crate::definition::{App, PathId};
+use crate::definition::{PathId, Service};
 use crate::responses::AppRow;
+use crate::rollout::RolloutState;
 use crate::scheduler::Marathon;
 
 const ROWS: usize = 100;
@@ -39,11 +40,11 @@ impl Call<'_, '_> {
                 format!("the parameter `sort` must be one of {}", COLUMNS.join(", ")),
             ));
         }
-        let apps = self.visible().filter_map(|(id, managed)| Some((id, managed, managed.app()?)));
+        let apps = self.visible().filter(|(_, managed)| !managed.is_being_deleted);
         let (mut total, mut rows) = (0, Vec::new());
-        for (id, managed, app) in apps {
+        for (id, managed) in apps {
             total += 1;
-            let row = serde_json::to_value(row(self.marathon, id, managed, app, self.now));
+            let row = serde_json::to_value(row(self.marathon, id, managed, self.now));
             let Ok(Value::Object(row)) = row else { continue };
             if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
                 rows.push(row);
@@ -74,22 +75,29 @@ impl Call<'_, '_> {
     }
 }
 
-fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, app: &App, now: Timestamp) -> AppRow {
+fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestamp) -> AppRow {
     let (services, is_held) = (&marathon.services, marathon.is_held());
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
     let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
-    let is_alive =
-        |alive: bool| running().filter(|it| it.tasks.first().and_then(Task::is_alive) == Some(alive)).count();
+    let is_alive = |alive: bool| {
+        running().filter(|it| it.tasks.iter().filter_map(Task::is_alive).min() == Some(alive)).count()
+    };
+    let (service, rollout) = (managed.service(), managed.rollout_state(false));
+    let tasks = service.tasks();
     let state = if is_held {
         "unknown"
+    } else if rollout == RolloutState::AwaitingPromotion {
+        "canary"
+    } else if matches!(rollout, RolloutState::Paused | RolloutState::Cancelled) {
+        "paused"
     } else if managed.to_launch > 0 && managed.delay.until > now {
         "delayed"
     } else if managed.to_launch > 0 {
         "waiting"
     } else if services.deployments.iter().any(|deployment| deployment.affects(id)) {
         "deploying"
-    } else if app.instances == 0 {
+    } else if service.instances() == 0 {
         "suspended"
     } else if !disconnected_agents.is_empty() {
         "disconnected"
@@ -102,26 +110,35 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, app: &App, no
     } else {
         "running"
     };
-    let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
-    let args = || app.args.as_ref().map(|args| args.join(" "));
     AppRow {
         id: id.as_str().to_owned(),
+        is_pod: service.is_pod(),
         state: state.to_owned(),
         pull_progress: managed
             .instances
             .values()
             .flat_map(|it| &it.tasks)
             .find_map(|it| it.pull_progress.clone()),
-        instances: app.instances,
+        instances: service.instances(),
         running: running().count(),
-        healthy: (!app.health_checks.is_empty()).then(|| is_alive(true)),
+        healthy: tasks.iter().any(|it| it.has_health_check).then(|| is_alive(true)),
         disconnected_agents,
         is_held,
-        cpus: app.cpus,
-        mem: app.mem,
-        runs: docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default(),
+        cpus: tasks.iter().map(|it| it.cpus).sum(),
+        mem: tasks.iter().map(|it| it.mem).sum(),
+        runs: runs(service),
         since: managed.changed_at().0 as f64 / 1000.0,
     }
+}
+
+fn runs(service: &Service) -> String {
+    let Some(app) = service.as_app() else {
+        let names: Vec<_> = service.tasks().iter().map(|it| it.name).collect();
+        return format!("pod: {}", names.join(", "));
+    };
+    let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
+    let args = || app.args.as_ref().map(|args| args.join(" "));
+    docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default()
 }
 
 /// Why the `filter` of a list of apps is invalid.

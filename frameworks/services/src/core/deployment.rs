@@ -98,6 +98,11 @@ impl Deployment {
         self.steps.get(self.current).map_or(&[], |step| &step.actions)
     }
 
+    /// Returns the actions of the steps that have not begun.
+    pub(super) fn later_actions(&self) -> impl Iterator<Item = &Action> {
+        self.steps.iter().skip(self.current + 1).flat_map(|step| &step.actions)
+    }
+
     fn event(&self, services: &Services, kind: &str, now: Timestamp, fields: Value) -> Effect {
         // Some clients require `original` and `target`, even if empty.
         let plan = || json!({"id": self.id, "version": self.version, "original": {}, "target": {}, "steps": self.steps});

@@ -6,6 +6,7 @@ use mesos_api::problems::{Condition, Workload, WorkloadProblem};
 
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::definition::PathId;
+use crate::rollout::RolloutState;
 
 /// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
 const LAUNCH_GRACE_SECS: u64 = 8;
@@ -201,6 +202,11 @@ impl Diagnosis<'_> {
 
     /// What the service is waiting for, if nothing has failed.
     fn pending_step(&self) -> String {
+        match self.managed.rollout_state(true) {
+            RolloutState::AwaitingPromotion => return "its canaries await promotion".to_owned(),
+            RolloutState::Paused => return "its upgrade failed and is paused".to_owned(),
+            _ => {}
+        }
         let step = |what: &str, is_in: fn(&Instance) -> bool| {
             self.hosts(is_in).map(|hosts| format!("{what} on {hosts}"))
         };

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::crashes::LOOP_MIN;
 use super::deployment::ActionKind;
-use super::{Instance, ManagedService, Request, Services, Timestamp};
+use super::{Deployment, Instance, ManagedService, Request, Services, Timestamp};
 use crate::definition::extensions::update::{FailureAction, UpdatePolicy};
 use crate::definition::{PathId, Service};
 use crate::rollout::{
@@ -269,14 +269,17 @@ impl ManagedService {
         }
     }
 
-    pub(crate) fn rollout_status(&self, is_deploying: bool) -> RolloutStatus {
+    /// `deployment` is the deployment that affects this service, whose ID is `id`.
+    pub(crate) fn rollout_status(&self, id: &PathId, deployment: Option<&Deployment>) -> RolloutStatus {
+        let is_pending = deployment.is_some_and(|it| it.later_actions().any(|action| action.id == *id));
         RolloutStatus {
-            state: self.rollout_state(is_deploying),
+            state: if is_pending { RolloutState::Pending } else { self.rollout_state(deployment.is_some()) },
             version: self.latest(),
             wanted: self.rollout_target(),
             healthy: self.current_instances().filter(|it| it.is_healthy()).count(),
             stable: self.counts().new,
             outdated: self.outdated_instances().count(),
+            is_settled: self.is_settled(),
             is_checked: self.enforced().tasks().iter().any(|it| it.has_health_check),
             fault: self.fault(),
             failure: self.rollout.failure.clone(),
@@ -382,7 +385,7 @@ impl Services {
     ) -> bool {
         let found = self.deployments.iter().filter(|it| it.id == deployment);
         let mut dropped = Vec::new();
-        for action in found.flat_map(|it| it.steps.iter().skip(it.current + 1)).flat_map(|it| &it.actions) {
+        for action in found.flat_map(Deployment::later_actions) {
             if let Some(managed) = self.all.get(&action.id).filter(|it| !it.is_being_deleted)
                 && matches!(action.kind, ActionKind::Restart | ActionKind::Stop)
             {
@@ -422,6 +425,7 @@ impl Services {
         for action in deployment.actions() {
             let Some(managed) = self.all.get(&action.id) else { continue };
             let keeps_old = managed.hold().is_some() || managed.outdated_instances().any(Instance::is_active);
+            self.set_failure(&action.id, None);
             self.set_gate(&action.id, keeps_old.then_some(Gate::Cancelled), now);
         }
     }

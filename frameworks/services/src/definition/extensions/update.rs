@@ -22,6 +22,11 @@ pub struct UpdatePolicy {
     pub auto_promote: bool,
 }
 
+impl UpdatePolicy {
+    /// The longest duration in a policy: one day.
+    pub const SECONDS_MAX: f64 = 86_400.0;
+}
+
 impl Default for UpdatePolicy {
     fn default() -> UpdatePolicy {
         UpdatePolicy {

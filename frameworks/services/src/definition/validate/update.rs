@@ -3,9 +3,6 @@
 use super::Validator;
 use crate::definition::extensions::update::UpdatePolicy;
 
-/// The longest duration in a policy: one day.
-const SECONDS_MAX: f64 = 86_400.0;
-
 impl Validator {
     pub(super) fn update_policy(&mut self, policy: Option<UpdatePolicy>, has_volumes: bool) {
         let Some(policy) = policy else { return };
@@ -15,8 +12,12 @@ impl Validator {
             ("shutdownDelaySeconds", policy.shutdown_delay_seconds),
             ("deadlineSeconds", policy.deadline_seconds),
         ] {
-            let is_wrong = !(0.0..=SECONDS_MAX).contains(&seconds);
-            self.reject_if(is_wrong, path(name), format_args!("must be between 0 and {SECONDS_MAX}"));
+            let is_wrong = !(0.0..=UpdatePolicy::SECONDS_MAX).contains(&seconds);
+            self.reject_if(
+                is_wrong,
+                path(name),
+                format_args!("must be between 0 and {}", UpdatePolicy::SECONDS_MAX),
+            );
         }
         self.reject_if(
             policy.deadline_seconds <= policy.min_healthy_seconds,
