@@ -105,6 +105,31 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
 }
 
 #[test]
+fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
+    let world = AppsFixture::start("29920-29959");
+    world.check(&["run", "web", SMALL[0], SMALL[1], "--canaries=1", "--", "sleep 1000"], 0, "1 running");
+    let old = world.ports("web");
+    let text = world.check(
+        &["apps", "update", "web", "--min_healthy=1mins", "--", "echo no table >&2; exit 3"],
+        1,
+        "rolled back to the last healthy version",
+    );
+    assert!(text.contains("stderr: no table"), "{text}");
+    world.check(&["apps", "rollback", "web"], 0, "unchanged");
+    assert_eq!(world.ports("web"), old);
+
+    world.check(&["apps", "promote", "web"], 6, "has no canaries");
+    world.check(
+        &["apps", "update", "web", "--min_healthy=0secs", "--", "sleep 2000"],
+        0,
+        "1 of 1 canaries running, 1 old left",
+    );
+    world.check(&["apps"], 0, "/web  canary");
+    world.check(&["apps", "promote", "web"], 0, "/web: 1 running");
+    assert_ne!(world.ports("web"), old);
+}
+
+#[test]
 fn repeating_a_failed_deployment_fails() {
     let world = AppsFixture::start("29900-29909");
     let dir = tempfile::tempdir().expect("a directory");
@@ -175,7 +200,19 @@ fn deploy_applies_definition_files() {
     world.check(&["deploy", &folder], 0, "/cron     unchanged");
     world.check(&["deploy", &folder, "--prune=/shop"], 2, "1 app to remove; pass --yes");
     world.check(&["deploy", &folder, "--prune=/shop", "--yes"], 0, "/shop/web: removed");
-    world.check(&["apps", "-o", "name"], 0, "/cron\n/shop/db");
+    world.check(&["apps", "-o", "name"], 0, "/cron\n/pair\n/shop/db");
+
+    world.check(&["apps", "update", "pair", "--cpus=1"], 2, "/pair is a pod");
+    world.check(
+        &["apps", "update", "pair", "--min_healthy=0secs", "--shutdown_delay=0secs"],
+        0,
+        "/pair  changes",
+    );
+    world.check(&["apps", "restart", "pair"], 0, "/pair: 1 of 1 running");
+    world.check(&["apps", "scale", "pair", "0"], 0, "/pair: 0 of 0 running");
+    world.check(&["apps", "rollback", "pair"], 0, "scaling.instances: 0 → 1");
+    world.check(&["apps", "show", "pair"], 0, "pair.instance-");
+    world.check(&["apps", "remove", "pair", "--yes"], 0, "/pair: removed");
 }
 
 #[test]

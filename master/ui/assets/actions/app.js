@@ -11,7 +11,7 @@ const shown = value => value === undefined ? '–' : typeof value === 'string' ?
 /** Lists the changed fields and their effect on the instances. */
 export function Differences({ old, now }) {
   const all = differences(old, now)
-  const replaces = all.some(([path]) => path !== 'instances')
+  const replaces = all.some(([path]) => path !== 'instances' && !path.startsWith('extensions.update'))
   const more = now.instances - old.instances
   return html`<ul class="effects">
     ${all.length === 0 && html`<li>No changes.</li>`}
@@ -52,8 +52,8 @@ function read(text) {
 }
 
 /** Replaces an app's definition, and offers a rollback. */
-async function replace(id, old, now) {
-  await request(`${pathOf(id)}?partialUpdate=false`, 'PUT', now)
+async function replace(id, old, now, force = false) {
+  await request(`${pathOf(id)}?partialUpdate=false&force=${force}`, 'PUT', now)
   const run = async () => {
     await request(`${pathOf(id)}?partialUpdate=false&force=true`, 'PUT', old)
     return `Rolling back ${id}.`
@@ -61,7 +61,7 @@ async function replace(id, old, now) {
   return [`Deploying ${id}.`, { name: 'Roll back', run }]
 }
 
-export function AppActions({ app }) {
+export function AppActions({ app, rollout }) {
   if (!useCanDeploy()) return
   const { id } = app
   const old = definition(app)
@@ -70,11 +70,17 @@ export function AppActions({ app }) {
     await request(`${pathOf(id)}/restart`, 'POST')
     return `${id} is restarting.`
   }
+  const promote = async () => {
+    await request(`/rollouts${id}/promote`, 'POST')
+    return `Promoted ${id}.`
+  }
   const remove = async () => {
     await request(pathOf(id), 'DELETE')
     return `Removing ${id}.`
   }
   return html`<div class="actions end">
+    ${['awaiting-promotion', 'paused'].includes(rollout?.state) && html`<${Change} button="Promote" title="Promote ${id}?" run=${promote} command=${() => `mesos apps promote ${name}`}
+      describe=${() => `${plural(rollout.outdated, 'old instance')} will be replaced in a rolling update.`} />`}
     <${Change} button="Scale" title="Scale ${id}" fields=${[{ name: 'instances', label: 'Instances', type: 'number', value: String(app.instances), required: true }]}
       run=${({ instances }) => replace(id, old, { ...old, instances: Number(instances) })} command=${({ instances }) => `mesos apps scale ${name} ${instances}`}
       preview=${({ instances }) => html`<${Differences} old=${old} now=${{ ...old, instances: Number(instances) }} />`} />
@@ -92,11 +98,11 @@ export function AppActions({ app }) {
 export const Rollback = ({ app, version }) => {
   const old = definition(app)
   const now = definition(version)
-  return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${app.id}?" run=${() => replace(app.id, old, now)}
+  return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${app.id}?" run=${() => replace(app.id, old, now, true)}
     command=${() => `mesos apps rollback ${quoted(app.id)} ${version.version}`} preview=${() => html`<${Differences} old=${old} now=${now} />`} />`
 }
 
-const example = { id: 'web', cmd: 'exec python3 -m http.server $PORT0', instances: 1, cpus: 0.1, mem: 64 }
+const example = { id: 'web', cmd: 'exec python3 -m http.server $PORT0', instances: 1, cpus: 0.1, mem: 64, extensions: { update: { onFailure: 'rollback' } } }
 
 export function RunApp() {
   const may = useCanDeploy()

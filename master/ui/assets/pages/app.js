@@ -28,20 +28,21 @@ function Instances({ app, row, framework }) {
 }
 
 /** One row of the version history. Fetches the version when it is first rendered. */
-function Version({ app, version }) {
+function Version({ app, version, rollout }) {
   const document = useDocument(`/services/v2${pathOf(app.id)}/versions/${version}`)
   const isNow = version === app.version
+  const verdict = rollout?.healthyVersions.includes(version) ? 'healthy' : rollout?.failure?.version === version && 'failed'
   const fields = document && differences(definition(document), definition(app)).map(([path]) => path)
-  return html`<tr><th scope="row">${day(at(version))}</th><td>${isNow ? 'current' : html`<${Age} at=${at(version)} /> ago`}</td>
+  return html`<tr><th scope="row">${day(at(version))}</th><td>${isNow ? 'current' : html`<${Age} at=${at(version)} /> ago`}</td><td class="wide">${verdict}</td>
     <td class="n wide">${document && plural(document.instances, 'instance')}</td><td class="rest wide muted">${!isNow && fields && (fields.join(', ') || 'nothing')}</td>
     <td class="n">${document && !isNow && html`<${Rollback} app=${app} version=${document} />`}</td></tr>`
 }
 
-function Versions({ app }) {
+function Versions({ app, rollout }) {
   const { reply } = useService(`${pathOf(app.id)}/versions`)
   return reply && html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Version</th><td></td><th scope="col" class="n wide">Scale</th><th scope="col" class="wide">Changed since</th><td></td></tr></thead>
-    <tbody>${reply.versions.map(version => html`<${Version} key=${version} app=${app} version=${version} />`)}</tbody></table></div>`
+    <thead><tr><th scope="col">Version</th><td></td><th scope="col" class="wide">Result</th><th scope="col" class="n wide">Scale</th><th scope="col" class="wide">Changed since</th><td></td></tr></thead>
+    <tbody>${reply.versions.map(version => html`<${Version} key=${version} app=${app} version=${version} rollout=${rollout} />`)}</tbody></table></div>`
 }
 
 const reasons = {
@@ -67,6 +68,19 @@ function Why({ app, row, item, framework }) {
     ${offers?.answer && html`<section><h2>Offers to the scheduler</h2><p>${offers.answer} <a class="within" href=${address(`frameworks/${framework}/why`)}>All reasons</a></p></section>`}${failed}`
 }
 
+const failureReasons = {
+  'crash-loop': 'New instances kept crashing.', deadline: 'An instance did not become healthy before the deadline.',
+  unplaced: 'No agent had room for an instance before the deadline.', 'earlier-step': 'An earlier step of the deployment failed.',
+}
+const failureOutcomes = {
+  'rolled-back': 'The app was rolled back.', 'rollback-failed': 'The rollback failed too.', paused: 'The upgrade is paused.',
+  'rollback-refused': 'The upgrade is paused, because the last healthy version cannot be restored.', retrying: 'The scheduler keeps trying.',
+}
+
+/** Explains why the latest change failed, and links to the failed task's log. */
+const FailedChange = ({ failure: { reason, outcome, fault }, framework }) => html`<p class="bad">The last change failed. ${failureReasons[reason]} ${failureOutcomes[outcome]}
+  ${' '}${fault && html`<a class="within" href=${address(`tasks/${framework}/${encodeURIComponent(fault.taskId)}/log`)}>On ${fault.host}: ${fault.message}</a>`}</p>`
+
 const tabs = { instances: 'Instances', versions: 'Versions', definition: 'Definition', why: 'Why pending' }
 
 export default function App({ path: [, id, tab = 'instances'] }) {
@@ -74,6 +88,7 @@ export default function App({ path: [, id, tab = 'instances'] }) {
   // Unlike Marathon's fields, the row does not count instances on disconnected agents as running.
   const row = useService(`/views/apps?filter=${encodeURIComponent(`id:=${id}`)}`).reply?.rows[0]
   const conditions = useConditions(`workload:"=app:${id}"`)
+  const { reply: rollout } = useService(reply && `/rollouts${id}`)
   const { reply: queue } = useService('/queue')
   const framework = useDocument('/services/v2/info')?.frameworkId
   useKey('w', () => { location.hash = `${openApp({ id })}/why` })
@@ -84,15 +99,16 @@ export default function App({ path: [, id, tab = 'instances'] }) {
   const ports = (app.portDefinitions ?? app.container?.portMappings ?? []).map(it => `${it.name ? `${it.name}: ` : ''}${it.servicePort ?? it.port}`)
   const shown = { instances: Instances, versions: Versions, why: Why }[tab]
   const commands = { why: `mesos why app:${id}`, instances: `mesos apps show ${quoted(id)}` }
-  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['w', 'why pending']]} actions=${html`<${AppActions} app=${app} />`} command=${commands[tab] ?? commands.instances}>
+  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['w', 'why pending']]} actions=${html`<${AppActions} app=${app} rollout=${rollout} />`} command=${commands[tab] ?? commands.instances}>
     <${Facts} of=${[
       ['Running', `${number(row.running)} of ${number(app.instances)}`], ['Healthy', hasChecks && number(row.healthy ?? 0)], ['Deployment', app.deployments.length > 0 && html`<a href="#/deployments">in progress</a>`],
       ['Image', app.container?.docker?.image], ['Command', app.cmd ?? app.args?.join(' ')], ['CPUs', number(app.cpus)], ['Mem, MB', number(app.mem)], ['Service ports', ports.join(', ')],
       ['Changed', html`<${Age} at=${row.since} /> ago`], ...Object.entries(app.labels),
       ['See', html`<${OwnerLinks} kind="app" id=${id} />`],
     ]} />
+    ${rollout?.failure && html`<${FailedChange} failure=${rollout.failure} framework=${framework} />`}
     <${Problems} rows=${conditions} isOwnPage />
     <${Tabs} label="App tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([to, name]) => [name, to === 'instances' ? openApp({ id }) : `${openApp({ id })}/${to}`])} />
-    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} row=${row} item=${item} framework=${framework} />`}
+    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} rollout=${rollout} row=${row} item=${item} framework=${framework} />`}
   <//>`
 }

@@ -6,6 +6,7 @@ mod lifecycle;
 mod pods;
 mod problems;
 mod restore;
+mod rollout;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
