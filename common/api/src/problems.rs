@@ -3,13 +3,14 @@
 //! A framework opts in with [`label`]. The leading master then sends its driver a [`ProblemRequest`] every second, and
 //! each [`ProblemReport`] replaces the previous report. Nothing is stored, so a lost message or a failover needs no repair.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use libprocess::Message;
 use serde::{Deserialize, Serialize};
 
 use crate::v1::{FrameworkInfo, Label};
+use crate::vacate::VacateReason;
 
 /// The maximum number of problems in a report.
 pub const PROBLEMS_MAX: usize = 500;
@@ -28,12 +29,15 @@ pub fn reported_workloads(framework: &FrameworkInfo) -> Option<&str> {
 }
 
 /// Asks a scheduler for its current problems.
-#[derive(Debug, Clone, Serialize, Deserialize, Message)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, Message)]
 #[message(name = "mesos.ProblemRequest")]
 pub struct ProblemRequest {
     /// IDs of agents that are disconnected, or have not reregistered since a failover. Until they are marked unreachable,
     /// no status update tells a scheduler that the state of their tasks is unknown.
     pub absent_agents: BTreeSet<String>,
+    /// The agents that the scheduler should [vacate](crate::vacate), by ID.
+    #[serde(default)]
+    pub vacating_agents: BTreeMap<String, VacateReason>,
 }
 
 /// The response to a [`ProblemRequest`].

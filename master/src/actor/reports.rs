@@ -51,8 +51,13 @@ impl Report {
 
 impl Master {
     /// Asks each scheduler that has opted in for a report, and drops the reports of disconnected schedulers.
+    /// Also continues the drains that wait for a scheduler.
     pub(super) fn poll_schedulers(&mut self, ctx: &mut Context<Self>) {
         ctx.delay(POLL_INTERVAL, Self::poll_schedulers);
+        for id in self.cluster.held_drains() {
+            self.act(ctx, |cluster| cluster.resend_drain(&id));
+        }
+        let vacating = self.cluster.vacating_agents(ctx.wall_time());
         let agents = &self.cluster.agents;
         let mut reports: OrdMap<FrameworkId, Report> = OrdMap::new();
         for framework in self.cluster.frameworks.registered.values() {
@@ -68,7 +73,14 @@ impl Master {
             let disconnected =
                 in_use.filter(|id| agents.registered.get(*id).is_some_and(|it| it.is_absent()));
             let absent = disconnected.chain(agents.recovered.keys()).take(ABSENT_AGENTS_MAX);
-            ctx.send(driver, ProblemRequest { absent_agents: absent.map(ToString::to_string).collect() });
+            let mut request = ProblemRequest {
+                absent_agents: absent.map(ToString::to_string).collect(),
+                ..ProblemRequest::default()
+            };
+            if mesos_api::vacate::is_supported(&framework.info) {
+                request.vacating_agents.clone_from(&vacating);
+            }
+            ctx.send(driver, request);
         }
         self.reports = reports;
     }

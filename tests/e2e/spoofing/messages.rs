@@ -119,7 +119,7 @@ impl KnownIds {
                     .expect("encoded");
             }
             "mesos.ProblemRequest" => {
-                ProblemRequest { absent_agents: [self.agent_id.clone()].into() }
+                ProblemRequest { absent_agents: [self.agent_id.clone()].into(), ..ProblemRequest::default() }
                     .encode(&mut out)
                     .expect("encoded");
             }

@@ -111,6 +111,7 @@ impl Cluster {
         }
         if matches!(kind, RegistryOperation::DrainAgent(_) | RegistryOperation::ReactivateAgent(_)) {
             self.set_drain_sent(id, None);
+            self.set_drain_held(id, None);
         }
         self.update_activity(id);
         if admin_state.deactivated {
@@ -119,14 +120,20 @@ impl Cluster {
         self.resend_drain(id);
     }
 
-    /// Sends `DrainSlaveMessage` to a draining agent. Called repeatedly, because the message may be lost.
+    /// Sends `DrainSlaveMessage` to a draining agent, unless a scheduler is still moving its tasks. Called repeatedly,
+    /// because the message may be lost.
     pub(crate) fn resend_drain(&mut self, id: &AgentId) {
         let drain = self.agents.admin_state(id).drain.filter(|drain| drain.state() == DrainState::Draining);
         let Some(drain) = drain else { return };
         if let Some(agent) = self.agents.get(id).filter(|it| it.connected) {
+            let Some(config) = self.due_drain(agent, drain.config) else {
+                let since = agent.drain_held_since.unwrap_or(self.now);
+                self.set_drain_held(id, Some(since));
+                return self.check_drained(id);
+            };
             let (pid, first_sent) = (agent.pid.clone(), agent.drain_sent.unwrap_or(self.wall_time));
             self.set_drain_sent(id, Some(first_sent));
-            self.send(&pid, AgentMessage::Drain(DrainSlaveMessage { config: drain.config }));
+            self.send(&pid, AgentMessage::Drain(DrainSlaveMessage { config }));
         }
         self.check_drained(id);
     }

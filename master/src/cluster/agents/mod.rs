@@ -11,6 +11,7 @@ mod reregistration;
 mod sums;
 mod unreachable;
 mod update;
+mod vacate;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::{Add, Sub};
@@ -88,6 +89,8 @@ pub(crate) struct Agent {
     pub resource_version: Option<mesos_api::v1::Uuid>,
     /// When this master first sent the drain request, if the agent is draining or drained.
     pub drain_sent: Option<Time>,
+    /// When the drain began to wait for schedulers to move their tasks, by the monotonic clock.
+    pub drain_held_since: Option<Time>,
 }
 
 impl Agent {

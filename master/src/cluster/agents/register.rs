@@ -210,6 +210,7 @@ impl Cluster {
             killed: OrdSet::new(),
             resource_version,
             drain_sent: None,
+            drain_held_since: None,
         }
     }
 }

@@ -285,6 +285,12 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn set_drain_held(&mut self, id: &AgentId, since: Option<Time>) {
+        if let Some(agent) = self.agents.inner.get_mut(id) {
+            agent.drain_held_since = since;
+        }
+    }
+
     pub(crate) fn add_duplicate(&mut self, pid: &Upid, duplicate: Duplicate) {
         self.agents.inner.duplicates.insert(pid.clone(), duplicate);
     }

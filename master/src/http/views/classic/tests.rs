@@ -42,6 +42,7 @@ fn agent(n: usize) -> Arc<Agent> {
         killed: Default::default(),
         resource_version: None,
         drain_sent: None,
+        drain_held_since: None,
         connected_at: Time::EPOCH,
     })
 }
