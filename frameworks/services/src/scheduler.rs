@@ -29,6 +29,8 @@ use crate::host::{
 
 /// The interval for time-driven work, such as backoff expiry and unreachable timeouts.
 const TICK: Duration = Duration::from_secs(1);
+/// The resolution of the minimum healthy time and the shutdown delay.
+const WAKE_INTERVAL: Duration = Duration::from_millis(100);
 /// The offer filter duration while nothing is waiting to launch. New demand revives offers immediately.
 const IDLE_FILTER: Duration = Duration::from_secs(120);
 /// The offer filter duration for an offer that fits no waiting instance.
@@ -55,6 +57,7 @@ pub struct Marathon {
     pub(super) leader: Option<MasterInfo>,
     listeners: Vec<Listener>,
     clock: StepDetector,
+    is_wake_scheduled: bool,
     pub(super) directory: EndpointDirectory,
     pub(super) checks: health::Checks,
 }
@@ -92,6 +95,7 @@ impl Hosted for Marathon {
         ("/metrics/prometheus", "Service metrics in Prometheus's text format."),
         ("/logging", "Shows and sets the log level."),
     ];
+    const VACATES_AGENTS: bool = true;
     type Listener = Option<NameServer>;
     type Effect = Effect;
 
@@ -109,6 +113,7 @@ impl Hosted for Marathon {
             leader: None,
             listeners: Vec::new(),
             clock: StepDetector::default(),
+            is_wake_scheduled: false,
             checks: health::Checks::default(),
         })
     }
@@ -161,6 +166,9 @@ impl Hosted for Marathon {
         }
         if self.leader.is_none() && !self.services.all.is_empty() && !self.pending_writes.is_held() {
             calls.register();
+        }
+        if self.services.has_wakeups() && !std::mem::replace(&mut self.is_wake_scheduled, true) {
+            calls.after(WAKE_INTERVAL, Self::wake);
         }
         self.update_offer_demand(calls);
         PendingWrites::write(self, calls);
@@ -287,7 +295,8 @@ impl Scheduler for Marathon {
 
     fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {
         let now = self.now(calls);
-        self.services.absent_agents = request.absent_agents;
+        self.services.observe_agents(request, now);
+        self.after_change(calls);
         self.services.problems(now)
     }
 
@@ -398,6 +407,13 @@ impl Marathon {
         let tasks = self.services.unreachable_tasks();
         calls.reconcile_tasks(tasks.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
+    }
+
+    fn wake(&mut self, calls: &mut Calls<'_>) {
+        self.is_wake_scheduled = false;
+        let now = self.now(calls);
+        self.services.wake(now);
+        self.after_change(calls);
     }
 
     fn tick(&mut self, calls: &mut Calls<'_>) {

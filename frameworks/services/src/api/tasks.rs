@@ -39,7 +39,7 @@ impl Call<'_, '_> {
         let mut text = String::new();
         for (id, managed) in apps {
             let Some(app) = managed.app() else { continue };
-            let running = managed.instances.values().filter(|it| it.is_running());
+            let running = managed.instances.values().filter(|it| managed.is_published(it));
             let running = running.filter_map(|it| Some((it, it.tasks.first()?)));
             let running: Vec<_> =
                 running.map(|(it, task)| (it, task, assigned_ports(app.ports(), &task.ports))).collect();
@@ -143,6 +143,8 @@ impl Call<'_, '_> {
         for id in &ids {
             if self.has("wipe") {
                 self.marathon.services.wipe(id, self.now);
+            } else if scales {
+                self.marathon.services.stop(id, self.now);
             } else {
                 self.marathon.services.kill(id, self.now);
             }

@@ -15,15 +15,19 @@ const FAILOVER_SECS: u64 = 60;
 impl Services {
     /// Moves every running timeout along with the clock.
     pub(crate) fn clock_stepped(&mut self, step: ClockStep) {
+        self.wakeups.values_mut().for_each(|at| step.apply(at));
         for managed in self.all.values_mut() {
-            if managed.delay.length > 0 {
-                step.apply(&mut managed.delay.until);
-            } else {
-                managed.delay.until = Timestamp::default();
+            for delay in [&mut managed.delay, &mut managed.restore_delay] {
+                if delay.length > 0 {
+                    step.apply(&mut delay.until);
+                } else {
+                    delay.until = Timestamp::default();
+                }
             }
             managed.rollout.progress.iter_mut().for_each(|it| step.apply(&mut it.at));
             managed.queue.since.iter_mut().for_each(|since| step.apply(since));
             for instance in managed.instances.values_mut() {
+                instance.stop_at.iter_mut().chain(&mut instance.ready_since).for_each(|at| step.apply(at));
                 let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());
                 match &mut instance.phase {
                     Phase::Killing(since) | Phase::Unreachable(since) | Phase::Inactive(since) => {
@@ -54,7 +58,10 @@ impl Services {
                 }
                 _ => (u64::MAX, u64::MAX),
             };
+            // The routers may not have learned of a withdrawal yet.
+            let stop_at = managed.latest_stop_time(now);
             for instance in managed.instances.values_mut() {
+                instance.stop_at = instance.stop_at.and(Some(stop_at));
                 let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());
                 match &mut instance.phase {
                     Phase::Killing(since) => *since = now.min(*since),

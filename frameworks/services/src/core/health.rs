@@ -106,8 +106,10 @@ impl Services {
             let fields = with("reason", "it failed its health check too often".into());
             self.event(&id, "unhealthy_task_kill_event", now, fields.clone());
             self.event(&id, "unhealthy_instance_kill_event", now, fields);
-            if let Some(managed) = self.all.get_mut(&id) {
-                managed.record_failure(now);
+            // If the agent is absent too, the machine has failed and not the program.
+            let is_absent = self.instance(instance_id).is_some_and(|(_, it)| it.is_absent());
+            if let Some(managed) = self.all.get_mut(&id).filter(|_| !is_absent) {
+                managed.record_failure(instance_id, now);
                 managed.record_crash(task_id, None, now);
             }
             self.kill(instance_id, now);

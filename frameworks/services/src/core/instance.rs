@@ -52,6 +52,24 @@ pub(crate) struct Instance {
     /// When a scale-down made the instance a spare. Its volumes are kept, and reused only on scale-up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) spare_since: Option<Timestamp>,
+    /// Whether the instance has stayed ready for the minimum time since its launch.
+    #[serde(default)]
+    pub(crate) is_stable: bool,
+    /// See `ManagedService::is_published`. Negated, because older releases published every running instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_unpublished: bool,
+    /// Whether the instance must leave its agent, because of a drain or maintenance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_evicted: bool,
+    /// When the withdrawn instance is killed. It is not a [`Phase`], so that older releases can read the instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) stop_at: Option<Timestamp>,
+    /// Since when the instance has been ready without interruption. `None` once it is stable.
+    #[serde(skip)]
+    pub(crate) ready_since: Option<Timestamp>,
+    /// The consecutive reports in which the master has listed the agent as absent.
+    #[serde(skip)]
+    pub(crate) n_absent_reports: u8,
     /// Whether the instance has passed its health checks since launch. Assumed for instances that were
     /// running before the scheduler started.
     #[serde(skip)]
@@ -236,13 +254,19 @@ impl Instance {
         self.is_active() && self.tasks.iter().all(is_fine) && self.tasks.iter().any(Task::is_running)
     }
 
-    /// Returns whether the instance is launched, reachable and not being killed.
+    /// Returns whether the instance is launched, reachable, and has not been sent a kill.
     pub(crate) fn is_active(&self) -> bool {
         self.phase == Phase::Active
     }
 
+    /// Returns whether the instance gets no new traffic, and runs only until its shutdown delay expires.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.is_active() && self.stop_at.is_some()
+    }
+
+    /// Returns whether the instance has been sent a kill, or is withdrawn and about to be killed.
     pub(crate) fn is_being_killed(&self) -> bool {
-        matches!(self.phase, Phase::Killing(_))
+        matches!(self.phase, Phase::Killing(_)) || self.is_withdrawn()
     }
 
     pub(crate) fn is_waiting(&self) -> bool {
@@ -255,10 +279,22 @@ impl Instance {
         self.is_running() && self.tasks.iter().all(is_fine)
     }
 
-    /// Returns whether a rolling upgrade counts the instance as capacity. Failed checks do not change that:
-    /// the instance is killed after `maxConsecutiveFailures`, as it is outside an upgrade.
-    pub(crate) fn counts_as_healthy(&self) -> bool {
-        self.is_healthy() || (self.has_been_healthy && self.is_running() && !self.awaits_check)
+    /// Returns whether the instance is stable, or served before the upgrade to `config` began.
+    pub(super) fn is_proven(&self, config: Timestamp) -> bool {
+        self.is_stable || (self.config != config && !self.is_unpublished)
+    }
+
+    /// Returns whether the master has no contact with the instance's agent.
+    pub(super) fn is_absent(&self) -> bool {
+        self.n_absent_reports > 0
+    }
+
+    /// Forgets what was known about the previous launch.
+    pub(super) fn reset_for_launch(&mut self) {
+        (self.phase, self.is_ready, self.readiness) = (Phase::Active, false, None);
+        (self.has_been_healthy, self.awaits_check) = (false, false);
+        (self.is_stable, self.is_unpublished, self.is_evicted) = (false, true, false);
+        (self.ready_since, self.stop_at, self.n_absent_reports) = (None, None, 0);
     }
 
     pub(crate) fn is_checked(&self) -> bool {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::crashes::Crashes;
-use super::replace::Counts;
 use super::residency::DataLoss;
 use super::rollout::Rollout;
 use super::{Instance, Timestamp};
@@ -47,6 +46,9 @@ pub(crate) struct ManagedService {
     pub(crate) data_loss: Option<DataLoss>,
     #[serde(default)]
     pub(super) rollout: Rollout,
+    /// The number of stable instances. It does not drop when instances die during an upgrade, so that they are restored.
+    #[serde(default)]
+    pub(super) capacity: usize,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
@@ -62,6 +64,11 @@ pub(crate) struct ManagedService {
     /// The number of instances waiting for offers.
     #[serde(skip)]
     pub(crate) to_launch: usize,
+    /// How many of `to_launch` get the last healthy version.
+    #[serde(skip)]
+    pub(super) to_restore: usize,
+    #[serde(skip)]
+    pub(super) restore_delay: LaunchBackoff,
     #[serde(skip)]
     pub(crate) queue: OfferStats,
 }
@@ -134,6 +141,9 @@ impl ManagedService {
             crashes: None,
             terminated: VecDeque::new(),
             to_launch: 0,
+            to_restore: 0,
+            restore_delay: LaunchBackoff::default(),
+            capacity: 0,
             queue: OfferStats::default(),
         }
     }
@@ -203,33 +213,6 @@ impl ManagedService {
         self.versions.range(..=time).next_back().map(|(_, service)| service)
     }
 
-    pub(crate) fn counts(&self) -> Counts {
-        let is_gated = self.enforced().as_app().is_some_and(|app| !app.readiness_checks.is_empty());
-        let mut counts = Counts::default();
-        for instance in self.instances.values() {
-            let is_healthy = instance.is_healthy();
-            let count = match instance.phase {
-                super::Phase::Killing(_) => &mut counts.killing,
-                super::Phase::Inactive(_) | super::Phase::Waiting => continue,
-                _ if instance.config != self.config => match instance.counts_as_healthy() {
-                    true => &mut counts.old,
-                    false if instance.is_checked() && instance.awaits_check => &mut counts.old_unknown,
-                    false => &mut counts.old_unhealthy,
-                },
-                _ if is_healthy && (!is_gated || instance.is_ready) => &mut counts.new,
-                _ => &mut counts.new_waiting,
-            };
-            *count += 1;
-        }
-        counts
-    }
-
-    /// Returns whether exactly the target number of instances is up to date, healthy and ready.
-    pub(crate) fn is_settled(&self) -> bool {
-        let counts = self.counts();
-        counts.are_done(self.wanted) && counts.new == self.wanted
-    }
-
     /// Returns the [`Instance::sequence`] of the next launch.
     pub(super) fn next_sequence(&self) -> u64 {
         self.instances.values().map(|it| it.sequence).max().unwrap_or(0) + 1
@@ -251,18 +234,21 @@ impl ManagedService {
         instances.into_iter().take(n).map(|it| it.id.clone()).collect()
     }
 
-    /// Increases the launch backoff after an instance has failed or finished.
-    pub(crate) fn record_failure(&mut self, now: Timestamp) {
+    /// Increases the launch backoff after an instance has failed or finished. Outdated instances have a backoff of their
+    /// own, so that neither version of an upgrade delays the other.
+    pub(crate) fn record_failure(&mut self, instance_id: &str, now: Timestamp) {
         let delays = self.enforced().backoff_policy();
+        let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.config != self.config);
+        let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
         // Reset the backoff if nothing has failed for long enough.
-        let since = self.delay.until.0.saturating_add(self.delay.length).saturating_add(delays.max_ms);
-        let next = if self.delay.length == 0 || now.0 > since {
+        let since = delay.until.0.saturating_add(delay.length).saturating_add(delays.max_ms);
+        let next = if delay.length == 0 || now.0 > since {
             delays.initial_ms
         } else {
-            (self.delay.length as f64 * delays.factor) as u64
+            (delay.length as f64 * delays.factor) as u64
         };
-        self.delay.length = next.min(delays.max_ms.max(delays.initial_ms));
-        self.delay.until = Timestamp(now.0.saturating_add(self.delay.length));
+        delay.length = next.min(delays.max_ms.max(delays.initial_ms));
+        delay.until = Timestamp(now.0.saturating_add(delay.length));
     }
 
     pub(crate) fn record_termination(&mut self, instance: Instance, now: Timestamp) {

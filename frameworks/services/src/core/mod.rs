@@ -6,7 +6,8 @@
 //! | `change`, `groups` | validating and applying new definitions |
 //! | `deployment`, `dependencies` | running a change as steps in dependency order |
 //! | `managed`, `instance` | an app or pod, and one running copy of it |
-//! | `replace` | rolling upgrades |
+//! | `replace`, `converge` | how many instances start and stop next, and which |
+//! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | canaries, deadlines and automatic rollbacks |
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
@@ -21,6 +22,7 @@
 mod change;
 mod clock;
 mod constraints;
+mod converge;
 mod crashes;
 mod dependencies;
 mod deployment;
@@ -34,6 +36,7 @@ pub(super) mod once;
 mod pool;
 mod ports;
 mod problems;
+mod publication;
 mod replace;
 mod residency;
 mod restore;
@@ -74,8 +77,12 @@ pub(super) struct Services {
     /// Groups that have explicit settings. Other groups exist implicitly while they have members.
     pub(super) groups: BTreeMap<PathId, Group>,
     pub(super) deployments: Vec<Deployment>,
-    /// The agents that the master has no contact with. Only for reports: a lost connection is no reason to act.
+    /// The agents that the master has no contact with. A lost connection is no reason to replace an instance.
     pub(super) absent_agents: BTreeSet<String>,
+    /// The agents that are draining or due for maintenance.
+    vacating_agents: BTreeMap<String, mesos_api::vacate::VacateReason>,
+    /// When each service that waits for a timer must settle again.
+    wakeups: BTreeMap<PathId, Timestamp>,
     /// Deleted definitions, retained for group rollbacks.
     removed: Vec<groups::DeletedService>,
     /// Maps each instance ID to its service.
@@ -204,47 +211,6 @@ impl Services {
         }
     }
 
-    fn settle(&mut self, id: &PathId, now: Timestamp) {
-        self.changed.insert(id.clone());
-        self.queued.remove(id);
-        self.stranded.remove(id);
-        let Some(managed) = self.all.get_mut(id) else { return };
-        let config = managed.config;
-        let is_old = |it: &Instance| it.config != config;
-        let mut kills = Vec::new();
-        managed.to_launch = 0;
-        if managed.is_being_deleted {
-            kills = managed.select(usize::MAX, |_| true);
-        } else {
-            let counts = managed.counts();
-            let service = managed.enforced();
-            let has_volumes = !service.persistent_volumes().is_empty();
-            if has_volumes && managed.instances.values().any(Instance::is_stranded) {
-                self.stranded.insert(id.clone());
-            }
-            let next = replace::next(managed.wanted, counts, service.upgrade_strategy(), has_volumes);
-            let is_known = |it: &Instance| !it.is_checked() || !it.awaits_check;
-            let is_unhealthy = |it: &Instance| is_old(it) && !it.counts_as_healthy() && is_known(it);
-            kills.extend(managed.select(next.kill_old_unhealthy, is_unhealthy));
-            kills.extend(managed.select(next.kill_old, |it| is_old(it) && it.counts_as_healthy()));
-            let too_many = (counts.new + counts.new_waiting).saturating_sub(managed.wanted);
-            let is_inactive = |it: &Instance| matches!(it.phase, Phase::Inactive(_));
-            kills.extend(managed.select(too_many, |it| !is_old(it) && !is_inactive(it)));
-            managed.to_launch = next.launch;
-            managed.queue.since = (next.launch > 0).then(|| managed.queue.since.unwrap_or(now));
-            if next.launch == 0 {
-                managed.queue = managed::OfferStats::default();
-            } else {
-                self.queued.insert(id.clone());
-            }
-        }
-        for instance in kills {
-            self.kill(&instance, now);
-        }
-        self.mark_spares(id, now);
-        self.remove_if_empty(id, now);
-    }
-
     /// Removes a deleted service once it has no instances left.
     fn remove_if_empty(&mut self, id: &PathId, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id).filter(|it| it.is_being_deleted) else { return };
@@ -273,7 +239,7 @@ impl Services {
             });
         }
         let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));
-        instance.phase = Phase::Killing(now);
+        (instance.phase, instance.stop_at) = (Phase::Killing(now), None);
         self.dirty.instances.insert(id.to_owned());
         if was_unreachable {
             // An unreachable agent cannot confirm the kill. If the task comes back, it is killed as an

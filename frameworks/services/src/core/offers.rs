@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{Offer, Resource};
+use mesos_api::vacate::VacateReason;
 use mesos_driver::OfferRemainder;
 use prost::Message as _;
 use uuid::Uuid;
@@ -12,7 +13,7 @@ use uuid::Uuid;
 use super::instance::{LocalVolume, Task, new_id};
 use super::launch::InstanceResources;
 use super::pool::{Access, Mismatch, remainder_of};
-use super::{Instance, ManagedService, Phase, Services, Settings, Timestamp, constraints, launch, volumes};
+use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, launch, volumes};
 use crate::definition::{PathId, Service};
 
 /// The number of rejected offers retained per service.
@@ -49,7 +50,7 @@ impl Services {
     /// Returns the services that have instances to launch and are not in backoff.
     fn waiting(&self, now: Timestamp) -> impl Iterator<Item = (&PathId, &ManagedService)> {
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
-        queued.filter(move |(_, managed)| managed.to_launch > 0 && managed.delay.until <= now)
+        queued.filter(move |(_, managed)| managed.launchable_versions(now).next().is_some())
     }
 
     /// Returns the operations to perform on `offer`, if any. The caller must persist the instances first.
@@ -68,12 +69,15 @@ impl Services {
         let (mut tasks, mut shared) = (Vec::new(), None);
         let mut pool = remainder_of(offer);
         let (mut n_tasks, mut n_bytes) = (0, 0);
+        let is_vacating =
+            self.vacating_agents.get(offer.agent_id.as_str()) == Some(&VacateReason::Maintenance);
         'services: for (_, id) in waiting {
             let Some(managed) = self.all.get_mut(&id) else { continue };
             managed.queue.processed += 1;
             let (mut mismatch, mut has_launched) = (None, false);
             let mut sequence = None;
-            while managed.to_launch > 0 {
+            let mut unfit = Vec::new();
+            while let Some(version) = managed.launchable_versions(now).find(|it| !unfit.contains(it)) {
                 if n_tasks >= TASKS_MAX || n_bytes >= TASK_BYTES_MAX {
                     // Move to the back of the queue, or one large service would consume every offer.
                     if has_launched {
@@ -81,12 +85,14 @@ impl Services {
                     }
                     break 'services;
                 }
-                match fit(&id, managed, offer, &mut pool, &self.settings, now, &mut uuid) {
+                let launch = Launch { id: &id, managed, version, is_vacating };
+                match fit(launch, offer, &mut pool, &self.settings, now, &mut uuid) {
                     Ok((mut instance, taken)) => {
                         instance.sequence = *sequence.get_or_insert_with(|| managed.next_sequence());
                         managed.to_launch -= 1;
+                        managed.to_restore -= usize::from(version != managed.enforced);
                         has_launched = true;
-                        let service = managed.enforced().clone();
+                        let service = managed.of(&instance).clone();
                         let is_new = instance.launches == 1;
                         if is_new && !taken.volumes.is_empty() {
                             let (all, made) = (taken.reserved(), taken.volumes.clone());
@@ -112,7 +118,7 @@ impl Services {
                     }
                     Err(why) => {
                         mismatch = Some(why);
-                        break;
+                        unfit.push(version);
                     }
                 }
             }
@@ -133,7 +139,9 @@ impl Services {
                 }
             } else {
                 queue.last_used_at = Some(now);
-                self.queued.remove(&id);
+                if managed.to_launch == 0 {
+                    self.queued.remove(&id);
+                }
             }
         }
         if !tasks.is_empty() {
@@ -147,18 +155,28 @@ impl Services {
     }
 }
 
+/// An instance to place.
+#[derive(Clone, Copy)]
+struct Launch<'a> {
+    id: &'a PathId,
+    managed: &'a ManagedService,
+    version: Timestamp,
+    /// Whether the agent's maintenance is due, so that only an instance that cannot move starts there.
+    is_vacating: bool,
+}
+
 /// Places an instance on `offer`, or returns why it does not fit.
 fn fit(
-    id: &PathId,
-    managed: &ManagedService,
+    Launch { id, managed, version, is_vacating }: Launch<'_>,
     offer: &Offer,
     pool: &mut OfferRemainder,
     settings: &Settings,
     now: Timestamp,
     uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<(Instance, InstanceResources), Mismatch> {
-    let service = managed.enforced().clone();
-    let config = managed.config;
+    let is_restore = version != managed.enforced;
+    let service = managed.versions.get(&version).unwrap_or_else(|| managed.enforced()).clone();
+    let config = managed.configs.get(&version).copied().filter(|_| is_restore).unwrap_or(managed.config);
     let offered_to = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
     if offered_to.is_some_and(|role| role != service.role().unwrap_or("*")) {
         return Err(Mismatch::UnfulfilledRole);
@@ -168,11 +186,19 @@ fn fit(
         waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && it.spare_since.is_none()));
     }
     let n_waiting = waiting.len();
+    if is_restore && managed.hold().is_none() {
+        waiting.retain(|it| it.config != managed.config);
+    }
+    // A failing version must not spread to the volumes of other instances.
+    waiting.sort_by_key(|it| it.config != config);
     let again =
         waiting.into_iter().find(|it| it.agent_id == offer.agent_id.as_str() && has_volumes(pool, it));
     if again.is_none() {
-        // Ignore outdated instances, which are about to be replaced.
-        let others = managed.instances.values().filter(|it| it.config == config && !it.is_being_killed());
+        // Ignore outdated and evicted instances, which are about to be replaced.
+        let others = managed
+            .instances
+            .values()
+            .filter(|it| it.config == config && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
         if !constraints::are_satisfied(service.constraints(), offer, others, settings.region.as_deref()) {
             return Err(Mismatch::UnfulfilledConstraint);
         }
@@ -181,7 +207,7 @@ fn fit(
             return Err(Mismatch::NoCorrespondingReservationFound);
         }
     }
-    if is_in_maintenance(offer, now) {
+    if is_in_maintenance(offer, now) || (is_vacating && again.is_none()) {
         return Err(Mismatch::AgentMaintenance);
     }
     let mut instance = again.cloned().unwrap_or_else(|| Instance {
@@ -197,9 +223,8 @@ fn fit(
     // A `Vec` grows to a capacity of four, but most instances have one task.
     instance.tasks.shrink_to_fit();
     instance.launches += 1;
-    (instance.version, instance.config, instance.staged_at) = (managed.enforced, config, now);
-    (instance.phase, instance.is_ready, instance.readiness) = (Phase::Active, false, None);
-    (instance.has_been_healthy, instance.awaits_check) = (false, false);
+    (instance.version, instance.config, instance.staged_at) = (version, config, now);
+    instance.reset_for_launch();
     Ok((instance, taken))
 }
 

@@ -1,20 +1,25 @@
-//! Rolling upgrades: decides how many instances to kill and launch next.
+//! The replacement rule: decides how many instances to stop and launch next.
 
 use crate::definition::UpgradeStrategy;
 
-/// Instance counts of a service. Instances that are being killed count only as `killing`.
+/// Instance counts of a service. An instance is old if it needs replacement: it is outdated, or must leave its agent.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
-    /// Outdated and healthy.
+    /// Old and healthy.
     pub(crate) old: usize,
-    /// Outdated and unhealthy.
+    /// Old and unhealthy.
     pub(crate) old_unhealthy: usize,
-    /// Outdated, with unknown health.
+    /// Old, with unknown health.
     pub(crate) old_unknown: usize,
-    /// Up to date, healthy and ready.
+    /// Starting with the last healthy version, in the place of an old instance that died.
+    pub(crate) restoring: usize,
+    /// Up to date, ready and stable.
     pub(crate) new: usize,
-    /// Up to date, but not yet healthy or ready.
+    /// The part of `new` that is on absent agents, and may be dead.
+    pub(crate) new_absent: usize,
+    /// Up to date, but not ready or not yet stable.
     pub(crate) new_waiting: usize,
+    /// Withdrawn or being killed.
     pub(crate) killing: usize,
 }
 
@@ -29,7 +34,13 @@ pub(crate) struct UpgradeStep {
 
 impl Counts {
     fn all(self) -> usize {
-        self.old + self.old_unhealthy + self.old_unknown + self.new + self.new_waiting + self.killing
+        self.old
+            + self.old_unhealthy
+            + self.old_unknown
+            + self.new
+            + self.new_waiting
+            + self.restoring
+            + self.killing
     }
 
     /// Returns whether `wanted` up-to-date instances are ready and no other instance exists.
@@ -38,26 +49,60 @@ impl Counts {
     }
 }
 
-/// Returns the next step toward `wanted` up-to-date instances, within `minimumHealthCapacity` and
-/// `maximumOverCapacity`. With persistent volumes there are never more instances than volumes.
-pub(crate) fn next(
-    wanted: usize,
-    counts: Counts,
-    strategy: UpgradeStrategy,
-    has_volumes: bool,
-) -> UpgradeStep {
-    let part = |of: f64| wanted as f64 * of;
-    // Without the epsilon, floating-point error could round an exact product up to the next integer.
-    let keep = (part(strategy.minimum_health_capacity) - 1e-9).ceil().max(0.0) as usize;
-    let most = wanted + (part(strategy.maximum_over_capacity) + 1e-9).floor().max(0.0) as usize;
-    let spare = (counts.old + counts.new).saturating_sub(keep);
+/// The bounds of a replacement, in instances.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) wanted: usize,
+    /// The healthy instances that every stop must leave.
+    pub(crate) keep: usize,
+    /// The maximum number of instances.
+    pub(crate) most: usize,
+    /// The maximum number of concurrent replacements.
+    pub(crate) parallelism: usize,
+    pub(crate) has_volumes: bool,
+}
+
+impl Limits {
+    /// A `parallelism` of 0 is no limit.
+    pub(crate) fn new(
+        wanted: usize,
+        strategy: UpgradeStrategy,
+        parallelism: usize,
+        has_volumes: bool,
+    ) -> Limits {
+        let parallelism = if parallelism == 0 { usize::MAX } else { parallelism };
+        let part = |of: f64| wanted as f64 * of;
+        // Without the epsilon, floating-point error could round an exact product up to the next integer.
+        let keep = (part(strategy.minimum_health_capacity) - 1e-9).ceil().max(0.0) as usize;
+        let most = wanted + (part(strategy.maximum_over_capacity) + 1e-9).floor().max(0.0) as usize;
+        Limits { wanted, keep: keep.max(wanted.saturating_sub(parallelism)), most, parallelism, has_volumes }
+    }
+
+    /// The capacity that the old version may restore. It leaves a place for the new version.
+    pub(crate) fn restorable(self) -> usize {
+        self.keep.min(self.wanted.saturating_sub(usize::from(self.has_volumes)))
+    }
+
+    /// The number of instances that may start, including the extra instance that [`next`] allows.
+    pub(crate) fn room(self, counts: Counts) -> usize {
+        self.most.max(self.keep + 1).saturating_sub(counts.all())
+    }
+}
+
+/// Returns the next step toward `wanted` up-to-date instances. With persistent volumes there are never more instances
+/// than volumes.
+pub(crate) fn next(limits: Limits, counts: Counts) -> UpgradeStep {
+    let Limits { wanted, keep, most, parallelism, has_volumes } = limits;
+    let spare = (counts.old + counts.new - counts.new_absent).saturating_sub(keep);
     let kill_old = counts.old.min(spare);
     let missing = wanted.saturating_sub(counts.new + counts.new_waiting);
+    // Filling a gap replaces nothing, so `parallelism` does not apply to it.
+    let allowed = parallelism.saturating_sub(counts.new_waiting).max(wanted.saturating_sub(counts.all()));
     // Instances that are being killed count until they have terminated.
-    let launch = missing.min(most.saturating_sub(counts.all()));
+    let launch = missing.min(allowed).min(most.saturating_sub(counts.all()));
     let next = UpgradeStep { kill_old, kill_old_unhealthy: counts.old_unhealthy, launch };
     let is_stuck = next == UpgradeStep::default()
-        && counts.killing + counts.new_waiting + counts.old_unknown == 0
+        && counts.killing + counts.new_waiting + counts.old_unknown + counts.new_absent == 0
         && missing > 0;
     match is_stuck {
         // The strategy allows neither a kill nor a launch, so exceed one of its limits by one instance to
@@ -76,6 +121,18 @@ mod tests {
 
     fn strategy(minimum_health_capacity: f64, maximum_over_capacity: f64) -> UpgradeStrategy {
         UpgradeStrategy { minimum_health_capacity, maximum_over_capacity }
+    }
+
+    fn next(wanted: usize, counts: Counts, strategy: UpgradeStrategy, has_volumes: bool) -> UpgradeStep {
+        super::next(Limits::new(wanted, strategy, 0, has_volumes), counts)
+    }
+
+    #[test]
+    fn parallelism_limits_launches_and_stops() {
+        let counts = Counts { old: 5, ..Counts::default() };
+        let step = |minimum, over| super::next(Limits::new(5, strategy(minimum, over), 2, false), counts);
+        assert_eq!(step(1.0, 1.0), UpgradeStep { launch: 2, ..UpgradeStep::default() });
+        assert_eq!(step(0.0, 0.0), UpgradeStep { kill_old: 2, ..UpgradeStep::default() });
     }
 
     fn first(n: usize, minimum: f64, over: f64) -> (usize, usize) {
@@ -149,7 +206,7 @@ mod tests {
     }
 
     fn apply(counts: &mut Counts, event: Event) {
-        let Counts { old, old_unhealthy, old_unknown, new, new_waiting, killing } = counts;
+        let Counts { old, old_unhealthy, old_unknown, new, new_waiting, killing, .. } = counts;
         let pass = |from: &mut usize, to: Option<&mut usize>| {
             if *from > 0 {
                 *from -= 1;

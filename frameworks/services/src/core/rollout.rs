@@ -92,7 +92,7 @@ impl ManagedService {
     }
 
     /// Returns the last healthy version, unless the instances already converge to its configuration.
-    fn fallback_version(&self) -> Option<Timestamp> {
+    pub(super) fn fallback_version(&self) -> Option<Timestamp> {
         self.last_healthy().filter(|version| self.configs.get(version) != Some(&self.config))
     }
 

@@ -77,6 +77,7 @@ impl Services {
         }
         for StoredInstance { service, mut instance } in instances {
             instance.awaits_check = true;
+            instance.is_ready = instance.is_stable;
             instance.has_been_healthy = instance.is_running();
             instance.tasks.shrink_to_fit();
             // An instance without a service is dropped, and killed as an orphan on its next status update.

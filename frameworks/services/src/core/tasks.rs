@@ -133,9 +133,10 @@ impl Services {
             return;
         };
         if state == TaskState::TaskUnreachable {
-            match instance.phase {
-                Phase::Killing(_) => self.retire(id, instance_id, now),
-                _ => self.unreachable(id, instance_id, now),
+            if instance.is_being_killed() {
+                self.retire(id, instance_id, now);
+            } else {
+                self.unreachable(id, instance_id, now);
             }
         } else if has_terminated(state) {
             if instance.tasks.iter().all(|task| task.has_terminated()) {
@@ -145,7 +146,7 @@ impl Services {
                 self.record_failure(id, instance_id, state, status, now);
                 self.kill(instance_id, now);
             }
-        } else if instance.is_being_killed()
+        } else if matches!(instance.phase, Phase::Killing(_))
             && state != TaskState::TaskKilling
             && status.reason() == task_status::Reason::Reconciliation
         {
@@ -256,8 +257,8 @@ impl Services {
             slave_id: instance.agent_id.clone(),
         });
         // The backoff is for programs that fail. It must not grow with the number of instances on a machine.
-        if instance.started_at().is_none() || !is_lost_with_agent(status) {
-            managed.record_failure(now);
+        if !is_lost_with_agent(status) {
+            managed.record_failure(instance_id, now);
             let task_id = status.task_id.as_str();
             match state {
                 TaskState::TaskKilled if status.healthy == Some(false) => {
@@ -329,6 +330,7 @@ impl Services {
 
     /// Retries kills and enforces timeouts. Call this about once per second.
     pub(crate) fn tick(&mut self, now: Timestamp) {
+        self.wake(now);
         self.all.values_mut().for_each(|managed| managed.check_recovery(now));
         let mut affected = BTreeSet::new();
         let mut kill = Vec::new();
@@ -381,15 +383,26 @@ fn has_never_started(status: &TaskStatus) -> bool {
     }
 }
 
-/// Returns whether a task terminated because its agent restarted or was removed.
+/// Returns whether a task terminated because its agent restarted, disconnected, was drained or was removed.
 fn is_lost_with_agent(status: &TaskStatus) -> bool {
     use task_status::Reason;
     match status.reason() {
-        Reason::AgentRestarted | Reason::AgentRemoved | Reason::AgentRemovedByOperator => true,
+        Reason::AgentRestarted
+        | Reason::AgentRemoved
+        | Reason::AgentRemovedByOperator
+        | Reason::AgentDisconnected
+        | Reason::AgentDraining
+        | Reason::AgentUnknown
+        | Reason::MasterDisconnected => true,
+        // The offer was rescinded before the launch arrived.
+        Reason::InvalidOffers => true,
         Reason::Reconciliation => {
             matches!(
                 status.state(),
-                TaskState::TaskGone | TaskState::TaskGoneByOperator | TaskState::TaskUnknown
+                TaskState::TaskGone
+                    | TaskState::TaskGoneByOperator
+                    | TaskState::TaskUnknown
+                    | TaskState::TaskDropped
             )
         }
         _ => false,

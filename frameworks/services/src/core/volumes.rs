@@ -148,6 +148,7 @@ impl Services {
         members.retain(|it| n_too_many > 0 && (it.is_being_killed() || it.is_waiting()));
         members.sort_by_key(|it| match it.phase {
             Phase::Killing(killed_at) => (Reverse(Some(killed_at)), None),
+            Phase::Active => (Reverse(it.stop_at), None),
             _ => (Reverse(None), last_change(it)),
         });
         for instance in members.into_iter().take(n_too_many) {

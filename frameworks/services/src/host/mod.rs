@@ -89,6 +89,8 @@ pub trait Hosted: Scheduler {
     const CAPABILITIES: &'static [Type];
     /// The API's paths, each with its help text.
     const PATHS: &'static [(&'static str, &'static str)];
+    /// Whether the scheduler moves its tasks before a drain. See [`mesos_api::vacate`].
+    const VACATES_AGENTS: bool = false;
     /// An observer that is notified when the scheduler starts and stops.
     type Listener: Send + 'static;
     /// The effects that are specific to this scheduler; see [`DeferredEffect::Custom`].
@@ -381,6 +383,8 @@ impl<S: Hosted> Host<S> {
         principal: Option<String>,
     ) -> FrameworkInfo {
         let capability = |it: Type| Capability { r#type: Some(it as i32) };
+        let mut labels = vec![mesos_api::problems::label(S::ID), mesos_api::pull_progress::label()];
+        labels.extend(S::VACATES_AGENTS.then(mesos_api::vacate::label));
         FrameworkInfo {
             user: mesos_driver::user(),
             name: S::FRAMEWORK.to_owned(),
@@ -388,9 +392,7 @@ impl<S: Hosted> Host<S> {
             roles,
             capabilities: S::CAPABILITIES.iter().copied().map(capability).collect(),
             checkpoint: Some(true),
-            labels: Some(Labels {
-                labels: vec![mesos_api::problems::label(S::ID), mesos_api::pull_progress::label()],
-            }),
+            labels: Some(Labels { labels }),
             failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
             webui_url: Some(self.options.url.clone()).filter(|url| !url.is_empty()),
             principal,

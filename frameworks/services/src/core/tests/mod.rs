@@ -247,7 +247,10 @@ impl ServicesFixture {
         for _ in 0..200 {
             let launched = self.offer();
             let killed = self.killed();
-            if launched.is_empty() && killed.is_empty() {
+            if launched.is_empty()
+                && killed.is_empty()
+                && self.services.all.values().all(|it| it.next_transition().is_none())
+            {
                 return;
             }
             for task in launched {

@@ -1,0 +1,348 @@
+//! Applies the rule of `replace` to the instances of a service. Upgrades, restarts, drains, maintenance, scaling and
+//! lost machines all take this one path.
+
+use mesos_api::vacate::VacateReason;
+
+use super::managed::OfferStats;
+use super::replace::{self, Counts, Limits};
+use super::rollout::Hold;
+use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
+use crate::definition::PathId;
+
+/// Seconds that a new version waits for a fixed host port before an old instance frees it. Longer than the offer filter.
+const PORT_WAIT_SECS: u64 = 6;
+/// Seconds that a drain waits for room for a replacement, if the service also runs on other agents.
+const DRAIN_WAIT_SECS: u64 = 30;
+
+/// The field of [`Counts`] that an instance belongs to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Old,
+    OldUnhealthy,
+    OldUnknown,
+    Restoring,
+    New,
+    NewWaiting,
+    Killing,
+}
+
+/// What a service does next.
+#[derive(Default)]
+struct Actions {
+    /// Instance IDs.
+    stop: Vec<String>,
+    /// The number of instances to launch with the enforced version.
+    launch: usize,
+    /// The number of instances to launch with the last healthy version.
+    restore: usize,
+}
+
+impl Instance {
+    /// Returns whether the instance holds a place in its service, and is not about to leave it.
+    fn is_staying(&self) -> bool {
+        self.is_active() && !self.is_withdrawn() && !self.is_evicted
+    }
+}
+
+impl ManagedService {
+    /// Counts the instances by their configuration. Drains and maintenance are ignored: no deployment waits for them.
+    pub(crate) fn counts(&self) -> Counts {
+        self.count(&|it| self.classify(it, it.config != self.config))
+    }
+
+    /// Returns whether exactly the target number of instances is up to date and stable.
+    pub(crate) fn is_settled(&self) -> bool {
+        let counts = self.counts();
+        counts.are_done(self.wanted) && counts.new == self.wanted
+    }
+
+    /// Returns the versions that have instances to launch and are not in backoff, the most urgent first.
+    pub(super) fn launchable_versions(&self, now: Timestamp) -> impl Iterator<Item = Timestamp> + use<> {
+        let restores = self.to_restore > 0 && self.restore_delay.until <= now;
+        let launches = self.to_launch > self.to_restore && self.delay.until <= now;
+        self.last_healthy().filter(|_| restores).into_iter().chain(launches.then_some(self.enforced))
+    }
+
+    /// Returns the version that fills gaps during an upgrade. It must fit the offers and volumes of the new version.
+    fn restorable_version(&self) -> Option<Timestamp> {
+        let version = self.fallback_version()?;
+        let (old, new) = (self.versions.get(&version)?, self.enforced());
+        (old.role() == new.role() && old.persistent_volumes() == new.persistent_volumes()).then_some(version)
+    }
+
+    fn classify(&self, instance: &Instance, needs_replacement: bool) -> Option<Class> {
+        Some(match instance.phase {
+            Phase::Inactive(_) | Phase::Waiting => return None,
+            _ if instance.is_being_killed() => Class::Killing,
+            _ if !needs_replacement && instance.is_stable && self.is_ready(instance) == Some(true) => {
+                Class::New
+            }
+            _ if !needs_replacement => Class::NewWaiting,
+            _ if !instance.is_running() || (!instance.is_stable && instance.is_unpublished) => {
+                Class::OldUnhealthy
+            }
+            _ if self.is_ready(instance).is_none() => Class::OldUnknown,
+            // Even if a check has failed: the instance is killed after `maxConsecutiveFailures`, as at any other time.
+            _ => Class::Old,
+        })
+    }
+
+    fn count(&self, class_of: &impl Fn(&Instance) -> Option<Class>) -> Counts {
+        let mut counts = Counts::default();
+        for instance in self.instances.values() {
+            let Some(class) = class_of(instance) else { continue };
+            counts.new_absent += usize::from(class == Class::New && instance.is_absent());
+            *match class {
+                Class::Old => &mut counts.old,
+                Class::OldUnhealthy => &mut counts.old_unhealthy,
+                Class::OldUnknown => &mut counts.old_unknown,
+                Class::Restoring => &mut counts.restoring,
+                Class::New => &mut counts.new,
+                Class::NewWaiting => &mut counts.new_waiting,
+                Class::Killing => &mut counts.killing,
+            } += 1;
+        }
+        counts
+    }
+
+    fn n_instances(&self, is_counted: impl Fn(&Instance) -> bool) -> usize {
+        self.instances.values().filter(|it| is_counted(it)).count()
+    }
+
+    /// The capacity that remains once the planned stops are complete.
+    fn n_staying(&self) -> usize {
+        self.n_instances(|it| it.is_staying() && it.is_running() && it.is_proven(self.config))
+    }
+
+    fn limits(&self, wanted: usize) -> Limits {
+        let service = self.enforced();
+        let parallelism = service.extensions().update.map_or(0, |it| it.parallelism);
+        Limits::new(wanted, service.upgrade_strategy(), parallelism, !service.persistent_volumes().is_empty())
+    }
+
+    /// Selects `n` instances that satisfy `may`. The instances that contribute least to the capacity come first.
+    fn select_weakest(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
+        let rank = |it: &Instance| {
+            let weaknesses = [!self.is_published(it), it.is_absent(), !it.is_stable, it.is_evicted];
+            weaknesses.iter().take_while(|is_weak| !**is_weak).count()
+        };
+        let mut selected = Vec::new();
+        for wanted in 0..=4 {
+            selected.extend(self.select(n - selected.len(), |it| may(it) && rank(it) == wanted));
+        }
+        selected
+    }
+
+    /// Selects the instances for the next step of `replace`. `n_restores` launches are already planned.
+    fn step(
+        &self,
+        limits: Limits,
+        n_restores: usize,
+        class_of: &impl Fn(&Instance) -> Option<Class>,
+    ) -> Actions {
+        let mut counts = self.count(class_of);
+        counts.restoring += n_restores;
+        let next = replace::next(limits, counts);
+        let surplus = (counts.new + counts.new_waiting).saturating_sub(limits.wanted);
+        let mut stop = self.select(next.kill_old_unhealthy, |it| class_of(it) == Some(Class::OldUnhealthy));
+        stop.extend(self.select_weakest(next.kill_old, |it| class_of(it) == Some(Class::Old)));
+        stop.extend(
+            self.select_weakest(surplus, |it| matches!(class_of(it), Some(Class::New | Class::NewWaiting))),
+        );
+        Actions { stop, launch: next.launch, restore: n_restores }
+    }
+
+    /// Keeps `wanted` of the instances that satisfy `is_member`, whatever their version, and moves evicted instances.
+    fn maintain(&self, wanted: usize, is_member: impl Fn(&Instance) -> bool) -> Actions {
+        let limits = Limits { keep: wanted, ..self.limits(wanted) };
+        self.step(limits, 0, &|it| self.classify(it, it.is_evicted).filter(|_| is_member(it)))
+    }
+
+    /// Replaces the outdated instances. Capacity that is lost meanwhile is restored with the last healthy version.
+    fn upgrade(&self) -> Actions {
+        let limits = self.limits(self.wanted);
+        let config = self.restorable_version().and_then(|version| self.configs.get(&version).copied());
+        let class_of = |it: &Instance| match self.classify(it, it.config != self.config || it.is_evicted) {
+            Some(Class::OldUnhealthy) if Some(it.config) == config && it.is_staying() => {
+                Some(Class::Restoring)
+            }
+            class => class,
+        };
+        let counts = self.count(&class_of);
+        let lost =
+            config.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
+        let room = if limits.has_volumes {
+            // An old version must not get data that the new version has written.
+            self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.config != self.config)
+        } else {
+            limits.room(counts) + self.n_instances(|it| it.is_evicted && it.is_active())
+        };
+        let mut actions = self.step(limits, lost.saturating_sub(counts.restoring).min(room), &class_of);
+        let unneeded = counts.restoring.saturating_sub(lost);
+        actions.stop.extend(self.select(unneeded, |it| class_of(it) == Some(Class::Restoring)));
+        actions
+    }
+
+    fn next_actions(&self) -> Actions {
+        if self.is_being_deleted {
+            return Actions::default();
+        }
+        let is_current = |it: &Instance| it.config == self.config;
+        let n_restores = |old: &Actions| self.restorable_version().map_or(0, |_| old.launch);
+        match self.hold() {
+            Some(Hold::Canaries(n)) => {
+                let healthy = self.last_healthy().and_then(|version| self.versions.get(&version));
+                let is_global = self.enforced().extensions().lifecycle.global;
+                let n_old = healthy.filter(|_| !is_global).map_or(self.wanted, |it| it.instances());
+                let (old, new) = (self.maintain(n_old, |it| !is_current(it)), self.maintain(n, is_current));
+                Actions { restore: n_restores(&old), stop: [old.stop, new.stop].concat(), launch: new.launch }
+            }
+            Some(Hold::Paused) => {
+                let has_failed = |it: &Instance| {
+                    is_current(it) && !it.is_stable && it.is_unpublished && it.volumes.is_empty()
+                };
+                let kept = self.maintain(self.wanted, |it| !has_failed(it));
+                let failed = self.select(usize::MAX, has_failed);
+                Actions { restore: n_restores(&kept), stop: [kept.stop, failed].concat(), launch: 0 }
+            }
+            None if self.fallback_version().is_none() && self.instances.values().all(is_current) => {
+                self.maintain(self.wanted, |_| true)
+            }
+            None => self.upgrade(),
+        }
+    }
+
+    /// Selects the instances whose stop needs no replacement first: they cannot run on another agent.
+    fn immovable_evictions(&self) -> Vec<String> {
+        let is_global = self.enforced().extensions().lifecycle.global;
+        self.select(usize::MAX, |it| it.is_evicted && it.is_active() && (is_global || !it.volumes.is_empty()))
+    }
+
+    /// Returns for how many seconds the service has been waiting for nothing but a suitable offer.
+    fn secs_without_room(&self, now: Timestamp) -> u64 {
+        let is_changing =
+            |it: &Instance| it.is_being_killed() || (it.is_active() && !it.is_proven(self.config));
+        let since =
+            self.queue.since.filter(|_| self.to_launch > 0 && !self.instances.values().any(is_changing));
+        since.map_or(0, |since| now.secs_since(since.max(self.delay.until)))
+    }
+
+    /// Selects one outdated instance whose fixed host port is all that the new version lacks. The capacity drops by
+    /// at most this one instance.
+    fn port_blocker(&self) -> Option<String> {
+        if self.hold().is_some() || self.to_restore > 0 || self.n_staying() < self.limits(self.wanted).keep {
+            return None;
+        }
+        let tasks = self.enforced().tasks();
+        let fixed: Vec<_> = tasks.iter().flat_map(|task| &task.ports).filter_map(|port| port.host).collect();
+        let blocks = |it: &Instance| {
+            it.config != self.config
+                && it.tasks.iter().flat_map(|task| &task.ports).any(|port| fixed.contains(port))
+                && self
+                    .queue
+                    .rejected
+                    .get(&it.agent_id)
+                    .is_some_and(|(_, why, _)| *why == Mismatch::InsufficientPorts)
+        };
+        self.select_weakest(1, blocks).pop()
+    }
+}
+
+impl Services {
+    /// Moves a service one step toward its desired state.
+    pub(super) fn settle(&mut self, id: &PathId, now: Timestamp) {
+        self.changed.insert(id.clone());
+        self.queued.remove(id);
+        self.stranded.remove(id);
+        self.wakeups.remove(id);
+        self.update_publication(id, now);
+        self.record_capacity(id);
+        let Some(managed) = self.all.get(id) else { return };
+        let is_due = |it: &&Instance| match it.phase {
+            Phase::Killing(_) | Phase::Waiting => false,
+            _ => managed.is_being_deleted || it.stop_at.is_some_and(|at| at <= now),
+        };
+        let due: Vec<_> = managed.instances.values().filter(is_due).map(|it| it.id.clone()).collect();
+        let evicted = managed.immovable_evictions();
+        due.iter().for_each(|instance| self.kill(instance, now));
+        evicted.iter().for_each(|instance| self.stop(instance, now));
+
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let Actions { mut stop, launch, restore } = managed.next_actions();
+        (managed.to_launch, managed.to_restore) = (launch + restore, restore);
+        if managed.to_launch == 0 {
+            managed.queue = OfferStats::default();
+        } else {
+            managed.queue.since.get_or_insert(now);
+            self.queued.insert(id.clone());
+        }
+        if managed.instances.values().any(Instance::is_stranded) {
+            self.stranded.insert(id.clone());
+        }
+        if stop.is_empty() {
+            stop = self.give_way(id, now);
+        }
+        if !stop.is_empty() {
+            stop.iter().for_each(|instance| self.stop(instance, now));
+            self.update_publication(id, now);
+        }
+        self.mark_spares(id, now);
+        self.remove_if_empty(id, now);
+        self.schedule_wakeup(id, now);
+    }
+
+    /// Updates [`ManagedService::capacity`]. Outside an upgrade it is not stored, because the next upgrade does that.
+    fn record_capacity(&mut self, id: &PathId) {
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let n_stable = managed.n_instances(|it| it.is_stable && it.is_running() && !it.is_withdrawn());
+        if managed.fallback_version().is_none() {
+            managed.capacity = n_stable;
+        } else if n_stable.min(managed.wanted) > managed.capacity {
+            managed.capacity = n_stable.min(managed.wanted);
+            self.dirty.services.insert(id.clone());
+        }
+    }
+
+    /// Selects the instances that stop before they are replaced, because no agent has room for a replacement.
+    fn give_way(&mut self, id: &PathId, now: Timestamp) -> Vec<String> {
+        let Some(managed) = self.all.get_mut(id) else { return Vec::new() };
+        let waited = managed.secs_without_room(now);
+        if waited >= PORT_WAIT_SECS
+            && let Some(instance) = managed.port_blocker()
+        {
+            // The old version must not take the port back.
+            managed.capacity = managed.n_staying().saturating_sub(1);
+            self.dirty.services.insert(id.clone());
+            return vec![instance];
+        }
+        let is_drained = |it: &Instance| self.vacating_agents.get(&it.agent_id) == Some(&VacateReason::Drain);
+        let serves = |it: &Instance| it.is_staying() && managed.is_published(it);
+        if waited >= DRAIN_WAIT_SECS && managed.instances.values().any(serves) {
+            return managed.select(usize::MAX, is_drained);
+        }
+        Vec::new()
+    }
+
+    fn schedule_wakeup(&mut self, id: &PathId, now: Timestamp) {
+        let Some(managed) = self.all.get(id) else { return };
+        let needs_replacement =
+            |it: &Instance| it.is_active() && (it.is_evicted || it.config != managed.config);
+        let may_give_way = managed.to_launch > 0 && managed.instances.values().any(needs_replacement);
+        let times = [managed.next_transition(), may_give_way.then(|| now.after_secs(1))];
+        self.wakeups.extend(times.into_iter().flatten().min().map(|at| (id.clone(), at)));
+    }
+
+    /// Returns whether a service waits for a point in time. Call [`wake`](Self::wake) frequently until none does.
+    pub(crate) fn has_wakeups(&self) -> bool {
+        !self.wakeups.is_empty()
+    }
+
+    /// Continues the services whose minimum healthy time or shutdown delay has expired.
+    pub(crate) fn wake(&mut self, now: Timestamp) {
+        let due: Vec<_> =
+            self.wakeups.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id.clone()).collect();
+        for id in due {
+            self.drive(&id, now);
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Decides when an instance gets traffic.
+//!
+//! An instance is *ready* once it runs and has passed its checks, and *stable* once it has stayed ready for the minimum
+//! time. It is *published* when it is stable, or as soon as it is ready if nothing better serves. Before a planned stop
+//! it is *withdrawn*: it runs unpublished until the routers and their clients have moved on.
+
+use mesos_api::problems::ProblemRequest;
+use mesos_api::vacate::VacateReason;
+
+use super::{Instance, ManagedService, Services, Timestamp};
+use crate::definition::PathId;
+
+/// `minHealthySeconds` of a service without an update policy.
+const MARATHON_MIN_HEALTHY_SECS: f64 = 2.0;
+/// `shutdownDelaySeconds` of a service without an update policy.
+const MARATHON_SHUTDOWN_DELAY_SECS: f64 = 1.0;
+/// The limit on `minHealthySeconds` in a first deployment, which puts no running instance at risk.
+const FIRST_MIN_HEALTHY_SECS: f64 = 1.5;
+/// Seconds after which a withdrawal counts as confirmed, so that one stalled router cannot block all upgrades.
+const CONFIRMATION_SECS: u64 = 5;
+/// The consecutive reports, one per second, after which traffic avoids an absent agent. A restart takes fewer.
+const ABSENT_REPORTS_MAX: u8 = 5;
+
+fn after(time: Timestamp, secs: f64) -> Timestamp {
+    Timestamp(time.0.saturating_add((secs * 1000.0) as u64))
+}
+
+impl ManagedService {
+    /// Returns whether DNS, endpoints and routers send traffic to the instance. A failover does not change it.
+    pub(crate) fn is_published(&self, instance: &Instance) -> bool {
+        !self.is_being_deleted && instance.is_running() && !instance.is_unpublished
+    }
+
+    /// Returns whether the instance runs and passes its checks, or `None` if a result is missing after a failover.
+    pub(super) fn is_ready(&self, instance: &Instance) -> Option<bool> {
+        let has_gate = || self.of(instance).as_app().is_some_and(|app| !app.readiness_checks.is_empty());
+        if !instance.is_running() || instance.is_withdrawn() {
+            Some(false)
+        } else if instance.is_checked() && instance.awaits_check {
+            None
+        } else if !instance.is_healthy() {
+            Some(false)
+        } else if !instance.is_ready && has_gate() {
+            instance.readiness.as_ref().map(|_| false)
+        } else {
+            Some(true)
+        }
+    }
+
+    fn min_healthy_secs(&self) -> f64 {
+        let is_first = self.last_healthy().is_none()
+            && self.instances.values().all(|it| it.config == self.config && !it.is_evicted);
+        match (self.enforced().extensions().update, is_first) {
+            (Some(policy), false) => policy.min_healthy_seconds,
+            (Some(policy), true) => policy.min_healthy_seconds.min(FIRST_MIN_HEALTHY_SECS),
+            (None, false) => MARATHON_MIN_HEALTHY_SECS,
+            (None, true) => 0.0,
+        }
+    }
+
+    /// Returns when to kill an instance whose withdrawal was confirmed at `confirmed`.
+    fn stop_time(&self, confirmed: Timestamp) -> Timestamp {
+        let policy = self.enforced().extensions().update;
+        after(confirmed, policy.map_or(MARATHON_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds))
+    }
+
+    /// Returns when to kill an instance that is withdrawn now, if no confirmation arrives.
+    pub(super) fn latest_stop_time(&self, now: Timestamp) -> Timestamp {
+        self.stop_time(now.after_secs(CONFIRMATION_SECS))
+    }
+
+    /// Returns when the next instance becomes stable, or must be killed.
+    pub(super) fn next_transition(&self) -> Option<Timestamp> {
+        let min_healthy = self.min_healthy_secs();
+        let active = self.instances.values().filter(|it| it.is_active());
+        active.filter_map(|it| it.stop_at.or(it.ready_since.map(|since| after(since, min_healthy)))).min()
+    }
+}
+
+impl Services {
+    /// Updates which instances of a service are stable and published.
+    pub(super) fn update_publication(&mut self, id: &PathId, now: Timestamp) {
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let (min_healthy, config) = (managed.min_healthy_secs(), managed.config);
+        let readiness: Vec<_> = managed.instances.values().map(|it| managed.is_ready(it)).collect();
+        let (mut has_reachable, mut has_proven) = (false, false);
+        for (instance, &is_ready) in managed.instances.values_mut().zip(&readiness) {
+            // An absent agent cannot report a crash.
+            let is_on_trial = is_ready == Some(true) && !instance.is_stable && !instance.is_absent();
+            instance.ready_since = is_on_trial.then(|| instance.ready_since.unwrap_or(now));
+            if instance.ready_since.take_if(|since| after(*since, min_healthy) <= now).is_some() {
+                instance.is_stable = true;
+                self.dirty.instances.insert(instance.id.clone());
+            }
+            if is_ready.unwrap_or(!instance.is_unpublished) {
+                let is_proven = instance.is_proven(config);
+                has_proven |= is_proven;
+                has_reachable |= is_proven && !instance.is_absent();
+            }
+        }
+        for (instance, is_ready) in managed.instances.values_mut().zip(readiness) {
+            let is_published = is_ready.unwrap_or(!instance.is_unpublished)
+                && (instance.is_stable || !instance.is_unpublished || !has_proven)
+                && (instance.n_absent_reports < ABSENT_REPORTS_MAX || !has_reachable);
+            if instance.is_unpublished == is_published {
+                instance.is_unpublished = !is_published;
+                self.dirty.instances.insert(instance.id.clone());
+            }
+        }
+    }
+
+    /// Withdraws an instance and kills it after the shutdown delay. An instance without traffic is killed at once.
+    pub(crate) fn stop(&mut self, instance_id: &str, now: Timestamp) {
+        let Some(managed) = self.owners.get(instance_id).and_then(|id| self.all.get_mut(id)) else { return };
+        let stop_at = managed.latest_stop_time(now);
+        let Some(instance) = managed.instances.get_mut(instance_id).filter(|it| !it.is_being_killed()) else {
+            return;
+        };
+        if !instance.is_running() || (instance.is_unpublished && !instance.is_stable) {
+            return self.kill(instance_id, now);
+        }
+        (instance.stop_at, instance.is_unpublished) = (Some(stop_at), true);
+        self.dirty.instances.insert(instance_id.to_owned());
+    }
+
+    /// Starts the shutdown delay of withdrawn instances that no router uses any more. Ignores other instances. Idempotent.
+    pub(crate) fn withdrawals_confirmed<'a>(
+        &mut self,
+        instance_ids: impl IntoIterator<Item = &'a str>,
+        now: Timestamp,
+    ) {
+        for instance_id in instance_ids {
+            let Some(id) = self.owners.get(instance_id) else { continue };
+            let Some(managed) = self.all.get_mut(id) else { continue };
+            let at = managed.stop_time(now);
+            if let Some(stop_at) = managed.instances.get_mut(instance_id).and_then(|it| it.stop_at.as_mut()) {
+                *stop_at = at.min(*stop_at);
+                self.wakeups.entry(id.clone()).and_modify(|it| *it = at.min(*it)).or_insert(at);
+            }
+        }
+    }
+
+    /// Applies the master's report of the agents that are absent or must be vacated. It arrives every second.
+    pub(crate) fn observe_agents(&mut self, report: ProblemRequest, now: Timestamp) {
+        (self.absent_agents, self.vacating_agents) = (report.absent_agents, report.vacating_agents);
+        let mut affected = Vec::new();
+        for (id, managed) in &mut self.all {
+            let mut has_changed = false;
+            for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
+                let is_evicted = match self.vacating_agents.get(&instance.agent_id) {
+                    Some(VacateReason::Drain) => true,
+                    // An instance with volumes cannot move, so it serves for as long as possible.
+                    Some(VacateReason::Maintenance) => instance.volumes.is_empty(),
+                    None => false,
+                };
+                let is_absent = self.absent_agents.contains(&instance.agent_id);
+                let n_reports =
+                    if is_absent { ABSENT_REPORTS_MAX.min(instance.n_absent_reports + 1) } else { 0 };
+                if is_evicted != instance.is_evicted {
+                    self.dirty.instances.insert(instance.id.clone());
+                }
+                has_changed |= (is_evicted, n_reports) != (instance.is_evicted, instance.n_absent_reports);
+                (instance.is_evicted, instance.n_absent_reports) = (is_evicted, n_reports);
+            }
+            affected.extend(has_changed.then(|| id.clone()));
+        }
+        for id in affected {
+            self.drive(&id, now);
+        }
+    }
+}
