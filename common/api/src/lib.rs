@@ -33,6 +33,7 @@ pub mod parts;
 #[cfg(feature = "pattern")]
 pub mod pattern;
 pub mod problems;
+pub mod process_options;
 pub mod pull_progress;
 pub mod recordio;
 pub mod resources;

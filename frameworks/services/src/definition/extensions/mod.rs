@@ -4,6 +4,9 @@ pub mod lifecycle;
 pub mod network;
 pub mod process;
 pub mod update;
+pub mod volumes;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +26,9 @@ pub struct Extensions {
     /// The settings of each instance's process.
     #[serde(skip_serializing_if = "is_default")]
     pub process: process::Process,
+    /// The mounts of named volumes, by path in the container.
+    #[serde(skip_serializing_if = "is_default")]
+    pub volumes: BTreeMap<String, volumes::VolumeMount>,
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -4,6 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+/// The maximum size of the files that are shipped with one app, in bytes. Each version and each task has a copy.
+pub const SHIPPED_BYTES_MAX: usize = 512 << 10;
+/// The maximum number of files and directories that are shipped with one app.
+pub const SHIPPED_ENTRIES_MAX: usize = 1_000;
+
 /// Overrides of the image's configuration, and the files that are shipped with an app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -18,6 +23,19 @@ pub struct Process {
     pub hostname: Option<String>,
     /// Files and directories that are mounted into the container, by path in the container.
     pub files: BTreeMap<String, ShippedMount>,
+    /// The program and arguments of the `COMMAND` health check, which then needs no shell.
+    pub health_command: Option<Vec<String>>,
+    /// Resource limits by their names in `docker run --ulimit`, such as `nofile`.
+    pub ulimits: BTreeMap<String, Ulimit>,
+}
+
+/// A resource limit. -1 means unlimited. See setrlimit(2).
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Ulimit {
+    /// The limit that the kernel enforces.
+    pub soft: i64,
+    /// The ceiling for the soft limit.
+    pub hard: i64,
 }
 
 /// A file or directory that is part of the definition.
@@ -26,6 +44,8 @@ pub struct Process {
 pub struct ShippedMount {
     /// A directory's contents by relative path. A single file has the empty path.
     pub entries: BTreeMap<String, ShippedFile>,
+    /// Whether the instance cannot change its copy. Changes are lost when the instance terminates.
+    pub read_only: bool,
 }
 
 /// An entry of a [`ShippedMount`].
