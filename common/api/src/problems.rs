@@ -107,6 +107,8 @@ pub enum Condition {
     JobFailed,
     /// A scheduled run did not start.
     JobOverdue,
+    /// A stable address does not work on some agents.
+    AddressFailing,
 }
 
 impl Condition {
@@ -122,6 +124,7 @@ impl Condition {
             Condition::DataLost => "data_lost",
             Condition::JobFailed => "job_failed",
             Condition::JobOverdue => "job_overdue",
+            Condition::AddressFailing => "address_failing",
         }
     }
 }

@@ -280,6 +280,16 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         });
     }
 
+    /// Sends the master a request that is not part of the scheduler API. Returns `None` while disconnected. The future
+    /// fails if the master does not know the request, or does not reply within `timeout`.
+    pub fn ask_master<M: libprocess::Ask>(
+        &mut self,
+        request: M,
+        timeout: Duration,
+    ) -> Option<Future<M::Reply>> {
+        Some(self.ctx.ask(self.session.connected_to()?, request, timeout))
+    }
+
     /// Reads the node's monotonic clock, for timeouts and backoff.
     pub fn now(&self) -> Time {
         self.ctx.now()

@@ -62,6 +62,11 @@ impl KnownMasters {
 }
 
 impl Registrar {
+    /// Returns whether `process` runs on the node of a master of the group.
+    pub fn is_on_master(&self, process: &Upid, ctx: &Context<Self>) -> bool {
+        process.is_on_same_node(ctx.upid()) || self.known_masters.include(&process.sibling(ctx.upid().id()))
+    }
+
     pub(super) fn update_known_masters(&mut self, ctx: &mut Context<Self>) {
         let Some(member) = self.member() else { return };
         let members = member.members().by_id.values().chain(self.discovery.named_members(member));

@@ -67,6 +67,7 @@ kinds! {
         AgentAbsent: "an-app-or-job-is-on-an-absent-agent";
         Degraded: "an-app-has-too-few-instances";
         DeploymentStuck: "a-deployment-is-stuck";
+        AddressFailing: "an-address-of-an-app-does-not-work";
         DataLost: "an-app-lost-its-data";
         JobFailed: "a-job-failed";
         JobOverdue: "a-job-is-overdue";

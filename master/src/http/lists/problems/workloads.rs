@@ -74,9 +74,11 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
     Problem {
         key: format!("{} {workload}", condition.name()),
         state: match condition {
-            Condition::Crashing | Condition::CheckFailing | Condition::DataLost | Condition::JobFailed => {
-                "failed"
-            }
+            Condition::Crashing
+            | Condition::CheckFailing
+            | Condition::AddressFailing
+            | Condition::DataLost
+            | Condition::JobFailed => "failed",
             Condition::AgentAbsent => "unreachable",
             Condition::Waiting | Condition::Degraded | Condition::DeploymentStuck | Condition::JobOverdue => {
                 "warning"
