@@ -8,6 +8,7 @@
 //! - `status_updates/`: retries each status update until its framework acknowledges it.
 //! - `recovery/`: reads the checkpoints at startup.
 //! - `resources/`: resource detection and oversubscription.
+//! - `router/`: the stable addresses of services.
 //! - `http/`: the executor API, the agent API and the state endpoints.
 //!
 //! Three other crates belong to the agent:
@@ -37,6 +38,7 @@ mod peer;
 pub mod programs;
 mod recovery;
 mod resources;
+mod router;
 mod start;
 mod status_updates;
 mod workload;

@@ -28,11 +28,13 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::geteuid;
 
 use crate::actor::oversubscription::Oversubscription;
+use crate::actor::routes::Routes;
 use crate::actor::{Agent, Host, NotRegistered, Setup};
 use crate::flags::Flags;
 use crate::recovery;
 use crate::resources::oversubscription::ConfigError;
 use crate::resources::{self, Machine, boot_id};
+use crate::router::Router;
 
 /// The largest allowed `--registration_backoff_factor`.
 const BACKOFF_FACTOR_MAX: Duration = Duration::from_secs(60);
@@ -380,6 +382,8 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let in_image = flags.sandbox_directory.clone();
     let mut prepared = prepare(address, flags, host)?;
     prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
+    prepared.agent.routes =
+        Routes::new(Router::open(layout.meta().join("service-table.json"), None, address.ip()));
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, sandboxes) = prepared.agent.running();

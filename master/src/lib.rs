@@ -5,6 +5,7 @@
 mod actor;
 mod admission;
 mod cluster;
+mod distribution;
 mod flags;
 mod health;
 mod http;

@@ -17,6 +17,7 @@ pub(crate) mod oversubscription;
 pub(crate) mod ownership;
 mod recovery;
 mod registration;
+pub(crate) mod routes;
 pub(crate) mod session;
 mod to_executor;
 mod updates;
@@ -28,7 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use libprocess::{Context, Id, Limiter, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
+use libprocess::{Context, Id, Limiter, Message, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
 use mesos_api::internal::{LastRegistration, StatusUpdate, WorkDirEpoch};
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use mesos_auth::AuthPolicy;
@@ -37,6 +38,7 @@ use mesos_checkpoint::{Disk, Layout, Write, journal};
 use mesos_containerizer::Containerizer;
 use mesos_containerizer::gc::GarbageCollector;
 use mesos_detector::Masters;
+use mesos_discovery::TableUpdate;
 use nix::fcntl::Flock;
 use rand::{RngCore as _, SeedableRng as _};
 
@@ -49,10 +51,12 @@ use self::operations::Operations;
 use self::oversubscription::Oversubscription;
 use self::registration::Registration;
 pub(crate) use self::registration::capabilities;
+use self::routes::Routes;
 use crate::flags::{Flags, Security};
 use crate::health::Health;
 use crate::recovery::{Fingerprint, RecoveredState};
 use crate::resources::Machine;
+use crate::router::Router;
 use crate::status_updates::{StatusUpdateManager, TaskKey};
 use crate::workload::{RunTask, Settings, Workload};
 
@@ -177,6 +181,7 @@ pub struct Agent {
     /// Pending timers by container.
     timers: BTreeMap<ContainerId, Vec<Timer>>,
     pub(crate) nested: Nested,
+    pub(crate) routes: Routes,
     pub(crate) operations: Operations,
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from checkpoints. Consumed at startup.
@@ -238,6 +243,7 @@ impl Agent {
             undelivered: BTreeSet::new(),
             timers: BTreeMap::new(),
             nested: Nested::default(),
+            routes: Routes::new(Router::default()),
             operations: Operations::default(),
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,
@@ -417,6 +423,7 @@ impl Process for Agent {
         ctx.install(Self::acknowledge);
         ctx.install(Self::drain);
         ctx.install(Self::shutdown);
+        ctx.install_raw(TableUpdate::name(), Self::table_update);
         // From the master, or directly from a framework's driver.
         ctx.install(Self::framework_to_executor);
         // From executors.
@@ -429,6 +436,7 @@ impl Process for Agent {
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);
+        self.run_router(ctx);
         self.check_health(ctx);
     }
 

@@ -354,6 +354,7 @@ impl Agent {
         };
         ctx.send(master, message);
         self.report_health(ctx);
+        self.report_routes(master, ctx);
         self.send_operation_updates(ctx);
         self.retry_operations(ctx);
     }

@@ -1,9 +1,25 @@
 //! The service table: the addresses of services, and how they reach masters and agents. Not part of Apache Mesos.
+//!
+//! ```text
+//!                 TableUpdate                   TableUpdate
+//! scheduler ───────────────────► leading ───────────────────► each agent's router ──► Backend
+//!           ◄─────────────────── master  ◄───────────────────
+//!                 TableStatus      ▲ │          RouterStatus
+//!                     TableRequest │ ▼ TableUpdate
+//!                          each master's DNS server
+//! ```
+//!
+//! Each party has a [`VersionedTable`]. A receiver always tells which revision it has, and the sender answers with the
+//! changes since then, so a lost message or a restart needs no other repair.
 
 mod backend;
+mod messages;
 mod subnet;
 mod table;
+mod versioned;
 
 pub use backend::{Backend, RouteFailure};
+pub use messages::{Refusal, RouterStatus, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};
 pub use table::{Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target};
+pub use versioned::{Revision, TableUpdate, VersionedTable};

@@ -12,6 +12,7 @@ mod rate_limits;
 pub(crate) mod reports;
 mod requests;
 mod send;
+mod service_table;
 mod shipping;
 mod streams;
 mod whitelist;
@@ -34,6 +35,7 @@ use mesos_api::problems::ProblemReport;
 use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_auth::session::LOGIN;
+use mesos_discovery::{RouterStatus, TableUpdate};
 use mesos_http::files::PathResolver;
 use mesos_registry::{AGENT_DRAINING, DIRECTORY, Leadership, Lease, QUOTA_V2, RESTORE, Registrar, STORE};
 use rate_limits::RateLimits;
@@ -44,6 +46,7 @@ use whitelist::Whitelist;
 use crate::admission::{Admission, Bounds};
 use crate::cluster::effect::{AllocatorCall, Effect, RequestId};
 use crate::cluster::{Cluster, OperatorError};
+use crate::distribution::Distribution;
 use crate::flags::{BackupFlags, StoreLimits};
 use crate::health::Observer;
 use crate::http::Reads;
@@ -157,6 +160,7 @@ pub struct Master {
     passwords: passwords::PasswordQueue,
     program_reads: shipping::PendingReads,
     directory_edits: directory::DirectoryEdits,
+    distribution: Distribution,
     rate_limits: RateLimits,
     n_requests: RequestId,
 }
@@ -179,6 +183,7 @@ impl Process for Master {
         ctx.install(on(Cluster::reconcile_tasks));
         ctx.install(on(Cluster::driver_call));
         ctx.install_raw(ProblemReport::name(), Self::problem_report);
+        ctx.install_raw(TableUpdate::name(), Self::table_update);
         // Agents. Their pongs go to the observer.
         ctx.install(on(Cluster::register_agent));
         ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_agent);
@@ -190,6 +195,9 @@ impl Process for Master {
         ctx.install(on(Cluster::executor_message));
         ctx.install(on(Cluster::executor_exited));
         ctx.install(Self::read_program);
+        ctx.install_raw(RouterStatus::name(), Self::router_status);
+        // Masters.
+        ctx.install(Self::table_request);
         // Agents and schedulers.
         ctx.install(Self::authenticate);
         // HTTP.
@@ -439,6 +447,7 @@ impl Master {
             directory_edits: Default::default(),
             program_reads: shipping::PendingReads::new(),
             rate_limits: RateLimits::default(),
+            distribution: Distribution::default(),
             n_requests: 0,
             setup,
         }

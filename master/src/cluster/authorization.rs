@@ -58,7 +58,7 @@ impl Cluster {
         Permissions::named(self.config.acls.clone(), None).directory()
     }
 
-    pub(super) fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
+    pub(crate) fn permissions_of(&self, info: &FrameworkInfo) -> Permissions {
         Permissions::named(self.config.acls.clone(), info.principal.as_deref())
     }
 

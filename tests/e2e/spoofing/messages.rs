@@ -8,6 +8,7 @@ use mesos_api::schema::{Field, Kind, Label, Schema};
 use mesos_api::v1::agent::{Call, call};
 use mesos_api::v1::{CommandInfo, ContainerId};
 use mesos_detector::{Leader, LeaderIs, RetryAfter, WatchLeader};
+use mesos_discovery::{RouterStatus, Service, TableRequest, VersionedTable};
 use serde::Serialize;
 
 /// The IDs and addresses that an attacker may know.
@@ -117,6 +118,15 @@ impl KnownIds {
                 LeaderIs { contender, term, leader: Some(attacker), masters, spread_ms: 0, lineage: None }
                     .encode(&mut out)
                     .expect("encoded");
+            }
+            "mesos.discovery.RouterStatus" => RouterStatus::default().encode(&mut out).expect("encoded"),
+            "mesos.discovery.TableRequest" => TableRequest { since: None }.encode(&mut out).expect("encoded"),
+            "mesos.discovery.TableUpdate" => {
+                let mut table = VersionedTable::default();
+                table.begin_epoch(1);
+                let extra_hosts = [("db".to_owned(), [192u8, 0, 2, 1].into())].into();
+                table.set_service("/x", Some(&Service { extra_hosts, ..Service::default() }));
+                table.update_since(None).encode(&mut out).expect("encoded");
             }
             "mesos.ProblemRequest" => {
                 ProblemRequest { absent_agents: [self.agent_id.clone()].into(), ..ProblemRequest::default() }

@@ -131,6 +131,7 @@ impl InProcessCluster {
             "tasks": tasks(&framework["tasks"]),
             "completed": tasks(&framework["completed_tasks"]),
             "on the agent": [on_agent["id"], running["executors"][0]["container"], tasks(&running["executors"][0]["tasks"])],
+            "has routes": self.dir.path().join("agent/meta/service-table.json").exists(),
             "masters": [masters["term"], masters["leader"], masters["masters"][0]["master"]],
         })
     }

@@ -1,0 +1,84 @@
+//! Serves the stable addresses of services on this machine. Everything here blocks. See [`mesos_discovery`].
+
+mod ports;
+mod proxy;
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use mesos_api::resources::Resources;
+use mesos_api::v1::AgentInfo;
+use mesos_discovery::{Backend, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
+
+use self::ports::HostListeners;
+use self::proxy::Proxy;
+
+/// The agent's replica of the service table. The default router is for a simulated host, and routes nothing.
+#[derive(Default)]
+pub(crate) struct Router {
+    replica: VersionedTable,
+    data_plane: Option<DataPlane>,
+}
+
+struct DataPlane {
+    backend: Box<dyn Backend>,
+    /// Only for the kernel, whose rules would take a port from its listener. The proxy fails to bind such a port.
+    listeners: Option<HostListeners>,
+    file: PathBuf,
+}
+
+impl Router {
+    /// Loads the table that the previous agent saved in `file`. Without a `kernel` backend, it proxies for the agent at `ip`.
+    pub(crate) fn open(file: PathBuf, kernel: Option<Box<dyn Backend>>, ip: IpAddr) -> Router {
+        let listeners = kernel.is_some().then(HostListeners::default);
+        let backend = kernel.unwrap_or_else(|| Box::new(Proxy::new(ip)));
+        Router {
+            replica: VersionedTable::load(&file),
+            data_plane: Some(DataPlane { backend, listeners, file }),
+        }
+    }
+
+    pub(crate) fn has_services(&self) -> bool {
+        !self.replica.table().services.is_empty()
+    }
+
+    /// Applies the update, if any, then makes the machine match the table, and saves the table.
+    pub(crate) fn apply(&mut self, update: Option<TableUpdate>, agent: &AgentInfo) -> RouterStatus {
+        let (before, had_services) = (self.replica.revision(), self.has_services());
+        if agent.id.is_none() {
+            // The table is that of a former agent, which may have belonged to another cluster.
+            self.replica = VersionedTable::default();
+        } else if let Some(update) = update {
+            self.replica.apply(update);
+        }
+        let mut status = RouterStatus { applied: self.replica.revision(), failures: Vec::new() };
+        let is_needed = had_services || self.has_services();
+        let Some(plane) = self.data_plane.as_mut().filter(|_| is_needed) else { return status };
+
+        let mut table = self.replica.table().clone();
+        let task_ports = Resources::from_checked(&agent.resources).ports();
+        let in_use = plane.listeners.as_mut().map(|it| it.conflicts(&table)).unwrap_or_default();
+        for (id, service) in &mut table.services {
+            service.published.retain(|it| {
+                let reason = match task_ports
+                    .iter()
+                    .find(|range| (range.begin..=range.end).contains(&u64::from(it.port)))
+                {
+                    Some(range) => format!(
+                        "the ports {}-{} are for tasks; publish another port than {it}",
+                        range.begin, range.end
+                    ),
+                    None if in_use.contains(&(it.port, it.protocol)) => ports::in_use(*it),
+                    None => return true,
+                };
+                status.failures.push(RouteFailure { service: id.clone(), reason });
+                false
+            });
+        }
+        status.failures.extend(plane.backend.apply(&table, agent.id.as_ref().map_or("", |id| id.as_str())));
+        if status.applied != before {
+            self.replica.save(&plane.file);
+        }
+        status.bounded()
+    }
+}

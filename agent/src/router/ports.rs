@@ -1,0 +1,112 @@
+//! Keeps published ports away from the ports on which the host's programs listen.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader};
+
+use mesos_discovery::{Protocol, PublishedPort, ServiceTable};
+
+/// Lower UIDs are system accounts. See `UID_MIN` in login.defs(5).
+const UID_MIN: u32 = 1000;
+/// The socket states of listeners in /proc/net. See proc_net(5).
+const TCP_LISTEN: &str = "0A";
+const UDP_UNCONNECTED: &str = "07";
+
+type Port = (u16, Protocol);
+
+pub(super) fn in_use(port: PublishedPort) -> String {
+    format!("port {port} is in use; stop the program that listens there, or publish another port")
+}
+
+/// Decides between a service and a program of the host that want the same port.
+///
+/// The first of them keeps the port, so that no task can take it from a service. A system account always wins, so that no
+/// service keeps the port of a daemon that was restarting.
+#[derive(Default)]
+pub(super) struct HostListeners {
+    granted: BTreeSet<Port>,
+}
+
+impl HostListeners {
+    /// Returns the published ports that must not be routed.
+    pub(super) fn conflicts(&mut self, table: &ServiceTable) -> BTreeSet<Port> {
+        let wanted: BTreeSet<_> =
+            table.services.values().flat_map(|it| &it.published).map(|it| (it.port, it.protocol)).collect();
+        match listeners(&wanted) {
+            Ok(listeners) => self.grant(&wanted, &listeners),
+            Err(error) => {
+                tracing::warn!(%error, "cannot list the host's sockets; publishing no new port");
+                &wanted - &self.granted
+            }
+        }
+    }
+
+    fn grant(&mut self, wanted: &BTreeSet<Port>, listeners: &[(Port, u32)]) -> BTreeSet<Port> {
+        let winners = listeners.iter().filter(|(port, uid)| *uid < UID_MIN || !self.granted.contains(port));
+        let conflicts: BTreeSet<_> = winners.map(|(port, _)| *port).collect();
+        self.granted = wanted - &conflicts;
+        conflicts
+    }
+}
+
+/// Returns the port and the owner's UID of each socket that listens on one of `ports`.
+fn listeners(ports: &BTreeSet<Port>) -> io::Result<Vec<(Port, u32)>> {
+    let mut found = Vec::new();
+    let protocols: BTreeSet<_> = ports.iter().map(|(_, protocol)| *protocol).collect();
+    for (protocol, version) in protocols.into_iter().flat_map(|it| [(it, ""), (it, "6")]) {
+        let file = match File::open(format!("/proc/thread-self/net/{protocol}{version}")) {
+            Err(error) if version == "6" && error.kind() == io::ErrorKind::NotFound => continue,
+            file => file?,
+        };
+        for line in BufReader::new(file).lines().skip(1) {
+            let line = line?;
+            let (port, state, uid) = parse_socket(&line).ok_or(io::ErrorKind::InvalidData)?;
+            match (protocol, state) {
+                (Protocol::Tcp, TCP_LISTEN) | (Protocol::Udp, UDP_UNCONNECTED) => {
+                    found.push(((port, protocol), uid))
+                }
+                // The kernel lists all listeners before the connections, of which there may be very many.
+                (Protocol::Tcp, _) => break,
+                (Protocol::Udp, _) => {}
+            }
+        }
+    }
+    found.retain(|(port, _)| ports.contains(port));
+    Ok(found)
+}
+
+/// Returns the local port, the state and the UID.
+fn parse_socket(line: &str) -> Option<(u16, &str, u32)> {
+    let mut fields = line.split_whitespace();
+    let port = u16::from_str_radix(fields.nth(1)?.split_once(':')?.1, 16).ok()?;
+    Some((port, fields.nth(1)?, fields.nth(3)?.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::{TcpListener, UdpSocket};
+
+    use super::*;
+
+    #[test]
+    fn only_a_system_account_takes_a_port_from_a_service() {
+        let (port, mut host) = ((80, Protocol::Tcp), HostListeners::default());
+        for (uid, is_routed) in [(Some(1000), false), (None, true), (Some(1000), true), (Some(0), false)] {
+            let listeners = Vec::from_iter(uid.map(|uid| (port, uid)));
+            assert_eq!(host.grant(&[port].into(), &listeners).is_empty(), is_routed, "{uid:?}");
+        }
+    }
+
+    #[test]
+    fn listeners_of_both_protocols_are_found() {
+        let (tcp, udp) = (TcpListener::bind("127.0.0.1:0").unwrap(), UdpSocket::bind("127.0.0.1:0").unwrap());
+        let uid = nix::unistd::geteuid().as_raw();
+        for port in [
+            (tcp.local_addr().unwrap().port(), Protocol::Tcp),
+            (udp.local_addr().unwrap().port(), Protocol::Udp),
+        ] {
+            // A read of /proc/net can skip a socket while other sockets are closed.
+            assert!((0..10).any(|_| listeners(&[port].into()).unwrap().contains(&(port, uid))), "{port:?}");
+        }
+    }
+}
