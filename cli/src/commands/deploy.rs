@@ -247,6 +247,9 @@ fn read(path: &Path, files: &mut Definitions) -> anyhow::Result<()> {
         .map_err(|error| CommandError::Usage(format!("`{shown}` is not JSON: {error}")))?;
     files.groups.extend(groups_in(&document));
     let is_dump = document["id"] == "/";
+    for field in mesos_services::ignored_fields(document.clone()) {
+        eprintln!("warning: `{shown}`: ignored: {field}");
+    }
     let found = apps_in(document).map_err(|why| CommandError::Usage(format!("`{shown}`: {why}")))?;
     for (id, app) in found {
         files.dumped.extend(is_dump.then(|| id.clone()));

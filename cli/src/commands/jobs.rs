@@ -254,7 +254,7 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
         return Err(CommandError::Usage("--resources: gpus must be an integer".to_owned()).into());
     }
     let api = JobsClient::of(&flags.change.client()?)?;
-    let schedule = |cron: &String| json!({"id": "default", "cron": cron, "timezone": flags.time_zone});
+    let schedule = |cron: &String| json!({"id": "default", "cron": cron, "dayMatch": "EITHER", "timezone": flags.time_zone});
     let mut job = json!({
         "id": flags.name, "schedules": flags.cron.iter().map(schedule).collect::<Vec<_>>(),
         "dependencies": flags.after.iter().map(|id| json!({"id": id})).collect::<Vec<_>>(),

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value};
 
 use super::api::{ApiError, GroupReader};
-use super::core::{Request, Timestamp};
-use super::definition::{self, Invalid, PathId, PathIdError, Service};
+use super::core::Timestamp;
+use super::definition::{self, IgnoredField, Invalid, PathId, PathIdError, RequestBudget, Service};
 
 /// Why a document does not define valid apps and pods.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +26,20 @@ pub enum DocumentError {
     UnexpectedValue { other: Value },
 }
 
+/// What has been read from a document.
+#[derive(Default)]
+struct Contents {
+    services: BTreeMap<PathId, Option<Service>>,
+    ignored: Vec<IgnoredField>,
+}
+
+/// Returns the fields of `document` that [`apps_in`] drops, up to its first error.
+pub fn ignored_fields(document: Value) -> Vec<IgnoredField> {
+    let mut contents = Contents::default();
+    let _ = read(document, &mut contents);
+    contents.ignored
+}
+
 /// Returns the apps and pods in `document` by ID, with all defaults filled in. The document may be one
 /// definition, a list, a group, or a response from `/v2/apps`, `/v2/pods` or `/v2/groups`. A definition with
 /// `containers` is a pod.
@@ -34,8 +48,8 @@ pub enum DocumentError {
 ///
 /// Returns a user-facing message that names the invalid definition and field.
 pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, DocumentError> {
-    let mut request = Request::default();
-    read(document, &mut request)?;
+    let mut contents = Contents::default();
+    read(document, &mut contents)?;
     let written = |(id, app): (PathId, Option<Service>)| {
         let mut app = serde_json::to_value(app?).ok()?;
         // These two fields are assigned by the scheduler that the document came from.
@@ -44,7 +58,7 @@ pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, DocumentError
         fields.remove("versionInfo");
         Some((id.to_string(), app))
     };
-    Ok(request.services.into_iter().filter_map(written).collect())
+    Ok(contents.services.into_iter().filter_map(written).collect())
 }
 
 /// Returns the group settings in `document` by group ID. Only settings that the document specifies are
@@ -85,45 +99,51 @@ pub fn seconds_of(time: &str) -> Option<f64> {
     Timestamp::parse(time).map(|moment| moment.0 as f64 / 1000.0)
 }
 
-fn add(id: PathId, service: Service, request: &mut Request) -> Result<(), DocumentError> {
-    match request.services.insert(id.clone(), Some(service)) {
+fn add(id: PathId, service: Service, contents: &mut Contents) -> Result<(), DocumentError> {
+    match contents.services.insert(id.clone(), Some(service)) {
         Some(_) => Err(DocumentError::Duplicate { id }),
         None => Ok(()),
     }
 }
 
-fn read(document: Value, request: &mut Request) -> Result<(), DocumentError> {
+fn read(document: Value, contents: &mut Contents) -> Result<(), DocumentError> {
     match document {
-        Value::Array(list) => list.into_iter().try_for_each(|document| read(document, request)),
+        Value::Array(list) => list.into_iter().try_for_each(|document| read(document, contents)),
         Value::Object(mut object) => {
             if let Some(app @ Value::Object(_)) = object.remove("app") {
-                return read(app, request);
+                return read(app, contents);
             }
             if is_group(&object) {
-                return read_root(&object, request);
+                return read_root(&object, contents);
             }
             let name = object.get("id").and_then(Value::as_str).unwrap_or("without an id").to_owned();
-            if object.contains_key("containers") {
-                let (id, pod) = definition::read_pod(object, &PathId::root())
-                    .map_err(|why| DocumentError::Pod { name: name.clone(), why })?;
-                return add(id, Service::Pod(Box::new(pod)), request);
-            }
-            let (id, app) = definition::read(object, &PathId::root())
-                .map_err(|why| DocumentError::App { name: name.clone(), why })?;
-            add(id, Service::App(Box::new(app)), request)
+            let mut budget = RequestBudget::default();
+            let (id, service) = if object.contains_key("containers") {
+                let (id, pod) = definition::read_pod_within(object, &PathId::root(), &mut budget)
+                    .map_err(|why| DocumentError::Pod { name, why })?;
+                (id, Service::Pod(Box::new(pod)))
+            } else {
+                let (id, app) = definition::read_within(object, &PathId::root(), &mut budget)
+                    .map_err(|why| DocumentError::App { name, why })?;
+                (id, Service::App(Box::new(app)))
+            };
+            contents.ignored.extend(budget.ignored);
+            add(id, service, contents)
         }
         other => Err(DocumentError::UnexpectedValue { other }),
     }
 }
 
-fn read_root(group: &Map<String, Value>, request: &mut Request) -> Result<(), DocumentError> {
+fn read_root(group: &Map<String, Value>, contents: &mut Contents) -> Result<(), DocumentError> {
     let id = group.get("id").and_then(Value::as_str).unwrap_or("/");
     let id = PathId::resolve(id, &PathId::root())
         .map_err(|why| DocumentError::GroupId { id: id.to_owned(), why })?;
     let (no_groups, allow_all) = (BTreeMap::new(), |_: &PathId, _: &mut Map<String, Value>| Ok(()));
     let mut reader = GroupReader::new(&no_groups, &allow_all);
     reader.read(group, &id).map_err(|why| DocumentError::Group { id: id.clone(), reason: why.text() })?;
-    request.services.extend(reader.into_request().services);
+    let (request, budget) = reader.finish();
+    contents.services.extend(request.services);
+    contents.ignored.extend(budget.ignored);
     Ok(())
 }
 

@@ -27,7 +27,7 @@ pub mod rollout;
 mod scheduler;
 
 pub use endpoints::NameServer;
-pub use files::{DocumentError, apps_in, groups_in, seconds_of};
+pub use files::{DocumentError, apps_in, groups_in, ignored_fields, seconds_of};
 
 /// The ID of the process that hosts the scheduler, and the path prefix of its API.
 pub const ID: &str = "services";

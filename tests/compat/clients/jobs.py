@@ -105,7 +105,7 @@ def main():
     found = {job["name"]: job for job in other.list()}
     assert set(found) == {"Report_1", "After_it", "prod.mail"} and found["After_it"]["parents"] == ["Report_1"], found
     assert "link,Report_1,After_it" in other.scheduler_graph()
-    assert other.scheduler_stat_median() and other.job_stat("Report_1")["count"] == 2
+    assert other.scheduler_stat_median() and other.job_stat("Report_1")["histogram"]["count"] == 2
     try:
         other.add({"name": "wrong", "command": "x", "schedule": "daily", **common})
         raise SystemExit("a wrong schedule was accepted")

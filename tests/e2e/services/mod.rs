@@ -1,6 +1,7 @@
 //! The service scheduler in the masters, and the masters' key-value store, with real daemons.
 
 mod access;
+mod clients;
 mod launches;
 
 use std::process::Stdio;

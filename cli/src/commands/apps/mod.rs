@@ -215,6 +215,9 @@ fn change(
 }
 
 fn plan(id: &str, old: Value, new: &Value) -> anyhow::Result<Plan> {
+    if let Some(field) = mesos_services::ignored_fields(new.clone()).first() {
+        return Err(CommandError::Usage(format!("{id}: {field}")).into());
+    }
     let wanted = mesos_services::apps_in(new.clone()).map_err(|why| CommandError::Usage(why.to_string()))?;
     Ok(Plan::new(&[(id.to_owned(), old)].into(), wanted, &Default::default()))
 }

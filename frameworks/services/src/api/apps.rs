@@ -202,7 +202,9 @@ impl Call<'_, '_> {
 
     fn create(&mut self, definition: Map<String, Value>, group: &PathId) -> ApiResult {
         self.check_change(&id_in(&definition, group)?)?;
-        let (id, app) = definition::read(definition, group)?;
+        let mut budget = RequestBudget::default();
+        let (id, app) = definition::read_within(definition, group, &mut budget)?;
+        self.check_ignored(budget)?;
         if self.exists(&id) {
             return Err(ApiError::already_exists(format!("An app with id [{id}] already exists.")));
         }
@@ -237,7 +239,9 @@ impl Call<'_, '_> {
             }
             return self.create(definition, &PathId::root());
         }
-        let app = self.changed(id, definition, &mut RequestBudget::default())?;
+        let mut budget = RequestBudget::default();
+        let app = self.changed(id, definition, &mut budget)?;
+        self.check_ignored(budget)?;
         let started = self.update_services([(id.clone(), Some(app))].into())?;
         deployed(&started)
     }
@@ -282,6 +286,7 @@ impl Call<'_, '_> {
                 .map_err(|failure| failure.within(&format!("/{n}")))?;
             changes.insert(id, Some(app));
         }
+        self.check_ignored(budget)?;
         let started = self.update_services(changes)?;
         deployed(&started)
     }

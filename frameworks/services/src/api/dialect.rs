@@ -1,14 +1,18 @@
-//! Keeps `extensions` from Marathon's clients, some of which fail on a key that they do not know.
+//! How Marathon's clients differ from ours: some fail on a key that they do not know, and all expect fields without
+//! an effect to be accepted.
 
-use libprocess::http::Request;
+use libprocess::http::{Request, Response};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
+use super::Call;
 use crate::core::Services;
-use crate::definition::PathId;
+use crate::definition::{Invalid, PathId, RequestBudget, refuse_ignored};
 use crate::host::EXTENSIONS_HEADER;
 
 const FIELD: &str = "extensions";
+/// Clients and proxies limit the size of headers.
+const WARNING_BYTES_MAX: usize = 2048;
 
 /// The variant of the API that a client speaks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,5 +49,28 @@ impl Dialect {
         {
             definition.entry(FIELD).or_insert_with(|| json!(managed.service().extensions()));
         }
+    }
+}
+
+impl Call<'_, '_> {
+    /// Accepts the ignored fields of a request from Marathon's clients, and rejects them from ours.
+    pub(super) fn check_ignored(&mut self, budget: RequestBudget) -> Result<(), Invalid> {
+        if self.dialect() == Dialect::Extended {
+            return refuse_ignored(budget.ignored);
+        }
+        self.ignored = budget.ignored;
+        Ok(())
+    }
+
+    /// Names the ignored fields in a `Warning` header (RFC 7234, section 5.5), as Kubernetes does.
+    pub(super) fn with_warnings(&self, response: Response) -> Response {
+        if self.ignored.is_empty() {
+            return response;
+        }
+        let paths: Vec<_> = self.ignored.iter().map(|it| it.path.as_str()).collect();
+        let mut paths =
+            paths.join(" ").replace(|c: char| !matches!(c, ' '..='~') || matches!(c, '"' | '\\'), "?");
+        paths.truncate(WARNING_BYTES_MAX);
+        response.header("Warning", &format!("299 - \"ignored fields: {paths}\""))
     }
 }

@@ -161,7 +161,8 @@ impl Call<'_, '_> {
         if !is_new && !self.has("partialUpdate") {
             reader.delete_unlisted(services, &group);
         }
-        let mut request = reader.into_request();
+        let (mut request, budget) = reader.finish();
+        self.check_ignored(budget)?;
         if self.has("partialUpdate") && !definition.contains_key("dependencies") {
             // The root group is unchanged, so the client needs no permission for it.
             request.groups.remove(&PathId::root());
@@ -290,15 +291,15 @@ impl<'a> GroupReader<'a> {
         }
     }
 
-    pub(crate) fn into_request(self) -> Request {
-        self.request
+    pub(crate) fn finish(self) -> (Request, RequestBudget) {
+        (self.request, self.budget)
     }
 
     /// Parses a group and its members. The ID length limit bounds the recursion, because each subgroup has a
     /// longer ID.
     pub(crate) fn read(&mut self, definition: &Map<String, Value>, group: &PathId) -> Result<(), ApiError> {
         group.check_size()?;
-        refuse_other_fields(definition, &FIELDS)?;
+        self.budget.ignore_unknown(definition::other_fields(definition, &FIELDS))?;
         let settings = self.settings(definition, group)?;
         self.budget.charge(&settings)?;
         if self.request.groups.insert(group.clone(), Some(settings)).is_some() {

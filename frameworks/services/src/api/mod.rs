@@ -40,7 +40,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use super::core::{ChangeError, StartedDeployment, Timestamp};
-use super::definition::{Invalid, PathId};
+use super::definition::{IgnoredField, Invalid, PathId};
 use super::scheduler::{Calls, Marathon};
 use crate::host::{BodyError, check_query, has_flag, parse_body, response};
 
@@ -64,6 +64,8 @@ pub(super) struct Call<'a, 'b> {
     request: Request,
     permissions: Permissions,
     now: Timestamp,
+    /// Reported in the `Warning` header.
+    ignored: Vec<IgnoredField>,
 }
 
 impl ApiError {
@@ -148,7 +150,8 @@ pub(super) fn answer(
     permissions: Permissions,
 ) -> Response {
     let now = marathon.now(calls);
-    Call { marathon, calls, request, permissions, now }.route(route).unwrap_or_else(|failure| {
+    let mut call = Call { marathon, calls, request, permissions, now, ignored: Vec::new() };
+    call.route(route).map(|response| call.with_warnings(response)).unwrap_or_else(|failure| {
         let response =
             response(StatusCode::from_u16(failure.status).unwrap_or(StatusCode::BAD_REQUEST), &failure.body);
         match failure.code {
@@ -190,7 +193,10 @@ fn created_by_change(started: &StartedDeployment, mut body: Value) -> ApiResult 
 
 /// Builds the response to a create request, which contains the new object.
 fn created(started: &StartedDeployment, body: &Value) -> ApiResult {
-    Ok(response(StatusCode::CREATED, body).header("Marathon-Deployment-Id", &started.id))
+    let location = format!("/v2/apps{}", body["id"].as_str().unwrap_or_default());
+    Ok(response(StatusCode::CREATED, body)
+        .header("Location", &location)
+        .header("Marathon-Deployment-Id", &started.id))
 }
 
 impl Call<'_, '_> {

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use libprocess::http::{Method, Response, StatusCode};
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::{ApiError, ApiResult, Call, deployed, id_in, ok, pod_status, response};
 use crate::core::{ManagedService, Request, StartedDeployment, Timestamp};
 use crate::definition;
-use crate::definition::{Invalid, PathId, Pod, Service};
+use crate::definition::{Invalid, PathId, Pod, RequestBudget, Service};
 
 impl Call<'_, '_> {
     pub(super) fn pods(&mut self, path: &[&str]) -> ApiResult {
@@ -90,10 +90,16 @@ impl Call<'_, '_> {
         status
     }
 
+    fn read_pod(&mut self, definition: Map<String, Value>) -> Result<(PathId, Pod), Invalid> {
+        let mut budget = RequestBudget::default();
+        let read = definition::read_pod_within(definition, &PathId::root(), &mut budget)?;
+        self.check_ignored(budget).map(|()| read)
+    }
+
     fn create_pod(&mut self) -> ApiResult {
         let definition = self.object()?;
         self.check_change(&id_in(&definition, &PathId::root())?)?;
-        let (id, pod) = definition::read_pod(definition, &PathId::root())?;
+        let (id, pod) = self.read_pod(definition)?;
         if self.exists(&id) {
             return Err(ApiError::already_exists(format!("An app or pod with id [{id}] already exists.")));
         }
@@ -109,7 +115,7 @@ impl Call<'_, '_> {
         let mut definition = self.object()?;
         definition.entry("id").or_insert_with(|| id.as_str().into());
         self.dialect().keep_extensions(&self.marathon.services, id, &mut definition);
-        let (own, pod) = definition::read_pod(definition, &PathId::root())?;
+        let (own, pod) = self.read_pod(definition)?;
         if own != *id {
             return Err(ApiError::new(400, format!("'{id}' does not match definition's id ('{own}')")));
         }

@@ -3,11 +3,10 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use mesos_api::pattern::Pattern;
 use mesos_api::v1::Offer;
 
 use super::Instance;
-use crate::definition::{Constraint, Service, compile_pattern};
+use crate::definition::{Constraint, ConstraintPattern, Service, compile_pattern};
 
 /// The capacity of the compiled regular expression cache.
 const CACHED_MAX: usize = 512;
@@ -95,7 +94,7 @@ fn is_equal(wanted: &str, here: &str) -> bool {
 pub(super) fn matches(expression: Option<&str>, value: &str) -> Option<bool> {
     thread_local! {
         // Cached because every offer is matched against the constraints of every waiting service.
-        static CACHE: RefCell<BTreeMap<String, Option<Pattern>>> = RefCell::default();
+        static CACHE: RefCell<BTreeMap<String, Option<ConstraintPattern>>> = RefCell::default();
     }
     let text = expression?;
     CACHE.with_borrow_mut(|cache| {

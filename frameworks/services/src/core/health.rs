@@ -72,9 +72,15 @@ impl Services {
         };
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
+        let is_new = !instance.has_been_healthy;
         let Some(task) = instance.task_mut(task_id) else { return };
         let Some(policy) = policy(&service, &task.name, n) else { return };
         let started = task.grace_since.or(task.started_at).unwrap_or(now);
+        if is_new && let Some(app) = service.as_app() {
+            // A check without a result has not passed. The agent reports all its checks as the first.
+            let checks = app.health_checks.iter().enumerate().filter(|(n, it)| *n == 0 || !it.is_on_agent());
+            checks.for_each(|(n, _)| _ = task.health.entry(n).or_default());
+        }
         let health = task.health.entry(n).or_default();
         let in_grace_period = health.first_success.is_none() && now.secs_since(started) < policy.grace_secs;
         if failure.is_some() && in_grace_period {

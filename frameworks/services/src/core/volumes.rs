@@ -63,7 +63,8 @@ fn is_wanted(source: &Source, volume: &Persistent) -> bool {
     let mut constraints = volume.constraints.iter();
     has_profile
         && constraints.all(|it| {
-            super::constraints::matches(it.value.as_deref(), root.unwrap_or_default()) == Some(true)
+            super::constraints::matches(it.value.as_deref(), root.unwrap_or_default())
+                == Some(it.operator == "LIKE")
         })
 }
 

@@ -9,13 +9,13 @@ use serde_json::{Map, Value};
 use super::checks::{Check, HealthCheck, ReadinessCheck};
 use super::container::{Container, Persistent};
 use super::extensions::{Extensions, is_default};
-use super::fields::refuse_lost_fields;
+use super::fields::lost_fields;
 use super::limits::{LONG_LIST_MAX, RequestBudget, check_count, checked_length};
 use super::parts::{
-    Constraint, Env, ExecutorResources, Fetch, Labels, Network, Port, PortDefinition, PortMapping,
-    ResourceLimits, Secrets, Unreachable, UpgradeStrategy, lists, number,
+    Constraint, Env, ExecutorResources, Fetch, Labels, Network, Port, PortDefinition, ResourceLimits,
+    Secrets, Unreachable, UpgradeStrategy, lists, number,
 };
-use super::{Invalid, PathId, legacy, validate};
+use super::{Invalid, PathId, legacy, normalize, normalize_scalars, refuse_ignored, validate};
 
 /// An app definition in Marathon's JSON format. Unset fields are omitted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -82,6 +82,7 @@ pub struct App {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub container: Option<Container>,
     /// Checks that get an instance killed and replaced when they keep failing.
+    #[serde(deserialize_with = "super::checks::with_port_indices")]
     pub health_checks: Vec<HealthCheck>,
     /// A Mesos check whose result is reported but never kills the task.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -196,10 +197,13 @@ const READ_ONLY: [&str; 13] = [
 /// Parses and validates an app definition in the format of any Marathon version. A relative ID is resolved
 /// against `group`.
 pub fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, App), Invalid> {
-    read_within(definition, group, &mut RequestBudget::default())
+    let mut budget = RequestBudget::default();
+    let read = read_within(definition, group, &mut budget)?;
+    refuse_ignored(budget.ignored).map(|()| read)
 }
 
-/// Like [`read`], for one of several definitions that share a request's `budget`.
+/// Like [`read`], for one of several definitions that share a request's `budget`. Fields without an effect are
+/// noted in `budget` instead of being rejected.
 pub fn read_within(
     mut definition: Map<String, Value>,
     group: &PathId,
@@ -208,19 +212,20 @@ pub fn read_within(
     for name in READ_ONLY {
         definition.remove(name);
     }
-    remove_nulls(&mut definition);
+    normalize_scalars(&mut definition);
     checked_length(&definition)?;
+    normalize::enums(&mut definition);
     legacy::update(&mut definition);
-    let has_volumes = has_persistent_volumes(&definition);
+    let has_volumes = has_volume(&definition, "persistent");
     let has_unreachable = definition.contains_key("unreachableStrategy");
-    if has_volumes {
+    if has_volumes || has_volume(&definition, "external") {
         let defaults = serde_json::to_value(UpgradeStrategy::WITH_VOLUMES).unwrap_or_default();
         let strategy = definition.entry("upgradeStrategy").or_insert_with(|| defaults.clone());
         if let (Value::Object(strategy), Value::Object(defaults)) = (strategy, defaults) {
             defaults.into_iter().for_each(|(name, value)| _ = strategy.entry(name).or_insert(value));
         }
     }
-    let mut app: App = from_json(definition)?;
+    let mut app: App = from_json(definition, budget)?;
     if has_volumes && !has_unreachable {
         app.unreachable_strategy = Unreachable::disabled();
     }
@@ -234,15 +239,7 @@ pub fn read_within(
         .map(|it| PathId::resolve(it, &id.parent()).map(|it| it.to_string()))
         .collect::<Result<_, _>>()
         .map_err(|why| Invalid::value("/dependencies", why.to_string()))?;
-    if app.networks.is_empty() {
-        app.networks = vec![Network::host()];
-    }
-    if app.networks.iter().all(Network::is_host) {
-        app.port_definitions.get_or_insert_with(|| vec![PortDefinition::default()]);
-    } else {
-        let container = app.container.get_or_insert_with(Container::plain);
-        container.port_mappings.get_or_insert_with(|| vec![PortMapping::default()]);
-    }
+    normalize::app(&mut app, budget);
     validate::app(&id, &app, budget)?;
     budget.charge(&app)?;
     Ok((id, app))
@@ -251,6 +248,7 @@ pub fn read_within(
 /// Deserializes a definition. The error holds the path of the invalid or unknown field.
 pub(super) fn from_json<T: DeserializeOwned + Serialize>(
     definition: Map<String, Value>,
+    budget: &mut RequestBudget,
 ) -> Result<T, Invalid> {
     let given = Value::Object(definition);
     let read: T = serde_path_to_error::deserialize(&given).map_err(|error| {
@@ -258,32 +256,20 @@ pub(super) fn from_json<T: DeserializeOwned + Serialize>(
         let path = if path == "." { String::new() } else { path.replace(['.', '['], "/").replace(']', "") };
         Invalid::from_serde(&format!("/{path}"), error.inner())
     })?;
-    refuse_lost_fields(&given, &read)?;
+    budget.ignore_unknown(lost_fields(&given, &read))?;
     Ok(read)
 }
 
-/// Removes `null` fields, which some clients send for unset values.
-pub(super) fn remove_nulls(object: &mut Map<String, Value>) {
-    fn visit(value: &mut Value) {
-        match value {
-            Value::Object(object) => remove_nulls(object),
-            Value::Array(list) => list.iter_mut().for_each(visit),
-            _ => {}
-        }
-    }
-    object.retain(|_, value| !value.is_null());
-    object.values_mut().for_each(visit);
-}
-
-fn has_persistent_volumes(definition: &Map<String, Value>) -> bool {
+fn has_volume(definition: &Map<String, Value>, kind: &str) -> bool {
     let volumes = definition.get("container").and_then(|it| it.get("volumes")).and_then(Value::as_array);
-    volumes.into_iter().flatten().any(|volume| volume.get("persistent").is_some())
+    volumes.into_iter().flatten().any(|volume| volume.get(kind).is_some())
 }
 
 /// Applies a partial update to a definition. `null` resets a field to its default.
 pub fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Value> {
     let Ok(Value::Object(mut definition)) = serde_json::to_value(app) else { return changes };
     let mut changes = changes;
+    normalize::enums(&mut changes);
     legacy::update(&mut changes);
     // Setting `cmd` clears `args`, and vice versa.
     for (one, other) in [("cmd", "args"), ("args", "cmd")] {

@@ -1,6 +1,6 @@
 //! Definitions of health checks, readiness checks and general checks.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// A health check of an app.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -56,10 +56,39 @@ impl Default for HealthCheck {
 }
 
 impl HealthCheck {
+    /// Returns the one check that the agent runs. Several commands run in turn, on the schedule of the first.
+    pub(crate) fn for_agent(checks: &[HealthCheck]) -> Option<HealthCheck> {
+        let on_agent: Vec<_> = checks.iter().filter(|it| it.is_on_agent()).collect();
+        let mut check = HealthCheck::clone(on_agent.first()?);
+        if on_agent.len() > 1 {
+            let commands = on_agent.iter().filter_map(|it| it.command.as_ref());
+            // The newline ends a trailing comment.
+            let subshells: Vec<_> = commands.map(|it| format!("( {}\n)", it.value)).collect();
+            check.command = Some(CheckCommand { value: subshells.join(" && ") });
+            for other in &on_agent[1..] {
+                check.timeout_seconds = check.timeout_seconds.saturating_add(other.timeout_seconds);
+                check.grace_period_seconds = check.grace_period_seconds.max(other.grace_period_seconds);
+            }
+        }
+        Some(check)
+    }
+
     /// Returns whether the agent runs this check.
     pub(crate) fn is_on_agent(&self) -> bool {
         self.protocol == "COMMAND" || self.protocol.starts_with("MESOS_")
     }
+}
+
+/// Sets `portIndex` to 0 where no port is named: marathon-lb finds a port's check by its index. Stored definitions
+/// get the index too, or their next change would restart them.
+pub(super) fn with_port_indices<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Vec<HealthCheck>, D::Error> {
+    let mut checks = Vec::<HealthCheck>::deserialize(deserializer)?;
+    for check in checks.iter_mut().filter(|it| it.protocol != "COMMAND" && it.port.is_none()) {
+        check.port_index.get_or_insert(0);
+    }
+    Ok(checks)
 }
 
 /// A shell command that succeeds while the instance is healthy.

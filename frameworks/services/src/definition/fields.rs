@@ -12,10 +12,22 @@ use serde::de::{DeserializeOwned, IntoDeserializer, Visitor};
 use serde::{Deserializer, Serialize};
 use serde_json::{Error, Map, Value};
 
-use super::Invalid;
+use super::{Invalid, RequestBudget, SHORT_LIST_MAX};
 
 /// A longer name is not a misspelling, and the edit distance takes quadratic time.
 const NAME_BYTES_MAX: usize = 64;
+/// The maximum number of unknown fields in one request. Each costs a search for the nearest match.
+const UNKNOWN_MAX: usize = 1_000;
+const UNKNOWN: &str = "is not supported; check the spelling, or leave the field out";
+/// Unknown fields at or below these paths are errors, because Marathon would not ignore them.
+const NEVER_IGNORED: [&str; 6] = [
+    "/extensions",
+    "/uris",
+    "/legacySharedCgroups",
+    "/container/appc",
+    "/container/docker/credential",
+    "/container/docker/network",
+];
 
 /// Returns the `known` name that `name` most likely misspells. Case, `_` and `-` are ignored. A name matches if at
 /// most a third of its letters differ (Damerau-Levenshtein), or if one name abbreviates the other.
@@ -71,13 +83,48 @@ impl UnknownField {
     }
 }
 
+/// A field that has no effect, neither here nor in Marathon.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{path} {reason}")]
+pub struct IgnoredField {
+    /// The path within its definition, such as `/container/portMappings`.
+    pub path: String,
+    reason: &'static str,
+}
+
+impl RequestBudget {
+    pub(super) fn ignore(&mut self, path: &str, reason: &'static str) {
+        if self.ignored.len() < SHORT_LIST_MAX && self.ignored.iter().all(|it| it.path != path) {
+            self.ignored.push(IgnoredField { path: path.to_owned(), reason });
+        }
+    }
+
+    /// Notes unknown `fields` as ignored, but rejects them if one is misspelled.
+    pub(crate) fn ignore_unknown(&mut self, fields: Vec<UnknownField>) -> Result<(), Invalid> {
+        let is_error = |it: &UnknownField| {
+            it.nearest.is_some() || NEVER_IGNORED.iter().any(|path| it.path.starts_with(path))
+        };
+        self.n_unknown += fields.len();
+        if fields.len() >= SHORT_LIST_MAX || self.n_unknown > UNKNOWN_MAX || fields.iter().any(is_error) {
+            return refuse(fields);
+        }
+        fields.iter().for_each(|it| self.ignore(&it.path, UNKNOWN));
+        Ok(())
+    }
+}
+
+/// Rejects the first of `fields`, for a caller that cannot show warnings.
+pub(crate) fn refuse_ignored(fields: Vec<IgnoredField>) -> Result<(), Invalid> {
+    fields.into_iter().next().map_or(Ok(()), |it| Err(Invalid::value(it.path, it.reason)))
+}
+
 /// Fails with one problem for each of `fields`.
-pub(super) fn refuse(fields: impl IntoIterator<Item = UnknownField>) -> Result<(), Invalid> {
+fn refuse(fields: impl IntoIterator<Item = UnknownField>) -> Result<(), Invalid> {
     let invalid = |field: UnknownField| match field.nearest {
         Some(nearest) => Invalid::value(field.path, format!("is not supported; did you mean `{nearest}`?")),
-        None => Invalid::value(field.path, "is not supported; check the spelling, or leave the field out"),
+        None => Invalid::value(field.path, UNKNOWN),
     };
-    let all = fields.into_iter().take(super::SHORT_LIST_MAX).map(invalid).reduce(|mut all, next| {
+    let all = fields.into_iter().map(invalid).reduce(|mut all, next| {
         all.details.extend(next.details);
         all
     });
@@ -86,8 +133,12 @@ pub(super) fn refuse(fields: impl IntoIterator<Item = UnknownField>) -> Result<(
 
 /// Rejects the fields that are neither `known` nor blank.
 pub fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
+    refuse(other_fields(object, known))
+}
+
+pub(crate) fn other_fields(object: &Map<String, Value>, known: &[&str]) -> Vec<UnknownField> {
     let others = object.iter().filter(|(name, value)| !known.contains(&name.as_str()) && !is_blank(value));
-    refuse(others.map(|(name, _)| UnknownField::new(&[], name, known)))
+    others.take(SHORT_LIST_MAX).map(|(name, _)| UnknownField::new(&[], name, known)).collect()
 }
 
 /// Rejects the non-blank fields of `given` that were dropped when it was deserialized into `read`.
@@ -128,7 +179,7 @@ impl Search {
             };
             if is_known {
                 self.descend(name.clone(), value, &kept[name]);
-            } else if !is_blank(value) && self.found.len() < super::SHORT_LIST_MAX {
+            } else if !is_blank(value) && self.found.len() < SHORT_LIST_MAX {
                 let kept_names =
                     || kept.as_object().into_iter().flat_map(Map::keys).map(String::as_str).collect();
                 let known: Vec<&str> = declared.map_or_else(kept_names, <[&str]>::to_vec);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 /// Rewrites deprecated fields as their current equivalents. If both are set, the current field wins. A
-/// deprecated field without an equivalent is left in place, and later rejected as unknown.
+/// deprecated field without an equivalent is left in place, and later reported as unknown.
 pub(super) fn update(definition: &mut Map<String, Value>) {
     match definition.remove("uris") {
         Some(Value::Array(uris)) => {
@@ -32,33 +32,48 @@ pub(super) fn update(definition: &mut Map<String, Value>) {
             parts.pop();
         }
     }
-    let network = container_network(definition);
-    if network.is_some_and(|mode| mode != "host") {
-        // Marathon used to mirror the mappings' service ports there.
-        definition.remove("portDefinitions");
+    networks(definition);
+    if let Some(Value::Array(ports)) = definition.remove("ports") {
+        let ports = ports.into_iter().map(|port| json!({"port": port, "protocol": "tcp"}));
+        definition.entry("portDefinitions").or_insert_with(|| ports.collect());
     }
+}
+
+/// Converts `container.docker.network` and `ipAddress`.
+fn networks(definition: &mut Map<String, Value>) {
+    let mut network = container_network(definition).map(|mode| json!({"mode": mode}));
     if let Some(Value::Object(address)) = definition.get_mut("ipAddress") {
-        let mut network = json!({"mode": "container"});
-        for (old, new) in [("networkName", "name"), ("labels", "labels")] {
-            if let Some(value) = address.remove(old) {
-                network[new] = value;
-            }
+        let name = address.remove("networkName");
+        let mode = if name.as_ref().is_some_and(|it| it == "mesos-bridge") {
+            "container/bridge"
+        } else {
+            "container"
+        };
+        let network = network.get_or_insert_with(|| json!({"mode": mode}));
+        if let Some(name) = name.filter(|_| network["mode"] == "container") {
+            network["name"] = name;
         }
-        definition.entry("networks").or_insert_with(|| json!([network]));
-    }
-    if let Some(mode) = network
-        && !definition.contains_key("networks")
-    {
-        definition.insert("networks".into(), json!([{"mode": mode}]));
-    }
-    if let Some(Value::Array(ports)) = definition.remove("ports")
-        && !definition.contains_key("portDefinitions")
-    {
-        let is_host = definition.get("networks").is_none_or(|it| it[0]["mode"] == "host");
-        if is_host {
-            let ports = ports.into_iter().map(|port| json!({"port": port, "protocol": "tcp"})).collect();
-            definition.insert("portDefinitions".into(), ports);
+        if let Some(labels) = address.remove("labels").filter(|_| network["mode"] != "host") {
+            network["labels"] = labels;
         }
+        let discovery = address.remove("discovery").unwrap_or_default();
+        if let Some(ports) = discovery["ports"].as_array().filter(|it| !it.is_empty())
+            && let Value::Object(container) =
+                definition.entry("container").or_insert_with(|| json!({"type": "MESOS"}))
+        {
+            let mapping = |mut port: Value| {
+                if let Some(number) = port.as_object_mut().and_then(|it| it.remove("number")) {
+                    port["containerPort"] = number;
+                }
+                port
+            };
+            container.entry("portMappings").or_insert_with(|| ports.iter().cloned().map(mapping).collect());
+        }
+    }
+    if let Some(network) = network
+        && definition.get("networks").is_none_or(super::is_blank)
+    {
+        definition.insert("networks".into(), json!([network]));
     }
 }
 
@@ -102,7 +117,7 @@ mod tests {
             Value::Object(old),
             json!({
                 "fetch": [{"uri": "http://a/b.tgz"}], "networks": [{"mode": "container/bridge"}],
-                "cmd": "nginx", "constraints": [["hostname", "UNIQUE"]],
+                "cmd": "nginx", "constraints": [["hostname", "UNIQUE"]], "portDefinitions": [{"port": 10000}],
                 "container": {"docker": {"image": "nginx"}, "portMappings": [{"containerPort": 80}]}
             })
         );

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use mesos_api::pattern::{Budget, Pattern, PatternError};
 use serde::Serialize;
 
-use super::Invalid;
+use super::{IgnoredField, Invalid, lookahead};
 
 /// The maximum JSON size of an app or pod definition.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -25,18 +25,27 @@ pub const LONG_LIST_MAX: usize = 1_000;
 /// The maximum timeout of a scheduler-side check, in seconds. A check can occupy a thread for that long.
 pub const CHECK_TIMEOUT_MAX: u32 = 600;
 
-/// Tracks one request's usage against the limits.
+/// Tracks one request's usage against the limits, and the fields that were ignored in it.
 pub struct RequestBudget {
     patterns: Budget,
     valid_patterns: BTreeSet<String>,
     n_definitions: usize,
     n_bytes: usize,
+    pub(super) n_unknown: usize,
+    pub(crate) ignored: Vec<IgnoredField>,
 }
 
 impl Default for RequestBudget {
     fn default() -> RequestBudget {
         let patterns = Budget::new(PATTERN_BUDGET);
-        RequestBudget { patterns, valid_patterns: BTreeSet::new(), n_definitions: 0, n_bytes: 0 }
+        RequestBudget {
+            patterns,
+            valid_patterns: BTreeSet::new(),
+            n_definitions: 0,
+            n_bytes: 0,
+            n_unknown: 0,
+            ignored: Vec::new(),
+        }
     }
 }
 
@@ -57,16 +66,34 @@ impl RequestBudget {
     /// Validates a constraint's regular expression.
     pub fn check_pattern(&mut self, text: &str) -> Result<(), PatternError> {
         if !self.valid_patterns.contains(text) {
-            self.patterns.parse(text)?.measure(PATTERN_BYTES_MAX)?;
+            let conditions = lookahead::conditions(text);
+            for (part, _) in &conditions {
+                self.patterns.parse(part)?.measure(PATTERN_BYTES_MAX / conditions.len())?;
+            }
             self.valid_patterns.insert(text.to_owned());
         }
         Ok(())
     }
 }
 
+/// The compiled regular expression of a constraint.
+pub struct ConstraintPattern(Vec<(Pattern, bool)>);
+
+impl ConstraintPattern {
+    /// Returns whether the entire value matches.
+    pub fn is_match(&self, value: &str) -> bool {
+        self.0.iter().all(|(pattern, must_match)| pattern.is_match(value) == *must_match)
+    }
+}
+
 /// Compiles the regular expression of a stored constraint.
-pub fn compile_pattern(text: &str) -> Result<Pattern, PatternError> {
-    Budget::new(PATTERN_BUDGET).parse(text)?.compile(PATTERN_BYTES_MAX)
+pub fn compile_pattern(text: &str) -> Result<ConstraintPattern, PatternError> {
+    let mut budget = Budget::new(PATTERN_BUDGET);
+    let mut compiled = Vec::new();
+    for (part, must_match) in lookahead::conditions(text) {
+        compiled.push((budget.parse(&part)?.compile(PATTERN_BYTES_MAX)?, must_match));
+    }
+    Ok(ConstraintPattern(compiled))
 }
 
 /// Returns the size of a value's JSON encoding in bytes.

@@ -7,6 +7,8 @@
 //! | `parts`, `checks`, `container` | their components |
 //! | `extensions` | settings that Marathon lacks |
 //! | `legacy` | deprecated fields from older Marathon versions |
+//! | `normalize` | the variants that Marathon accepts |
+//! | `lookahead` | lookaheads in the regular expressions of constraints |
 //! | `limits` | size limits |
 //! | `fields` | unknown and misspelled fields |
 //! | `validate` | validation rules |
@@ -19,6 +21,8 @@ mod fields;
 mod id;
 mod legacy;
 mod limits;
+mod lookahead;
+mod normalize;
 mod parts;
 mod pod;
 mod service;
@@ -27,13 +31,16 @@ mod validate;
 pub use app::{App, VersionInfo, merged, read, read_within};
 pub use checks::{Check, CheckTarget, Command, Exec, HealthCheck, ReadinessCheck};
 pub use container::{Container, Docker, External, LinuxInfo, Parameter, Persistent, PullConfig, Volume};
-pub use fields::{is_blank, nearest_match, refuse_lost_fields, refuse_other_fields};
+pub use fields::{IgnoredField, is_blank, nearest_match, refuse_lost_fields, refuse_other_fields};
+pub(crate) use fields::{other_fields, refuse_ignored};
 pub use id::{PathId, PathIdError};
 pub use limits::{
-    CHECK_TIMEOUT_MAX, LONG_LIST_MAX, RequestBudget, SHORT_LIST_MAX, check_count, compile_pattern, length_of,
+    CHECK_TIMEOUT_MAX, ConstraintPattern, LONG_LIST_MAX, RequestBudget, SHORT_LIST_MAX, check_count,
+    compile_pattern, length_of,
 };
+pub use normalize::normalize_scalars;
 pub use parts::{
-    Constraint, Env, EnvValue, Fetch, Labels, Network, Port, Secrets, Unreachable, UpgradeStrategy,
+    Constraint, Env, EnvValue, Fetch, Labels, Network, Port, Secrets, Unreachable, UpgradeStrategy, number,
 };
 pub use pod::{Pod, PodContainer, PodVolume, VolumeMount, read as read_pod, read_within as read_pod_within};
 pub use service::Service;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 /// Serializes whole numbers without a fraction, as clients expect.
-pub(super) fn number<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
+pub fn number<S: Serializer>(value: &f64, serializer: S) -> Result<S::Ok, S::Error> {
     if value.fract() == 0.0 && value.abs() < 1e15 {
         serializer.serialize_i64(*value as i64)
     } else {
@@ -234,6 +234,12 @@ pub(super) mod lists {
         deserializer: D,
     ) -> Result<Vec<Constraint>, D::Error> {
         let lists: Vec<Vec<Value>> = Deserialize::deserialize(deserializer)?;
+        if let Some(list) = lists.iter().find(|list| list.len() > 3) {
+            return Err(serde::de::Error::invalid_length(
+                list.len(),
+                &"a field, an operator and at most one value",
+            ));
+        }
         let read = |list: Vec<Value>| {
             let mut parts = list.into_iter().map(as_text);
             let mut next = || parts.next();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::app::{from_json, remove_nulls};
+use super::app::from_json;
 use super::checks::{Check, Exec};
 use super::container::{LinuxInfo, Persistent, PullConfig};
 use super::extensions::{Extensions, is_default};
@@ -14,7 +14,7 @@ use super::parts::{
     Constraint, Env, ExecutorResources, Fetch, Labels, Limit, Network, Port, ResourceLimits, Secrets,
     Unreachable, UpgradeStrategy, number,
 };
-use super::{Invalid, PathId, validate};
+use super::{Invalid, PathId, normalize, normalize_scalars, refuse_ignored, validate};
 
 /// A pod definition in Marathon's JSON format. Unset fields are omitted.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -208,6 +208,16 @@ pub(crate) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Returns `tcp`, `udp` or `udp,tcp`. Marathon accepts any protocol name, such as `http`.
+    fn transport(&self) -> &'static str {
+        let names = self.protocol.iter().flat_map(|it| it.split(','));
+        match names.clone().filter(|it| it.eq_ignore_ascii_case("udp")).count() {
+            0 => "tcp",
+            n if n == names.count() => "udp",
+            _ => "udp,tcp",
+        }
+    }
+
     fn tcp() -> Vec<String> {
         vec!["tcp".to_owned()]
     }
@@ -248,18 +258,22 @@ pub(crate) struct Lifecycle {
 
 /// Parses and validates a pod definition. A relative ID is resolved against `group`.
 pub fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, Pod), Invalid> {
-    read_within(definition, group, &mut RequestBudget::default())
+    let mut budget = RequestBudget::default();
+    let read = read_within(definition, group, &mut budget)?;
+    refuse_ignored(budget.ignored).map(|()| read)
 }
 
-/// Like [`read`], for one of several definitions that share a request's `budget`.
+/// Like [`read`], for one of several definitions that share a request's `budget`. Fields without an effect are
+/// noted in `budget` instead of being rejected.
 pub fn read_within(
     mut definition: Map<String, Value>,
     group: &PathId,
     budget: &mut RequestBudget,
 ) -> Result<(PathId, Pod), Invalid> {
-    remove_nulls(&mut definition);
+    normalize_scalars(&mut definition);
     definition.remove("version");
     checked_length(&definition)?;
+    normalize::enums(&mut definition);
     let volumes = definition.get("volumes").and_then(Value::as_array);
     let has_volumes = volumes.into_iter().flatten().any(|volume| volume.get("persistent").is_some());
     if has_volumes {
@@ -269,7 +283,7 @@ pub fn read_within(
             scheduling.entry("unreachableStrategy").or_insert_with(|| json!(Unreachable::disabled()));
         }
     }
-    let mut pod: Pod = from_json(definition)?;
+    let mut pod: Pod = from_json(definition, budget)?;
     let id = PathId::resolve(&pod.id, group).map_err(|why| Invalid::value("/id", why.to_string()))?;
     id.check_size()?;
     pod.id = id.to_string();
@@ -297,10 +311,7 @@ impl PodContainer {
         let is_bridge = networks.iter().any(Network::is_bridge);
         let port = |it: &'a Endpoint| Port {
             name: Some(&it.name),
-            protocol: match &it.protocol[..] {
-                [one] => one,
-                _ => "udp,tcp",
-            },
+            protocol: it.transport(),
             labels: &it.labels,
             host: it.host_port.or((is_host || is_bridge).then_some(0)),
             container: if is_host { None } else { Some(it.container_port.unwrap_or(0)) },

@@ -8,7 +8,7 @@ use mesos_auth::Permissions;
 use mesos_driver::{SchedulerCalls, SchedulerProcess};
 
 use super::proxy::{self, LeaderAddress, Proxied};
-use super::responses::{message, unavailable};
+use super::responses::{message, pong, unavailable};
 use super::{DeferredEffect, Host, Hosted};
 
 /// How long a request waits for a scheduler that is still loading its state. Most clients do not retry.
@@ -142,6 +142,6 @@ pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &st
     }
     if below.is_empty() {
         let ping = RouteOptions::help("Returns `pong`.").only(Method::GET);
-        ctx.route_shared("/ping", ping, |_| Response::text(StatusCode::OK, "pong").into());
+        ctx.route_shared("/ping", ping, |request| pong(request.header("Accept").unwrap_or_default()).into());
     }
 }

@@ -21,3 +21,12 @@ pub(super) fn message(status: StatusCode, text: &str) -> Response {
 pub(super) fn unavailable(text: &str) -> Response {
     message(StatusCode::SERVICE_UNAVAILABLE, text).header("Retry-After", "1")
 }
+
+/// Answers `/ping`: in JSON if the `Accept` header names JSON and no text type.
+pub(super) fn pong(accept: &str) -> Response {
+    if accept.contains("application/json") && !accept.contains("text/") {
+        response(StatusCode::OK, &"pong")
+    } else {
+        Response::text(StatusCode::OK, "pong")
+    }
+}

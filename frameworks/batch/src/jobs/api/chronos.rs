@@ -32,7 +32,10 @@ impl Call<'_> {
                 self.scheduler.jobs.record_success(name, self.now)?;
                 ok(&true)
             }
-            (["job", "stat", name], &Method::GET) => ok(&stat(self.record(name)?)),
+            // Chronos has a task history only with Cassandra.
+            (["job", "stat", name], &Method::GET) => {
+                ok(&json!({"histogram": stat(self.record(name)?), "taskStatHistory": []}))
+            }
             (["job", name], &Method::PUT) => {
                 let arguments = self.request.query.get("arguments").map(|it| it.split_whitespace());
                 let arguments = arguments.into_iter().flatten().map(str::to_owned).collect();
@@ -140,21 +143,17 @@ impl Call<'_> {
     }
 }
 
-/// Returns duration statistics of the recent successful runs, in seconds.
+/// Returns duration statistics of the recent successful runs, in milliseconds. All are 0 without a run.
 fn stat(record: &JobRecord) -> Value {
     let runs = record.history.successes.runs.iter();
     let mut took: Vec<f64> = runs
-        .map(|run| {
-            run.finished_at.0.saturating_sub(run.started_at.unwrap_or(run.created_at).0) as f64 / 1000.0
-        })
+        .map(|run| run.finished_at.0.saturating_sub(run.started_at.unwrap_or(run.created_at).0) as f64)
         .collect();
     took.sort_by(f64::total_cmp);
-    let mut stat = json!({"count": took.len()});
-    if let Some(last) = took.len().checked_sub(1) {
-        stat["mean"] = (took.iter().sum::<f64>() / took.len() as f64).into();
-        for (name, part) in PERCENTILES {
-            stat[name] = took[(part * last as f64).round() as usize].into();
-        }
+    let mut stat = json!({"count": took.len(), "mean": took.iter().fold(0.0, |sum, it| sum + it) / took.len().max(1) as f64});
+    for (name, part) in PERCENTILES {
+        let rank = (part * took.len().saturating_sub(1) as f64).round() as usize;
+        stat[name] = took.get(rank).copied().unwrap_or_default().into();
     }
     stat
 }

@@ -358,7 +358,7 @@ pub(super) fn write(record: &JobRecord) -> Value {
     match job.schedules.first() {
         Some(schedule) => {
             let (text, zone) = match &schedule.when {
-                Recurrence::Cron { cron, zone } => (cron.clone(), Some(zone.clone())),
+                Recurrence::Cron { cron, zone, .. } => (cron.clone(), Some(zone.clone())),
                 when @ Recurrence::Repeat { zone, .. } => {
                     (when.to_iso(schedule.due).unwrap_or_default(), zone.clone())
                 }

@@ -3,15 +3,17 @@
 use std::collections::BTreeMap;
 
 use libprocess::http::{Method, Response};
-use mesos_services::definition::{Invalid, SHORT_LIST_MAX, check_count};
-use mesos_services::host::has_flag;
+use mesos_services::definition::{Invalid, SHORT_LIST_MAX, check_count, normalize_scalars};
+use mesos_services::host::{EXTENSIONS_HEADER, has_flag};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::schedule_spec::{ScheduleSpec, time};
 use super::spec::{JobSpec, RunSpec};
 use super::{ApiError, ApiResult, Call, EMBEDS, created, ok};
-use crate::jobs::core::{FinishedRun, History, Job, JobError, JobRecord, Overrides, Run, Stage, Task};
+use crate::jobs::core::{
+    FinishedRun, History, Job, JobError, JobRecord, Overrides, Run, Schedule, Stage, Task,
+};
 use crate::jobs::responses::{self, RunStatus, RunTask};
 
 /// Response-only fields. They are ignored in requests, because clients round-trip responses.
@@ -57,7 +59,8 @@ impl Call<'_> {
     fn read<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         let mut body = self.body()?;
         if let Value::Object(object) = &mut body {
-            object.retain(|name, value| !value.is_null() && !READ_ONLY.contains(&name.as_str()));
+            normalize_scalars(object);
+            object.retain(|name, _| !READ_ONLY.contains(&name.as_str()));
         }
         serde_path_to_error::deserialize(body).map_err(|error| {
             let path = format!(
@@ -82,8 +85,9 @@ impl Call<'_> {
     fn replace(&mut self, id: &str, with_schedules: bool) -> ApiResult {
         self.check_change(id)?;
         let old = self.record(id)?.job.clone();
-        let spec: JobSpec = self.read()?;
+        let mut spec: JobSpec = self.read()?;
         self.authorize_owner(id, spec.user())?;
+        spec.schedules.iter_mut().for_each(|it| it.keep_day_match(&old.schedules));
         if spec.id != id {
             return Err(Invalid::value("/id", format!("must be `{id}`, as in the path")).into());
         }
@@ -103,10 +107,12 @@ impl Call<'_> {
         let missing = |schedule: &str| ApiError::new(404, format!("Schedule '{schedule}' does not exist"));
         let at = |job: &Job, schedule: &str| job.schedules.iter().position(|it| it.id == schedule);
         match (path, &self.request.method) {
-            ([], &Method::GET) => ok(&job.schedules.iter().map(ScheduleSpec::of).collect::<Vec<_>>()),
+            ([], &Method::GET) => {
+                ok(&job.schedules.iter().map(|it| self.schedule_spec(it)).collect::<Vec<_>>())
+            }
             ([schedule], &Method::GET) => {
                 let n = at(&job, schedule).ok_or_else(|| missing(schedule))?;
-                ok(&ScheduleSpec::of(&job.schedules[n]))
+                ok(&self.schedule_spec(&job.schedules[n]))
             }
             ([], &Method::POST) => {
                 let spec: ScheduleSpec = self.read()?;
@@ -124,6 +130,7 @@ impl Call<'_> {
                 let n = at(&job, schedule).ok_or_else(|| missing(schedule))?;
                 let mut spec: ScheduleSpec = self.read()?;
                 (*schedule).clone_into(&mut spec.id);
+                spec.keep_day_match(&job.schedules);
                 job.schedules[n] = spec.into_schedule("")?;
                 self.put(job)?;
                 ok(&self.schedule(id, schedule))
@@ -138,9 +145,13 @@ impl Call<'_> {
         }
     }
 
+    fn schedule_spec(&self, schedule: &Schedule) -> ScheduleSpec {
+        ScheduleSpec::of(schedule, self.request.header(EXTENSIONS_HEADER) == Some("1"))
+    }
+
     fn schedule(&self, job: &str, id: &str) -> Option<ScheduleSpec> {
         let schedules = &self.scheduler.jobs.get(job)?.job.schedules;
-        schedules.iter().find(|it| it.id == id).map(ScheduleSpec::of)
+        schedules.iter().find(|it| it.id == id).map(|it| self.schedule_spec(it))
     }
 
     fn runs(&mut self, id: &str, path: &[&str]) -> ApiResult {
@@ -240,7 +251,9 @@ impl Call<'_> {
         for name in embedded {
             let value = match *name {
                 "activeRuns" => self.scheduler.jobs.runs_of(&record.job.id).map(run).collect(),
-                "schedules" => json!(record.job.schedules.iter().map(ScheduleSpec::of).collect::<Vec<_>>()),
+                "schedules" => {
+                    json!(record.job.schedules.iter().map(|it| self.schedule_spec(it)).collect::<Vec<_>>())
+                }
                 "history" => history(&record.history, true),
                 "historySummary" => history(&record.history, false),
                 _ => continue,

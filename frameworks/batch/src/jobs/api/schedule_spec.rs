@@ -4,7 +4,7 @@ use mesos_api::Timestamp;
 use mesos_services::definition::Invalid;
 use serde::{Deserialize, Serialize};
 
-use crate::jobs::core::{Recurrence, Schedule};
+use crate::jobs::core::{DayMatch, Recurrence, Schedule};
 
 /// Formats a time as Metronome does: `2016-07-15T13:02:59.735+0000`.
 pub(super) fn time(at: Timestamp) -> String {
@@ -17,6 +17,9 @@ pub(super) struct ScheduleSpec {
     #[serde(default = "ScheduleSpec::default_id")]
     pub(super) id: String,
     cron: String,
+    /// Not in Metronome, which always needs both days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    day_match: Option<DayMatch>,
     #[serde(default = "utc", alias = "timeZone")]
     timezone: String,
     #[serde(default = "starting_deadline")]
@@ -51,6 +54,16 @@ impl ScheduleSpec {
         "default".to_owned()
     }
 
+    /// Keeps the meaning of an unchanged expression, since Metronome's clients do not see `dayMatch`.
+    pub(super) fn keep_day_match(&mut self, old: &[Schedule]) {
+        if let Some(Recurrence::Cron { cron, days, .. }) =
+            old.iter().find(|it| it.id == self.id).map(|it| &it.when)
+            && *cron == self.cron
+        {
+            self.day_match.get_or_insert(*days);
+        }
+    }
+
     /// Validates the schedule. `path` is its JSON path within the definition.
     ///
     /// # Errors
@@ -58,7 +71,8 @@ impl ScheduleSpec {
     /// Reports the first invalid field.
     pub(super) fn into_schedule(self, path: &str) -> Result<Schedule, Invalid> {
         let may_overlap = match self.concurrency_policy.as_str() {
-            "ALLOW" => true,
+            // `dcos job` sends an empty string for an unset policy.
+            "ALLOW" | "" => true,
             "FORBID" => false,
             _ => {
                 return Err(Invalid::value(format!("{path}/concurrencyPolicy"), "must be ALLOW or FORBID"));
@@ -70,7 +84,7 @@ impl ScheduleSpec {
         if self.starting_deadline_seconds == 0 {
             return Err(Invalid::value(format!("{path}/startingDeadlineSeconds"), "is less than 1"));
         }
-        let when = Recurrence::cron(&self.cron, &self.timezone)
+        let when = Recurrence::cron(&self.cron, &self.timezone, self.day_match.unwrap_or(DayMatch::Both))
             .map_err(|why| Invalid::value(format!("{path}/cron"), why.to_string()))?;
         Ok(Schedule {
             id: self.id,
@@ -84,9 +98,9 @@ impl ScheduleSpec {
     }
 
     /// An ISO 8601 repeating interval has no cron equivalent, so it is shown in the `cron` field as is.
-    pub(super) fn of(schedule: &Schedule) -> ScheduleSpec {
+    pub(super) fn of(schedule: &Schedule, with_extensions: bool) -> ScheduleSpec {
         let (cron, timezone) = match &schedule.when {
-            Recurrence::Cron { cron, zone } => (cron.clone(), zone.clone()),
+            Recurrence::Cron { cron, zone, .. } => (cron.clone(), zone.clone()),
             when @ Recurrence::Repeat { zone, .. } => {
                 (when.to_iso(schedule.due).unwrap_or_default(), zone.clone().unwrap_or_else(utc))
             }
@@ -94,6 +108,10 @@ impl ScheduleSpec {
         ScheduleSpec {
             id: schedule.id.clone(),
             cron,
+            day_match: match schedule.when {
+                Recurrence::Cron { days, .. } if with_extensions => Some(days),
+                _ => None,
+            },
             timezone,
             starting_deadline_seconds: schedule.deadline_secs,
             concurrency_policy: if schedule.may_overlap { "ALLOW" } else { "FORBID" }.to_owned(),

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use libprocess::quoted;
 use mesos_services::definition::{
     App, Constraint, Container, Docker, Env, EnvValue, Fetch, Invalid, LONG_LIST_MAX, Network, RequestBudget,
-    SHORT_LIST_MAX, Secrets, Volume, check_count, refuse_lost_fields,
+    SHORT_LIST_MAX, Secrets, Volume, check_count, number, refuse_lost_fields,
 };
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Map, Value};
+use serde_json::{Map, Number, Value};
 
 use super::image::{DockerSpec, Ucr};
 use super::schedule_spec::ScheduleSpec;
@@ -27,15 +27,18 @@ pub(super) struct JobSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     dependencies: Vec<Dependency>,
     #[serde(default, skip_serializing)]
-    schedules: Vec<ScheduleSpec>,
+    pub(super) schedules: Vec<ScheduleSpec>,
     run: RunSpec,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(super) struct RunSpec {
+    #[serde(serialize_with = "number")]
     cpus: f64,
+    #[serde(serialize_with = "number")]
     mem: f64,
+    #[serde(default, serialize_with = "number")]
     disk: f64,
     #[serde(default, skip_serializing_if = "is_zero")]
     gpus: u32,
@@ -66,7 +69,7 @@ pub(super) struct RunSpec {
     #[serde(default)]
     restart: Restart,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    task_kill_grace_period_seconds: Option<f64>,
+    task_kill_grace_period_seconds: Option<Number>,
 }
 
 /// `deny_unknown_fields` for the types that are shared with services.
@@ -197,7 +200,10 @@ impl RunSpec {
     /// # Errors
     ///
     /// Reports the first invalid field.
-    pub(super) fn into_app(self) -> Result<App, Invalid> {
+    pub(super) fn into_app(mut self) -> Result<App, Invalid> {
+        // Clients send empty values for the fields that they leave unset.
+        self.cmd.take_if(|it| it.is_empty());
+        self.args.take_if(|it| it.is_empty());
         let wrong = |path: &str, error: &str| Err(Invalid::value(format!("/run/{path}"), error));
         let has_image = self.docker.is_some() || self.ucr.is_some();
         if self.cpus < 0.01 || !self.cpus.is_finite() {
@@ -285,7 +291,10 @@ impl RunSpec {
             networks: if self.networks.is_empty() { vec![Network::host()] } else { self.networks },
             port_definitions: Some(Vec::new()),
             container,
-            task_kill_grace_period_seconds: self.task_kill_grace_period_seconds.map(|secs| secs as u32),
+            task_kill_grace_period_seconds: self
+                .task_kill_grace_period_seconds
+                .and_then(|it| it.as_f64())
+                .map(|secs| secs as u32),
             ..App::default()
         })
     }
@@ -325,7 +334,7 @@ impl RunSpec {
             networks: app.networks.iter().filter(|it| !it.is_host()).cloned().collect(),
             volumes: container.map(|it| it.volumes.clone()).unwrap_or_default(),
             restart: Restart { policy: policy.to_owned(), active_deadline_seconds: job.retry.within_secs },
-            task_kill_grace_period_seconds: app.task_kill_grace_period_seconds.map(f64::from),
+            task_kill_grace_period_seconds: app.task_kill_grace_period_seconds.map(Number::from),
         }
     }
 }
@@ -373,7 +382,7 @@ mod tests {
         let given = json!({
             "id": "prod.mail", "description": "Mail", "labels": {"a": "b"}, "dependencies": [{"id": "other"}],
             "run": {
-                "cpus": 0.1, "mem": 32.0, "disk": 0.0, "cmd": "send", "env": {"A": "1"}, "maxLaunchDelay": 60,
+                "cpus": 0.1, "mem": 32, "disk": 0, "cmd": "send", "env": {"A": "1"}, "maxLaunchDelay": 60,
                 "placement": {"constraints": [{"attribute": "rack", "operator": "IS", "value": "r1"}]},
                 "artifacts": [{"uri": "http://a/b", "extract": true, "executable": false, "cache": false}],
                 "ucr": {"image": {"id": "alpine", "kind": "docker", "forcePull": false}, "privileged": false},

@@ -14,6 +14,7 @@
 
 mod change;
 mod clock;
+mod cron;
 mod job;
 mod offers;
 mod problems;
@@ -27,6 +28,7 @@ mod when;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(super) use change::JobError;
+pub(super) use cron::DayMatch;
 pub(super) use job::{FinishedRun, History, Job, JobRecord, Overrides, Retry, Schedule};
 use mesos_services::host::{Entry, LoadError};
 pub(super) use run::{Run, Stage, Task};

@@ -45,7 +45,7 @@ fn job(id: &str, parents: &[&str]) -> Job {
 }
 
 fn by_cron(id: &str, cron: &str, may_overlap: bool) -> Job {
-    let when = Recurrence::cron(cron, "UTC").unwrap();
+    let when = Recurrence::cron(cron, "UTC", super::DayMatch::Both).unwrap();
     let schedule = Schedule {
         id: "s".to_owned(),
         when,

@@ -1,6 +1,5 @@
 //! Job schedules: cron expressions with a time zone, and ISO 8601 repeating intervals.
 
-use cronexpr::{Crontab, MakeTimestamp};
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
@@ -8,19 +7,26 @@ use jiff::{SignedDuration, Span, Zoned};
 use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::cron::{Cron, CronError, DayMatch};
+
 /// The minimum period of a repeating interval, in seconds.
 const PERIOD_MIN: i64 = 1;
 /// The maximum length of a schedule in bytes. It is parsed again for each run.
 const TEXT_MAX: usize = 512;
 /// The maximum number of UTC offset transitions to search across for the next cron match.
-const TRANSITIONS_MAX: usize = 64;
+const TRANSITIONS_MAX: usize = 512;
 
 /// The times at which a job runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum Recurrence {
-    /// A five-field cron expression in an IANA time zone. See crontab(5).
-    Cron { cron: String, zone: String },
+    /// A cron expression in an IANA time zone. See crontab(5).
+    Cron {
+        cron: String,
+        zone: String,
+        #[serde(default)]
+        days: DayMatch,
+    },
     /// `times` runs, `period` apart. Repeats forever if `times` is `None`.
     Repeat { times: Option<u64>, start: Timestamp, period: String, zone: Option<String> },
 }
@@ -30,10 +36,8 @@ pub(crate) enum Recurrence {
 pub(crate) enum ScheduleError {
     #[error("a cron expression and its time zone have at most {TEXT_MAX} bytes")]
     CronTooLong,
-    #[error("`{cron}` must have 5 fields: minute, hour, day, month, day of week")]
-    CronFieldCount { cron: String },
     #[error("`{cron}` is not a valid cron expression: {error}")]
-    CronSyntax { cron: String, error: String },
+    CronSyntax { cron: String, error: CronError },
     #[error("`{cron}` never matches any date")]
     NeverFires { cron: String },
     #[error("a schedule and its time zone have at most {TEXT_MAX} bytes")]
@@ -68,19 +72,18 @@ impl Recurrence {
     ///
     /// Returns a user-facing message if the expression or the zone is invalid, or if the expression never
     /// matches.
-    pub(crate) fn cron(cron: &str, zone: &str) -> Result<Recurrence, ScheduleError> {
+    pub(crate) fn cron(cron: &str, zone: &str, days: DayMatch) -> Result<Recurrence, ScheduleError> {
         if cron.len().max(zone.len()) > TEXT_MAX {
             return Err(ScheduleError::CronTooLong);
         }
-        if cron.split_whitespace().count() != 5 {
-            return Err(ScheduleError::CronFieldCount { cron: cron.to_owned() });
-        }
         time_zone(zone)?;
-        parse(cron)?;
-        let when = Recurrence::Cron { cron: cron.to_owned(), zone: zone.to_owned() };
+        let parsed = Cron::parse(cron, days)
+            .map_err(|error| ScheduleError::CronSyntax { cron: cron.to_owned(), error })?;
         // For example, February 31.
-        let never = || ScheduleError::NeverFires { cron: cron.to_owned() };
-        when.next_after(Timestamp(0)).ok_or_else(never).map(|_| when)
+        if parsed.next_after(jiff::civil::datetime(1970, 1, 1, 0, 0, 0, 0)).is_none() {
+            return Err(ScheduleError::NeverFires { cron: cron.to_owned() });
+        }
+        Ok(Recurrence::Cron { cron: cron.to_owned(), zone: zone.to_owned(), days })
     }
 
     /// Parses an ISO 8601 repeating interval such as `R10/2012-10-01T05:52:00Z/PT2S`. An empty start means
@@ -128,7 +131,9 @@ impl Recurrence {
     /// Returns the first occurrence after `after`.
     pub(crate) fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         match self {
-            Recurrence::Cron { cron, zone } => next_by_cron(cron, &time_zone(zone).ok()?, after),
+            Recurrence::Cron { cron, zone, days } => {
+                next_by_cron(&Cron::parse(cron, *days).ok()?, &time_zone(zone).ok()?, after)
+            }
             Recurrence::Repeat { .. } => self.nth(self.n_until(after)),
         }
     }
@@ -183,16 +188,6 @@ impl Recurrence {
     }
 }
 
-/// Parses a cron expression, always in UTC. With a time zone, `cronexpr`'s search adds an hour and rounds
-/// down, so it never gets past a 30-minute DST transition (Australia/Lord_Howe).
-fn parse(cron: &str) -> Result<Crontab, ScheduleError> {
-    cronexpr::parse_crontab(&format!("{cron} UTC")).map_err(|error| {
-        let error =
-            error.to_string().lines().last().unwrap_or_default().trim_start_matches([' ', '^']).to_owned();
-        ScheduleError::CronSyntax { cron: cron.to_owned(), error }
-    })
-}
-
 /// Looks up a time zone. Also accepts two Java zone IDs that are not in the tz database.
 fn time_zone(name: &str) -> Result<TimeZone, ScheduleError> {
     let known = match name {
@@ -220,18 +215,16 @@ fn start(text: &str, zone: Option<&TimeZone>) -> Option<Timestamp> {
 
 /// Returns the next cron match. Across a DST transition, a job at fixed hours runs exactly once a day, while
 /// a job with a wildcard hour keeps its interval.
-fn next_by_cron(cron: &str, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
+fn next_by_cron(cron: &Cron, zone: &TimeZone, after: Timestamp) -> Option<Timestamp> {
     let after = moment(after, zone)?;
-    let is_frequent = cron.split_whitespace().nth(1)?.starts_with('*');
-    let crontab = parse(cron).ok()?;
-    if is_frequent {
-        return next_by_offsets(&crontab, &after);
+    if cron.has_wildcard_hour {
+        return next_by_offsets(cron, &after);
     }
     // Search in the zone's wall-clock time, as if it had no transitions.
-    let mut clock = after.datetime().to_zoned(TimeZone::UTC).ok()?;
+    let mut clock = after.datetime();
     loop {
-        clock = crontab.find_next(MakeTimestamp(clock.timestamp())).ok()?;
-        let at = clock.datetime().to_zoned(zone.clone()).ok()?;
+        clock = cron.next_after(clock)?;
+        let at = clock.to_zoned(zone.clone()).ok()?;
         if at > after {
             return of(&at);
         }
@@ -240,13 +233,11 @@ fn next_by_cron(cron: &str, zone: &TimeZone, after: Timestamp) -> Option<Timesta
 
 /// Returns the next time at which the zone's wall clock matches. Searches each period between two transitions
 /// at its own UTC offset.
-fn next_by_offsets(crontab: &Crontab, after: &Zoned) -> Option<Timestamp> {
+fn next_by_offsets(cron: &Cron, after: &Zoned) -> Option<Timestamp> {
     let (mut from, mut offset) = (after.timestamp(), after.offset());
     let mut transitions = after.time_zone().following(from);
     for _ in 0..TRANSITIONS_MAX {
-        let clock = offset.to_datetime(from).to_zoned(TimeZone::UTC).ok()?;
-        let next = crontab.find_next(MakeTimestamp(clock.timestamp())).ok()?;
-        let at = offset.to_timestamp(next.datetime()).ok()?;
+        let at = offset.to_timestamp(cron.next_after(offset.to_datetime(from))?).ok()?;
         let Some(change) = transitions.next().filter(|change| change.timestamp() <= at) else {
             return of(&at.to_zoned(TimeZone::UTC));
         };
@@ -276,7 +267,7 @@ mod tests {
 
     #[test]
     fn cron_follows_the_clocks_of_its_zone() {
-        let daily = Recurrence::cron("30 2 * * *", "Europe/Berlin").unwrap();
+        let daily = Recurrence::cron("30 2 * * *", "Europe/Berlin", DayMatch::Both).unwrap();
         let spring = times(&daily, "2026-03-27T12:00:00Z", 3);
         assert_eq!(
             spring,
@@ -285,11 +276,15 @@ mod tests {
         );
         let autumn = times(&daily, "2026-10-24T12:00:00Z", 2);
         assert_eq!(autumn, ["2026-10-25T00:30", "2026-10-26T01:30"], "2:30 comes twice that night");
-        let hourly = Recurrence::cron("0 * * * *", "Europe/Berlin").unwrap();
+        let hourly = Recurrence::cron("0 * * * *", "Europe/Berlin", DayMatch::Both).unwrap();
         let autumn = times(&hourly, "2026-10-24T23:30:00Z", 3);
         assert_eq!(autumn, ["2026-10-25T00:00", "2026-10-25T01:00", "2026-10-25T02:00"]);
         assert_eq!(
-            times(&Recurrence::cron("*/15 9-10 * * MON", "UTC").unwrap(), "2026-12-21T10:31:00Z", 2),
+            times(
+                &Recurrence::cron("*/15 9-10 * * MON", "UTC", DayMatch::Both).unwrap(),
+                "2026-12-21T10:31:00Z",
+                2
+            ),
             ["2026-12-21T10:45", "2026-12-28T09:00"]
         );
     }
@@ -299,7 +294,7 @@ mod tests {
         for (cron, zone) in
             [("* * * *", "UTC"), ("60 * * * *", "UTC"), ("* * * * *", "Mars"), ("0 0 31 2 *", "UTC")]
         {
-            assert!(Recurrence::cron(cron, zone).is_err(), "{cron} {zone}");
+            assert!(Recurrence::cron(cron, zone, DayMatch::Both).is_err(), "{cron} {zone}");
         }
         for text in [
             "R/2026-01-01T00:00:00Z",
@@ -331,7 +326,7 @@ mod tests {
 
     #[test]
     fn the_search_gets_past_a_30_minute_dst_transition() {
-        let when = Recurrence::cron("0 */5 * * *", "Australia/Lord_Howe").unwrap();
+        let when = Recurrence::cron("0 */5 * * *", "Australia/Lord_Howe", DayMatch::Both).unwrap();
         assert_eq!(times(&when, "2026-04-04T12:30:00Z", 2), ["2026-04-04T13:00", "2026-04-04T18:30"]);
     }
 }

@@ -56,7 +56,7 @@ pub(in crate::core) fn task(
         resources: taken.tasks.into_iter().flatten().chain(taken.volumes).collect(),
         command: Some(command),
         container: container(app, &ports),
-        health_check: app.health_checks.first().filter(|it| it.is_on_agent()).map(|it| health(it, &ports)),
+        health_check: Health::for_agent(&app.health_checks).map(|it| health(&it, &ports)),
         check: app.check.as_ref().map(|it| check(it, &ports)),
         kill_policy: kill_policy(app.task_kill_grace_period_seconds.map(f64::from), has_image),
         labels: Some(labels(&app.labels)),

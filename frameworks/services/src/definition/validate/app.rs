@@ -29,6 +29,13 @@ pub(in crate::definition) fn check(
     validator.amounts(app.cpus, app.mem, app.disk, "");
     validator.limits(app.resource_limits.as_ref(), app.cpus, app.mem, "");
     validator.instances(app.instances, "/instances");
+    if app.labels.get("MARATHON_SINGLE_INSTANCE_APP").is_some_and(|it| it == "true") {
+        validator.reject_if(
+            app.instances > 1,
+            "/instances",
+            "Single instance app may only have one instance",
+        );
+    }
     let has_volumes = app.persistent_volumes().next().is_some();
     validator.strategy(app.upgrade_strategy, has_volumes, "/upgradeStrategy");
     validator.unreachable(&app.unreachable_strategy, "/unreachableStrategy");
@@ -43,7 +50,7 @@ pub(in crate::definition) fn check(
         self::container(app, container, &mut validator);
     }
     checks(app, &mut validator);
-    let is_path = app.executor.starts_with('/');
+    let is_path = app.executor.contains('/');
     validator.reject_if(
         !(app.executor.is_empty() || is_path),
         "/executor",
@@ -84,18 +91,6 @@ fn networks(app: &App, validator: &mut Validator) {
         "/networks",
         "multiple networks require the mode container and the container type MESOS",
     );
-    let has_ports = app.port_definitions.as_ref().is_some_and(|ports| !ports.is_empty());
-    validator.reject_if(
-        !is_host && has_ports,
-        "/portDefinitions",
-        "must be empty for container networks; see container.portMappings",
-    );
-    let mappings = app.container.iter().flat_map(|it| &it.port_mappings).any(|ports| !ports.is_empty());
-    validator.reject_if(
-        is_host && mappings,
-        "/container/portMappings",
-        "must be empty on the host network; see portDefinitions",
-    );
     let path = if is_host { "/portDefinitions" } else { "/container/portMappings" };
     let ports = app.ports().into_iter().enumerate().map(|(n, port)| (format!("{path}/{n}"), port));
     validator.ports(ports, &app.networks);
@@ -107,16 +102,11 @@ fn container(app: &App, container: &Container, validator: &mut Validator) {
     if let Some(docker) = &container.docker {
         validator.reject_if(docker.image.is_empty(), "/container/docker/image", "must not be empty");
         validator.reject_if(is_docker && app.gpus > 0, "/gpus", "are only for the container type MESOS");
-        for (name, is_set) in
-            [("privileged", docker.privileged), ("parameters", !docker.parameters.is_empty())]
-        {
-            let path = format!("/container/docker/{name}");
-            validator.reject_if(
-                is_set && container.kind == "MESOS",
-                path,
-                "is only for the container type DOCKER",
-            );
-        }
+        validator.reject_if(
+            container.kind == "MESOS" && !docker.parameters.is_empty(),
+            "/container/docker/parameters",
+            "is only for the container type DOCKER",
+        );
         if let Some(config) = &docker.pull_config {
             let path = "/container/docker/pullConfig";
             validator.reject_if(is_docker, path, "is only for the container type MESOS");
@@ -194,10 +184,9 @@ fn checks(app: &App, validator: &mut Validator) {
         validator.one_of(protocol, &["IPv4", "IPv6"], path("ipProtocol"));
     }
     let on_agent = app.health_checks.iter().filter(|check| check.is_on_agent()).count();
-    let is_mixed = on_agent > 0 && on_agent < app.health_checks.len();
-    validator.reject_if(is_mixed, "/healthChecks", "must not mix agent-side and scheduler-side checks");
+    let commands = app.health_checks.iter().filter(|check| check.protocol == "COMMAND").count();
     validator.reject_if(
-        on_agent > 1,
+        on_agent > commands.max(1),
         "/healthChecks",
         "AppDefinition can contain at most one Mesos health check",
     );

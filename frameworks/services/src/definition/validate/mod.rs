@@ -349,9 +349,10 @@ impl Validator {
         let is_less = volume.max_size.is_some_and(|most| most < volume.size);
         self.reject_if(is_less, format_args!("{path}/maxSize"), "must not be less than the size");
         for (n, constraint) in volume.constraints.iter().enumerate() {
-            let is_path = constraint.field_name == "path" && constraint.operator == "LIKE";
+            let is_path =
+                constraint.field_name == "path" && matches!(&*constraint.operator, "LIKE" | "UNLIKE");
             let path = format!("{path}/constraints/{n}");
-            self.reject_if(!is_path, &path, "must be path, LIKE and a regular expression");
+            self.reject_if(!is_path, &path, "must be path, LIKE or UNLIKE, and a regular expression");
             if is_path {
                 self.pattern(constraint.value.as_deref(), &path);
             }

@@ -99,7 +99,7 @@ fn bad_apps_are_refused_with_the_path_of_the_field() {
         (json!({"networks": [{"mode": "container"}]}), 422, vec!["/networks/0/name"]),
         (json!({"networks": [{"mode": "host"}, {"name": "a"}]}), 422, vec!["/networks", "/networks"]),
         (
-            json!({"networks": [{"mode": "container/bridge"}], "portDefinitions": [{}]}),
+            json!({"networks": [{"mode": "container/bridge"}], "portDefinitions": [{"port": 80}]}),
             422,
             vec!["/portDefinitions"],
         ),
@@ -123,7 +123,11 @@ fn bad_apps_are_refused_with_the_path_of_the_field() {
         (json!({"healthChecks": [{"protocol": "UDP"}]}), 422, vec!["/healthChecks/0/protocol"]),
         (json!({"healthChecks": [{"portIndex": 1}]}), 422, vec!["/healthChecks/0/portIndex"]),
         (json!({"healthChecks": [{"protocol": "COMMAND"}]}), 422, vec!["/healthChecks/0/command"]),
-        (json!({"healthChecks": [{}, {"protocol": "MESOS_HTTP"}]}), 422, vec!["/healthChecks"]),
+        (
+            json!({"healthChecks": [{"protocol": "MESOS_TCP"}, {"protocol": "MESOS_HTTP"}]}),
+            422,
+            vec!["/healthChecks"],
+        ),
         (json!({"check": {}}), 422, vec!["/check"]),
         (json!({"readinessChecks": [{}, {}]}), 422, vec!["/readinessChecks"]),
         (json!({"readinessChecks": [{"portName": "admin"}]}), 422, vec!["/readinessChecks/0/portName"]),

@@ -1,0 +1,18 @@
+//! Apps with several health checks.
+
+use super::*;
+
+#[test]
+fn a_new_instance_is_healthy_once_the_agent_and_the_scheduler_agree() {
+    let mut cluster = ServicesFixture::new(&["a"]);
+    let command = json!({"protocol": "COMMAND", "command": {"value": "true"}});
+    cluster
+        .update(json!([{"id": "web", "cmd": "x", "healthChecks": [{}, command, command]}]), false)
+        .unwrap();
+    let task = cluster.offer().remove(0);
+    cluster.send_status(&task, TaskState::TaskRunning);
+    for (check, is_healthy) in [(2, false), (0, true)] {
+        cluster.services.record_health(&task, check, None, cluster.now);
+        assert_eq!(cluster.services.instance(&task).unwrap().1.is_healthy(), is_healthy);
+    }
+}
