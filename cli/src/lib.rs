@@ -36,6 +36,7 @@ mod setup;
 mod task_flags;
 mod task_io;
 mod tenancy;
+mod vacate;
 
 pub use extend::Mesos;
 pub use libprocess;

@@ -17,7 +17,7 @@ use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, volume_id};
 use crate::client::{Client, with_query};
 use crate::lists::ListFlags;
 use crate::output::{outln, span};
-use crate::{flags, lists};
+use crate::{flags, lists, vacate};
 
 /// How often draining agents are polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -29,7 +29,7 @@ const QUERIED_AGENTS_MAX: usize = 50;
 #[command(after_help = "Examples:
   mesos agents rack:r7                       the agents of a rack
   mesos agents show a71                      details of one agent
-  mesos agents drain a71 --grace=10mins      kill its tasks gracefully and stop new launches
+  mesos agents drain a71 --grace=10mins      move its services, then kill its other tasks
   mesos agents drain rack:r7 --dry-run       show what would be killed
   mesos agents reactivate a71                offer its resources again")]
 pub(crate) struct AgentsFlags {
@@ -41,11 +41,12 @@ pub(crate) struct AgentsFlags {
 
 #[derive(Subcommand, Debug, Clone)]
 enum AgentsCommand {
-    /// Kill the agents' tasks and stop offering their resources. Waits until they are drained.
+    /// Move services off the agents, kill their other tasks, and stop offering their resources. Waits until they are drained.
     Drain {
         #[command(flatten)]
         agents: AgentSelection,
-        /// Upper limit for the tasks' kill grace period. Defaults to each task's own.
+        /// Upper limit for the whole drain; services get up to half of it to move. By default, services get 10
+        /// minutes, and each task its own kill grace period.
         #[arg(long = "grace", value_name = "DURATION", value_parser = flags::duration)]
         grace: Option<Duration>,
         /// Mark the agents as gone once they are drained.
@@ -89,6 +90,11 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                 plan.extend(lost.iter().map(|loss| format!("; {loss}")));
             }
             named.flags.confirm(&plan, has_tasks || gone || agents.len() > 1)?;
+            let n_movable = if has_tasks && grace != Some(Duration::ZERO) {
+                vacate::movable_tasks(&client, &agents)?
+            } else {
+                0
+            };
             let max_grace_period = grace.map(|grace| protobuf::Duration {
                 seconds: grace.as_secs().try_into().unwrap_or(i64::MAX),
                 nanos: grace.subsec_nanos().cast_signed(),
@@ -107,6 +113,9 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                 })?;
             }
             lost.iter().for_each(|loss| eprintln!("{loss}"));
+            if n_movable > 0 {
+                vacate::announce(&agents, n_movable);
+            }
             if wait { wait_for(&client, agents, gone) } else { Ok(ExitCode::SUCCESS) }
         }
         AgentsCommand::Deactivate(named) => {

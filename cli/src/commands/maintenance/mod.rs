@@ -22,9 +22,9 @@ use crate::change::{Agent, ChangeFlags, counted, has_id, hosts};
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::maintenance::downtime::{Downtime, start};
 use crate::error::CommandError;
-use crate::flags;
 use crate::lists::{List, Object, OutputFlags, column, print_all, text};
 use crate::output::outln;
+use crate::{flags, vacate};
 
 static WINDOWS: List = List {
     view: "maintenance",
@@ -44,7 +44,7 @@ static WINDOWS: List = List {
 #[command(after_help = "Examples:
   mesos maintenance schedule a71 a72 --from 'sat 02:00' --for 4h
   mesos maintenance schedule rack:r7 --from '2026-12-24 02:00' --for 4h
-  mesos maintenance start a71                kill its tasks and shut down its agent
+  mesos maintenance start a71                move its services, then shut down its agent
   mesos maintenance stop a71                 bring it back up
   mesos maintenance cancel a72")]
 pub(crate) struct MaintenanceFlags {
@@ -69,8 +69,14 @@ enum MaintenanceCommand {
         #[arg(long = "for", value_name = "DURATION", value_parser = flags::duration)]
         long: Option<Duration>,
     },
-    /// Take machines down, whether scheduled or not. Kills their tasks and shuts down their agents.
-    Start(Hosts),
+    /// Take machines down, whether scheduled or not. Moves services away, then shuts down the agents and their tasks.
+    Start {
+        #[command(flatten)]
+        hosts: Hosts,
+        /// How long to wait for the instances of services to move to other agents.
+        #[arg(long = "grace", value_name = "DURATION", default_value = "10mins", value_parser = flags::duration)]
+        grace: Duration,
+    },
     /// Bring machines back up and remove them from the schedule.
     Stop(Hosts),
     /// Remove machines from the schedule.
@@ -105,13 +111,13 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
             update(&client, windows)?;
             outln!("{plan}");
         }
-        MaintenanceCommand::Start(named) => {
+        MaintenanceCommand::Start { hosts: named, grace } => {
             let (client, agents, machines) = named.find()?;
             let (shown, tasks) = (hosts(&agents), agents.iter().map(|agent| agent.tasks).sum());
             named
                 .flags
                 .confirm(&format!("{shown}: {} will be killed", counted(tasks, "task")), tasks > 0.0)?;
-            take_down(&client, &machines)?;
+            take_down(&client, &agents, &machines, grace)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();
             outln!("{shown}: down. To undo: mesos maintenance stop {}", names.join(" "));
             eprintln!("tasks may still be stopping; power a machine off only after its agent has exited");
@@ -136,8 +142,13 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
 }
 
 /// Takes machines down. The API requires them to be scheduled, so unscheduled machines first get a window
-/// that starts now.
-fn take_down(client: &Client, machines: &[MachineId]) -> anyhow::Result<()> {
+/// that starts now. So do machines with services, which then get up to `grace` to move.
+fn take_down(
+    client: &Client,
+    agents: &[Agent],
+    machines: &[MachineId],
+    grace: Duration,
+) -> anyhow::Result<()> {
     let mut windows = windows(client)?;
     let scheduled = || windows.iter().flat_map(|window| &window.machine_ids);
     let new: Vec<_> = machines.iter().filter(|it| !scheduled().any(|id| is_same(id, it))).cloned().collect();
@@ -146,7 +157,8 @@ fn take_down(client: &Client, machines: &[MachineId]) -> anyhow::Result<()> {
         windows.push(Window { machine_ids: new.clone(), unavailability: window.message() });
         update(client, windows)?;
     }
-    let down = client.call(call::StartMaintenance { machines: machines.to_vec() });
+    let down = move_services(client, agents, machines, grace)
+        .and_then(|()| client.call(call::StartMaintenance { machines: machines.to_vec() }));
     // Remove the new window again, or frameworks would vacate machines that stay up.
     if down.is_err()
         && !new.is_empty()
@@ -155,6 +167,25 @@ fn take_down(client: &Client, machines: &[MachineId]) -> anyhow::Result<()> {
         return down.context("the machines are in the schedule now; `mesos maintenance` shows their states");
     }
     down
+}
+
+/// Opens the machines' windows now, and waits for the services to leave.
+fn move_services(
+    client: &Client,
+    agents: &[Agent],
+    machines: &[MachineId],
+    grace: Duration,
+) -> anyhow::Result<()> {
+    let n_movable = if grace.is_zero() { 0 } else { vacate::movable_tasks(client, agents)? };
+    if n_movable == 0 {
+        return Ok(());
+    }
+    let mut windows = without(client, machines)?;
+    let window = Downtime { from: start("now")?, long: None };
+    windows.push(Window { machine_ids: machines.to_vec(), unavailability: window.message() });
+    update(client, windows)?;
+    vacate::announce(agents, n_movable);
+    vacate::wait(client, agents, grace)
 }
 
 /// Compares two machine IDs. Like the master, ignores the case of hostnames.

@@ -177,9 +177,13 @@ impl ManagedService {
         } else {
             limits.room(counts) + self.n_instances(|it| it.is_evicted && it.is_active())
         };
+        // If the upgrade also scales up, the old version cannot reach `keep`, but its instances must still be able to move.
+        let may_leave =
+            config.is_some() && self.capacity < limits.keep && self.n_staying() >= self.capacity.max(1);
         let mut actions = self.step(limits, lost.saturating_sub(counts.restoring).min(room), &class_of);
         let unneeded = counts.restoring.saturating_sub(lost);
         actions.stop.extend(self.select(unneeded, |it| class_of(it) == Some(Class::Restoring)));
+        actions.stop.extend(self.select(usize::MAX, |it| may_leave && it.is_evicted));
         actions
     }
 
@@ -294,8 +298,11 @@ impl Services {
     /// Updates [`ManagedService::capacity`]. Outside an upgrade it is not stored, because the next upgrade does that.
     fn record_capacity(&mut self, id: &PathId) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let n_stable = managed.n_instances(|it| it.is_stable && it.is_running() && !it.is_withdrawn());
-        if managed.fallback_version().is_none() {
+        let is_upgrading = managed.fallback_version().is_some();
+        let n_stable = managed.n_instances(|it| {
+            it.is_stable && it.is_running() && !it.is_withdrawn() && !(is_upgrading && it.is_evicted)
+        });
+        if !is_upgrading {
             managed.capacity = n_stable;
         } else if n_stable.min(managed.wanted) > managed.capacity {
             managed.capacity = n_stable.min(managed.wanted);

@@ -213,6 +213,7 @@ impl Diagnosis<'_> {
         step("still starting", |it| it.is_active() && !it.is_running())
             .or_else(|| step("still stopping", Instance::is_being_killed))
             .or_else(|| step("no health check has passed yet", |it| it.is_running() && !it.is_healthy()))
+            .or_else(|| step("not stable yet", |it| it.is_running() && !it.is_stable))
             .or_else(|| (self.managed.to_launch > 0).then(|| "its launch is delayed by backoff".to_owned()))
             .unwrap_or_default()
     }

@@ -200,3 +200,20 @@ fn maintenance_survives_a_failover() {
         -> agent registered S0
     "#]]);
 }
+
+#[test]
+fn a_drain_waits_half_its_grace_period_for_a_scheduler_that_can_move_its_tasks() {
+    for (has_other_agent, secs, is_held) in [(true, 29.0, true), (true, 30.0, false), (false, 0.0, false)] {
+        let labels = Some(mesos_api::v1::Labels { labels: vec![mesos_api::vacate::label()] });
+        let mut world = ClusterFixture::running(FrameworkInfo { labels, ..framework() });
+        if has_other_agent {
+            world.agent(2, "cpus:4;mem:1024");
+        }
+        let max_grace_period = Some(mesos_api::v1::DurationInfo { nanoseconds: 60_000_000_000 });
+        let config = mesos_api::v1::DrainConfig { max_grace_period, mark_gone: None };
+        world.cluster.drain_agent(&id("S0").into(), config).unwrap();
+        world.settle();
+        world.cluster.at(Time::from_secs_f64(100.0 + secs)).resend_drain(&id("S0").into());
+        assert_eq!(!world.cluster.held_drains().is_empty(), is_held, "after {secs} s");
+    }
+}

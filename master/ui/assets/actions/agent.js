@@ -53,7 +53,7 @@ export function AgentActions({ row, children }) {
   return html`<div class="actions end">
     ${!isDeactivated(row) && may('drain_agents') && html`<${Change} button="Drain" title="Drain ${name}?" confirmText=${row.tasks > 0 && name} run=${drain}
       fields=${[{ name: 'grace', label: 'Maximum grace period', hint: 'as requested by each task' }]}
-      describe=${() => html`<${AffectedTasks} filter="agent_id:=${row.id}" what="will be killed, and no new tasks will start." />`}
+      describe=${() => html`<${AffectedTasks} filter="agent_id:=${row.id}" what="will be killed, and no new tasks will start. Services move to other agents first." />`}
       command=${({ grace }) => `mesos agents drain ${quoted(name)}${grace && ` --grace=${quoted(grace)}`}`} />`}
     ${!isDeactivated(row) && may('deactivate_agents') && html`<${Change} button="Deactivate" title="Deactivate ${name}?" run=${deactivate}
       describe=${() => 'No new tasks will start on this agent. Running tasks keep running.'} command=${() => `mesos agents deactivate ${quoted(name)}`} />`}

@@ -40,7 +40,7 @@ export function Schedule({ host = '' }) {
   return may('update_maintenance_schedules') && html`<${Change} button=${host ? 'Maintenance' : 'Schedule'} title="Schedule maintenance" run=${run}
     fields=${[{ name: 'hosts', label: 'Hosts', hint: 'a71 a72', value: host, required: true }, { name: 'from', label: 'From', type: 'datetime-local', value: local(new Date()), required: true },
       { name: 'long', label: 'Duration', hint: 'indefinite', value: '2hrs' }]}
-    describe=${() => 'Frameworks are asked to vacate these machines by then. Their tasks keep running until the maintenance is started.'}
+    describe=${() => 'Frameworks are asked to vacate these machines by then. Services move 5 minutes earlier. Other tasks keep running until the maintenance is started.'}
     command=${({ hosts, from, long }) => `mesos maintenance schedule ${hostsOf(hosts).map(quoted).join(' ') || 'HOST'} --from ${quoted(new Date(from || 0).toISOString().slice(0, 16).replace('T', ' '))}${long && ` --for ${quoted(long)}`}`} />`
 }
 

@@ -6,6 +6,7 @@ mod histories;
 mod lifecycle;
 mod pods;
 mod problems;
+mod replacement;
 mod restore;
 mod rollout;
 mod volumes;
