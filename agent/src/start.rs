@@ -128,6 +128,7 @@ pub struct Handle {
     pid: Pid<Agent>,
     failure: Arc<OnceLock<String>>,
     has_shut_down: Arc<AtomicBool>,
+    has_left_cluster: Arc<AtomicBool>,
     ended: Arc<dyn Fn() -> Future<()> + Send + Sync>,
     work_dir: PathBuf,
     isolators: Isolators,
@@ -205,6 +206,11 @@ impl Handle {
     pub fn release_host(&self) {
         if let Ok(_lock) = lock(&self.work_dir) {
             self.isolators.iter().for_each(|isolator| isolator.shut_down());
+            if self.has_left_cluster.load(Ordering::Acquire)
+                && let Some(mut backend) = self.isolators.iter().find_map(|it| it.service_backend())
+            {
+                backend.apply(&Default::default(), "");
+            }
         }
     }
 }
@@ -284,6 +290,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     // Fails if an earlier agent on this node has started the log.
     let _ = agent.security.gate.start_audit_log(node, Some(&work_dir));
     let has_shut_down = agent.has_shut_down.clone();
+    let has_left_cluster = agent.has_left_cluster.clone();
     let pid = node.spawn(Id::prefix("slave"), agent)?;
     // A separate actor, so that sandboxes stay readable. Spawning fails if another agent on this node has
     // already started it.
@@ -293,6 +300,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
         pid,
         failure,
         has_shut_down,
+        has_left_cluster,
         ended: Arc::new(move || waiting.wait(&upid)),
         work_dir,
         isolators,

@@ -200,6 +200,8 @@ pub struct Agent {
     pending_shutdown: Option<String>,
     /// Set at the end of an orderly shutdown.
     pub(crate) has_shut_down: Arc<AtomicBool>,
+    /// Set if that shutdown was not for a restart, so the machine should stop routing to services.
+    pub(crate) has_left_cluster: Arc<AtomicBool>,
 }
 
 impl Agent {
@@ -254,6 +256,7 @@ impl Agent {
             pending_shutdown: None,
             exit_mode: ExitMode::DiscardId,
             has_shut_down: Arc::default(),
+            has_left_cluster: Arc::default(),
         }
     }
 
@@ -343,6 +346,7 @@ impl Agent {
             }
             // Flush pending writes, such as the last sentinel, first.
             journal::then(self, |agent, ctx| {
+                agent.has_left_cluster.store(agent.exit_mode != ExitMode::KeepExecutors, Ordering::Release);
                 agent.has_shut_down.store(true, Ordering::Release);
                 ctx.terminate_self();
             });

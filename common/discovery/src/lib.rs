@@ -23,3 +23,7 @@ pub use messages::{Refusal, RouterStatus, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};
 pub use table::{Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target};
 pub use versioned::{Revision, TableUpdate, VersionedTable};
+
+/// The key of a `NetworkInfo` label. The agent starts such a container only once the table lists it, and gives it the
+/// names and the overlay IP from the table. The label itself grants nothing.
+pub const NAMES_LABEL: &str = "mesos.service-names";

@@ -100,6 +100,11 @@ pub trait Isolator: Send + Sync + 'static {
         None
     }
 
+    /// Returns the data plane for the addresses of services, or `None` if the isolator has none.
+    fn service_backend(&self) -> Option<Box<dyn mesos_discovery::Backend>> {
+        None
+    }
+
     /// Called after the container's first process has been spawned, while it is still blocked.
     ///
     /// # Errors

@@ -9,6 +9,7 @@
 //!                             joined    the networks, each with the configuration used for ADD
 //!                             request   the stdin of the latest plugin
 //!                             hosts …   mounted into the container
+//!                             task      the task ID, if `hosts` has the names of services
 //! ```
 
 mod bridge;
@@ -30,11 +31,13 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
 use mesos_checkpoint::Write;
+use mesos_discovery::{Backend, NAMES_LABEL};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use self::bridge::services::{KernelBackend, Membership, ServiceNetwork};
 pub use self::bridge::{AddressPool, InvalidPool, is_on_bridge};
 use self::bridge::{Bridge, Endpoint};
 use self::plugins::{CniCommand, Network, Plugins};
@@ -90,6 +93,7 @@ pub(super) struct Cni {
     plugins: Plugins,
     containers: Mutex<BTreeMap<ContainerId, Vec<Attachment>>>,
     bridge: Bridge,
+    services: Arc<ServiceNetwork>,
     /// The network namespaces without a bind mount. If the agent is killed, each disappears with its container.
     namespaces: Mutex<BTreeMap<ContainerId, File>>,
     /// The directories of an earlier agent's containers. The agent does not wait for their plugins, because it
@@ -134,6 +138,7 @@ impl Cni {
         let plugins = Plugins { directories: settings.plugins.clone() };
         let bridge = Bridge::new(&settings);
         Ok(Cni {
+            services: Arc::new(ServiceNetwork::new(&settings)),
             settings,
             plugins,
             containers: Mutex::default(),
@@ -257,6 +262,21 @@ impl Cni {
         unpublished
     }
 
+    /// Prepares an instance of a service in the host's network, which needs only its own `/etc/hosts`.
+    fn with_names_only(&self, config: &ContainerConfig, member: &Membership) -> io::Result<Preparation> {
+        let directory = self.directory(&config.id);
+        DirBuilder::new().recursive(true).mode(0o700).create(&directory)?;
+        fs::write(directory.join("hosts"), String::from_utf8_lossy(&fs::read("/etc/hosts")?).as_bytes())?;
+        self.services.add_names(member, &directory).map_err(io::Error::other)?;
+        self.containers().insert(config.id.clone(), Vec::new());
+        Ok(Preparation {
+            grants: vec![IsolationFeature::Network],
+            namespaces: vec![Namespace::Mount],
+            mounts: vec![Mount::bind(directory.join("hosts"), "/etc/hosts").read_only()],
+            ..Preparation::default()
+        })
+    }
+
     /// Returns the mounts that give a nested container with an image the network files of its nearest ancestor that
     /// has networks. The host's files, which it would get otherwise, are wrong there.
     fn ancestor_files(&self, config: &ContainerConfig) -> Vec<Mount> {
@@ -296,6 +316,7 @@ fn detach(plugins: &Plugins, id: &ContainerId, directory: &Path) -> io::Result<(
 /// Removes the built-in network of an agent whose containers have all been killed. Failures are logged. Networks with
 /// plugins are left to the next agent.
 pub fn clean_up(settings: &Settings) {
+    ServiceNetwork::new(settings).uninstall();
     let plugins = Plugins { directories: Vec::new() };
     let bridged = directories(settings).filter(|(_, directory)| !has_plugins(&checkpointed(directory)));
     let detached = bridged.map(|(id, directory)| detach(&plugins, &id, &directory));
@@ -337,8 +358,15 @@ impl Isolator for Cni {
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let grants = vec![IsolationFeature::Network];
         let infos = config.container.iter().flat_map(|container| &container.network_infos);
+        let mut labels = infos.clone().flat_map(|info| &info.labels).flat_map(|it| &it.labels);
+        let member = labels.any(|it| it.key == NAMES_LABEL).then(|| self.services.admit(config));
+        let unrouted = |error| failed("set up the addresses of the service")(io::Error::other(error));
+        let member = member.transpose().map_err(unrouted)?;
         let wanted: Vec<&NetworkInfo> = infos.filter(|info| info.name.is_some()).collect();
         if wanted.is_empty() {
+            if let Some(member) = &member {
+                return self.with_names_only(config, member).map_err(failed("write hosts"));
+            }
             let mounts = self.ancestor_files(config);
             return Ok(Preparation {
                 joins: config.id.parent.is_some(),
@@ -366,7 +394,9 @@ impl Isolator for Cni {
         let defaults = lack_servers.filter_map(|it| self.settings.dns.of(dns::Mode::Cni, &it.network.name));
         let defaults: Vec<Value> = defaults.map(|dns| json!({ "dns": dns })).collect();
         let results: Vec<&Value> = joined.iter().map(|it| &it.result).chain(&defaults).collect();
-        let files = result::files(&results, &hostname);
+        // Programs advertise the address of their hostname, and other machines reach only the overlay IP.
+        let overlay = json!({ "ips": [{ "address": member.as_ref().and_then(|it| it.overlay_ip) }] });
+        let files = result::files(&[&[&overlay][..], &results[..]].concat(), &hostname);
         let mut mounts = Vec::new();
         for (name, text) in files {
             let (source, target) = (directory.join(name), Path::new("/etc").join(name));
@@ -376,6 +406,11 @@ impl Isolator for Cni {
                 // Entrypoints that were written for Docker append to these files.
                 mounts.push(Mount { source, target, read_only: config.image.is_none(), ..Mount::default() });
             }
+        }
+        if let Some(member) = &member {
+            let bridged = joined.iter().find_map(|it| Some((it.endpoint.as_ref()?, it.interface.as_str())));
+            member.attach(bridged, &ns).map_err(unrouted)?;
+            self.services.add_names(member, &directory).map_err(unrouted)?;
         }
         let mut environment = BTreeMap::new();
         if let Some(address) = results.iter().flat_map(|it| result::addresses(it)).find(|it| it.is_ipv4()) {
@@ -391,6 +426,10 @@ impl Isolator for Cni {
             environment,
             ..Preparation::default()
         })
+    }
+
+    fn service_backend(&self) -> Option<Box<dyn Backend>> {
+        Some(Box::new(KernelBackend(self.services.clone())))
     }
 
     fn usage(&self, container: &ContainerId, _processes: &[Stat], usage: &mut ResourceStatistics) {

@@ -1,6 +1,7 @@
 //! Deletes entries of the kernel's connection tracking table, as conntrack(8) does.
 
 use std::io;
+use std::net::SocketAddrV4;
 
 use nix::libc;
 
@@ -10,8 +11,13 @@ use super::netlink::{Netlink, Payload, attribute, field};
 const CT_GET: u16 = 0x101;
 const CT_DELETE: u16 = 0x102;
 const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_TUPLE_IP: u16 = 1;
 const CTA_TUPLE_PROTO: u16 = 2;
+const CTA_IP_V4_SRC: u16 = 1;
+const CTA_IP_V4_DST: u16 = 2;
 const CTA_PROTO_NUM: u16 = 1;
+const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
 
 /// An `nfgenmsg` for IPv4.
@@ -23,10 +29,16 @@ pub(super) fn forget_udp_flows(ports: &[u16]) -> io::Result<()> {
     if ports.is_empty() {
         return Ok(());
     }
+    forget_udp_flows_if(|destination, _| ports.contains(&destination.port()))
+}
+
+/// Forgets the UDP flows that are stale, given their destinations before and after NAT.
+pub(super) fn forget_udp_flows_if(is_stale: impl Fn(SocketAddrV4, SocketAddrV4) -> bool) -> io::Result<()> {
     let socket = Netlink::open(Some(rustix::net::netlink::NETFILTER))?;
     let mut tuples = Vec::new();
     socket.request(CT_GET, libc::NLM_F_DUMP, Payload::new(&HEADER), |flow| {
-        tuples.extend(udp_tuple(flow, ports).map(Payload::new));
+        let stale = udp_flow(flow).filter(|(_, before, after)| is_stale(*before, *after));
+        tuples.extend(stale.map(|(tuple, ..)| Payload::new(tuple)));
     })?;
     for tuple in tuples {
         match socket.request(CT_DELETE, 0, Payload::new(&HEADER).nest(CTA_TUPLE_ORIG, tuple), |_| {}) {
@@ -37,11 +49,18 @@ pub(super) fn forget_udp_flows(ports: &[u16]) -> io::Result<()> {
     Ok(())
 }
 
-/// Returns the original tuple of a flow, if it is UDP to one of `ports`.
-fn udp_tuple<'a>(flow: &'a [u8], ports: &[u16]) -> Option<&'a [u8]> {
-    let tuple = attribute(flow.get(HEADER.len()..)?, CTA_TUPLE_ORIG)?;
-    let protocol = attribute(tuple, CTA_TUPLE_PROTO)?;
-    let port = u16::from_be_bytes(field(attribute(protocol, CTA_PROTO_DST_PORT)?, 0)?);
-    (attribute(protocol, CTA_PROTO_NUM)? == [libc::IPPROTO_UDP as u8] && ports.contains(&port))
-        .then_some(tuple)
+/// Returns the original tuple of a UDP flow, and its destination before and after NAT.
+fn udp_flow(flow: &[u8]) -> Option<(&[u8], SocketAddrV4, SocketAddrV4)> {
+    let tuple = |kind| attribute(flow.get(HEADER.len()..)?, kind);
+    let (original, reply) = (tuple(CTA_TUPLE_ORIG)?, tuple(CTA_TUPLE_REPLY)?);
+    if attribute(attribute(original, CTA_TUPLE_PROTO)?, CTA_PROTO_NUM)? != [libc::IPPROTO_UDP as u8] {
+        return None;
+    }
+    let address = |tuple, ip, port| {
+        let ip: [u8; 4] = field(attribute(attribute(tuple, CTA_TUPLE_IP)?, ip)?, 0)?;
+        let port = field(attribute(attribute(tuple, CTA_TUPLE_PROTO)?, port)?, 0)?;
+        Some(SocketAddrV4::new(ip.into(), u16::from_be_bytes(port)))
+    };
+    let destination = address(original, CTA_IP_V4_DST, CTA_PROTO_DST_PORT)?;
+    Some((original, destination, address(reply, CTA_IP_V4_SRC, CTA_PROTO_SRC_PORT)?))
 }

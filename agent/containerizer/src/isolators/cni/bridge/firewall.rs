@@ -3,12 +3,14 @@
 //! The rules are a function of the published ports. Each change replaces the agent's whole table in one
 //! transaction, so no crash leaves half a change behind. Established connections keep their translation.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Seek, Write};
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use mesos_discovery::Protocol;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::ports::PublishedPort;
@@ -99,10 +101,8 @@ impl Firewall {
         ];
         for (program, rules) in iptables_rules() {
             for (chain, matches) in &wanted {
-                let filters =
-                    rules.contains(&format!("-P {chain} DROP")) || rules.contains(&format!("-A {chain} "));
                 let rule = format!("{chain} {matches} -j ACCEPT");
-                if filters && !rules.contains(&rule) {
+                if is_filtering(&rules, chain) && !rules.contains(&rule) {
                     run(program, &format!("-w 5 -I {rule}"), "")?;
                 }
             }
@@ -147,10 +147,36 @@ pub(super) fn enable_forwarding() -> Result<(), BridgeError> {
     }
     if !rules.is_empty() {
         nft(&format!(
-            "table ip mesos_no_routing {{\nchain forward {{\ntype filter hook forward priority 0\n{rules}}}\n}}\n"
+            "table ip mesos_no_routing {{\nchain forward {{\ntype filter hook forward priority 0\nct status dnat accept\n{rules}}}\n}}\n"
         ))?;
     }
     sysctl("ipv4/ip_forward", "1")
+}
+
+/// Returns where the host ports of this machine's containers lead, given the names of its interfaces. It reads the
+/// rules back, because a container may belong to another agent.
+pub(super) fn host_ports<'a>(
+    interfaces: impl Iterator<Item = &'a String>,
+) -> BTreeMap<(Protocol, u16), SocketAddrV4> {
+    let parse = |rule: &str| {
+        let [protocol, "dport", port, "dnat", "to", container] =
+            rule.split_whitespace().collect::<Vec<_>>()[..]
+        else {
+            return None;
+        };
+        let protocol = if protocol == "tcp" { Protocol::Tcp } else { Protocol::Udp };
+        Some(((protocol, port.parse().ok()?), container.parse().ok()?))
+    };
+    let tables = interfaces.filter(|name| name.starts_with(INTERFACE_PREFIX));
+    // A bridge has no table while it is being created or removed.
+    let rules: String =
+        tables.filter_map(|it| run("nft", &format!("list chain ip {it} ports"), "").ok()).collect();
+    rules.lines().filter_map(parse).collect()
+}
+
+/// Returns whether a chain in the output of `iptables -S` may drop a packet.
+pub(super) fn is_filtering(rules: &str, chain: &str) -> bool {
+    rules.contains(&format!("-P {chain} DROP")) || rules.contains(&format!("-A {chain} "))
 }
 
 /// Returns the commands that delete a table whether or not it exists.
@@ -159,7 +185,7 @@ fn deletion(table: &str) -> String {
 }
 
 /// Returns the filter rules of each variant of iptables that works on this machine.
-fn iptables_rules() -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn iptables_rules() -> impl Iterator<Item = (&'static str, String)> {
     // Listing the legacy rules would create their table.
     let has_legacy = fs::read_to_string("/proc/net/ip_tables_names").is_ok_and(|it| it.contains("filter"));
     let programs = ["iptables-nft"].into_iter().chain(has_legacy.then_some("iptables-legacy"));
@@ -172,12 +198,12 @@ pub(super) fn require_nftables() -> Result<(), BridgeError> {
     if is_installed { Ok(()) } else { Err(BridgeError::NoNftables) }
 }
 
-fn nft(script: &str) -> Result<(), BridgeError> {
+pub(super) fn nft(script: &str) -> Result<(), BridgeError> {
     run("nft", "-f -", script).map(drop)
 }
 
 /// Runs a program with space-separated arguments, and returns its output.
-fn run(program: &'static str, arguments: &str, input: &str) -> Result<String, BridgeError> {
+pub(super) fn run(program: &'static str, arguments: &str, input: &str) -> Result<String, BridgeError> {
     let output = || -> io::Result<_> {
         // With a pipe, the program could execute half of the input of an agent that was killed.
         let mut stdin = File::from(memfd_create("rules", MemfdFlags::CLOEXEC)?);

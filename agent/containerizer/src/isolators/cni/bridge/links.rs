@@ -9,9 +9,19 @@ use nix::libc;
 
 use super::netlink::{Netlink, Payload, attribute, field};
 
-// From `linux/veth.h`, `linux/if_link.h` and `linux/fib_rules.h`.
+// From `linux/veth.h`, `linux/if_link.h`, `linux/rtnetlink.h`, `linux/lwtunnel.h` and `linux/fib_rules.h`.
 const VETH_INFO_PEER: u16 = 1;
 const IFLA_STATS_LINK_64: u16 = 1;
+const IFLA_VXLAN_LEARNING: u16 = 7;
+const IFLA_VXLAN_PORT_RANGE: u16 = 10;
+const IFLA_VXLAN_PORT: u16 = 15;
+const IFLA_VXLAN_COLLECT_METADATA: u16 = 25;
+const IFLA_VXLAN_GPE: u16 = 27;
+const RTA_ENCAP_TYPE: u16 = 21;
+const RTA_ENCAP: u16 = 22;
+const LWTUNNEL_ENCAP_IP: u16 = 2;
+const LWTUNNEL_IP_DST: u16 = 2;
+const LWTUNNEL_IP_SRC: u16 = 3;
 const FRA_DST: u16 = 1;
 const FRA_PRIORITY: u16 = 6;
 const FRA_IP_PROTO: u16 = 22;
@@ -32,6 +42,13 @@ fn link(name: &str, flags: libc::c_int) -> Payload {
 fn route(prefix_len: u8, scope: u8) -> Payload {
     let kind = [libc::RT_TABLE_MAIN, libc::RTPROT_STATIC, scope, libc::RTN_UNICAST];
     Payload::new([[INET, prefix_len, 0, 0], kind, [0; 4]].as_flattened())
+}
+
+/// Returns a route through the interface `index`, without a gateway.
+fn link_route(index: u32, to: Ipv4Addr, prefix_len: u8) -> Payload {
+    route(prefix_len, libc::RT_SCOPE_LINK)
+        .with(libc::RTA_DST, to.octets())
+        .with(libc::RTA_OIF, index.to_ne_bytes())
 }
 
 /// Returns a `fib_rule_hdr` that looks up `table`.
@@ -82,6 +99,29 @@ impl Links {
         self.create(libc::RTM_NEWLINK, end(name).nest(libc::IFLA_LINKINFO, info))
     }
 
+    /// Creates a VXLAN-GPE device, which carries IP packets without Ethernet headers to the peer that their route names.
+    pub(super) fn add_vxlan(&self, name: &str, port: u16, source_ports: [u16; 2]) -> io::Result<()> {
+        let data = Payload::default()
+            .with(IFLA_VXLAN_GPE, b"")
+            .with(IFLA_VXLAN_COLLECT_METADATA, [1u8])
+            .with(IFLA_VXLAN_LEARNING, [0u8])
+            .with(IFLA_VXLAN_PORT, port.to_be_bytes())
+            .with(IFLA_VXLAN_PORT_RANGE, source_ports.map(u16::to_be_bytes).as_flattened());
+        let info = Payload::default().with(libc::IFLA_INFO_KIND, "vxlan").nest(libc::IFLA_INFO_DATA, data);
+        self.create(libc::RTM_NEWLINK, link(name, 0).nest(libc::IFLA_LINKINFO, info))
+    }
+
+    /// Sets a numeric attribute of an interface, such as `IFLA_MTU`.
+    pub(super) fn set(&self, name: &str, kind: u16, value: u32) -> io::Result<()> {
+        self.0.request(libc::RTM_SETLINK, 0, link(name, 0).with(kind, value.to_ne_bytes()), |_| {})
+    }
+
+    pub(super) fn mtu(&self, name: &str) -> io::Result<u32> {
+        self.get(libc::RTM_GETLINK, link(name, 0), |reply| {
+            field(attribute(reply.get(16..)?, libc::IFLA_MTU)?, 0).map(u32::from_ne_bytes)
+        })
+    }
+
     pub(super) fn delete(&self, name: &str) -> io::Result<()> {
         self.0.request(libc::RTM_DELLINK, 0, link(name, 0), |_| {})
     }
@@ -98,11 +138,40 @@ impl Links {
     }
 
     pub(super) fn add_host_route(&self, index: u32, to: Ipv4Addr, source: Ipv4Addr) -> io::Result<()> {
-        let route = route(32, libc::RT_SCOPE_LINK)
-            .with(libc::RTA_DST, to.octets())
-            .with(libc::RTA_PREFSRC, source.octets())
-            .with(libc::RTA_OIF, index.to_ne_bytes());
-        self.create(libc::RTM_NEWROUTE, route)
+        self.create(libc::RTM_NEWROUTE, link_route(index, to, 32).with(libc::RTA_PREFSRC, source.octets()))
+    }
+
+    fn replace_route(&self, route: Payload) -> io::Result<()> {
+        self.0.request(libc::RTM_NEWROUTE, libc::NLM_F_CREATE | libc::NLM_F_REPLACE, route, |_| {})
+    }
+
+    /// Adds or replaces a route. If `source` is unspecified, the kernel chooses the source address.
+    pub(super) fn set_route(
+        &self,
+        index: u32,
+        to: Ipv4Addr,
+        prefix_len: u8,
+        source: Ipv4Addr,
+    ) -> io::Result<()> {
+        self.replace_route(link_route(index, to, prefix_len).with(libc::RTA_PREFSRC, source.octets()))
+    }
+
+    /// Adds or replaces a route whose packets are encapsulated from `local` to `peer`. See `encap ip` in ip-route(8).
+    pub(super) fn set_tunnel_route(
+        &self,
+        index: u32,
+        to: Ipv4Addr,
+        local: Ipv4Addr,
+        peer: Ipv4Addr,
+    ) -> io::Result<()> {
+        let ends =
+            Payload::default().with(LWTUNNEL_IP_SRC, local.octets()).with(LWTUNNEL_IP_DST, peer.octets());
+        let route = link_route(index, to, 32).with(RTA_ENCAP_TYPE, LWTUNNEL_ENCAP_IP.to_ne_bytes());
+        self.replace_route(route.nest(RTA_ENCAP, ends))
+    }
+
+    pub(super) fn delete_route(&self, index: u32, to: Ipv4Addr, prefix_len: u8) -> io::Result<()> {
+        self.0.request(libc::RTM_DELROUTE, 0, link_route(index, to, prefix_len), |_| {})
     }
 
     pub(super) fn add_default_route(&self, gateway: Ipv4Addr) -> io::Result<()> {

@@ -13,6 +13,7 @@ mod firewall;
 mod links;
 mod netlink;
 mod ports;
+pub(super) mod services;
 mod subnet;
 
 use std::collections::BTreeMap;
@@ -44,10 +45,12 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a container waits for another container to release a host port.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A container cannot join or leave the bridge. Each message includes its cause.
+/// A container cannot join or leave the bridge, or a service cannot be routed. Each message includes its cause.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BridgeError {
-    #[error("the network `mesos-bridge` needs the program `nft`; install the package nftables on the agent")]
+    #[error(
+        "published ports and the network `mesos-bridge` need the program `nft`; install the package nftables on the agent"
+    )]
     NoNftables,
     #[error("all of {0} is in use on this machine; start the agent with another --network_bridge_pool")]
     NoSubnet(AddressPool),
@@ -61,6 +64,22 @@ pub(super) enum BridgeError {
     PortRange(u32),
     #[error("cannot publish host port {0}: {1}")]
     Publish(u16, io::Error),
+    #[error(
+        "the range {0} for stacks overlaps a route of the interface {1}; start the masters with another --services_subnet"
+    )]
+    RangeInUse(mesos_discovery::Subnet, String),
+    #[error(
+        "a stack cannot reach other machines from {0}; start the agent with the --ip of a network interface"
+    )]
+    NoUnderlay(Ipv4Addr),
+    #[error("stacks and published ports need IPv4; start the agent with an IPv4 address as --ip")]
+    NoIpv4,
+    #[error("a stack needs the built-in network `mesos-bridge`; rename the CNI configuration with that name")]
+    StackWithoutBridge,
+    #[error("the agent has not received a service table that lists this task")]
+    NotInTable,
+    #[error("the addresses of its service do not work on this agent: {0}")]
+    Unrouted(String),
     #[error("`{0}` failed: {1}")]
     Program(&'static str, String),
     #[error("cannot {0}: {1}")]

@@ -8,7 +8,7 @@ use std::str::FromStr;
 /// The prefix length of one agent's subnet, which has room for 2,045 containers.
 pub(super) const PREFIX_LEN: u8 = 21;
 /// A route with a shorter prefix stands for the default route. VPN clients add `0.0.0.0/1` and `128.0.0.0/1`.
-const ROUTE_PREFIX_MIN: u8 = 8;
+pub(super) const ROUTE_PREFIX_MIN: u8 = 8;
 
 /// An IPv4 network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,7 +27,7 @@ impl Subnet {
         self.first | u32::MAX.checked_shr(self.prefix_len.into()).unwrap_or(0)
     }
 
-    fn overlaps(self, other: Subnet) -> bool {
+    pub(super) fn overlaps(self, other: Subnet) -> bool {
         self.first <= other.last() && other.first <= self.last()
     }
 

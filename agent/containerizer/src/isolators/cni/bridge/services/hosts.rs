@@ -1,0 +1,84 @@
+//! The names of a stack in a container's `/etc/hosts`. See hosts(5).
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::net::IpAddr;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use mesos_discovery::{Instance, Service, ServiceTable};
+
+const BEGIN: &str = "# Begin of the service names. The agent rewrites this section.\n";
+const END: &str = "# End of the service names.\n";
+/// The container can write to the file, so a larger file is not read.
+const BYTES_MAX: u64 = 4 << 20;
+
+/// Returns the lines for one instance.
+pub(super) fn entries(table: &ServiceTable, service: &Service, instance: &Instance) -> String {
+    let mut names: BTreeMap<&String, Vec<IpAddr>> = BTreeMap::new();
+    if let Some(own) = &service.stack {
+        let members = table.services.values().filter_map(|it| it.stack.as_ref());
+        for member in members.filter(|it| it.stack == own.stack) {
+            for name in &member.names {
+                names.entry(name).or_default().push(member.virtual_ip.into());
+            }
+        }
+        // A program may bind its own name, or check it before the instance is ready.
+        let address = instance.overlay_ip.map(IpAddr::V4).or(instance.agent_ip);
+        names.extend(own.names.iter().map(|name| (name, Vec::from_iter(address))));
+    }
+    names.extend(service.extra_hosts.iter().map(|(name, ip)| (name, vec![*ip])));
+    names.iter().flat_map(|(name, ips)| ips.iter().map(move |ip| format!("{ip} {name}\n"))).collect()
+}
+
+/// Replaces the agent's section, and keeps what the container has added. The section comes first, because the first
+/// match wins.
+fn with_entries(file: &str, entries: &str) -> String {
+    let around = file.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
+    let (before, after) = around.unwrap_or(("", file));
+    format!("{before}{BEGIN}{entries}{END}{after}")
+}
+
+/// Updates the file in place, because a bind mount does not follow a rename. The file is never empty in between.
+pub(super) fn write(path: &Path, entries: &str) -> io::Result<()> {
+    let (file, mut old) = (File::options().read(true).write(true).open(path)?, String::new());
+    if (&file).take(BYTES_MAX).read_to_string(&mut old)? as u64 == BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    let new = with_entries(&old, entries);
+    if new != old {
+        let padding = "\n".repeat(old.len().saturating_sub(new.len()));
+        file.write_all_at(format!("{new}{padding}").as_bytes(), 0)?;
+        file.set_len(new.len() as u64)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::super::plan::tests::table;
+    use super::*;
+
+    #[test]
+    fn an_instance_knows_its_own_address_and_the_virtual_ips_of_its_stack() {
+        let table = table();
+        let mut web = table.services["/shop/web"].clone();
+        assert_eq!(entries(&table, &web, &web.instances["a"]), "198.19.0.20 db\n198.19.0.11 web\n");
+        web.extra_hosts.insert("db".to_owned(), [10, 1, 1, 1].into());
+        assert_eq!(entries(&table, &web, &web.instances["b"]), "10.1.1.1 db\n198.19.0.12 web\n");
+    }
+
+    #[test]
+    fn lines_that_the_container_added_are_kept() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = || fs::read_to_string(&file).unwrap();
+        fs::write(&file, "127.0.0.1 localhost\n").unwrap();
+        write(file.path(), "198.19.0.2 a\n198.19.0.3 b\n").unwrap();
+        fs::write(&file, read() + "10.0.0.1 own\n").unwrap();
+        write(file.path(), "198.19.0.3 b\n").unwrap();
+        assert_eq!(read(), format!("{BEGIN}198.19.0.3 b\n{END}127.0.0.1 localhost\n10.0.0.1 own\n"));
+    }
+}
