@@ -55,7 +55,7 @@ pub(in crate::core) fn task(
         agent_id: offer.agent_id.clone(),
         resources: taken.tasks.into_iter().flatten().chain(taken.volumes).collect(),
         command: Some(command),
-        container: container(app, &ports),
+        container: with_service_names(app, container(app, &ports)),
         health_check: Health::for_agent(&app.health_checks).map(|it| health(&it, &ports)),
         check: app.check.as_ref().map(|it| check(it, &ports)),
         kill_policy: kill_policy(app.task_kill_grace_period_seconds.map(f64::from), has_image),
@@ -117,6 +117,22 @@ fn container(app: &App, ports: &[AssignedPort<'_>]) -> Option<ContainerInfo> {
         network_infos: if has_name { info.network_infos } else { Vec::new() },
         ..info
     })
+}
+
+/// Tells the agent to take the container's names and overlay IP from the service table, if the app has any.
+fn with_service_names(app: &App, container: Option<ContainerInfo>) -> Option<ContainerInfo> {
+    if !app.extensions.network.stack && app.extensions.network.extra_hosts.is_empty() {
+        return container;
+    }
+    let mesos = container_info::Type::Mesos as i32;
+    let mut container = container.unwrap_or(ContainerInfo { r#type: mesos, ..ContainerInfo::default() });
+    if container.network_infos.is_empty() {
+        // An entry without a name stands for the host's network.
+        container.network_infos.push(Default::default());
+    }
+    let label = mesos_api::v1::Label { key: mesos_discovery::NAMES_LABEL.to_owned(), value: None };
+    container.network_infos[0].labels.get_or_insert_default().labels.push(label);
+    Some(container)
 }
 
 fn docker_info(
