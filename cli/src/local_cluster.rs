@@ -454,11 +454,19 @@ fn serve_services(
     let url = match listen(at, mesos_services::ID, tls.clone(), access) {
         Ok(port) => {
             let url = services::url(&port, &tls);
-            services::start(node, master, Some((port, url.clone())), dns_address, None, user)?;
+            services::start(
+                node,
+                master,
+                Some((port, url.clone())),
+                dns_address,
+                None,
+                user,
+                Default::default(),
+            )?;
             Ok(url)
         }
         Err(error) => {
-            services::start(node, master, None, dns_address, None, user)?;
+            services::start(node, master, None, dns_address, None, user, Default::default())?;
             Err(error)
         }
     };

@@ -6,9 +6,10 @@ use anyhow::Context;
 use clap::{ArgAction, Args};
 use libprocess::{Future, Node, Pid, Tls, Upid};
 use mesos_batch::jobs;
+use mesos_discovery::Subnet;
 use mesos_services as services;
-use mesos_services::NameServer;
 use mesos_services::host::{HaMode, Options, Port};
+use mesos_services::{NameReplica, NameServer};
 use serde::Serialize;
 
 #[derive(Args, Debug, Clone, Serialize)]
@@ -26,6 +27,9 @@ pub(crate) struct ServicesFlags {
     /// to the user of this daemon.
     #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) services_user: Option<String>,
+    /// Network for the addresses within stacks. It must not overlap any network that the agents use.
+    #[arg(long = "services_subnet", value_name = "CIDR", default_value_t)]
+    pub(crate) services_subnet: Subnet,
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(crate) dns_port: Option<u16>,
@@ -107,6 +111,7 @@ pub(crate) fn start(
     dns_address: Option<SocketAddr>,
     role: Option<String>,
     user: Option<String>,
+    subnet: Subnet,
 ) -> anyhow::Result<Pid<jobs::Host>> {
     let url = port.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
     let options = |owner: &str| {
@@ -120,9 +125,16 @@ pub(crate) fn start(
         }
     };
     let names = dns_address.map(name_server).transpose()?;
+    if let Some(server) = names.clone() {
+        let file = master.work_dir.as_ref().map(|dir| dir.join("service-table.json"));
+        node.spawn("names", NameReplica::new(server, file))?;
+    }
     let services = node.spawn(
         services::ID,
-        services::Host::new(options(services::ID), names).with_role(role).with_user(user.clone()),
+        services::Host::new(options(services::ID), names)
+            .with_role(role)
+            .with_subnet(subnet)
+            .with_user(user.clone()),
     )?;
     let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()).with_user(user))?;
     if let Some((port, _)) = port {

@@ -1,5 +1,6 @@
 //! Starts a master on a node.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub struct Handle {
     /// Resolves with the reason if the master fails, for example on an unreadable registry. The program
     /// should then exit with an error.
     pub fatal: Future<String>,
+    /// The directory of its registry. `None` if the registry is in memory.
+    pub work_dir: Option<PathBuf>,
     /// The HTTP request guard, if any route is restricted.
     guard: Option<Guard>,
     audit: AuditLog,
@@ -111,6 +114,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     // Agent, framework and offer IDs are prefixed with the master ID, so each start needs a new one.
     let log = flags.external_log_file.clone();
     let work_dir = flags.work_dir.clone();
+    let is_on_disk = flags.registry == RegistryKind::ReplicatedLog;
     let Prepared { contender, info, fatal, guard, may_read, security } =
         prepare(node.address(), Uuid::new_v4(), flags)?;
     if let Some(guard) = guard.clone() {
@@ -121,7 +125,15 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     let contender = node.spawn(mesos_detector::CONTENDER, contender)?;
     let pid = contender.dispatch(|contender, _| contender.master()).wait(START_TIMEOUT);
     let pid = pid.ok().flatten().ok_or(StartError::Ended)?;
-    Ok(Handle { pid, contender, info, fatal, guard, audit: security.audit })
+    Ok(Handle {
+        pid,
+        contender,
+        info,
+        fatal,
+        work_dir: work_dir.filter(|_| is_on_disk),
+        guard,
+        audit: security.audit,
+    })
 }
 
 /// Prepares a master for the node at `address`. The caller spawns it on a real or simulated node. `id` must

@@ -58,7 +58,7 @@ const REFUSED: &[Rule] = &[
     (&["join"], &["port", "services_port", "master_flag"], With(&["master"])),
     (&["local"], &["services_port", "services_user", "dns_port"], With(&["services"])),
     (&["local"], &["services", "services_port", "services_user", "dns_port"], Without(&["chaos"])),
-    (&["master"], &["services_port", "services_role", "dns_port", "metronome_port", "chronos_port"], With(&["services"])),
+    (&["master"], &["services_port", "services_role", "services_subnet", "dns_port", "metronome_port", "chronos_port"], With(&["services"])),
     (AGENT, &["cgroups_enable_cfs"], Isolator(&["cgroups/cpu", "cgroups/all", "cgroups", "docker"])),
     (AGENT, &["cgroups_limit_swap"], Isolator(&["cgroups/mem", "cgroups/all", "cgroups"])),
     (AGENT, &["cgroups_pids_max"], Isolator(&["cgroups/pids", "cgroups/all"])),

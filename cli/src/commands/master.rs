@@ -89,8 +89,15 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         let url = services::url(&api, &tls);
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         let dns_address = services.dns_port.map(|port| SocketAddr::new(ip, port));
-        let jobs =
-            services::start(&own_node, &master, Some((api, url)), dns_address, services.services_role, user)?;
+        let jobs = services::start(
+            &own_node,
+            &master,
+            Some((api, url)),
+            dns_address,
+            services.services_role,
+            user,
+            services.services_subnet,
+        )?;
         let guarded = |port| {
             let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
             master.protect(&node);

@@ -15,6 +15,7 @@ use mesos_api::store::Store;
 use mesos_auth::AuthPolicy;
 use mesos_auth::flags::{DaemonAuthConfig, HttpFlags};
 use mesos_batch::jobs;
+use mesos_discovery::Subnet;
 use mesos_driver::address_for;
 use mesos_driver::store::MastersStore;
 use mesos_services as services;
@@ -56,6 +57,9 @@ pub(crate) struct ServiceFlags {
     /// to the user of this daemon.
     #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     services_user: Option<String>,
+    /// Network for the addresses within stacks. It must not overlap any network that the agents use.
+    #[arg(long = "services_subnet", value_name = "CIDR", default_value_t)]
+    services_subnet: Subnet,
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT")]
     dns_port: Option<u16>,
@@ -169,7 +173,10 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
     let hears = Box::new(move |told| _ = of_services.send(Some(told)));
     let services = node.spawn(
         services::ID,
-        services::Host::new(options(hears), names).with_role(flags.services_role).with_user(user.clone()),
+        services::Host::new(options(hears), names)
+            .with_role(flags.services_role)
+            .with_subnet(flags.services_subnet)
+            .with_user(user.clone()),
     )?;
     let hears = Box::new(move |told| {
         if matches!(told, LeadershipEvent::Failed(_)) {

@@ -8,6 +8,7 @@
 //! | `host` | runs the scheduler, persists its state and routes requests to it |
 //! | `health`, `check_queue` | health and readiness checks that the scheduler runs itself |
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
+//! | `table_sync` | sends the service table to the master |
 //! | `access` | who may see and run a workload; shared with jobs |
 //! | `api` | Marathon's HTTP API |
 //! | `responses`, `rollout` | response bodies of that API, shared with the CLI |
@@ -25,8 +26,9 @@ pub mod host;
 pub mod responses;
 pub mod rollout;
 mod scheduler;
+mod table_sync;
 
-pub use endpoints::NameServer;
+pub use endpoints::{NameReplica, NameServer};
 pub use files::{DocumentError, apps_in, groups_in, ignored_fields, seconds_of};
 
 /// The ID of the process that hosts the scheduler, and the path prefix of its API.

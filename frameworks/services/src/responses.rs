@@ -10,6 +10,21 @@ use serde_json::{Map, Value};
 
 use crate::definition::{App, Pod};
 
+/// An element of `GET /v2/addresses`. Not part of Marathon's API.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+pub struct ServiceAddresses {
+    /// The ID of the app or pod.
+    pub id: String,
+    /// The ports that answer on every agent.
+    pub ports: Vec<mesos_discovery::PublishedPort>,
+    /// The names and the virtual IP within a stack.
+    pub stack: Option<mesos_discovery::StackMember>,
+    /// Whether an agent has yet to apply the latest change.
+    pub is_pending: bool,
+    /// Where and why an address does not work. For display.
+    pub failure: Option<String>,
+}
+
 /// A row of `GET /v2/views/apps`, whose body is a [`mesos_api::views::Page`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct AppRow {

@@ -16,6 +16,7 @@ use mesos_api::v1::{
     AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, TaskStatus,
 };
 use mesos_auth::Permissions;
+use mesos_discovery::Subnet;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use serde_json::{Value, json};
 
@@ -59,6 +60,8 @@ pub struct Marathon {
     clock: StepDetector,
     is_wake_scheduled: bool,
     pub(super) directory: EndpointDirectory,
+    /// Whether an update of the service table is in flight, or scheduled.
+    pub(super) is_syncing: bool,
     pub(super) checks: health::Checks,
 }
 
@@ -107,6 +110,7 @@ impl Hosted for Marathon {
         Ok(Marathon {
             default_user: None,
             directory: EndpointDirectory::new(&services),
+            is_syncing: false,
             services,
             pending_writes,
             framework: FrameworkInfo::default(),
@@ -128,6 +132,14 @@ impl Hosted for Marathon {
 
     fn set_role(&mut self, role: &str) {
         role.clone_into(&mut self.services.settings.role);
+    }
+
+    fn set_subnet(&mut self, subnet: Subnet) {
+        self.services.settings.subnet = subnet;
+        let in_use = self.services.subnet();
+        if in_use != subnet {
+            tracing::warn!(%in_use, "--services_subnet={subnet} takes effect once all stacks are removed");
+        }
     }
 
     fn set_user(&mut self, user: &str) {
@@ -162,7 +174,7 @@ impl Hosted for Marathon {
         self.pending_writes.add(self.services.take_dirty());
         effects.into_iter().for_each(|effect| self.pending_writes.defer(DeferredEffect::Custom(effect)));
         if self.directory.mark_changed(self.services.take_changed()) {
-            calls.after(PUBLISH_AFTER, |marathon, _| marathon.directory.publish(&marathon.services));
+            calls.after(PUBLISH_AFTER, Self::publish);
         }
         if self.leader.is_none() && !self.services.all.is_empty() && !self.pending_writes.is_held() {
             calls.register();
@@ -212,6 +224,7 @@ impl Scheduler for Marathon {
         self.framework.id = Some(id.clone());
         self.follow(master);
         let now = self.now(calls);
+        self.directory.table.begin(calls.uuid().as_u64_pair().0);
         self.services.resume(now);
         self.after_change(calls);
         calls.after(TICK, Self::tick);
@@ -297,7 +310,9 @@ impl Scheduler for Marathon {
         let now = self.now(calls);
         self.services.observe_agents(request, now);
         self.after_change(calls);
-        self.services.problems(now)
+        let addresses = self.directory.table.addresses();
+        let failing = addresses.filter_map(|(id, it)| self.services.address_problem(id, &it.failure?, now));
+        self.services.problems(now).into_iter().chain(failing).collect()
     }
 
     fn framework_message(
@@ -427,6 +442,7 @@ impl Marathon {
         }
         health::due(self, calls);
         self.after_change(calls);
+        self.sync_table(calls);
         calls.after(TICK, Self::tick);
     }
 }

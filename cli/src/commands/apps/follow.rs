@@ -115,7 +115,8 @@ pub(crate) fn follow(services: &Services, all: &[StartedChange], timeout: Durati
         std::thread::sleep(POLL_INTERVAL);
     };
     drop(shown);
-    summarize(services, all, &held)
+    summarize(services, all, &held)?;
+    super::addresses::confirm(services, &all.iter().flat_map(|it| &it.apps).map(String::as_str).collect())
 }
 
 /// Fails with a report of each failed app, or else prints the status of all apps. `held` are the unfinished deployments.

@@ -125,7 +125,7 @@ impl Call<'_, '_> {
                 // A tenant may scale and restart what an admin has defined.
                 Some(old) if old.service().differs_only_in_instances(service) => continue,
                 Some(_) => {}
-                None => _ = new_labels.insert(dns_label(id), id),
+                None => _ = new_labels.insert(dns_label(id.as_str()), id),
             }
             for need in
                 service.dependencies().iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok())
@@ -133,9 +133,10 @@ impl Call<'_, '_> {
                 self.check_dependency(&need)?;
             }
             service.as_app().map_or(Ok(()), check_probes)?;
+            self.check_published_ports(service, services.all.get(id).map(|it| &**it.service()))?;
         }
         for other in services.all.keys().take_while(|_| !new_labels.is_empty()) {
-            if let Some(id) = new_labels.get(&dns_label(other))
+            if let Some(id) = new_labels.get(&dns_label(other.as_str()))
                 && self.check_change(other).is_err()
             {
                 return Err(Invalid::value(

@@ -15,6 +15,7 @@
 //! | `dialect` | none; whether the client knows the keys that Marathon lacks |
 //! | `parameters` | the query parameters of every path |
 
+mod addresses;
 mod apps;
 mod authorize;
 mod deployments;
@@ -219,10 +220,13 @@ impl Call<'_, '_> {
             ["deployments", ref path @ ..] => self.deployments(path),
             ["rollouts", ref path @ ..] => self.rollouts(path),
             ["queue", ref path @ ..] => self.queue(path),
-            ["info" | "events" | "endpoints" | "plugins"] if !is_read => self.method_not_allowed(),
+            ["info" | "events" | "endpoints" | "addresses" | "plugins"] if !is_read => {
+                self.method_not_allowed()
+            }
             ["info"] => self.info(),
             ["leader"] => self.leader(),
             ["events"] => self.events(),
+            ["addresses"] => self.addresses(),
             ["endpoints"] => self.endpoints(),
             ["views", ref path @ ..] => self.views(path),
             ["plugins"] => ok(&json!({"plugins": []})),

@@ -157,6 +157,7 @@ impl Services {
                 self.check_volumes(id, service).map_err(ChangeError::Invalid)?;
             }
         }
+        self.check_addresses(&services).map_err(ChangeError::Invalid)?;
         self.assign_ports(&mut services)?;
         for (id, service) in self.deployments.iter().filter(locks).flat_map(|it| self.unfinished_changes(it))
         {

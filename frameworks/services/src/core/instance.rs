@@ -1,7 +1,7 @@
 //! An instance: one running copy of an app or pod.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use mesos_api::v1::TaskState;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -24,6 +24,9 @@ pub(crate) struct Instance {
     /// The agent's IP address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) agent_address: Option<IpAddr>,
+    /// The cluster-wide address of a bridged instance in a stack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) overlay_ip: Option<Ipv4Addr>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) region: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

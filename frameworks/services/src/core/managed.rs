@@ -49,6 +49,9 @@ pub(crate) struct ManagedService {
     /// The number of stable instances. It does not drop when instances die during an upgrade, so that they are restored.
     #[serde(default)]
     pub(super) capacity: usize,
+    /// Assigned when the service joins a stack.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
@@ -134,6 +137,7 @@ impl ManagedService {
             changed_at: None,
             is_being_deleted: false,
             data_loss: None,
+            virtual_ip: None,
             rollout: Rollout::default(),
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),

@@ -12,6 +12,7 @@
 //! | `tasks`, `health` | status updates, check results and timeouts |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
+//! | `addresses` | virtual IPs, overlay IPs and published ports |
 //! | `problems`, `crashes` | what `mesos status` reports |
 //! | `once` | one-off tasks for jobs |
 //! | `restore` | comparing restored state with what runs |
@@ -19,6 +20,7 @@
 //! | `versions` | assigning versions, and renaming versions from the future |
 //! | `stored` | persistence |
 
+mod addresses;
 mod change;
 mod clock;
 mod constraints;
@@ -52,6 +54,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+pub(super) use addresses::has_overlay;
 pub(super) use change::{ChangeError, Request, StartedDeployment};
 pub(super) use deployment::{Action, Deployment, Step};
 pub(super) use groups::Group;
@@ -99,6 +102,8 @@ pub(super) struct Services {
     /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.
     unreserved_since: BTreeMap<String, Timestamp>,
     last_version: Timestamp,
+    /// The virtual or overlay IP that was assigned last.
+    last_address: Option<std::net::Ipv4Addr>,
     /// The former names of renamed versions.
     renamed_versions: Vec<RangeInclusive<Timestamp>>,
     effects: Vec<Effect>,
@@ -116,11 +121,13 @@ pub(super) struct Settings {
     pub(super) principal: Option<String>,
     /// The masters' region. Services stay in it unless a constraint selects another.
     pub(super) region: Option<String>,
+    /// The subnet for virtual and overlay IPs.
+    pub(super) subnet: mesos_discovery::Subnet,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { role: "*".to_owned(), principal: None, region: None }
+        Settings { role: "*".to_owned(), principal: None, region: None, subnet: Default::default() }
     }
 }
 

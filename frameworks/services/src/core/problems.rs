@@ -30,6 +30,19 @@ impl Services {
         instance.is_active() && self.absent_agents.contains(&instance.agent_id)
     }
 
+    /// Describes why an address of the service `id` does not work.
+    pub(crate) fn address_problem(
+        &self,
+        id: &PathId,
+        cause: &str,
+        now: Timestamp,
+    ) -> Option<WorkloadProblem> {
+        let managed = self.all.get(id)?;
+        let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
+        let it = Diagnosis { services: self, id, managed, n_up, now };
+        Some(it.problem(Condition::AddressFailing, "has an address that does not work", cause))
+    }
+
     /// Returns how each service differs from its definition.
     pub(crate) fn problems(&self, now: Timestamp) -> Vec<WorkloadProblem> {
         let deploying: BTreeSet<_> =

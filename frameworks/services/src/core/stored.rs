@@ -105,6 +105,7 @@ impl Services {
 
     /// Returns the entries that have changed since the last call.
     pub(crate) fn take_dirty(&mut self) -> Vec<Entry> {
+        self.assign_addresses();
         let dirty = std::mem::take(&mut self.dirty);
         if !dirty.services.is_empty() {
             self.collect_roles();

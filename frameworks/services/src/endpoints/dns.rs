@@ -28,18 +28,24 @@ const CONNECTIONS_MAX: usize = 64;
 /// The total time limit of a TCP connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A DNS server for app names. While no scheduler is active on this node, it responds with SERVFAIL so that
-/// clients try their next server.
+/// A handle to a DNS server for app names. Until it knows any names, it responds with SERVFAIL so that clients try their
+/// next server.
+#[derive(Clone)]
 pub struct NameServer {
     at: SocketAddr,
     names: watch::Sender<NameSource>,
 }
 
-/// The names published by this node's scheduler, if it is active.
-type NameSource = Option<watch::Receiver<Names>>;
+#[derive(Default)]
+struct NameSource {
+    /// The names of this node's scheduler, if it is active.
+    scheduler: Option<watch::Receiver<Names>>,
+    /// The names that the last leader had.
+    replica: Option<Names>,
+}
 
 impl NameServer {
-    /// Serves DNS over UDP and TCP on `at`, on a background thread, until the server is dropped.
+    /// Serves DNS over UDP and TCP on `at`, on a background thread, until its last handle is dropped.
     ///
     /// # Errors
     ///
@@ -51,7 +57,7 @@ impl NameServer {
         let tcp = std::net::TcpListener::bind(at)?;
         udp.set_nonblocking(true)?;
         tcp.set_nonblocking(true)?;
-        let (names, known) = watch::channel(None);
+        let (names, known) = watch::channel(NameSource::default());
         std::thread::Builder::new().name("dns".to_owned()).spawn(move || {
             let served = runtime.block_on(async {
                 serve(UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?, known).await;
@@ -69,15 +75,20 @@ impl NameServer {
         self.at
     }
 
-    /// Sets the source of the names to serve.
-    pub(crate) fn set_names(&self, names: NameSource) {
-        self.names.send_replace(names);
+    /// Sets the names of this node's scheduler.
+    pub(crate) fn set_names(&self, names: Option<watch::Receiver<Names>>) {
+        self.names.send_modify(|it| it.scheduler = names);
+    }
+
+    /// Sets the names to serve while no scheduler is active on this node.
+    pub(super) fn set_replica(&self, names: Names) {
+        self.names.send_modify(|it| it.replica = Some(names));
     }
 }
 
-/// Returns the current names, or `None` while no scheduler is active on this node.
 fn current_names(known: &watch::Receiver<NameSource>) -> Option<Names> {
-    known.borrow().as_ref().map(|names| names.borrow().clone())
+    let known = known.borrow();
+    known.scheduler.as_ref().map(|names| names.borrow().clone()).or_else(|| known.replica.clone())
 }
 
 async fn serve(udp: UdpSocket, tcp: TcpListener, mut names: watch::Receiver<NameSource>) {

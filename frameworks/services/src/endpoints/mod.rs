@@ -1,7 +1,9 @@
-//! Service discovery. Streams endpoint changes to load balancers and feeds the DNS server.
+//! Service discovery. Streams endpoint changes to load balancers and feeds the service table and the DNS server.
 
 mod dns;
 mod names;
+mod replica;
+mod table;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +14,10 @@ pub use dns::NameServer;
 use libprocess::http::BodyWriter;
 use mesos_auth::Permissions;
 pub(super) use names::{Names, dns_label};
+pub use replica::NameReplica;
 use serde::Serialize;
 use serde_json::json;
+pub(super) use table::Publication;
 use tokio::sync::watch;
 
 use super::access::Audience;
@@ -29,7 +33,7 @@ pub(super) struct AppEndpoints {
     audience: Audience,
     labels: BTreeMap<String, String>,
     ports: Vec<Port>,
-    /// The instances that are running and not being killed.
+    /// The published instances.
     instances: Vec<Endpoints>,
 }
 
@@ -54,6 +58,7 @@ struct Endpoints {
     agent: Option<IpAddr>,
     /// The container's IP address if it has its own, otherwise the agent's.
     address: Option<IpAddr>,
+    /// Always true. Older releases also listed unhealthy instances, so clients filter by it.
     healthy: bool,
     /// One socket address per port of the app.
     endpoints: Vec<Option<SocketAddr>>,
@@ -67,7 +72,7 @@ impl AppEndpoints {
             service_port: port.service,
             labels: port.labels.clone(),
         };
-        let instances = managed.instances.values().filter(|it| it.is_running());
+        let instances = managed.instances.values().filter(|it| managed.is_published(it));
         AppEndpoints {
             app: id.clone(),
             audience: Audience::of([&**managed.service()]),
@@ -106,8 +111,7 @@ fn endpoints(instance: &Instance, service: &Service) -> Endpoints {
         host: instance.host.clone(),
         agent,
         address: own.filter(|_| is_container).or(agent),
-        // After a scheduler restart, an instance is assumed healthy until its next check.
-        healthy: instance.awaits_check || instance.is_healthy(),
+        healthy: true,
         endpoints: tasks
             .flat_map(|(needs, task)| assigned_ports(needs.ports, &task.ports))
             .map(endpoint)
@@ -122,6 +126,7 @@ pub(super) struct EndpointDirectory {
     changed: BTreeSet<PathId>,
     listeners: Vec<(BodyWriter, Permissions)>,
     names: watch::Sender<Names>,
+    pub(super) table: Publication,
 }
 
 impl EndpointDirectory {
@@ -131,6 +136,7 @@ impl EndpointDirectory {
             changed: services.all.keys().cloned().collect(),
             listeners: Vec::new(),
             names: watch::Sender::default(),
+            table: Publication::default(),
         };
         directory.publish(services);
         directory
@@ -148,8 +154,10 @@ impl EndpointDirectory {
         is_first
     }
 
-    /// Sends the pending changes to subscribers and to the DNS server.
+    /// Sends the pending changes to subscribers, the service table and the DNS server.
     pub(super) fn publish(&mut self, services: &Services) {
+        let differing = self.table.update(services, &self.changed);
+        self.names.send_modify(|names| names.refresh(self.table.versioned.table(), &differing));
         let mut updates = Vec::new();
         for id in std::mem::take(&mut self.changed) {
             let managed = services.all.get(&id).filter(|managed| !managed.is_being_deleted);
@@ -172,7 +180,6 @@ impl EndpointDirectory {
                 apps if apps.len() < updates.len() => listener.write(event(&apps)).is_ok(),
                 apps => listener.write(of_all.get_or_init(|| event(&apps)).clone()).is_ok(),
             });
-            self.names.send_replace(Names::of(self.apps.values()));
         }
     }
 

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{AppEndpoints, Endpoints};
-use crate::definition::PathId;
+use mesos_discovery::{Instance, Port, ServiceTable};
+
+/// The ID and the addresses of a service.
+type App = (String, Arc<mesos_discovery::Service>);
 
 /// Apps by DNS name. Different paths can map to the same name.
 #[derive(Clone, Default)]
-pub(crate) struct Names(Arc<BTreeMap<String, Vec<Arc<AppEndpoints>>>>);
+pub(crate) struct Names(Arc<BTreeMap<String, Vec<App>>>);
 
 /// The records that a name resolves to.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,17 +32,26 @@ pub(crate) struct Service {
 const ID: usize = 12;
 
 /// Returns the first label of a service's DNS name.
-pub(crate) fn dns_label(id: &PathId) -> String {
-    id.parts().rev().collect::<Vec<_>>().join("-").replace('.', "-")
+pub(crate) fn dns_label(id: &str) -> String {
+    id.trim_start_matches('/').rsplit('/').collect::<Vec<_>>().join("-").replace('.', "-")
 }
 
 impl Names {
-    pub(super) fn of<'a>(apps: impl Iterator<Item = &'a Arc<AppEndpoints>>) -> Names {
-        let mut names: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for app in apps {
-            names.entry(dns_label(&app.app)).or_default().push(app.clone());
+    /// Copies the `changed` services from `table`, and removes those that it lacks.
+    pub(super) fn refresh<'a>(
+        &mut self,
+        table: &ServiceTable,
+        changed: impl IntoIterator<Item = &'a String>,
+    ) {
+        for id in changed {
+            let (names, label) = (Arc::make_mut(&mut self.0), dns_label(id));
+            let mut apps = names.remove(&label).unwrap_or_default();
+            apps.retain(|(other, _)| other != id);
+            apps.extend(table.services.get(id).map(|it| (id.clone(), Arc::new(it.clone()))));
+            if !apps.is_empty() {
+                names.insert(label, apps);
+            }
         }
-        Names(Arc::new(names))
     }
 
     /// Looks up a lowercase name without a trailing dot. Returns `None` if the name does not exist.
@@ -65,16 +76,17 @@ impl Names {
     }
 
     fn addresses(&self, labels: &[&str], is_agent: bool) -> Option<Records> {
-        let address = |it: &Endpoints| if is_agent { it.agent } else { it.address };
+        let address = |it: &Instance| if is_agent { it.agent_ip } else { it.address };
         if let [id, app @ ..] = labels
             && let Some(apps) = self.0.get(&app.join("-"))
-            && let Some(instance) = apps.iter().flat_map(|app| &app.instances).find(|it| short_id(it) == *id)
+            && let Some(instance) =
+                apps.iter().flat_map(|(_, app)| app.instances.values()).find(|it| short_id(it) == *id)
         {
             return Some(Records::Addresses(address(instance).into_iter().collect()));
         }
         let apps = self.0.get(&labels.join("-"))?;
         let mut found = Vec::new();
-        for instance in apps.iter().flat_map(|app| serving(app)) {
+        for instance in apps.iter().flat_map(|(_, app)| app.published_instances()) {
             found.extend(address(instance).filter(|address| !found.contains(address)));
         }
         Some(Records::Addresses(found))
@@ -83,16 +95,16 @@ impl Names {
     fn services(&self, app: &str, protocol: &str, port: Option<&str>, is_agent: bool) -> Option<Records> {
         let name = app.strip_prefix('_')?;
         let mut found = Vec::new();
-        for app in self.0.get(name)? {
-            let is_wanted = |it: &super::Port| {
-                it.protocol.split(',').any(|it| it == &protocol[1..])
+        for (_, app) in self.0.get(name)? {
+            let is_wanted = |it: &Port| {
+                it.protocols.iter().any(|it| it.to_string() == protocol[1..])
                     && port
                         .is_none_or(|port| it.name.as_deref().is_some_and(|it| it.eq_ignore_ascii_case(port)))
             };
-            for instance in serving(app) {
+            for instance in app.published_instances() {
                 let ports = app.ports.iter().zip(&instance.endpoints).filter(|(port, _)| is_wanted(port));
                 for at in ports.filter_map(|(_, at)| *at) {
-                    let is_on_agent = Some(at.ip()) == instance.agent;
+                    let is_on_agent = Some(at.ip()) == instance.agent_ip;
                     if is_agent && !is_on_agent {
                         continue;
                     }
@@ -107,50 +119,41 @@ impl Names {
     }
 }
 
-/// Returns the healthy instances, or all instances if none is healthy. This fails open because the check
-/// itself may be broken.
-fn serving(app: &AppEndpoints) -> impl Iterator<Item = &Endpoints> {
-    let has_healthy = app.instances.iter().any(|it| it.healthy);
-    app.instances.iter().filter(move |it| it.healthy || !has_healthy)
-}
-
 /// Returns the first hex digits of the UUID in `web.instance-1f3c9ab2-77de-…._app.1`.
-fn short_id(instance: &Endpoints) -> String {
+fn short_id(instance: &Instance) -> String {
     let id = instance.task_id.split_once(".instance-").map_or("", |(_, id)| id);
     id.chars().filter(char::is_ascii_hexdigit).take(ID).collect()
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::collections::BTreeMap;
+    use mesos_discovery::Protocol::{self, Tcp, Udp};
 
-    use super::super::Port;
     use super::*;
 
     /// Returns the names of `/50/cluster` with `n_healthy` healthy instances and one unhealthy instance.
     pub(in super::super) fn cluster(n_healthy: u8) -> Names {
-        let instance = |n: u8, healthy| Endpoints {
+        let instance = |n: u8, is_published| Instance {
             task_id: format!("50_cluster.instance-{n:02x}3c9ab2-77de-4d61-9e0f-000000000000._app.1"),
-            host: format!("a{n}"),
-            agent: Some(IpAddr::from([10, 0, 0, n])),
+            agent_ip: Some(IpAddr::from([10, 0, 0, n])),
             address: Some(IpAddr::from([10, 0, 0, n])),
-            healthy,
+            is_published,
             endpoints: vec![Some(([10, 0, 0, n], 31000).into()), Some(([10, 0, 0, n], 31001).into())],
+            ..Instance::default()
         };
-        let port = |name: &str, protocol: &str| Port {
+        let port = |name: &str, protocols: &[Protocol]| Port {
             name: Some(name.to_owned()),
-            protocol: protocol.to_owned(),
-            service_port: 10000,
-            labels: BTreeMap::new(),
+            protocols: protocols.to_vec(),
         };
-        let app = AppEndpoints {
-            audience: crate::access::Audience::Unrestricted,
-            app: PathId::resolve("/50/cluster", &PathId::root()).unwrap(),
-            labels: BTreeMap::new(),
-            ports: vec![port("http", "tcp"), port("gossip", "udp,tcp")],
-            instances: (1..=n_healthy + 1).map(|n| instance(n, n <= n_healthy)).collect(),
+        let app = mesos_discovery::Service {
+            ports: vec![port("http", &[Tcp]), port("gossip", &[Udp, Tcp])],
+            instances: (1..=n_healthy + 1).map(|n| (n.to_string(), instance(n, n <= n_healthy))).collect(),
+            ..Default::default()
         };
-        Names::of([Arc::new(app)].iter())
+        let table = ServiceTable { services: [("/50/cluster".to_owned(), app)].into(), ..Default::default() };
+        let mut names = Names::default();
+        names.refresh(&table, table.services.keys());
+        names
     }
 
     fn names() -> Names {

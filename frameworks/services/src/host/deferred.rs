@@ -20,6 +20,8 @@ pub enum DeferredEffect<E> {
     Reconcile(Vec<(TaskId, Option<AgentId>)>),
     /// Sends the response to an API request.
     Respond(Promise<Response>, Box<Response>),
+    /// Resolves a future.
+    Notify(Promise<()>),
     /// An effect that is specific to the scheduler, performed by [`Hosted::apply_effect`].
     Custom(E),
 }
@@ -32,6 +34,7 @@ impl<E> DeferredEffect<E> {
             Self::Acknowledge(status) => calls.acknowledge(&status),
             Self::Reconcile(tasks) => calls.reconcile_all(tasks),
             Self::Respond(promise, response) => promise.set(*response),
+            Self::Notify(promise) => promise.set(()),
             Self::Custom(effect) => scheduler.apply_effect(effect, calls),
         }
     }

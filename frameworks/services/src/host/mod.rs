@@ -39,6 +39,7 @@ use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, Labels};
 use mesos_auth::{Account, Permissions};
 use mesos_detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
+use mesos_discovery::Subnet;
 use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
 
 pub use self::body::{BodyError, parse_body};
@@ -120,6 +121,9 @@ pub trait Hosted: Scheduler {
     /// Sets the default role for workloads that specify none. Only services support this.
     fn set_role(&mut self, _role: &str) {}
 
+    /// Sets the subnet for the addresses within stacks. Only services support this.
+    fn set_subnet(&mut self, _subnet: Subnet) {}
+
     /// Sets the user that new workloads outside teams get if they name none. It becomes part of their definition.
     fn set_user(&mut self, user: &str);
 
@@ -198,6 +202,7 @@ pub struct Host<S: Hosted> {
     listener: S::Listener,
     role: Option<String>,
     user: Option<String>,
+    subnet: Subnet,
     /// The ID and address of the master on this node, while it is the leader.
     master: Option<(String, Masters)>,
     /// The leading master, if it is on another node.
@@ -216,6 +221,7 @@ impl<S: Hosted> Host<S> {
             listener,
             role: None,
             user: None,
+            subnet: Subnet::default(),
             master: None,
             leader: None,
             lease: Default::default(),
@@ -228,6 +234,12 @@ impl<S: Hosted> Host<S> {
     #[must_use]
     pub fn with_role(self, role: Option<String>) -> Host<S> {
         Host { role, ..self }
+    }
+
+    /// Sets the subnet. See [`Hosted::set_subnet`].
+    #[must_use]
+    pub fn with_subnet(self, subnet: Subnet) -> Host<S> {
+        Host { subnet, ..self }
     }
 
     /// Sets the default user. See [`Hosted::set_user`].
@@ -327,6 +339,7 @@ impl<S: Hosted> Host<S> {
         if let Some(role) = &self.role {
             hosted.set_role(role);
         }
+        hosted.set_subnet(self.subnet);
         if let Some(user) = &self.user {
             hosted.set_user(user);
         }

@@ -1,5 +1,6 @@
 //! An in-memory cluster: agents that run whatever they are given, and a scheduler that may crash at any time.
 
+mod addresses;
 mod checks;
 mod clock;
 mod histories;

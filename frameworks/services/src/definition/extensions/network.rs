@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use mesos_discovery::Protocol;
 use serde::{Deserialize, Serialize};
+
+use crate::definition::{Port, Service};
 
 /// The names and ports at which clients reach a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -25,10 +28,33 @@ pub struct Addresses {
 pub struct PublishedPort {
     /// The port that clients connect to.
     pub published: u16,
-    /// The target's index in `portMappings` or `portDefinitions`, which also gives the protocol.
+    /// The target's index in `portMappings` or `portDefinitions`, or among a pod's endpoints. The target also gives the protocol.
     #[serde(default)]
     pub port_index: usize,
     /// Whether the port answers only on each agent's loopback address.
     #[serde(default)]
     pub loopback_only: bool,
+}
+
+impl Port<'_> {
+    pub(crate) fn protocols(&self) -> impl Iterator<Item = Protocol> {
+        self.protocol.split(',').map(|it| if it == "udp" { Protocol::Udp } else { Protocol::Tcp })
+    }
+}
+
+impl Service {
+    /// Returns each published port once per protocol, with the index of its target among the ports of all tasks.
+    pub(crate) fn published_ports(&self) -> Vec<(mesos_discovery::PublishedPort, usize)> {
+        let (ports, mut all) = (&self.extensions().network.ports, Vec::new());
+        if ports.is_empty() {
+            return all;
+        }
+        let targets: Vec<_> = self.tasks().into_iter().flat_map(|task| task.ports).collect();
+        for &PublishedPort { published: port, port_index, loopback_only } in ports {
+            for protocol in targets.get(port_index).into_iter().flat_map(|it| it.protocols()) {
+                all.push((mesos_discovery::PublishedPort { port, protocol, loopback_only }, port_index));
+            }
+        }
+        all
+    }
 }

@@ -46,6 +46,7 @@ pub(in crate::definition) fn check(
     validator.secrets(&app.secrets);
     validator.env(&app.env, &app.secrets, "/env");
     networks(app, &mut validator);
+    validator.app_addresses(id, app);
     if let Some(container) = &app.container {
         self::container(app, container, &mut validator);
     }

@@ -1,5 +1,6 @@
 //! Validates definitions. Each error holds the path of the invalid field.
 
+mod addresses;
 mod app;
 mod pod;
 #[cfg(test)]

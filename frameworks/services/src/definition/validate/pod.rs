@@ -29,6 +29,7 @@ pub(in crate::definition) fn check(
     validator.secrets(&pod.secrets);
     validator.env(&pod.environment, &pod.secrets, "/environment");
     validator.networks(&pod.networks);
+    validator.pod_addresses(pod);
     validator.one_of(&pod.scaling.kind, &["fixed"], "/scaling/kind");
     validator.instances(pod.scaling.instances, "/scaling/instances");
     let scheduling = &pod.scheduling;

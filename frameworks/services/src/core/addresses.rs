@@ -1,0 +1,128 @@
+//! Assigns virtual IPs and overlay IPs, and keeps published ports unique.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+
+use mesos_discovery::{PublishedPort, Subnet};
+use serde::{Deserialize, Serialize};
+
+use super::{ManagedService, Services};
+use crate::definition::{Invalid, Network, PathId, Service};
+
+/// A service's virtual IP. It records its subnet, which cannot change while an address is in use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct VirtualIp {
+    pub(crate) address: Ipv4Addr,
+    subnet: Subnet,
+}
+
+fn is_in_stack(service: &Service) -> bool {
+    service.extensions().network.stack
+}
+
+impl ManagedService {
+    /// Returns the definitions that are enforced or still run, newest first.
+    pub(crate) fn live_definitions(&self) -> impl Iterator<Item = &Service> {
+        let running = self.instances.values().filter(|it| !it.is_waiting()).map(|it| it.version);
+        let versions: BTreeSet<_> = running.chain([self.enforced]).collect();
+        versions.into_iter().rev().filter_map(|version| self.versions.get(&version)).map(|it| &**it)
+    }
+
+    /// Returns the ports that must answer. An upgrade closes a port only when its last instance has stopped.
+    pub(crate) fn live_ports(&self) -> Vec<PublishedPort> {
+        let mut seen = BTreeSet::new();
+        let all = self.live_definitions().flat_map(Service::published_ports).map(|(port, _)| port);
+        all.filter(|it| seen.insert((it.port, it.protocol))).collect()
+    }
+}
+
+impl Services {
+    /// Returns the subnet that contains all assigned addresses.
+    pub(crate) fn subnet(&self) -> Subnet {
+        self.all.values().find_map(|it| it.virtual_ip).map_or(self.settings.subnet, |it| it.subnet)
+    }
+
+    fn used_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
+        let members = self.all.values().filter_map(|it| Some((it.virtual_ip?.address, &it.instances)));
+        members.flat_map(|(own, instances)| instances.values().filter_map(|it| it.overlay_ip).chain([own]))
+    }
+
+    /// Gives addresses to the services and instances that are about to be stored.
+    pub(super) fn assign_addresses(&mut self) {
+        let owners = self.dirty.instances.iter().filter_map(|id| self.owners.get(id));
+        let changed: BTreeSet<_> = owners.chain(&self.dirty.services).cloned().collect();
+        self.changed.extend(changed.iter().cloned());
+        let services = self.dirty.services.iter().filter(|id| {
+            self.all.get(*id).is_some_and(|it| it.virtual_ip.is_none() && is_in_stack(it.service()))
+        });
+        let instances = self.dirty.instances.iter().filter_map(|id| {
+            let (owner, instance) = self.instance(id)?;
+            let service = self.all.get(owner)?.of(instance);
+            (instance.overlay_ip.is_none() && has_overlay(service)).then(|| (owner.clone(), Some(id.clone())))
+        });
+        let wanted: Vec<_> = services.map(|id| (id.clone(), None)).chain(instances).collect();
+        if wanted.is_empty() {
+            return;
+        }
+        let (subnet, used) = (self.subnet(), self.used_addresses().collect::<BTreeSet<_>>());
+        // Rotating through the subnet keeps a freed address unused while clients may still connect to it.
+        let last = self.last_address.or(used.last().copied()).unwrap_or(subnet.network());
+        let rotated = subnet.hosts().filter(|it| *it > last).chain(subnet.hosts().filter(|it| *it <= last));
+        let mut free = rotated.filter(|it| !used.contains(it));
+        for (id, instance) in wanted {
+            let (Some(managed), Some(address)) = (self.all.get_mut(&id), free.next()) else {
+                return tracing::error!(service = %id, %subnet, "no address is free; see --services_subnet");
+            };
+            self.last_address = Some(address);
+            match instance {
+                Some(id) => _ = managed.instances.entry(id).and_modify(|it| it.overlay_ip = Some(address)),
+                None => managed.virtual_ip = Some(VirtualIp { address, subnet }),
+            }
+        }
+    }
+
+    /// Rejects changes that publish another service's port, or need more addresses than are free.
+    pub(super) fn check_addresses(&self, changes: &BTreeMap<PathId, Option<Service>>) -> Result<(), Invalid> {
+        let (mut ports, mut n_needed) = (BTreeMap::new(), 0);
+        // The error does not name the other service, which the client may not be allowed to see.
+        let conflict = |id: &PathId, port: PublishedPort| {
+            let why = format!(
+                "{id} publishes port {port}, which another service publishes too; choose another port"
+            );
+            Err(Invalid::value("/extensions/network/ports", why))
+        };
+        for (id, service) in changes.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
+            for (port, _) in service.published_ports() {
+                if ports.insert((port.port, port.protocol), id).is_some() {
+                    return conflict(id, port);
+                }
+            }
+            if is_in_stack(service) {
+                let old = self.all.get(id).filter(|it| it.virtual_ip.is_some());
+                n_needed += (1 + service.instances())
+                    .saturating_sub(old.map_or(0, |it| 1 + it.service().instances()));
+            }
+        }
+        let others = self.all.iter().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
+        for (_, other) in others.take_while(|_| !ports.is_empty()) {
+            let latest = other.service().published_ports().into_iter().map(|(port, _)| port);
+            for port in latest.chain(other.live_ports()) {
+                if let Some(id) = ports.get(&(port.port, port.protocol)) {
+                    return conflict(id, port);
+                }
+            }
+        }
+        // Half of the subnet stays free for the additional instances of upgrades.
+        if n_needed > 0 && self.used_addresses().count() + n_needed > self.subnet().hosts().count() / 2 {
+            let why =
+                format!("{} has too few free addresses; see the masters' --services_subnet", self.subnet());
+            return Err(Invalid::value("/instances", why));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether the instances of this definition get overlay IPs.
+pub(crate) fn has_overlay(service: &Service) -> bool {
+    is_in_stack(service) && service.networks().iter().any(Network::is_bridge)
+}

@@ -1,0 +1,111 @@
+use mesos_discovery::ServiceTable;
+
+use super::*;
+use crate::endpoints::Publication;
+
+fn member(id: &str, cmd: &str, port: u16) -> Value {
+    json!({
+        "id": id, "cmd": cmd, "instances": 2, "networks": [{"mode": "container/bridge"}],
+        "container": {"type": "MESOS", "portMappings": [{"containerPort": 80}]},
+        "extensions": {"network": {"stack": true, "ports": [{"published": port}]}},
+    })
+}
+
+fn shop() -> ServicesFixture {
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    world.update(json!([member("/shop/web", "one", 80), member("/shop/db", "one", 81)]), false).unwrap();
+    world.settle();
+    world
+}
+
+fn publication(world: &ServicesFixture) -> Publication {
+    let mut publication = Publication::default();
+    publication.begin(1);
+    publication.update(&world.services, &world.services.all.keys().cloned().collect());
+    publication
+}
+
+fn addresses(table: &ServiceTable) -> BTreeSet<std::net::Ipv4Addr> {
+    let overlay =
+        table.services.values().flat_map(|it| it.instances.values()).map(|it| it.overlay_ip.unwrap());
+    overlay.chain(table.services.values().map(|it| it.stack.as_ref().unwrap().virtual_ip)).collect()
+}
+
+#[test]
+fn addresses_survive_a_failover_and_are_not_reused() {
+    let mut world = shop();
+    let before = publication(&world).versioned.table().clone();
+    assert_eq!(addresses(&before).len(), 6);
+    world.restart();
+    world.services.settings.subnet = "10.9.0.0/16".parse().unwrap();
+    assert_eq!(*publication(&world).versioned.table(), before);
+    assert_eq!(world.services.subnet(), before.subnet, "a subnet that is in use stays");
+    let mut seen = addresses(&before);
+    for cmd in ["two", "three"] {
+        world.update(json!([member("/shop/web", cmd, 80)]), false).unwrap();
+        world.settle();
+        seen.extend(addresses(publication(&world).versioned.table()));
+    }
+    assert_eq!(seen.len(), 10);
+}
+
+#[test]
+fn a_port_has_one_owner_even_while_it_moves() {
+    let mut world = shop();
+    assert!(matches!(
+        world.update(json!([member("/blog/web", "one", 80)]), false),
+        Err(ChangeError::Invalid(_))
+    ));
+    let mut publication = publication(&world);
+    let mut ports = |world: &mut ServicesFixture| -> Vec<u16> {
+        let changed = world.services.take_changed();
+        publication.update(&world.services, &changed);
+        publication.addresses().flat_map(|(_, it)| it.ports).map(|it| it.port).collect()
+    };
+    world.update(json!([member("/shop/web", "one", 81), member("/shop/db", "one", 80)]), false).unwrap();
+    assert_eq!(ports(&mut world), [81, 80]);
+    world.settle();
+    assert_eq!(ports(&mut world), [80, 81]);
+}
+
+#[test]
+fn a_withdrawal_waits_for_the_revision_that_unpublishes_it() {
+    let mut world = shop();
+    let mut publication = publication(&world);
+    publication.status.confirmed = publication.versioned.revision();
+    let mut smaller = member("/shop/web", "one", 80);
+    smaller["instances"] = 1.into();
+    world.update(json!([smaller]), false).unwrap();
+    publication.update(&world.services, &[id("/shop/web")].into());
+    assert_eq!(publication.versioned.table().services["/shop/web"].published_instances().count(), 1);
+    assert!(publication.take_withdrawals().is_empty());
+    publication.status.confirmed = publication.versioned.revision();
+    assert_eq!(publication.take_withdrawals().len(), 1);
+}
+
+#[test]
+fn a_stack_that_exceeds_the_subnet_is_refused() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.services.settings.subnet = "10.9.0.0/24".parse().unwrap();
+    let mut large = member("/shop/web", "one", 80);
+    large["instances"] = 200.into();
+    assert!(matches!(world.update(json!([large]), false), Err(ChangeError::Invalid(_))));
+}
+
+#[test]
+fn invalid_addresses_are_refused() {
+    for network in [
+        json!({"ports": [{"published": 0}]}),
+        json!({"ports": [{"published": 22}]}),
+        json!({"ports": [{"published": 80, "portIndex": 1}]}),
+        json!({"ports": [{"published": 80}, {"published": 80, "loopbackOnly": true}]}),
+        json!({"aliases": ["db"]}),
+        json!({"stack": true, "aliases": ["a\n10.0.0.1 db"]}),
+        json!({"extraHosts": {"": "10.0.0.1"}}),
+    ] {
+        let mut app = member("/shop/web", "one", 80);
+        app["extensions"]["network"] = network.clone();
+        let invalid = definition::read(app.as_object().unwrap().clone(), &PathId::root()).unwrap_err();
+        assert!(invalid.details[0].path.starts_with("/extensions/network"), "{network}");
+    }
+}

@@ -1,0 +1,155 @@
+//! Builds the service table from the scheduler's state, and tracks which changes the agents have confirmed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesos_discovery as table;
+use mesos_discovery::{Protocol, PublishedPort, Revision, StackMember, TableStatus, Target, VersionedTable};
+
+use crate::core::{Instance, ManagedService, Services, assigned_ports, has_overlay};
+use crate::definition::PathId;
+use crate::responses::ServiceAddresses;
+
+/// The original of the service table.
+#[derive(Default)]
+pub(crate) struct Publication {
+    pub(crate) versioned: VersionedTable,
+    /// The master's latest reply.
+    pub(crate) status: TableStatus,
+    /// The routed services, each with the revision of its latest change.
+    routed: BTreeMap<PathId, Option<Revision>>,
+    /// Whether any service has been routed since the scheduler started.
+    pub(crate) has_routed: bool,
+    /// A change may move a port between services. The old service keeps it until its last instance has stopped.
+    port_owners: BTreeMap<(u16, Protocol), PathId>,
+    waiting_for_ports: BTreeSet<PathId>,
+    /// Withdrawn instances, each with the revision that agents must have, if agents route to it.
+    withdrawals: BTreeMap<String, Option<Revision>>,
+}
+
+impl Publication {
+    /// Starts the revisions. Withdrawals are tracked from the next update on.
+    pub(crate) fn begin(&mut self, epoch: u64) {
+        self.versioned.begin_epoch(epoch);
+        let revision = self.versioned.revision();
+        self.routed.values_mut().for_each(|it| *it = revision);
+    }
+
+    /// Rebuilds the entries of the `changed` services, and returns the IDs of the entries that differ.
+    pub(crate) fn update(&mut self, services: &Services, changed: &BTreeSet<PathId>) -> Vec<String> {
+        let mut differing = Vec::new();
+        changed.iter().for_each(|id| differing.extend(self.update_one(id, services.all.get(id))));
+        for id in std::mem::take(&mut self.waiting_for_ports) {
+            differing.extend(self.update_one(&id, services.all.get(&id)));
+        }
+        differing
+    }
+
+    fn update_one(&mut self, id: &PathId, managed: Option<&ManagedService>) -> Option<String> {
+        let old = self.versioned.table().services.get(id.as_str());
+        for port in old.iter().flat_map(|it| &it.published) {
+            self.port_owners.remove(&(port.port, port.protocol));
+        }
+        let mut ports = managed.map(ManagedService::live_ports).unwrap_or_default();
+        ports.retain(|it| {
+            let is_own = *self.port_owners.entry((it.port, it.protocol)).or_insert_with(|| id.clone()) == *id;
+            self.waiting_for_ports.extend((!is_own).then(|| id.clone()));
+            is_own
+        });
+        let entry = managed.map(|it| service_entry(id, it, ports));
+        let has_changed = self.versioned.set_service(id.as_str(), entry.as_ref());
+        let (is_routed, revision) = (entry.is_some_and(|it| it.is_routed()), self.versioned.revision());
+        self.has_routed |= is_routed;
+        if !is_routed {
+            self.routed.remove(id);
+        } else if has_changed {
+            self.routed.insert(id.clone(), revision);
+        }
+        let instances =
+            managed.filter(|_| revision.is_some()).into_iter().flat_map(|it| it.instances.values());
+        for instance in instances.filter(|it| it.is_withdrawn()) {
+            self.withdrawals.entry(instance.id.clone()).or_insert(revision.filter(|_| is_routed));
+        }
+        has_changed.then(|| id.to_string())
+    }
+
+    /// Returns the withdrawn instances to which no agent routes any more.
+    pub(crate) fn take_withdrawals(&mut self) -> Vec<String> {
+        let all = std::mem::take(&mut self.withdrawals).into_iter();
+        let (done, waiting): (BTreeMap<_, _>, _) =
+            all.partition(|(_, it)| it.is_none() || self.is_settled(*it));
+        self.withdrawals = waiting;
+        done.into_keys().collect()
+    }
+
+    /// Returns whether the agents have applied `revision`, or never will.
+    pub(crate) fn is_settled(&self, revision: Option<Revision>) -> bool {
+        self.status.refusal.is_some()
+            || self.status.confirmed.zip(revision).is_some_and(|(own, it)| own.includes(it))
+    }
+
+    /// Returns the addresses of the routed services.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = (&PathId, ServiceAddresses)> {
+        self.routed.iter().filter_map(|(id, revision)| {
+            let entry = self.versioned.table().services.get(id.as_str())?;
+            let refusal = self.status.refusal.map(|it| it.to_string());
+            let addresses = ServiceAddresses {
+                id: id.to_string(),
+                ports: entry.published.clone(),
+                stack: entry.stack.clone(),
+                is_pending: !self.is_settled(*revision) || self.waiting_for_ports.contains(id),
+                failure: refusal.or_else(|| self.status.failures.get(id.as_str()).cloned()),
+            };
+            Some((id, addresses))
+        })
+    }
+}
+
+fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {
+    // The names exist before a deployment reaches the service, because other services resolve them when they start.
+    let definitions = [&**managed.service()].into_iter().chain(managed.live_definitions());
+    let networks: Vec<_> = definitions.map(|it| &it.extensions().network).collect();
+    let name = id.parts().next_back().unwrap_or_default();
+    let aliases: BTreeSet<_> =
+        networks.iter().flat_map(|it| &it.aliases).map(String::as_str).filter(|it| *it != name).collect();
+    let ports = managed.service().tasks().into_iter().flat_map(|task| task.ports);
+    let instances = managed.instances.values().filter(|it| !it.is_waiting());
+    table::Service {
+        stack: managed.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| StackMember {
+            stack: id.parent().to_string(),
+            names: [name].into_iter().chain(aliases).map(str::to_owned).collect(),
+            virtual_ip: it.address,
+        }),
+        extra_hosts: networks.iter().rev().flat_map(|it| it.extra_hosts.clone()).collect(),
+        ports: ports
+            .map(|it| table::Port { name: it.name.map(str::to_owned), protocols: it.protocols().collect() })
+            .collect(),
+        published,
+        instances: instances.map(|it| (it.id.clone(), instance_entry(it, managed))).collect(),
+    }
+}
+
+fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Instance {
+    let service = managed.of(instance);
+    let tasks = service.tasks().into_iter().zip(&instance.tasks);
+    let ports: Vec<_> = tasks.flat_map(|(needs, task)| assigned_ports(needs.ports, &task.ports)).collect();
+    let target = |(it, index): (PublishedPort, usize)| {
+        let port = ports.get(index)?;
+        Some(Target {
+            published: it.port,
+            protocol: it.protocol,
+            host_port: port.host,
+            container_port: port.internal_port()?,
+        })
+    };
+    let endpoints = super::endpoints(instance, service);
+    table::Instance {
+        task_id: endpoints.task_id,
+        agent_id: instance.agent_id.clone(),
+        agent_ip: endpoints.agent,
+        overlay_ip: instance.overlay_ip.filter(|_| has_overlay(service)),
+        address: endpoints.address,
+        endpoints: endpoints.endpoints,
+        targets: service.published_ports().into_iter().filter_map(target).collect(),
+        is_published: managed.is_published(instance),
+    }
+}

@@ -1,0 +1,74 @@
+//! Sends the service table to the master, and passes the agents' confirmations to the core. See [`mesos_discovery`].
+
+use std::time::Duration;
+
+use libprocess::Promise;
+use mesos_discovery::{Refusal, TableStatus};
+
+use crate::host::{DeferredEffect, Hosted, PendingWrites};
+use crate::scheduler::{Calls, Marathon};
+
+/// The polling interval while a revision is unconfirmed. Otherwise the scheduler's tick polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Marathon {
+    /// Publishes the services that have changed.
+    pub(crate) fn publish(&mut self, calls: &mut Calls<'_>) {
+        self.directory.publish(&self.services);
+        self.confirm_withdrawals(calls);
+        self.sync_table(calls);
+    }
+
+    /// Starts an exchange with the master, unless one is in progress.
+    pub(crate) fn sync_table(&mut self, calls: &mut Calls<'_>) {
+        // The embedded scheduler also feeds the masters' DNS. Another scheduler may have masters of Apache Mesos.
+        let is_embedded = self.framework.principal.as_deref() == Some(crate::ID);
+        let table = &mut self.directory.table;
+        let Some(id) = calls.framework_id().filter(|_| calls.is_connected()) else { return };
+        if !(is_embedded || table.has_routed) || std::mem::replace(&mut self.is_syncing, true) {
+            return;
+        }
+        table.versioned.set_owner(id.as_str(), self.services.subnet());
+        // A master that refuses the table gets an empty update, not a snapshot every second.
+        let base =
+            if table.status.refusal.is_some() { table.versioned.revision() } else { table.status.received };
+        let update = table.versioned.update_since(base);
+        // No agent may learn of an address that a failover could assign again.
+        let (promise, stored) = Promise::new();
+        self.pending_writes().defer(DeferredEffect::Notify(promise));
+        calls.then(stored, move |marathon, (), calls| match calls.ask_master(update, TIMEOUT) {
+            Some(reply) => {
+                calls.then(reply.outcome(), |marathon, reply, calls| marathon.table_sent(reply.ok(), calls))
+            }
+            None => marathon.is_syncing = false,
+        });
+        PendingWrites::write(self, calls);
+    }
+
+    fn table_sent(&mut self, reply: Option<TableStatus>, calls: &mut Calls<'_>) {
+        let table = &mut self.directory.table;
+        match reply {
+            Some(status) => table.status = status,
+            None if table.status.received.is_none() => table.status.refusal = Some(Refusal::Unsupported),
+            None => {}
+        }
+        self.is_syncing = !table.is_settled(table.versioned.revision());
+        if self.is_syncing {
+            calls.after(POLL_INTERVAL, |marathon, calls| {
+                marathon.is_syncing = false;
+                marathon.sync_table(calls);
+            });
+        }
+        self.confirm_withdrawals(calls);
+    }
+
+    fn confirm_withdrawals(&mut self, calls: &mut Calls<'_>) {
+        let instances = self.directory.table.take_withdrawals();
+        if !instances.is_empty() {
+            let now = self.now(calls);
+            self.services.withdrawals_confirmed(instances.iter().map(String::as_str), now);
+            self.after_change(calls);
+        }
+    }
+}
