@@ -164,13 +164,18 @@ pub struct Daemon {
 impl Daemon {
     /// Spawns `mesos` with `arguments`, without waiting for it to be ready.
     pub fn start(arguments: &[&str], port: u16) -> io::Result<Daemon> {
-        let port_flag = format!("--port={port}");
+        Daemon::start_at(arguments, SocketAddr::from(([127, 0, 0, 1], port)))
+    }
+
+    /// Like `start`, on any address of the calling thread's network namespace.
+    pub fn start_at(arguments: &[&str], address: SocketAddr) -> io::Result<Daemon> {
+        let (ip_flag, port_flag) = (format!("--ip={}", address.ip()), format!("--port={}", address.port()));
         let mut arguments = arguments.to_vec();
-        arguments.extend_from_slice(&["--ip=127.0.0.1", &port_flag, "--logging_level=ERROR"]);
+        arguments.extend_from_slice(&[&ip_flag, &port_flag, "--logging_level=ERROR"]);
         let child = mesos(&arguments)?.spawn()?;
         let pid = Pid::from_raw(child.id().cast_signed());
         lock(&RUNNING).push(pid);
-        Ok(Daemon { pid, address: SocketAddr::from(([127, 0, 0, 1], port)) })
+        Ok(Daemon { pid, address })
     }
 
     /// Starts a master with `flags` and waits until it serves requests.

@@ -87,6 +87,8 @@ pub fn row(what: &str, measured: f64, unit: &str, reach: Target) {
     }
     let (bound, ratio) = match reach {
         Target::AtLeast(bound) => (bound, measured / bound),
+        // Avoids 0 / 0.
+        Target::AtMost(bound) if measured == bound => (bound, 1.0),
         Target::AtMost(bound) => (bound, bound / measured),
     };
     let verdict = if ratio >= 1.0 { "reached" } else { "not reached" };

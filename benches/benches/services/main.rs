@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench services [-- start | many | array]`: the services and jobs
+//! `cargo bench -p mesos-benches --bench services [-- start | many | array | address]`: the services and jobs
 //! schedulers. Needs the release binary: run `cargo build --release` first.
 //!
 //! - `start`: scales an app from 0 to 1,000 `sleep` instances on 20 real agents, then kills the leader of
@@ -7,7 +7,10 @@
 //!   master, which hosts the scheduler.
 //! - `array`: wall time of `mesos submit` for 100,000 `true` array tasks on one two-core agent. Compared with
 //!   HyperQueue's `LocalCluster` from PyPI, if it can be installed.
+//! - `address`: requests lost at a published port in upgrades, a drain and an agent restart, and its throughput against
+//!   a direct connection. Needs root, iproute2 and nftables.
 
+mod address;
 mod array;
 
 use std::io;
@@ -21,10 +24,18 @@ use serde_json::{Value, json};
 
 const FLAGS: [&str; 2] = ["--services", "--services_port=0"];
 
-fn main() {
+fn main() -> io::Result<()> {
+    if std::env::args().nth(1).is_some_and(|it| it == "serve") {
+        return address::serve();
+    }
     daemons::run(|| {
         print_load();
-        let parts = [("start", start as fn() -> _), ("many", many), ("array", array::bench)];
+        let parts = [
+            ("start", start as fn() -> _),
+            ("many", many),
+            ("array", array::bench),
+            ("address", address::bench),
+        ];
         parts.into_iter().filter(|(name, _)| runs(name)).try_for_each(|(_, part)| part())
     })
 }

@@ -1,0 +1,244 @@
+//! The stable address of a service on three machines in network namespaces: lost requests and throughput.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc::{TryRecvError, channel};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use mesos_benches::daemons::{Daemon, eventually, scratch};
+use mesos_benches::http::{Connection, JSON, get_json, request};
+use mesos_benches::{Result, Target, chosen_parts, is_full, note, percentile, row, sized};
+use nix::sched::{CloneFlags, setns, unshare};
+use serde_json::{Value, json};
+
+const TRUSTED: &str = "--trusted_networks=10.0.0.0/24";
+/// The machine of the master and the clients. The agents are on machines 1 to 3.
+const CLIENT: u8 = 100;
+const PUBLISHED: u16 = 8080;
+const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
+const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
+/// Below TCP's initial retransmission timeout, so that a dropped SYN counts as a lost request.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// The service's program. It has no signal handler, so SIGTERM kills it at once.
+pub(super) fn serve() -> io::Result<()> {
+    for stream in TcpListener::bind("0.0.0.0:80")?.incoming() {
+        let mut stream = stream?;
+        thread::spawn(move || {
+            while stream.read_exact(&mut [0; REQUEST.len()]).and_then(|()| stream.write_all(RESPONSE)).is_ok()
+            {
+            }
+        });
+    }
+    Ok(())
+}
+
+fn at(machine: u8, port: u16) -> SocketAddr {
+    ([10, 0, 0, machine], port).into()
+}
+
+fn connect(to: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&to, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT)).map(|()| stream)
+}
+
+fn ask(mut stream: &TcpStream) -> io::Result<()> {
+    stream.write_all(REQUEST)?;
+    stream.read_exact(&mut [0; RESPONSE.len()])
+}
+
+/// Moves this thread to a new LAN with three more machines.
+fn create_machines() -> io::Result<()> {
+    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)?;
+    let script = format!(
+        "mount --make-rprivate /; mount -t tmpfs tmpfs /run; ip link set lo up
+        ip link add switch up type bridge; ip address add 10.0.0.{CLIENT}/24 dev switch
+        for n in 1 2 3; do
+            ip netns add m$n; ip link add name m$n up master switch type veth peer name eth0 netns m$n
+            ip -n m$n address add 10.0.0.$n/24 dev eth0; ip -n m$n link set eth0 up; ip -n m$n link set lo up
+        done"
+    );
+    let status = Command::new("sh").args(["-ec", &script]).status()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other("cannot create the network namespaces")) }
+}
+
+fn start_agent(machine: u8, work: &Path) -> io::Result<Daemon> {
+    let flags = [
+        "agent",
+        TRUSTED,
+        "--isolation=filesystem/linux,network/cni",
+        &format!("--master={}", at(CLIENT, 5050)),
+        &format!("--hostname=10.0.0.{machine}"),
+        &format!("--work_dir={}/{machine}", work.display()),
+    ];
+    let own = File::open("/proc/thread-self/ns/net")?;
+    setns(File::open(format!("/run/netns/m{machine}"))?, CloneFlags::CLONE_NEWNET)?;
+    let agent = Daemon::start_at(&flags, at(machine, 5051));
+    setns(own, CloneFlags::CLONE_NEWNET)?;
+    agent
+}
+
+fn get(path: &str) -> Value {
+    get_json(at(CLIENT, 5050), path).unwrap_or_default()
+}
+
+fn agent_on(machine: u8) -> Value {
+    let is_it = |it: &&Value| it["hostname"] == format!("10.0.0.{machine}") && it["active"] == true;
+    get("/slaves")["slaves"].as_array().and_then(|all| all.iter().find(is_it).cloned()).unwrap_or_default()
+}
+
+fn app() -> Value {
+    get("/services/v2/apps/shop/web")["app"].clone()
+}
+
+fn settle() -> io::Result<()> {
+    eventually("no deployment is left", || get("/services/v2/deployments") == json!([]))
+}
+
+/// Deploys the service with the defaults of a Compose file, except for a shorter deadline.
+fn deploy(command: &str, instances: usize, machines: &str) -> io::Result<()> {
+    let app = json!([{
+        "id": "/shop/web", "cmd": command, "instances": instances, "cpus": 0.1, "mem": 32,
+        "constraints": [["hostname", "LIKE", format!("10.0.0.[{machines}]")]],
+        "networks": [{ "mode": "container/bridge" }],
+        "container": { "type": "MESOS", "portMappings": [{ "containerPort": 80, "hostPort": 0 }] },
+        "extensions": {
+            "update": { "deadlineSeconds": 20 },
+            "network": { "stack": true, "ports": [{ "published": PUBLISHED }] },
+        },
+    }]);
+    let (headers, body) = ([JSON[0], ("Mesos-Extensions", "1")], app.to_string());
+    Connection::open(at(CLIENT, 5050))?.request(
+        "PUT",
+        "/services/v2/apps",
+        &headers,
+        body.as_bytes(),
+        &mut Vec::new(),
+    )?;
+    settle()
+}
+
+/// Sends 200 requests a second during `event`, each on a new connection to the next machine, and prints the losses.
+fn count_losses(what: &str, event: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    let (running, stopped) = channel::<()>();
+    let load = thread::spawn(move || {
+        let (start, (report, results)) = (Instant::now(), channel());
+        for n in (0u32..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty)) {
+            thread::sleep((n * Duration::from_millis(5)).saturating_sub(start.elapsed()));
+            let (report, to) = (report.clone(), at(1 + (n % 3) as u8, PUBLISHED));
+            // On its own thread, so that a timeout does not lower the rate.
+            thread::spawn(move || report.send(connect(to).and_then(|it| ask(&it))));
+        }
+        drop(report);
+        Vec::from_iter(results)
+    });
+    event()?;
+    drop(running);
+    let results = load.join().map_err(|_| io::Error::other("the load generator panicked"))?;
+    let lost: Vec<_> = results.iter().filter_map(|it| it.as_ref().err()).collect();
+    row(
+        &format!("of {} requests, lost in {what}", results.len()),
+        lost.len() as f64,
+        "",
+        Target::AtMost(0.0),
+    );
+    if let Some(error) = lost.first() {
+        println!("  the first loss: {error}");
+    }
+    Ok(())
+}
+
+/// Returns the requests a second over 16 persistent connections.
+fn throughput(to: SocketAddr) -> io::Result<f64> {
+    let streams = (0..16).map(|_| connect(to)).collect::<io::Result<Vec<_>>>()?;
+    let (start, mut n_requests) = (Instant::now(), 0);
+    while start.elapsed() < Duration::from_millis(200) {
+        streams.iter().try_for_each(|mut it| it.write_all(REQUEST))?;
+        streams.iter().try_for_each(|mut it| it.read_exact(&mut [0; RESPONSE.len()]))?;
+        n_requests += streams.len();
+    }
+    Ok(n_requests as f64 / start.elapsed().as_secs_f64())
+}
+
+/// Compares the host port of the only instance, on machine 1, with the published port. Rounds alternate to cancel drift.
+fn compare_throughput() -> io::Result<()> {
+    let host_port = serde_json::from_value(app()["tasks"][0]["ports"][0].clone())?;
+    let (mut direct, mut local, mut remote) = (Vec::new(), Vec::new(), Vec::new());
+    for _ in 0..sized(25) {
+        let base = throughput(at(1, host_port))?;
+        direct.push(base);
+        local.push(throughput(at(1, PUBLISHED))? / base);
+        remote.push(throughput(at(2, PUBLISHED))? / base);
+    }
+    note("a direct connection to the instance's host port", percentile(&mut direct, 0.5), "requests/s");
+    row(
+        "  the stable address on the instance's machine",
+        percentile(&mut local, 0.5),
+        "x",
+        Target::AtLeast(0.9),
+    );
+    row("  the stable address on another machine", percentile(&mut remote, 0.5), "x", Target::AtLeast(0.9));
+    Ok(())
+}
+
+fn measure() -> io::Result<()> {
+    create_machines()?;
+    let work = scratch()?;
+    let work_dir = format!("--work_dir={}/master", work.display());
+    let master = Daemon::start_at(
+        &["master", "--services", "--services_port=0", TRUSTED, &work_dir],
+        at(CLIENT, 5050),
+    )?;
+    let mut agents = (1..=3).map(|n| start_agent(n, &work)).collect::<io::Result<Vec<_>>>()?;
+    eventually("all agents are registered", || (1..=3).all(|n| agent_on(n).is_object()))?;
+    settle()?;
+    let program = format!("'{}' serve", std::env::current_exe()?.display());
+    let version = |n: usize| format!("exec {program} {n}");
+    deploy(&version(0), 1, "1")?;
+    eventually("the service answers", || (1..=3).all(|n| connect(at(n, PUBLISHED)).is_ok()))?;
+    compare_throughput()?;
+
+    deploy(&version(1), 3, "123")?;
+    let last = 1 + sized(10);
+    count_losses("ten upgrades", || (2..=last).try_for_each(|n| deploy(&version(n), 3, "123")))?;
+    assert_eq!(app()["cmd"], version(last));
+    count_losses("a crashing upgrade, until it has reverted", || {
+        deploy(&format!("timeout 1 {program}"), 3, "123")?;
+        eventually("the upgrade is reverted", || app()["cmd"] == version(last))?;
+        settle()
+    })?;
+    count_losses("a restart of an agent", || {
+        agents.remove(0).kill();
+        thread::sleep(Duration::from_secs(1));
+        agents.push(start_agent(1, &work)?);
+        eventually("the agent has reregistered", || agent_on(1)["reregistered_time"].is_number())?;
+        thread::sleep(Duration::from_secs(2));
+        Ok(())
+    })?;
+    count_losses("a drain", || {
+        let id = app()["tasks"][0]["slaveId"].clone();
+        let drain = json!({ "agent_id": { "value": id }, "max_grace_period": { "seconds": 600 } });
+        request(master.address, "POST", "/api/v1", &json!({ "type": "DRAIN_AGENT", "drain_agent": drain }))?;
+        eventually("the instances have moved", || {
+            app()["tasks"]
+                .as_array()
+                .is_some_and(|all| all.len() == 3 && all.iter().all(|it| it["slaveId"] != id))
+        })
+    })?;
+    agents.into_iter().chain([master]).for_each(Daemon::stop);
+    Ok(())
+}
+
+pub(super) fn bench() -> Result<()> {
+    // Its time goes into waiting, which a smoke test cannot scale down.
+    if !nix::unistd::geteuid().is_root() || !is_full() && chosen_parts().is_empty() {
+        println!("skipped: `address` needs root, and is not part of the smoke test");
+        return Ok(());
+    }
+    // On its own thread, so that the other parts keep their namespaces.
+    Ok(thread::spawn(measure).join().map_err(|_| "the bench `address` panicked")??)
+}
