@@ -75,7 +75,7 @@ impl TaskFlags {
 
     /// Returns the variables of `--env`. The last value of a name wins.
     pub(crate) fn env(&self) -> BTreeMap<String, String> {
-        self.env.iter().cloned().flatten().collect()
+        self.env.iter().flat_map(BTreeMap::clone).collect()
     }
 
     /// Returns the variables for a task's command, including secrets.
