@@ -90,6 +90,8 @@ pub struct Failure {
 pub enum FailureReason {
     /// New instances crashed repeatedly.
     CrashLoop,
+    /// A new instance exited, and its restart policy allows no further restart.
+    Exited,
     /// No further instance became stable within the deadline.
     Deadline,
     /// Like `Deadline`, while an instance was waiting for an offer.
@@ -118,6 +120,7 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.reason {
             FailureReason::CrashLoop => "its instances keep crashing",
+            FailureReason::Exited => "an instance exited",
             FailureReason::Deadline => "an instance did not become healthy before the deadline",
             FailureReason::Unplaced => "no agent had room for an instance before the deadline",
             FailureReason::EarlierStep => return f.write_str("not changed, because an earlier step failed"),
@@ -127,6 +130,9 @@ impl fmt::Display for Failure {
             FailureOutcome::RollbackFailed => "the rollback to the last healthy version failed too",
             FailureOutcome::RollbackRefused => "paused, because the last healthy version cannot be restored",
             FailureOutcome::Paused => "the upgrade is paused",
+            FailureOutcome::Retrying if self.reason == FailureReason::Exited => {
+                "its restart policy leaves it stopped"
+            }
             FailureOutcome::Retrying => "the scheduler keeps trying",
         };
         write!(f, "{reason}; {outcome}")

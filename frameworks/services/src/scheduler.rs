@@ -21,7 +21,7 @@ use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for
 use serde_json::{Value, json};
 
 use super::access::Audience;
-use super::core::{Effect, Services, Timestamp};
+use super::core::{Effect, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
 use crate::host::{
@@ -38,8 +38,6 @@ const IDLE_FILTER: Duration = Duration::from_secs(120);
 const SHORT_FILTER: Duration = Duration::from_secs(5);
 /// The interval between reconciliations of unreachable tasks.
 const UNREACHABLE_INTERVAL: Duration = Duration::from_secs(5);
-/// How long after the loss of an agent its instances are expected in the launch queue.
-const REVIVE_AFTER: Duration = Duration::from_millis(500);
 /// The delay that batches endpoint changes into one publication.
 const PUBLISH_AFTER: Duration = Duration::from_millis(100);
 /// The heartbeat interval of the endpoints stream.
@@ -59,6 +57,7 @@ pub struct Marathon {
     listeners: Vec<Listener>,
     clock: StepDetector,
     is_wake_scheduled: bool,
+    is_search_scheduled: bool,
     pub(super) directory: EndpointDirectory,
     /// Whether an update of the service table is in flight, or scheduled.
     pub(super) is_syncing: bool,
@@ -118,6 +117,7 @@ impl Hosted for Marathon {
             listeners: Vec::new(),
             clock: StepDetector::default(),
             is_wake_scheduled: false,
+            is_search_scheduled: false,
             checks: health::Checks::default(),
         })
     }
@@ -256,17 +256,17 @@ impl Scheduler for Marathon {
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
         let now = self.now(calls);
+        let responses = if self.pending_writes.has_room_to_launch() {
+            self.services.offers(&offers, now, || calls.uuid())
+        } else {
+            tracing::warn!(
+                "no instance can start: the store is full; see --max_store_entries and --max_store_size"
+            );
+            vec![Vec::new(); offers.len()]
+        };
+        self.pending_writes.add(self.services.take_dirty());
         let mut unused = Vec::new();
-        for offer in offers {
-            if !self.pending_writes.has_room_to_launch() {
-                tracing::warn!(
-                    "no instance can start: the store is full; see --max_store_entries and --max_store_size"
-                );
-                unused.push(offer.id);
-                continue;
-            }
-            let operations = self.services.offer(&offer, now, || calls.uuid());
-            self.pending_writes.add(self.services.take_dirty());
+        for (offer, operations) in offers.into_iter().zip(responses) {
             if operations.is_empty() {
                 unused.push(offer.id);
             } else {
@@ -295,13 +295,7 @@ impl Scheduler for Marathon {
     }
 
     fn agent_lost(&mut self, calls: &mut Calls<'_>, agent: &AgentId) {
-        // The replacements must not wait for offers that were declined for another service.
-        calls.after(REVIVE_AFTER, |_, calls| {
-            let roles = calls.offered_roles();
-            if !roles.is_empty() {
-                calls.revive(roles);
-            }
-        });
+        self.services.forget_agent(agent.as_str());
         let resident = self.services.resident_tasks(|instance| instance.agent_id == agent.as_str());
         calls.reconcile_tasks(resident.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
     }
@@ -375,6 +369,25 @@ impl Marathon {
         let now = self.now(calls);
         let wanted = self.services.wanted_roles(now);
         subscribe_roles(&mut self.framework, &self.services.roles(), |role| wanted.contains(role), calls);
+        if !self.is_search_scheduled && self.services.is_searching(now) {
+            self.is_search_scheduled = true;
+            calls.after(SEARCH_ROUND, Self::continue_searches);
+        }
+    }
+
+    fn continue_searches(&mut self, calls: &mut Calls<'_>) {
+        self.is_search_scheduled = false;
+        // Registration resumes the searches.
+        if self.leader.is_none() {
+            return;
+        }
+        let now = self.now(calls);
+        let wanted = self.services.next_search_round(now);
+        let roles: Vec<_> = calls.offered_roles().into_iter().filter(|role| wanted.contains(role)).collect();
+        if !roles.is_empty() {
+            calls.revive(roles);
+        }
+        self.update_offer_demand(calls);
     }
 
     /// Publishes an event to its audience. A subscriber that falls behind is disconnected when its

@@ -120,12 +120,21 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
     {
         return Ok(format!("{name}: {}; {advice}.", rollout::progress(&status)));
     }
-    let (wanted, running) = (app.spec.instances as f64, app.status.tasks_running as f64);
+    let (wanted, running) = (row.instances as f64, app.status.tasks_running as f64);
     let failed =
         app.status.last_task_failure.as_ref().map(|TaskFailure { host, message, timestamp, .. }| {
             let at = seconds_of(timestamp).unwrap_or_default();
             format!("An instance failed {} ago on {host}: {message}", span(now() - at))
         });
+    match row.state.as_str() {
+        "finished" => return Ok(format!("{name} has finished. `mesos apps restart {name}` runs it again.")),
+        "failed" => {
+            return Ok(format!(
+                "{name} has failed, and its restart policy leaves it stopped. `mesos apps restart {name}` runs it again."
+            ));
+        }
+        _ => {}
+    }
     if let Some(item) = item {
         let missing = counted(item.count as f64, "instance");
         let wait = item.delay.time_left_seconds as f64;

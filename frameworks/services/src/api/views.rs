@@ -91,6 +91,10 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
         "canary"
     } else if matches!(rollout, RolloutState::Paused | RolloutState::Cancelled) {
         "paused"
+    } else if managed.has_given_up() {
+        "failed"
+    } else if managed.has_completed() {
+        "finished"
     } else if managed.to_launch > 0 && managed.delay.until > now {
         "delayed"
     } else if managed.to_launch > 0 {
@@ -119,7 +123,7 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
             .values()
             .flat_map(|it| &it.tasks)
             .find_map(|it| it.pull_progress.clone()),
-        instances: service.instances(),
+        instances: if managed.is_global() { managed.wanted } else { service.instances() },
         running: running().count(),
         healthy: tasks.iter().any(|it| it.has_health_check).then(|| is_alive(true)),
         disconnected_agents,

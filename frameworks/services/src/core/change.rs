@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dependencies::{OrderError, levels};
 use super::deployment::{ActionKind, ServiceChange, Step, steps};
-use super::{Deployment, Group, ManagedService, Services, Timestamp};
+use super::{Deployment, Group, ManagedService, Services, Timestamp, conditions};
 use crate::definition::{Invalid, PathId, Service, VersionInfo};
 
 /// The range from which service ports are assigned. Load balancers identify apps by these ports.
@@ -100,6 +100,8 @@ impl Services {
             self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| Service::clone(it.service()))
         };
         let before = plan.changes.keys().map(|id| (id.clone(), old(id))).collect();
+        let changed = plan.changes.keys().filter_map(|id| plan.services.get(id)?.as_ref());
+        let awaited = conditions::awaited(changed);
         for (id, new) in plan.services {
             match (plan.changes.get(&id), new) {
                 (Some((change, _)), Some(service)) => {
@@ -121,6 +123,7 @@ impl Services {
                 current: 0,
                 waits_at: 0.into(),
                 shown_plan: Default::default(),
+                awaited,
                 before,
             });
             self.begin_step(self.deployments.len() - 1, now);
@@ -172,6 +175,13 @@ impl Services {
             Some((id.clone(), (change, service.is_pod())))
         };
         let changes: BTreeMap<_, _> = services.iter().filter_map(change).collect();
+        for (id, service) in request.services.iter().filter(|_| !request.reverts) {
+            if let (Some(service), Some((ServiceChange::Start { .. } | ServiceChange::Restart, _))) =
+                (service, changes.get(id))
+            {
+                self.check_conditions(service, &services, &changes).map_err(ChangeError::Invalid)?;
+            }
+        }
         let steps = match self.order(&services, &changes, request) {
             // Always allow deletions, or an oversized dependency graph could never shrink.
             Err(OrderError::TooManyEdges) if only_deletes => steps(&changes, |_| 0),
@@ -291,7 +301,8 @@ impl Services {
                     && managed.service().instances() == new.instances()
                     && managed.service().extensions().update == new.extensions().update;
                 // A deployment that this request cancels needs a successor, or nothing would supervise the upgrade.
-                let is_done = managed.wanted == new.instances()
+                let is_done = managed.requested.unwrap_or(managed.wanted) == new.instances()
+                    && !managed.has_given_up()
                     && managed.enforced == managed.latest()
                     && !self.deployments.iter().any(|it| it.affects(id));
                 (!is_same || !is_done).then_some(ServiceChange::Scale)

@@ -53,7 +53,7 @@ impl ManagedService {
     /// Returns whether exactly the target number of instances is up to date and stable.
     pub(crate) fn is_settled(&self) -> bool {
         let counts = self.counts();
-        counts.are_done(self.wanted) && counts.new == self.wanted
+        counts.are_done(self.wanted) && counts.new == self.wanted && !self.has_given_up()
     }
 
     /// Returns the versions that have instances to launch and are not in backoff, the most urgent first.
@@ -196,8 +196,7 @@ impl ManagedService {
         match self.hold() {
             Some(Hold::Canaries(n)) => {
                 let healthy = self.last_healthy().and_then(|version| self.versions.get(&version));
-                let is_global = self.enforced().extensions().lifecycle.global;
-                let n_old = healthy.filter(|_| !is_global).map_or(self.wanted, |it| it.instances());
+                let n_old = healthy.map_or(self.wanted, |it| it.instances());
                 let (old, new) = (self.maintain(n_old, |it| !is_current(it)), self.maintain(n, is_current));
                 Actions { restore: n_restores(&old), stop: [old.stop, new.stop].concat(), launch: new.launch }
             }
@@ -218,7 +217,7 @@ impl ManagedService {
 
     /// Selects the instances whose stop needs no replacement first: they cannot run on another agent.
     fn immovable_evictions(&self) -> Vec<String> {
-        let is_global = self.enforced().extensions().lifecycle.global;
+        let is_global = self.is_global();
         self.select(usize::MAX, |it| it.is_evicted && it.is_active() && (is_global || !it.volumes.is_empty()))
     }
 
@@ -260,6 +259,7 @@ impl Services {
         self.stranded.remove(id);
         self.wakeups.remove(id);
         self.update_publication(id, now);
+        self.update_wanted(id);
         self.record_capacity(id);
         let Some(managed) = self.all.get(id) else { return };
         let is_due = |it: &&Instance| match it.phase {
@@ -273,9 +273,14 @@ impl Services {
 
         let Some(managed) = self.all.get_mut(id) else { return };
         let Actions { mut stop, launch, restore } = managed.next_actions();
+        let launch = if managed.has_given_up_upgrade() { 0 } else { launch };
+        if launch + restore > managed.to_launch {
+            // Offers may be filtered because another service declined them.
+            managed.search.get_or_insert_default().needs_offers = true;
+        }
         (managed.to_launch, managed.to_restore) = (launch + restore, restore);
         if managed.to_launch == 0 {
-            managed.queue = OfferStats::default();
+            (managed.queue, managed.search) = (OfferStats::default(), None);
         } else {
             managed.queue.since.get_or_insert(now);
             self.queued.insert(id.clone());

@@ -11,6 +11,7 @@ use serde_json::{Map, Value, json};
 use super::dependencies::{OrderError, STEPS_MAX};
 use super::{Effect, Services, Timestamp, event, managed};
 use crate::access::Audience;
+use crate::definition::extensions::lifecycle::DependencyCondition;
 use crate::definition::{PathId, Service};
 
 /// A change in progress.
@@ -29,6 +30,9 @@ pub(crate) struct Deployment {
     /// The cached JSON plan for events, and who may see it.
     #[serde(skip)]
     pub(super) shown_plan: OnceCell<Arc<(Value, Audience)>>,
+    /// What the dependents in this deployment wait for, by dependency.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) awaited: BTreeMap<PathId, DependencyCondition>,
     /// The definitions before the change, for rollback. `None` if the service did not exist.
     pub(crate) before: BTreeMap<PathId, Option<Service>>,
 }
@@ -124,7 +128,9 @@ impl Services {
             (ActionKind::Stop, managed) => managed.is_none(),
             (ActionKind::Start, _) | (_, None) => true,
             (ActionKind::Scale, Some(managed)) if managed.is_scaled_after_cancel() => true,
-            (ActionKind::Scale | ActionKind::Restart, Some(managed)) => managed.is_settled(),
+            (ActionKind::Scale | ActionKind::Restart, Some(managed)) => {
+                deployment.is_satisfied(action, managed)
+            }
         };
         let actions = deployment.actions();
         let mut order = (0..actions.len()).map(|n| (deployment.waits_at.get() + n) % actions.len());
@@ -141,8 +147,13 @@ impl Services {
                 self.dirty.services.insert(action.id.clone());
             }
         }
+        let continues = |action: &&Action| {
+            self.all.get(&action.id).is_some_and(|it| deployment.may_overlap(action, it) && !it.is_settled())
+        };
+        let continuing: Vec<_> = deployment.actions().iter().filter(continues).cloned().collect();
         deployment.current += 1;
-        if deployment.current < deployment.steps.len() {
+        if let Some(step) = deployment.steps.get_mut(deployment.current) {
+            step.actions.extend(continuing);
             return self.begin_step(n, now);
         }
         let deployment = self.deployments.remove(n);
@@ -171,6 +182,7 @@ impl Services {
                     managed.delay = managed::LaunchBackoff::default();
                 }
             }
+            managed.begin_lifecycle(action.kind == ActionKind::Restart);
             let n_more = managed.wanted.saturating_sub(wanted_before);
             self.recall_spares(&action.id, n_more);
             self.dirty.services.insert(action.id.clone());

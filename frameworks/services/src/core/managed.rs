@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::agents::Search;
 use super::crashes::Crashes;
+use super::global::Coverage;
 use super::residency::DataLoss;
+use super::restart::Exits;
 use super::rollout::Rollout;
 use super::{Instance, Timestamp};
 use crate::definition::{App, Service};
@@ -52,6 +55,15 @@ pub(crate) struct ManagedService {
     /// Assigned when the service joins a stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) virtual_ip: Option<super::addresses::VirtualIp>,
+    /// The instance count that the latest deployment asked for, if `wanted` is derived from it: see `restart`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) requested: Option<usize>,
+    #[serde(default, skip_serializing_if = "Exits::is_empty")]
+    pub(super) exits: Exits,
+    #[serde(skip)]
+    pub(super) coverage: Coverage,
+    #[serde(skip)]
+    pub(super) search: Option<Search>,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
@@ -138,6 +150,10 @@ impl ManagedService {
             is_being_deleted: false,
             data_loss: None,
             virtual_ip: None,
+            requested: None,
+            exits: Exits::default(),
+            coverage: Coverage::default(),
+            search: None,
             rollout: Rollout::default(),
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
@@ -220,22 +236,6 @@ impl ManagedService {
     /// Returns the [`Instance::sequence`] of the next launch.
     pub(super) fn next_sequence(&self) -> u64 {
         self.instances.values().map(|it| it.sequence).max().unwrap_or(0) + 1
-    }
-
-    /// Selects up to `n` instances that satisfy `may`, in kill order: unhealthy first, then by
-    /// `killSelection`.
-    pub(crate) fn select(&self, n: usize, may: impl Fn(&Instance) -> bool) -> Vec<String> {
-        if n == 0 {
-            return Vec::new();
-        }
-        let may_end = |it: &&Instance| !it.is_being_killed() && !it.is_waiting() && may(it);
-        let mut instances: Vec<_> = self.instances.values().filter(may_end).collect();
-        let is_youngest_first = self.enforced().is_youngest_first();
-        instances.sort_by_key(|it| {
-            let age = [it.sequence, it.staged_at.0].map(|n| if is_youngest_first { u64::MAX - n } else { n });
-            (it.is_healthy(), age, it.id.clone())
-        });
-        instances.into_iter().take(n).map(|it| it.id.clone()).collect()
     }
 
     /// Increases the launch backoff after an instance has failed or finished. Outdated instances have a backoff of their

@@ -4,12 +4,14 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `change`, `groups` | validating and applying new definitions |
-//! | `deployment`, `dependencies` | running a change as steps in dependency order |
+//! | `deployment`, `dependencies`, `conditions` | running a change as steps in dependency order |
 //! | `managed`, `instance` | an app or pod, and one running copy of it |
 //! | `replace`, `converge` | how many instances start and stop next, and which |
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | canaries, deadlines and automatic rollbacks |
 //! | `tasks`, `health` | status updates, check results and timeouts |
+//! | `global`, `restart` | how many instances a global or finished service wants |
+//! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
@@ -21,28 +23,35 @@
 //! | `stored` | persistence |
 
 mod addresses;
+mod agents;
 mod change;
 mod clock;
+mod conditions;
 mod constraints;
 mod converge;
 mod crashes;
 mod dependencies;
 mod deployment;
+mod global;
 mod groups;
 mod health;
+mod host_ports;
 mod instance;
 mod launch;
 mod managed;
 mod offers;
 pub(super) mod once;
+mod placement;
 mod pool;
 mod ports;
 mod problems;
 mod publication;
 mod replace;
 mod residency;
+mod restart;
 mod restore;
 mod rollout;
+mod spread;
 mod stored;
 mod tasks;
 #[cfg(test)]
@@ -55,6 +64,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 pub(super) use addresses::has_overlay;
+pub(super) use agents::SEARCH_ROUND;
+pub use agents::has_gpus;
 pub(super) use change::{ChangeError, Request, StartedDeployment};
 pub(super) use deployment::{Action, Deployment, Step};
 pub(super) use groups::Group;
@@ -95,6 +106,9 @@ pub(super) struct Services {
     /// The services with volumes on an unreachable agent. They need offers, because the volumes may reappear
     /// under a new agent ID.
     stranded: BTreeSet<PathId>,
+    /// The global services that are not suspended.
+    global: BTreeSet<PathId>,
+    agents: agents::KnownAgents,
     /// The roles of all services, as of the last write to the store.
     roles: BTreeSet<String>,
     /// Volumes that await destruction, by the ID of their former instance.

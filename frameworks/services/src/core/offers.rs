@@ -1,34 +1,24 @@
-//! Launches instances on offers.
+//! Decides which roles need offers, and fits one instance into an offer.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::{Offer, Resource};
-use mesos_api::vacate::VacateReason;
 use mesos_driver::OfferRemainder;
-use prost::Message as _;
 use uuid::Uuid;
 
+use super::host_ports::HostPorts;
 use super::instance::{LocalVolume, Task, new_id};
 use super::launch::InstanceResources;
-use super::pool::{Access, Mismatch, remainder_of};
-use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, launch, volumes};
+use super::pool::{Access, Mismatch};
+use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, volumes};
 use crate::definition::{PathId, Service};
-
-/// The number of rejected offers retained per service.
-const REJECTED_MAX: usize = 50;
-/// Limits on the count and encoded size of the tasks launched on one offer. The remaining resources are
-/// offered again a few seconds later.
-const TASKS_MAX: usize = 2_000;
-const TASK_BYTES_MAX: usize = 8 << 20;
 
 impl Services {
     /// Returns the roles that need offers now.
     pub(crate) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<String> {
         let roles = self.waiting(now).filter_map(|(_, managed)| managed.enforced().role());
-        let stranded = self.stranded.iter().filter_map(|id| self.all.get(id)?.enforced().role());
-        roles.chain(stranded).chain(self.roles_to_free()).map(str::to_owned).collect()
+        let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
+        roles.chain(watching).chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
     /// Returns all roles that the framework subscribes to.
@@ -48,142 +38,46 @@ impl Services {
     }
 
     /// Returns the services that have instances to launch and are not in backoff.
-    fn waiting(&self, now: Timestamp) -> impl Iterator<Item = (&PathId, &ManagedService)> {
+    pub(super) fn waiting(&self, now: Timestamp) -> impl Iterator<Item = (&PathId, &ManagedService)> {
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
         queued.filter(move |(_, managed)| managed.launchable_versions(now).next().is_some())
-    }
-
-    /// Returns the operations to perform on `offer`, if any. The caller must persist the instances first.
-    pub(crate) fn offer(
-        &mut self,
-        offer: &Offer,
-        now: Timestamp,
-        mut uuid: impl FnMut() -> Uuid,
-    ) -> Vec<Operation> {
-        self.follow_volumes(offer, now);
-        self.forget_unreserved(offer, now);
-        let mut operations = self.clean(offer, now);
-        let mut waiting: Vec<_> =
-            self.waiting(now).map(|(id, managed)| (managed.queue.since, id.clone())).collect();
-        waiting.sort();
-        let (mut tasks, mut shared) = (Vec::new(), None);
-        let mut pool = remainder_of(offer);
-        let (mut n_tasks, mut n_bytes) = (0, 0);
-        let is_vacating =
-            self.vacating_agents.get(offer.agent_id.as_str()) == Some(&VacateReason::Maintenance);
-        'services: for (_, id) in waiting {
-            let Some(managed) = self.all.get_mut(&id) else { continue };
-            managed.queue.processed += 1;
-            let (mut mismatch, mut has_launched) = (None, false);
-            let mut sequence = None;
-            let mut unfit = Vec::new();
-            while let Some(version) = managed.launchable_versions(now).find(|it| !unfit.contains(it)) {
-                if n_tasks >= TASKS_MAX || n_bytes >= TASK_BYTES_MAX {
-                    // Move to the back of the queue, or one large service would consume every offer.
-                    if has_launched {
-                        managed.queue.since = Some(now);
-                    }
-                    break 'services;
-                }
-                let launch = Launch { id: &id, managed, version, is_vacating };
-                match fit(launch, offer, &mut pool, &self.settings, now, &mut uuid) {
-                    Ok((mut instance, taken)) => {
-                        instance.sequence = *sequence.get_or_insert_with(|| managed.next_sequence());
-                        managed.to_launch -= 1;
-                        managed.to_restore -= usize::from(version != managed.enforced);
-                        has_launched = true;
-                        let service = managed.of(&instance).clone();
-                        let is_new = instance.launches == 1;
-                        if is_new && !taken.volumes.is_empty() {
-                            let (all, made) = (taken.reserved(), taken.volumes.clone());
-                            operations
-                                .extend([volumes::reserve_operation(all), volumes::create_operation(made)]);
-                        }
-                        match &*service {
-                            Service::App(app) => {
-                                let task = launch::task(&id, app, &instance, offer, taken);
-                                n_bytes += task.encoded_len();
-                                tasks.push(task);
-                            }
-                            Service::Pod(pod) => {
-                                let group = launch::group(&id, pod, &instance, offer, taken);
-                                n_bytes += group.encoded_len();
-                                operations.push(group);
-                            }
-                        }
-                        n_tasks += instance.tasks.len();
-                        self.owners.insert(instance.id.clone(), id.clone());
-                        self.dirty.instances.insert(instance.id.clone());
-                        managed.instances.insert(instance.id.clone(), instance);
-                    }
-                    Err(why) => {
-                        mismatch = Some(why);
-                        unfit.push(version);
-                    }
-                }
-            }
-            let queue = &mut managed.queue;
-            if let Some(why) = mismatch {
-                queue.unused += 1;
-                *queue.reasons.entry(why).or_default() += 1;
-                queue.last_unused_at = Some(now);
-                let agent = offer.agent_id.as_str();
-                // An offer to another role must not hide why the agent does not fit this service.
-                let is_recorded = match queue.rejected.contains_key(agent) {
-                    true => why != Mismatch::UnfulfilledRole,
-                    false => queue.rejected.len() < REJECTED_MAX,
-                };
-                if is_recorded {
-                    let offer = shared.get_or_insert_with(|| Arc::new(offer.clone()));
-                    queue.rejected.insert(agent.to_owned(), (offer.clone(), why, now));
-                }
-            } else {
-                queue.last_used_at = Some(now);
-                if managed.to_launch == 0 {
-                    self.queued.remove(&id);
-                }
-            }
-        }
-        if !tasks.is_empty() {
-            operations.push(Operation {
-                r#type: Some(operation::Type::Launch as i32),
-                launch: Some(operation::Launch { task_infos: tasks }),
-                ..Operation::default()
-            });
-        }
-        operations
     }
 }
 
 /// An instance to place.
 #[derive(Clone, Copy)]
-struct Launch<'a> {
-    id: &'a PathId,
-    managed: &'a ManagedService,
-    version: Timestamp,
+pub(super) struct Launch<'a> {
+    pub(super) id: &'a PathId,
+    pub(super) managed: &'a ManagedService,
+    pub(super) version: Timestamp,
     /// Whether the agent's maintenance is due, so that only an instance that cannot move starts there.
-    is_vacating: bool,
+    pub(super) is_vacating: bool,
 }
 
 /// Places an instance on `offer`, or returns why it does not fit.
-fn fit(
+pub(super) fn fit(
     Launch { id, managed, version, is_vacating }: Launch<'_>,
     offer: &Offer,
     pool: &mut OfferRemainder,
+    host_ports: &mut HostPorts,
     settings: &Settings,
     now: Timestamp,
     uuid: &mut impl FnMut() -> Uuid,
 ) -> Result<(Instance, InstanceResources), Mismatch> {
     let is_restore = version != managed.enforced;
-    let service = managed.versions.get(&version).unwrap_or_else(|| managed.enforced()).clone();
-    let config = managed.configs.get(&version).copied().filter(|_| is_restore).unwrap_or(managed.config);
-    let offered_to = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
-    if offered_to.is_some_and(|role| role != service.role().unwrap_or("*")) {
+    let (service, config) = managed.launched_as(version);
+    if !is_for_role(offer, &service) {
         return Err(Mismatch::UnfulfilledRole);
+    }
+    let (agent, is_global) = (offer.agent_id.as_str(), managed.is_global());
+    if is_global && !is_restore && (managed.exits.includes(agent) || managed.coverage.excludes(agent)) {
+        return Err(Mismatch::UnfulfilledConstraint);
     }
     let mut waiting = Vec::new();
     if !service.persistent_volumes().is_empty() {
-        waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && it.spare_since.is_none()));
+        // The volumes of a global service belong to their agent, however many agents there are.
+        let is_due = |it: &Instance| if is_global { it.agent_id == agent } else { it.spare_since.is_none() };
+        waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && is_due(it)));
     }
     let n_waiting = waiting.len();
     if is_restore && managed.hold().is_none() {
@@ -191,15 +85,16 @@ fn fit(
     }
     // A failing version must not spread to the volumes of other instances.
     waiting.sort_by_key(|it| it.config != config);
-    let again =
-        waiting.into_iter().find(|it| it.agent_id == offer.agent_id.as_str() && has_volumes(pool, it));
+    let again = waiting.into_iter().find(|it| it.agent_id == agent && has_volumes(pool, it));
     if again.is_none() {
         // Ignore outdated and evicted instances, which are about to be replaced.
         let others = managed
             .instances
             .values()
             .filter(|it| it.config == config && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
-        if !constraints::are_satisfied(service.constraints(), offer, others, settings.region.as_deref()) {
+        if !constraints::are_satisfied(service.constraints(), offer, others, settings.region.as_deref())
+            || (is_global && managed.covers(agent, config))
+        {
             return Err(Mismatch::UnfulfilledConstraint);
         }
         // Relaunch on existing volumes before creating new ones.
@@ -207,7 +102,7 @@ fn fit(
             return Err(Mismatch::NoCorrespondingReservationFound);
         }
     }
-    if is_in_maintenance(offer, now) || (is_vacating && again.is_none()) {
+    if is_in_maintenance(offer, now) || (is_vacating && (again.is_none() || is_global)) {
         return Err(Mismatch::AgentMaintenance);
     }
     let mut instance = again.cloned().unwrap_or_else(|| Instance {
@@ -217,15 +112,21 @@ fn fit(
         ..Instance::default()
     });
     let mut left = pool.clone();
-    let taken = take(&service, &mut instance, offer, &mut left, settings.principal.as_deref(), now)?;
+    let taken = take(&service, &mut instance, &mut left, host_ports, settings.principal.as_deref(), now)?;
     *pool = left;
     instance.set_agent(offer, &service);
     // A `Vec` grows to a capacity of four, but most instances have one task.
     instance.tasks.shrink_to_fit();
     instance.launches += 1;
     (instance.version, instance.config, instance.staged_at) = (version, config, now);
+    instance.spare_since = None;
     instance.reset_for_launch();
     Ok((instance, taken))
+}
+
+pub(super) fn is_for_role(offer: &Offer, service: &Service) -> bool {
+    let offered_to = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
+    offered_to.is_none_or(|role| role == service.role().unwrap_or("*"))
 }
 
 /// Returns whether the agent is inside its maintenance window. A window without a duration never expires.
@@ -258,8 +159,8 @@ fn new_volumes(id: &PathId, service: &Service, uuid: &mut impl FnMut() -> Uuid) 
 pub(super) fn take(
     service: &Service,
     instance: &mut Instance,
-    offer: &Offer,
     pool: &mut OfferRemainder,
+    host_ports: &mut HostPorts,
     principal: Option<&str>,
     now: Timestamp,
 ) -> Result<InstanceResources, Mismatch> {
@@ -267,7 +168,6 @@ pub(super) fn take(
     let (id, role) = (instance.id.clone(), instance.role.clone());
     let access =
         Access { roles: service.accepted_roles(), instance: Some(&id), is_unreserved_only: is_reserving };
-    let has_gpus = offer.resources.iter().any(|it| it.name == "gpus" && it.revocable.is_none());
     let mut amounts = |list: [(&str, f64, Mismatch); 4]| -> Result<Vec<Resource>, Mismatch> {
         let mut taken = Vec::new();
         for (name, amount, mismatch) in list {
@@ -275,9 +175,8 @@ pub(super) fn take(
         }
         Ok(taken)
     };
-    let (mut tasks, mut resources, mut n_gpus) = (Vec::new(), Vec::new(), 0);
+    let (mut tasks, mut resources) = (Vec::new(), Vec::new());
     for needs in service.tasks() {
-        n_gpus += needs.gpus;
         resources.push(amounts([
             ("cpus", needs.cpus, Mismatch::InsufficientCpus),
             ("mem", needs.mem, Mismatch::InsufficientMemory),
@@ -302,19 +201,21 @@ pub(super) fn take(
         };
         made.push(found);
     }
+    let fixed: Vec<_> =
+        service.tasks().iter().flat_map(|it| &it.ports).filter_map(|port| port.host).collect();
     for (needs, resources) in service.tasks().into_iter().zip(&mut resources) {
         let mut ports = Vec::new();
         for wanted in needs.ports.iter().filter_map(|port| port.host) {
+            let wanted = match wanted {
+                0 => host_ports.choose(pool, access, &fixed).ok_or(Mismatch::InsufficientPorts)?,
+                port => port,
+            };
             let (port, resource) =
                 pool.take_port(wanted, |it| access.allows(it)).ok_or(Mismatch::InsufficientPorts)?;
             ports.push(port);
             resources.push(resource);
         }
         tasks.push(Task::new(needs.name, ports, needs.has_health_check, now));
-    }
-    // Leave GPU agents to workloads that need GPUs.
-    if has_gpus && n_gpus == 0 {
-        return Err(Mismatch::DeclinedScarceResources);
     }
     if is_reserving {
         let all = resources.iter_mut().flatten().chain(&mut executor).chain(&mut made);
@@ -332,7 +233,7 @@ pub(super) fn take(
 
 impl InstanceResources {
     /// Returns the resources to reserve for a new instance: all of them, with volumes as plain disk.
-    fn reserved(&self) -> Vec<Resource> {
+    pub(super) fn reserved(&self) -> Vec<Resource> {
         let disks = self.volumes.iter().map(volumes::plain);
         self.tasks.iter().flatten().chain(&self.executor).cloned().chain(disks).collect()
     }

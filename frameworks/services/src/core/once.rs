@@ -3,6 +3,7 @@
 use mesos_api::v1::{Offer, TaskInfo};
 use mesos_driver::OfferRemainder;
 
+use super::host_ports::HostPorts;
 use super::offers::take;
 use super::{Instance, Timestamp, constraints, launch};
 use crate::definition::{App, Constraint, PathId, Service};
@@ -38,7 +39,9 @@ pub fn app_task(
         ..Instance::default()
     };
     let mut left = remainder.clone();
-    let taken = take(&service, &mut instance, offer, &mut left, None, Timestamp::default()).ok()?;
+    let taken =
+        take(&service, &mut instance, &mut left, &mut HostPorts::default(), None, Timestamp::default())
+            .ok()?;
     *remainder = left;
     let app = service.as_app()?;
     let mut task = launch::task(&PathId::root(), app, &instance, offer, taken);

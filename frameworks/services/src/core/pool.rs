@@ -26,6 +26,7 @@ pub(crate) enum Mismatch {
     InsufficientDisk,
     InsufficientGpus,
     InsufficientPorts,
+    /// Never the reason, but Marathon's clients expect it in the summary.
     DeclinedScarceResources,
 }
 

@@ -92,6 +92,13 @@ impl Diagnosis<'_> {
     }
 
     fn crashes(&self) -> Option<WorkloadProblem> {
+        if let Some(fault) = &self.managed.exits.fault {
+            return Some(WorkloadProblem {
+                task_id: Some(fault.task_id.clone()),
+                detail: format!("on {}: {}", fault.host, fault.message),
+                ..self.problem(Condition::Crashing, "has failed, and is not restarted", "")
+            });
+        }
         let crashes = self.managed.ongoing_crashes()?;
         let cause = format!("on {}: {}", crashes.host, crashes.cause);
         let problem = if crashes.was_unhealthy {
@@ -171,6 +178,9 @@ impl Diagnosis<'_> {
     fn describe(&self, mismatch: Mismatch) -> Option<String> {
         let service = self.managed.enforced();
         Some(match mismatch {
+            Mismatch::UnfulfilledConstraint if self.managed.is_global() && self.n_up > 0 => {
+                "it needs room on every agent".to_owned()
+            }
             Mismatch::UnfulfilledConstraint if service.constraints().is_empty() => {
                 "agents are in another region".to_owned()
             }
@@ -186,9 +196,6 @@ impl Diagnosis<'_> {
                 format!("its ports ({}) are in use or not offered", ports.join(", "))
             }
             Mismatch::AgentMaintenance => "agents are in a maintenance window".to_owned(),
-            Mismatch::DeclinedScarceResources => {
-                "agents with GPUs are kept for apps that need GPUs".to_owned()
-            }
             _ => return None,
         })
     }

@@ -243,7 +243,12 @@ fn compare_tasks(
     };
     let (kept, others): (Vec<_>, Vec<_>) =
         running.iter().partition(|(instance, _)| managed.instances.get(**instance).is_some_and(stays));
-    let (wanted, version) = (managed.service().instances(), managed.latest());
+    let wanted = match managed.requested {
+        Some(1..) if managed.is_global() => running.len(),
+        Some(_) => managed.wanted,
+        None => managed.service().instances(),
+    };
+    let version = managed.latest();
     let mut differences = Vec::new();
     for (n, (_, tasks)) in others.into_iter().enumerate() {
         let (consequence, detail) = match kept.len() + n < wanted {

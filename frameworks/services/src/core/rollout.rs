@@ -199,6 +199,8 @@ impl ManagedService {
         let (policy, progress) = (self.supervision()?, self.rollout.progress?);
         if self.has_failed() {
             None
+        } else if self.has_given_up() {
+            Some(FailureReason::Exited)
         } else if counts_crashes && self.n_crashes() >= progress.n_crashes + LOOP_MIN {
             Some(FailureReason::CrashLoop)
         } else if (now.secs_since(progress.at) as f64) < policy.deadline_seconds {
@@ -212,6 +214,9 @@ impl ManagedService {
 
     /// Returns the latest crash of the current configuration, or else a failing check.
     fn fault(&self) -> Option<Fault> {
+        if self.has_given_up() {
+            return self.exits.fault.clone();
+        }
         if let Some(it) = self.ongoing_crashes() {
             return Some(Fault {
                 task_id: it.task_id.clone(),

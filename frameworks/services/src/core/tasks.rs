@@ -296,7 +296,7 @@ impl Services {
         let is_drained = status.reason() == task_status::Reason::AgentDraining;
         let has_failed = !is_drained && (state != TaskState::TaskKilled || status.healthy == Some(false));
         let fields = changed(id, instance);
-        if !instance.is_being_killed() && has_failed {
+        if !instance.is_being_killed() && has_failed && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
         }
         self.event(id, "instance_changed_event", now, fields);
@@ -309,6 +309,9 @@ impl Services {
         let is_being_deleted = managed.is_being_deleted;
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         self.dirty.instances.insert(instance_id.to_owned());
+        if let Some(agent) = self.agents.by_id.get_mut(&instance.agent_id) {
+            instance.tasks.iter().flat_map(|task| &task.ports).for_each(|port| agent.ports.free(*port));
+        }
         let has_volumes = !instance.volumes.is_empty();
         if has_volumes && !instance.is_wiped && !is_being_deleted {
             if !instance.is_waiting() {
@@ -367,6 +370,7 @@ impl Services {
         for id in affected {
             self.drive(&id, now);
         }
+        self.expire_agents(now);
         self.supervise_rollouts(now);
     }
 }
@@ -384,7 +388,7 @@ fn has_never_started(status: &TaskStatus) -> bool {
 }
 
 /// Returns whether a task terminated because its agent restarted, disconnected, was drained or was removed.
-fn is_lost_with_agent(status: &TaskStatus) -> bool {
+pub(super) fn is_lost_with_agent(status: &TaskStatus) -> bool {
     use task_status::Reason;
     match status.reason() {
         Reason::AgentRestarted

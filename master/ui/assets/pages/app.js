@@ -48,7 +48,7 @@ function Versions({ app, rollout }) {
 const reasons = {
   UnfulfilledRole: 'Reserved for other roles', UnfulfilledConstraint: 'Constraints not satisfied', NoCorrespondingReservationFound: 'Reserved for other roles',
   AgentMaintenance: 'Scheduled for maintenance', InsufficientCpus: 'Insufficient CPUs', InsufficientMemory: 'Insufficient memory', InsufficientDisk: 'Insufficient disk',
-  InsufficientGpus: 'Insufficient GPUs', InsufficientPorts: 'No usable port is free', DeclinedScarceResources: 'Held back for apps that need GPUs',
+  InsufficientGpus: 'Insufficient GPUs', InsufficientPorts: 'No usable port is free',
 }
 
 /** Explains why instances are pending: first the scheduler's reasons, then the allocator's. */
@@ -69,6 +69,7 @@ function Why({ app, row, item, framework }) {
 }
 
 const failureReasons = {
+  exited: 'An instance exited, and its restart policy allows no restart.',
   'crash-loop': 'New instances kept crashing.', deadline: 'An instance did not become healthy before the deadline.',
   unplaced: 'No agent had room for an instance before the deadline.', 'earlier-step': 'An earlier step of the deployment failed.',
 }

@@ -6,7 +6,7 @@ use mesos_api::Timestamp;
 use mesos_api::v1::{DurationInfo, Offer, TaskInfo, TaskState};
 use mesos_driver::OfferRemainder;
 use mesos_services::definition::{App, EnvValue};
-use mesos_services::{app_may_fit, app_task, is_in_maintenance};
+use mesos_services::{app_may_fit, app_task, has_gpus, is_in_maintenance};
 use prost::Message as _;
 
 use super::{Job, Jobs, Run, Task};
@@ -14,6 +14,8 @@ use super::{Job, Jobs, Run, Task};
 /// The maximum encoded size of the tasks launched on one offer. The remaining resources are offered again a
 /// few seconds later.
 const TASK_BYTES_MAX: usize = 8 << 20;
+/// Seconds that a run without GPUs waits for an agent without GPUs. Longer than the offer filter.
+const GPU_AGENT_AFTER_SECS: u64 = 6;
 
 impl Jobs {
     /// Returns whether any run is waiting for an offer.
@@ -63,7 +65,8 @@ impl Jobs {
                 continue;
             };
             let constraints = run.overrides.constraints.as_ref().unwrap_or(&job.app.constraints);
-            if !app_may_fit(&job.app, constraints, offer, &remainder) {
+            let spares_gpus = job.app.gpus == 0 && now.secs_since(run.waits_since) < GPU_AGENT_AFTER_SECS;
+            if (spares_gpus && has_gpus(offer)) || !app_may_fit(&job.app, constraints, offer, &remainder) {
                 continue;
             }
             let Some(task) = launch(job, run, offer, &mut remainder, now) else {

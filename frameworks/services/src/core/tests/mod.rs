@@ -52,6 +52,19 @@ pub(super) fn id(text: &str) -> PathId {
     PathId::resolve(text, &PathId::root()).unwrap()
 }
 
+impl Services {
+    /// Responds to a single offer without waiting for other agents.
+    pub(crate) fn offer(
+        &mut self,
+        offer: &Offer,
+        now: Timestamp,
+        uuid: impl FnMut() -> Uuid,
+    ) -> Vec<Operation> {
+        self.all.values_mut().for_each(|it| it.search = None);
+        self.offers(std::slice::from_ref(offer), now, uuid).remove(0)
+    }
+}
+
 /// A task on an agent.
 struct Running {
     agent: String,

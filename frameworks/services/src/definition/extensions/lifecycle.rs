@@ -12,7 +12,7 @@ pub struct Lifecycle {
     pub global: bool,
     /// When an instance whose program has exited is started again.
     pub restart: Restart,
-    /// The maximum number of restarts with [`Restart::OnFailure`].
+    /// The maximum number of restarts per instance with [`Restart::OnFailure`]. The instances share the total.
     pub max_restarts: Option<u32>,
     /// What each of the app's `dependencies` must reach before the app starts, by absolute ID.
     pub conditions: BTreeMap<String, DependencyCondition>,

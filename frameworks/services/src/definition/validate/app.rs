@@ -18,6 +18,7 @@ pub(in crate::definition) fn check(
     counts(app)?;
     let mut validator = Validator::default();
     validator.id(id);
+    validator.lifecycle(app);
     validator.update_policy(app.extensions.update, app.persistent_volumes().next().is_some());
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
     let both = app.cmd.is_some() && app.args.is_some();

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod app;
+mod lifecycle;
 mod pod;
 #[cfg(test)]
 mod tests;

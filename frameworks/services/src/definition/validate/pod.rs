@@ -19,6 +19,11 @@ pub(in crate::definition) fn check(
     counts(pod)?;
     let mut validator = Validator::default();
     validator.id(id);
+    validator.reject_if(
+        pod.extensions.lifecycle != Default::default(),
+        "/extensions/lifecycle",
+        "is only for apps",
+    );
     validator.update_policy(pod.extensions.update, pod.persistent_volumes().next().is_some());
     let longest = pod.containers.iter().map(|it| it.name.len()).max().unwrap_or(0);
     validator.reject_if(

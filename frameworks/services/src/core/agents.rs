@@ -1,0 +1,112 @@
+//! What offers have revealed about the agents, and the short wait for the offers of better agents.
+//!
+//! A batch of offers may lack an agent because another framework holds its offer. Launching on whatever comes first
+//! would crowd one agent, so a service waits briefly, as in delay scheduling (Zaharia et al., EuroSys 2010). Nothing
+//! here is stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesos_api::v1::Offer;
+use uuid::Uuid;
+
+use super::host_ports::HostPorts;
+use super::{Services, Timestamp};
+
+/// The length of one round of a [`Search`].
+pub(crate) const SEARCH_ROUND: Duration = Duration::from_millis(250);
+/// The number of rounds after which a service takes any offer that fits.
+const ROUNDS_MAX: u64 = 8;
+
+/// The agents that have made an offer.
+#[derive(Default)]
+pub(super) struct KnownAgents {
+    pub(super) by_id: BTreeMap<String, KnownAgent>,
+    /// The number of search rounds so far.
+    round: u64,
+    /// The round of the first offer.
+    first_round: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct KnownAgent {
+    /// Stays true while all GPUs are in use.
+    pub(super) has_gpus: bool,
+    pub(super) ports: HostPorts,
+    /// The round of the latest offer. `None` once a search has waited in vain, as for a full or deactivated agent.
+    offered_in: Option<u64>,
+}
+
+/// A service's wait for the offers of all agents.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Search {
+    n_rounds: u64,
+    /// Whether the next round revives offers.
+    pub(super) needs_offers: bool,
+    /// The IDs of the agents whose offers did not fit.
+    pub(super) unfit: BTreeSet<String>,
+}
+
+/// Returns whether the offer contains GPUs.
+pub fn has_gpus(offer: &Offer) -> bool {
+    offer.resources.iter().any(|it| it.name == "gpus" && it.revocable.is_none())
+}
+
+impl KnownAgents {
+    pub(super) fn observe(&mut self, offer: &Offer, uuid: impl FnOnce() -> Uuid) {
+        let new =
+            || KnownAgent { ports: HostPorts::new(uuid().as_u64_pair().0 >> 32), ..KnownAgent::default() };
+        let agent = self.by_id.entry(offer.agent_id.to_string()).or_insert_with(new);
+        agent.has_gpus |= has_gpus(offer);
+        agent.offered_in = Some(self.round);
+        self.first_round.get_or_insert(self.round);
+    }
+
+    /// Returns whether the scheduler is so new that it may have seen only some of the agents.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.first_round == Some(self.round)
+    }
+
+    /// The IDs of the agents that are worth waiting for.
+    pub(super) fn responsive(&self) -> impl Iterator<Item = &String> {
+        self.by_id.iter().filter(|(_, it)| it.offered_in.is_some()).map(|(id, _)| id)
+    }
+}
+
+impl Services {
+    /// Returns whether to call [`next_search_round`](Self::next_search_round) after [`SEARCH_ROUND`].
+    pub(crate) fn is_searching(&self, now: Timestamp) -> bool {
+        self.waiting(now).any(|(_, managed)| managed.search.is_some())
+    }
+
+    /// Advances all searches. Returns the roles whose offers to revive.
+    pub(crate) fn next_search_round(&mut self, now: Timestamp) -> BTreeSet<String> {
+        self.agents.round += 1;
+        let (mut roles, mut has_waited_in_vain) = (BTreeSet::new(), false);
+        for id in self.waiting(now).map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            let Some(managed) = self.all.get_mut(&id) else { continue };
+            let Some(search) = &mut managed.search else { continue };
+            let needs_offers = std::mem::take(&mut search.needs_offers);
+            search.n_rounds += 1;
+            if search.n_rounds >= ROUNDS_MAX {
+                managed.search = None;
+                has_waited_in_vain |= needs_offers;
+            }
+            roles.extend(managed.enforced().role().filter(|_| needs_offers).map(str::to_owned));
+        }
+        if has_waited_in_vain {
+            for agent in self.agents.by_id.values_mut() {
+                agent.offered_in.take_if(|round| *round + ROUNDS_MAX <= self.agents.round);
+            }
+        }
+        roles
+    }
+
+    /// Forgets an agent that the master has removed or marked unreachable.
+    pub(crate) fn forget_agent(&mut self, agent: &str) {
+        self.agents.by_id.remove(agent);
+        for id in &self.global {
+            self.all.get_mut(id).into_iter().for_each(|managed| managed.coverage.forget(agent));
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Distributes the waiting instances over a batch of offers.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
+use std::sync::Arc;
+
+use mesos_api::v1::offer::{Operation, operation};
+use mesos_api::v1::{Offer, TaskInfo};
+use mesos_api::vacate::VacateReason;
+use mesos_driver::OfferRemainder;
+use prost::Message as _;
+use uuid::Uuid;
+
+use super::launch::InstanceResources;
+use super::managed::OfferStats;
+use super::offers::{Launch, fit, is_for_role};
+use super::pool::{Mismatch, remainder_of};
+use super::spread::Rank;
+use super::{Instance, ManagedService, Services, Timestamp, launch, volumes};
+use crate::definition::{PathId, Service};
+
+/// The number of rejected offers retained per service.
+const REJECTED_MAX: usize = 50;
+/// Limits on the count and encoded size of the tasks launched on one offer. The remaining resources are
+/// offered again a few seconds later.
+const TASKS_MAX: usize = 2_000;
+const TASK_BYTES_MAX: usize = 8 << 20;
+/// The limit on the instances launched on one batch, because the store's room is checked only between batches.
+const BATCH_INSTANCES_MAX: usize = 2_000;
+
+/// The response to one offer, while it is being built.
+struct OfferPlan<'a> {
+    offer: &'a Offer,
+    /// The copy that services keep if they reject the offer.
+    shared: Option<Arc<Offer>>,
+    pool: OfferRemainder,
+    operations: Vec<Operation>,
+    tasks: Vec<TaskInfo>,
+    n_tasks: usize,
+    n_bytes: usize,
+}
+
+/// A place for the next instance. At equal rank, an offer wins.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Candidate {
+    /// The index of an offer in the batch.
+    Offer(usize),
+    /// An agent whose offer is expected soon. Its share of the instances is held back.
+    Expected,
+}
+
+impl<'a> OfferPlan<'a> {
+    fn new(offer: &'a Offer, operations: Vec<Operation>) -> OfferPlan<'a> {
+        let pool = remainder_of(offer);
+        OfferPlan { offer, shared: None, pool, operations, tasks: Vec::new(), n_tasks: 0, n_bytes: 0 }
+    }
+
+    fn is_full(&self) -> bool {
+        self.n_tasks >= TASKS_MAX || self.n_bytes >= TASK_BYTES_MAX
+    }
+
+    fn launch(&mut self, id: &PathId, service: &Service, instance: &Instance, taken: InstanceResources) {
+        if instance.launches == 1 && !taken.volumes.is_empty() {
+            self.operations.push(volumes::reserve_operation(taken.reserved()));
+            self.operations.push(volumes::create_operation(taken.volumes.clone()));
+        }
+        match service {
+            Service::App(app) => {
+                let task = launch::task(id, app, instance, self.offer, taken);
+                self.n_bytes += task.encoded_len();
+                self.tasks.push(task);
+            }
+            Service::Pod(pod) => {
+                let group = launch::group(id, pod, instance, self.offer, taken);
+                self.n_bytes += group.encoded_len();
+                self.operations.push(group);
+            }
+        }
+        self.n_tasks += instance.tasks.len();
+    }
+
+    fn record_mismatch(&mut self, queue: &mut OfferStats, why: Mismatch, now: Timestamp) {
+        queue.unused += 1;
+        *queue.reasons.entry(why).or_default() += 1;
+        queue.last_unused_at = Some(now);
+        let agent = self.offer.agent_id.as_str();
+        // An offer to another role must not hide why the agent does not fit this service.
+        let is_recorded = match queue.rejected.contains_key(agent) {
+            true => why != Mismatch::UnfulfilledRole,
+            false => queue.rejected.len() < REJECTED_MAX,
+        };
+        if is_recorded {
+            let offer = self.shared.get_or_insert_with(|| Arc::new(self.offer.clone()));
+            queue.rejected.insert(agent.to_owned(), (offer.clone(), why, now));
+        }
+    }
+
+    fn finish(mut self) -> Vec<Operation> {
+        if !self.tasks.is_empty() {
+            self.operations.push(Operation {
+                r#type: Some(operation::Type::Launch as i32),
+                launch: Some(operation::Launch { task_infos: self.tasks }),
+                ..Operation::default()
+            });
+        }
+        self.operations
+    }
+}
+
+impl ManagedService {
+    /// Returns the definition and the configuration of the instances that start with `version`.
+    pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<Service>, Timestamp) {
+        let service = self.versions.get(&version).unwrap_or_else(|| self.enforced());
+        let config = self.configs.get(&version).copied().filter(|_| version != self.enforced);
+        (service.clone(), config.unwrap_or(self.config))
+    }
+
+    /// Returns whether a launch may wait for a better agent. An instance with volumes has no choice.
+    fn may_wait(&self) -> bool {
+        self.search.is_some()
+            && !self.instances.values().any(|it| it.is_waiting() && it.spare_since.is_none())
+    }
+}
+
+impl Services {
+    /// Returns the operations to perform on each offer. The caller must persist the instances first.
+    pub(crate) fn offers(
+        &mut self,
+        offers: &[Offer],
+        now: Timestamp,
+        mut uuid: impl FnMut() -> Uuid,
+    ) -> Vec<Vec<Operation>> {
+        let mut plans = Vec::new();
+        for offer in offers {
+            self.agents.observe(offer, &mut uuid);
+            self.follow_volumes(offer, now);
+            self.forget_unreserved(offer, now);
+            plans.push(OfferPlan::new(offer, self.clean(offer, now)));
+        }
+        self.discover_agents(offers, now);
+        // Global services go first, because no other agent will do for them.
+        let mut waiting: Vec<_> =
+            self.waiting(now).map(|(id, it)| (!it.is_global(), it.queue.since, id.clone())).collect();
+        waiting.sort();
+        let mut room = BATCH_INSTANCES_MAX;
+        for (.., id) in waiting {
+            let Some(managed) = self.all.get(&id) else { continue };
+            for version in managed.launchable_versions(now) {
+                self.place(&id, version, &mut plans, &mut room, now, &mut uuid);
+            }
+        }
+        plans.into_iter().map(OfferPlan::finish).collect()
+    }
+
+    /// Ranks the offers, and the agents that the service waits for.
+    fn candidates(
+        &self,
+        managed: &ManagedService,
+        version: Timestamp,
+        plans: &[OfferPlan<'_>],
+    ) -> BinaryHeap<Reverse<(Rank, Candidate)>> {
+        let (service, config) = managed.launched_as(version);
+        let avoids_gpus = !managed.is_global() && service.tasks().iter().all(|it| it.gpus == 0);
+        let ranks = managed.ranks(config);
+        let rank = |agent: &str| Rank {
+            wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),
+            ..ranks.get(agent).copied().unwrap_or_default()
+        };
+        let offers = plans.iter().map(|it| it.offer);
+        let mut candidates: Vec<_> = offers
+            .clone()
+            .enumerate()
+            .map(|(n, it)| (rank(it.agent_id.as_str()), Candidate::Offer(n)))
+            .collect();
+        if let Some(search) = managed.search.as_ref().filter(|_| managed.may_wait()) {
+            let offered: BTreeSet<_> =
+                offers.filter(|it| is_for_role(it, &service)).map(|it| it.agent_id.as_str()).collect();
+            let expected = self.agents.responsive().filter(|agent| {
+                !offered.contains(agent.as_str())
+                    && !search.unfit.contains(*agent)
+                    && !self.absent_agents.contains(*agent)
+                    && !self.vacating_agents.contains_key(*agent)
+            });
+            candidates.extend(expected.map(|agent| (rank(agent), Candidate::Expected)));
+        }
+        candidates.into_iter().map(Reverse).collect()
+    }
+
+    /// Launches the missing instances of one version, each on the best agent that has room.
+    fn place(
+        &mut self,
+        id: &PathId,
+        version: Timestamp,
+        plans: &mut [OfferPlan<'_>],
+        room: &mut usize,
+        now: Timestamp,
+        uuid: &mut impl FnMut() -> Uuid,
+    ) {
+        let Some(mut candidates) = self.all.get(id).map(|it| self.candidates(it, version, plans)) else {
+            return;
+        };
+        let Some(managed) = self.all.get_mut(id) else { return };
+        let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
+        let (is_restore, sequence) = (version != managed.enforced, managed.next_sequence());
+        let mut n_missing =
+            if is_restore { managed.to_restore } else { managed.to_launch - managed.to_restore };
+        let (mut tried, mut has_launched, mut needs_offers) = (BTreeSet::new(), false, false);
+        while n_missing > 0
+            && let Some(Reverse((rank, candidate))) = candidates.pop()
+        {
+            let may_be_beaten = expects_unknown_agents && (rank.wastes_gpus || rank.n_peers > 0);
+            if let (Candidate::Offer(n), false) = (candidate, may_be_beaten) {
+                let plan = &mut plans[n];
+                if plan.is_full() || *room == 0 {
+                    // Move to the back of the queue, or one large service would consume every offer.
+                    managed.queue.since = managed.queue.since.filter(|_| !has_launched).or(Some(now));
+                    if *room == 0 {
+                        managed.search.get_or_insert_default().needs_offers = true;
+                    }
+                    continue;
+                }
+                tried.insert(n);
+                let agent = plan.offer.agent_id.as_str();
+                let Some(ports) = self.agents.by_id.get_mut(agent).map(|it| &mut it.ports) else { continue };
+                let is_vacating = self.vacating_agents.get(agent) == Some(&VacateReason::Maintenance);
+                let launch = Launch { id, managed, version, is_vacating };
+                let (mut instance, taken) =
+                    match fit(launch, plan.offer, &mut plan.pool, ports, &self.settings, now, uuid) {
+                        Ok(placed) => placed,
+                        Err(why) => {
+                            if let Some(search) =
+                                managed.search.as_mut().filter(|_| why != Mismatch::UnfulfilledRole)
+                            {
+                                search.unfit.insert(agent.to_owned());
+                            }
+                            plan.record_mismatch(&mut managed.queue, why, now);
+                            continue;
+                        }
+                    };
+                instance.sequence = sequence;
+                plan.launch(id, managed.of(&instance), &instance, taken);
+                self.owners.insert(instance.id.clone(), id.clone());
+                self.dirty.instances.insert(instance.id.clone());
+                managed.instances.insert(instance.id.clone(), instance);
+                managed.to_launch -= 1;
+                managed.to_restore -= usize::from(is_restore);
+                *room -= 1;
+                has_launched = true;
+            } else {
+                needs_offers = true;
+            }
+            n_missing -= 1;
+            if !managed.is_global() {
+                candidates.push(Reverse((rank.after_launch(), candidate)));
+            }
+        }
+        managed.queue.processed += tried.len();
+        managed.search.iter_mut().for_each(|it| it.needs_offers |= needs_offers);
+        if has_launched {
+            managed.queue.last_used_at = Some(now);
+            self.changed.insert(id.clone());
+        }
+        if managed.to_launch == 0 {
+            managed.search = None;
+            self.queued.remove(id);
+        }
+    }
+}

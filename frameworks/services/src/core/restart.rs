@@ -1,0 +1,133 @@
+//! Restart policies. An instance that is not restarted lowers the number of instances that its service wants.
+
+use mesos_api::v1::{TaskState, TaskStatus, task_status};
+use serde::{Deserialize, Serialize};
+
+use super::tasks::is_lost_with_agent;
+use super::{ManagedService, Services};
+use crate::definition::PathId;
+use crate::definition::extensions::lifecycle::{DependencyCondition, Restart};
+use crate::rollout::Fault;
+
+/// The exits of the current configuration. They are stored, so that a failover runs nothing twice.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Exits {
+    /// The agent ID of each instance that exited with status 0.
+    completed: Vec<String>,
+    /// The agent ID of each instance that failed for good.
+    failed: Vec<String>,
+    /// The latest of these failures.
+    pub(super) fault: Option<Fault>,
+    /// The restarts that count toward `maxRestarts`.
+    n_restarts: u64,
+}
+
+impl Exits {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Exits::default()
+    }
+
+    pub(super) fn includes(&self, agent: &str) -> bool {
+        self.completed.iter().chain(&self.failed).any(|it| it == agent)
+    }
+}
+
+impl ManagedService {
+    /// Returns whether all instances have exited with status 0.
+    pub(crate) fn has_completed(&self) -> bool {
+        self.wanted == 0 && !self.exits.completed.is_empty() && !self.has_given_up()
+    }
+
+    /// Returns whether an instance has failed, and is not restarted until the next deployment.
+    pub(crate) fn has_given_up(&self) -> bool {
+        !self.exits.failed.is_empty()
+    }
+
+    /// Returns whether [`has_given_up`](Self::has_given_up) stops an upgrade. The old instances then keep their places.
+    pub(super) fn has_given_up_upgrade(&self) -> bool {
+        self.has_given_up()
+            && (self.fallback_version().is_some()
+                || self.placed_instances().any(|it| it.config != self.config))
+    }
+
+    /// Takes `wanted` as the number of instances that a deployment asks for, and gives failed instances another try.
+    pub(super) fn begin_lifecycle(&mut self, is_new_config: bool) {
+        let is_derived =
+            self.is_global() || self.enforced().extensions().lifecycle.restart != Restart::Always;
+        self.requested = is_derived.then_some(self.wanted);
+        let mut completed = std::mem::take(&mut self.exits).completed;
+        if !self.is_global() || self.wanted == 0 {
+            completed.truncate(self.wanted);
+        }
+        if !is_new_config {
+            self.exits.completed = completed;
+        }
+    }
+}
+
+impl Services {
+    /// Derives `wanted` for a service that is global or has a restart policy. Returns whether it changed.
+    pub(super) fn update_wanted(&mut self, id: &PathId) -> bool {
+        self.global.remove(id);
+        let Some(managed) = self.all.get_mut(id) else { return false };
+        let Some(requested) = managed.requested else { return false };
+        let agents = (managed.is_global() && requested > 0)
+            .then(|| managed.update_coverage(|agent| self.vacating_agents.contains_key(agent)));
+        let failed = if managed.has_given_up_upgrade() { &[][..] } else { &managed.exits.failed[..] };
+        let exited = managed.exits.completed.iter().chain(failed);
+        let wanted = match agents {
+            Some(mut agents) => {
+                self.global.insert(id.clone());
+                // A service that runs nowhere is waiting, not deployed.
+                let least = usize::from(exited.clone().next().is_none());
+                exited.for_each(|agent| _ = agents.remove(agent));
+                agents.len().max(least)
+            }
+            None => requested.saturating_sub(exited.count()),
+        };
+        std::mem::replace(&mut managed.wanted, wanted) != wanted
+    }
+
+    /// Applies the restart policy to a terminated instance. Returns whether it has completed, which is no failure.
+    ///
+    /// Only an exit of the program counts. An instance that was killed, lost or never started is always replaced.
+    pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &str, status: &TaskStatus) -> bool {
+        let Some(managed) = self.all.get_mut(id) else { return false };
+        let Some(instance) = managed.instances.get(instance_id) else { return false };
+        let service = managed.enforced().clone();
+        let lifecycle = &service.extensions().lifecycle;
+        let has_exited = matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed)
+            && status.reason() != task_status::Reason::ContainerLaunchFailed
+            && !is_lost_with_agent(status);
+        if lifecycle.restart == Restart::Always || !has_exited || instance.config != managed.config {
+            return false;
+        }
+        // A server whose new version exits at once with status 0 must not lose its old instances.
+        let is_awaited =
+            self.deployments.iter().any(|it| it.awaited.get(id) == Some(&DependencyCondition::Completed));
+        let replaces_server =
+            !is_awaited && managed.placed_instances().any(|it| it.config != managed.config && it.is_stable);
+        let n_instances =
+            (managed.wanted + managed.exits.completed.len() + managed.exits.failed.len()) as u64;
+        let exits = &mut managed.exits;
+        let has_completed = status.state() == TaskState::TaskFinished && !replaces_server;
+        match (lifecycle.restart, lifecycle.max_restarts) {
+            _ if has_completed => exits.completed.push(instance.agent_id.clone()),
+            (Restart::OnFailure, None) => return false,
+            (Restart::OnFailure, Some(most)) if exits.n_restarts < u64::from(most) * n_instances => {
+                exits.n_restarts += 1;
+            }
+            _ => {
+                exits.failed.push(instance.agent_id.clone());
+                exits.fault = Some(Fault {
+                    task_id: status.task_id.to_string(),
+                    host: instance.host.clone(),
+                    message: status.message().to_owned(),
+                });
+            }
+        }
+        self.dirty.services.insert(id.clone());
+        has_completed
+    }
+}
