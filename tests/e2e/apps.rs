@@ -106,7 +106,7 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
 
 #[test]
 fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
-    let world = AppsFixture::start("29920-29959");
+    let world = AppsFixture::start("29920-29949");
     world.check(&["run", "web", SMALL[0], SMALL[1], "--canaries=1", "--", "sleep 1000"], 0, "1 running");
     let old = world.ports("web");
     let text = world.check(

@@ -134,12 +134,9 @@ impl ManagedService {
 
     /// Prepares the replacement of all instances. Call this before the latest version is enforced.
     pub(super) fn begin_upgrade(&mut self) {
-        let n_stable = self.counts().new;
-        if n_stable > 0 && (self.rollout.healthy.is_empty() || self.is_settled()) {
+        if self.counts().new > 0 && (self.rollout.healthy.is_empty() || self.is_settled()) {
             // The version was deployed by an older release, or its deployment did not finish.
             self.rollout.healthy.insert(self.enforced);
-        } else if n_stable == 0 && self.ongoing_crashes().is_some_and(|it| it.is_loop()) {
-            self.rollout.healthy.retain(|version| self.configs.get(version) != Some(&self.config));
         }
         // Rollbacks and restarts need no canaries.
         let mut healthy = self.rollout.healthy.iter().filter_map(|version| self.versions.get(version));
