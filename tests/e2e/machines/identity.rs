@@ -45,15 +45,15 @@ fn wait_for_database(port: u16, dir: &Path, n_starts: usize) -> Value {
 }
 
 /// A master, and an agent that starts as `a1` and runs `/db`.
-struct Fixture {
-    port: u16,
+pub(super) struct Fixture {
+    pub(super) port: u16,
     _master: Daemon,
     agent: Daemon,
-    dir: TempDir,
+    pub(super) dir: TempDir,
 }
 
 /// Returns the command for the agent `aN` at 127.0.0.N.
-fn agent(master_port: u16, work_dir: &Path, n: u8, mem: u32) -> Command {
+pub(super) fn agent(master_port: u16, work_dir: &Path, n: u8, mem: u32) -> Command {
     let mut command = mesos();
     command.args([
         "agent",
@@ -70,7 +70,7 @@ fn agent(master_port: u16, work_dir: &Path, n: u8, mem: u32) -> Command {
 }
 
 impl Fixture {
-    fn start() -> Fixture {
+    pub(super) fn start() -> Fixture {
         let (port, dir) = (free_port(), mesos_testkit::shared_dir());
         let master = Daemon::start(mesos().args([
             "master",
@@ -116,7 +116,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn run(&self, args: &[&str]) -> String {
+    pub(super) fn run(&self, args: &[&str]) -> String {
         let (code, text) = capture(mesos().args(args).env("MESOS_MASTER", self.masters())).into_combined();
         assert_eq!(code, Some(0), "{text}");
         text

@@ -154,7 +154,11 @@ impl ManagedService {
 
     /// Keeps `wanted` of the instances that satisfy `is_member`, whatever their version, and moves evicted instances.
     fn maintain(&self, wanted: usize, is_member: impl Fn(&Instance) -> bool) -> Actions {
-        let limits = Limits { keep: wanted, ..self.limits(wanted) };
+        let mut limits = self.limits(wanted);
+        // Start first, unless the strategy forbids extra instances, as for a program that must not run twice.
+        if self.enforced().upgrade_strategy().maximum_over_capacity > 0.0 {
+            limits.keep = wanted;
+        }
         self.step(limits, 0, &|it| self.classify(it, it.is_evicted).filter(|_| is_member(it)))
     }
 

@@ -199,3 +199,13 @@ fn an_old_instance_frees_a_fixed_port_that_no_other_agent_has() {
     start_on(&mut world, "a");
     assert_eq!(published(&world), ["v2@a"]);
 }
+
+#[test]
+fn a_drain_never_runs_a_singleton_twice() {
+    let mut singleton = web("v1", 1);
+    singleton["upgradeStrategy"] = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
+    let mut world = deployed(singleton);
+    vacate(&mut world, "a", VacateReason::Drain);
+    wait(&mut world, 6);
+    assert_eq!((start_on(&mut world, "b").len(), world.killed().len()), (0, 1));
+}
