@@ -12,10 +12,10 @@
 //! | `follow`, `rollout` | wait for deployments, and report their progress and failures |
 //! | `why` | explains why an app is waiting |
 
-pub(crate) mod addresses;
+mod addresses;
 pub(crate) mod api;
 pub(crate) mod data;
-mod define;
+pub(crate) mod define;
 pub(crate) mod follow;
 mod list;
 pub(crate) mod plan;
