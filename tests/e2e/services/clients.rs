@@ -25,8 +25,16 @@ fn marathons_clients_neither_see_nor_remove_extensions() {
         200
     );
     let has_extensions = |(_, body): (u16, String)| body.contains("deadlineSeconds");
-    for path in ["/v2/apps", "/v2/apps/shop/web", "/v2/groups", "/v2/pods", "/v2/pods/::status", "/v2/queue"]
-    {
+    for path in [
+        "/v2/apps",
+        "/v2/apps/shop/web",
+        "/v2/groups",
+        "/v2/apps/shop/*",
+        "/v2/groups/apps",
+        "/v2/pods",
+        "/v2/pods/::status",
+        "/v2/queue",
+    ] {
         assert!(has_extensions(send_extended(port, "GET", path, &Value::Null)), "{path}");
         assert!(!has_extensions(send(port, "GET", path, &Value::Null)), "{path}");
     }
@@ -36,6 +44,8 @@ fn marathons_clients_neither_see_nor_remove_extensions() {
     let annotated = json!({"id": "a", "cmd": "x", "maintainer": "me"});
     assert_eq!(send_extended(port, "POST", "/v2/apps", &annotated).0, 422);
     assert_eq!(send(port, "POST", "/v2/apps", &annotated).0, 201);
+    assert_eq!(send(port, "DELETE", "/v2/apps/a?force=false", &Value::Null).0, 409);
+    assert_eq!(send(port, "DELETE", "/v2/apps/a", &Value::Null).0, 200);
     let pong = request(port, "GET", "/ping", &[("Accept", "application/json")], b"").expect("an answer");
     assert_eq!(pong.1, r#""pong""#);
 }

@@ -34,6 +34,18 @@ impl Call<'_, '_> {
                 self.create(definition, &PathId::root())
             }
             ([], &Method::PUT | &Method::PATCH) => self.change_several(),
+            ([group @ .., "*"], &Method::GET) => {
+                let embedded = Embedded::read(&self.request).with(&["tasks", "lastTaskFailure"]);
+                ok(&BTreeMap::from([("*", self.render_apps_in(&path_id(group)?, &embedded)?)]))
+            }
+            ([group @ .., "*", "tasks"], &Method::GET) => {
+                let group = path_id(group)?;
+                let apps = self.apps_in(&group)?;
+                let tasks = apps.iter().flat_map(|&(id, managed, app)| {
+                    managed.instances.values().map(move |it| render::task(id, app, it))
+                });
+                ok(&BTreeMap::from([("tasks", LazySeq(tasks))]))
+            }
             ([id @ .., "restart"], &Method::POST) => self.restart(&path_id(id)?),
             ([id @ .., "versions"], &Method::GET) => {
                 let versions =
@@ -64,7 +76,10 @@ impl Call<'_, '_> {
             (id, &Method::DELETE) => {
                 let id = path_id(id)?;
                 self.app(&id)?;
-                let started = self.update_services([(id, None)].into())?;
+                // In Marathon, `force` defaults to true for this request only.
+                let force = self.dialect() == Dialect::Marathon && !self.request.query.contains_key("force");
+                let started =
+                    self.update(Request { services: [(id, None)].into(), force, ..Request::default() })?;
                 deployed(&started)
             }
             _ => self.method_not_allowed(),
@@ -74,6 +89,33 @@ impl Call<'_, '_> {
     pub(super) fn app(&self, id: &PathId) -> Result<(&ManagedService, &App), ApiError> {
         let found = self.find(id).and_then(|managed| Some((managed, managed.app()?)));
         found.ok_or_else(|| ApiError::no_app(id.as_str()))
+    }
+
+    /// Returns the apps that the client may see in `group` and its subgroups.
+    fn apps_in<'a>(
+        &'a self,
+        group: &'a PathId,
+    ) -> Result<Vec<(&'a PathId, &'a ManagedService, &'a App)>, ApiError> {
+        let services = &self.marathon.services;
+        if !services.has_visible_group(group, &self.permissions) {
+            return Err(ApiError::new(404, format!("Group '{group}' does not exist")));
+        }
+        Ok(services
+            .visible_within(group, &self.permissions)
+            .filter_map(|(id, managed)| Some((id, managed, managed.app()?)))
+            .collect())
+    }
+
+    pub(super) fn render_apps_in<'a>(
+        &'a self,
+        group: &'a PathId,
+        embedded: &'a Embedded,
+    ) -> Result<impl Serialize, ApiError> {
+        let (services, now) = (&self.marathon.services, self.now);
+        let apps = self.apps_in(group)?.into_iter();
+        Ok(LazySeq(
+            apps.map(move |(id, managed, app)| render::app(services, id, managed, app, embedded, now)),
+        ))
     }
 
     pub(super) fn exists(&self, id: &PathId) -> bool {
@@ -185,8 +227,9 @@ impl Call<'_, '_> {
         let mut apps = Vec::new();
         for (id, managed) in self.visible() {
             let Some(app) = managed.app() else { continue };
-            let has =
-                |name: &str, text: &str| query.get(name).is_none_or(|part| text.contains(part.as_str()));
+            let has = |name: &str, text: &str| {
+                query.get(name).is_none_or(|part| text.to_lowercase().contains(&part.to_lowercase()))
+            };
             if selector.as_ref().is_none_or(|it| it.selects(&app.labels))
                 && has("id", id.as_str())
                 && has("cmd", app.cmd.as_deref().unwrap_or_default())

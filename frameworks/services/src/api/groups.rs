@@ -37,6 +37,9 @@ impl Call<'_, '_> {
         }
         let exists = self.marathon.services.has_visible_group(&group, &self.permissions);
         match self.request.method {
+            Method::GET if !exists && path.last() == Some(&"apps") => {
+                ok(&self.render_apps_in(&group.parent(), &Embedded::read(&self.request))?)
+            }
             Method::POST => self.put_group(&group, true),
             Method::PUT => self.put_group(&group, false),
             _ if !exists => Err(missing()),
@@ -201,7 +204,9 @@ impl Call<'_, '_> {
             return deployed(&started);
         }
         let view = GroupView { tree: &self.tree(), id: group, deployment: Some(&started) };
-        Ok(response(StatusCode::CREATED, &view).header("Marathon-Deployment-Id", &started.id))
+        Ok(response(StatusCode::CREATED, &view)
+            .header("Location", &format!("/v2/groups{group}"))
+            .header("Marathon-Deployment-Id", &started.id))
     }
 }
 

@@ -106,7 +106,7 @@ impl Call<'_, '_> {
         let event = self.event("pod_created_event");
         let started = self.update_services([(id.clone(), Some(Service::Pod(Box::new(pod))))].into())?;
         self.marathon.publish_when_stored(event, self.marathon.services.audience(&id));
-        self.changed_pod(&id, &started, StatusCode::CREATED)
+        Ok(self.changed_pod(&id, &started, StatusCode::CREATED)?.header("Location", &format!("/v2/pods{id}")))
     }
 
     fn change_pod(&mut self, id: &PathId) -> ApiResult {

@@ -205,8 +205,10 @@ impl Day {
     }
 
     fn parse_of_week(text: &str) -> Result<Vec<Day>, CronError> {
-        Ok(match (text.split_once('#'), text.strip_suffix('L').filter(|day| !day.is_empty())) {
+        Ok(match (text.split_once('#'), text.strip_suffix('L')) {
             (Some((day, week)), _) => vec![Day::NthOfWeek(WEEKDAY.value(day)? % 7, WEEK.value(week)?)],
+            // Metronome reads a bare `L` as the last day of the week.
+            (_, Some("")) => vec![Day::OfWeek(0)],
             (_, Some(day)) => vec![Day::LastOfWeek(WEEKDAY.value(day)? % 7)],
             _ => WEEKDAY.range(text)?.into_iter().map(Day::OfWeek).collect(),
         })
