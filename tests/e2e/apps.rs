@@ -63,7 +63,7 @@ impl AppsFixture {
 const SMALL: [&str; 2] = ["--cpus=0.1", "--mem=32"];
 
 /// A shell command that serves this text.
-fn serves(text: &str) -> String {
+pub(super) fn serves(text: &str) -> String {
     format!("echo {text} > index.html; exec python3 -m http.server $PORT0")
 }
 
@@ -238,7 +238,7 @@ fn an_app_that_waits_says_why() {
 }
 
 /// Queries the DNS server on this port.
-fn resolved(port: u16, name: &str, kind: &str) -> String {
+pub(super) fn resolved(port: u16, name: &str, kind: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/e2e/resolve.py");
     let done = Command::new("python3").arg(path).args([&*port.to_string(), name, kind]).output();
     String::from_utf8_lossy(&done.expect("python runs").stdout).trim().to_owned()

@@ -1,6 +1,7 @@
 //! End-to-end tests: the `mesos` binary, with real daemons on the loopback interface.
 
 mod access;
+mod addresses;
 mod agent;
 mod apps;
 mod drain;

@@ -23,7 +23,7 @@ impl Marathon {
     /// Starts an exchange with the master, unless one is in progress.
     pub(crate) fn sync_table(&mut self, calls: &mut Calls<'_>) {
         // The embedded scheduler also feeds the masters' DNS. Another scheduler may have masters of Apache Mesos.
-        let is_embedded = self.framework.principal.as_deref() == Some(crate::ID);
+        let is_embedded = self.is_embedded();
         let table = &mut self.directory.table;
         let Some(id) = calls.framework_id().filter(|_| calls.is_connected()) else { return };
         if !(is_embedded || table.has_routed) || std::mem::replace(&mut self.is_syncing, true) {
@@ -46,11 +46,18 @@ impl Marathon {
         PendingWrites::write(self, calls);
     }
 
+    fn is_embedded(&self) -> bool {
+        self.framework.principal.as_deref() == Some(crate::ID)
+    }
+
     fn table_sent(&mut self, reply: Option<TableStatus>, calls: &mut Calls<'_>) {
+        let is_embedded = self.is_embedded();
         let table = &mut self.directory.table;
         match reply {
             Some(status) => table.status = status,
-            None if table.status.received.is_none() => table.status.refusal = Some(Refusal::Unsupported),
+            None if !is_embedded && table.status.received.is_none() => {
+                table.status.refusal = Some(Refusal::Unsupported)
+            }
             None => {}
         }
         self.is_syncing = !table.is_settled(table.versioned.revision());

@@ -82,7 +82,16 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
     for team in ["hidden", "eng"] {
         create(&cluster, &admin, GROUPS, &json!({"id": format!("/{team}/empty")}));
         create(&cluster, &admin, PODS, &pod(&format!("/{team}/shown-pod")));
-        create(&cluster, &admin, APPS, &app(&format!("/{team}/shown")));
+        create(
+            &cluster,
+            &admin,
+            APPS,
+            &with(
+                app(&format!("/{team}/shown")),
+                "extensions",
+                json!({"network": {"extraHosts": {"db": "192.0.2.1"}}}),
+            ),
+        );
         create(&cluster, &admin, JOBS, &job(&format!("{team}.shown")));
         create(&cluster, &admin, &format!("{JOBS}/{team}.shown/runs"), &Value::Null);
     }
@@ -99,8 +108,17 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
         assert!(!line.contains("hidden"), "{line}");
     }
 
-    let services =
-        ["apps", "pods", "pods/::status", "groups", "deployments", "queue", "endpoints", "views/apps"];
+    let services = [
+        "apps",
+        "pods",
+        "pods/::status",
+        "groups",
+        "deployments",
+        "queue",
+        "endpoints",
+        "addresses",
+        "views/apps",
+    ];
     let jobs = [
         "v1/jobs",
         "v1/queue",
@@ -143,6 +161,7 @@ fn a_member_cannot_reach_beyond_the_team() {
     create(&cluster, &admin, JOBS, &job("ops.report"));
 
     let web = |name, value| with(app("/eng/web"), name, value);
+    let publishes = |port: u16| json!({"network": {"ports": [{"published": port}]}});
     let host_path = json!([{"hostPath": "/data", "containerPath": "data", "mode": "RO"}]);
     let mounting_app = web("container", json!({"type": "MESOS", "volumes": host_path}));
     let mut mounting_pod = with(pod("/eng/pod"), "volumes", json!([{"name": "data", "host": "/data"}]));
@@ -158,6 +177,8 @@ fn a_member_cannot_reach_beyond_the_team() {
         ("POST", APPS, web("user", json!("root")), 403),
         ("POST", APPS, web("dependencies", json!(["/ops"])), 422),
         ("POST", APPS, web("healthChecks", json!([{"protocol": "HTTP", "port": 5051}])), 422),
+        ("POST", APPS, web("extensions", publishes(25)), 422),
+        ("POST", APPS, web("extensions", publishes(cluster.master_port)), 422),
         ("POST", APPS, mounting_app.clone(), 403),
         ("POST", PODS, mounting_pod.clone(), 403),
         ("DELETE", GROUPS, Value::Null, 403),

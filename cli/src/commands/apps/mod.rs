@@ -10,6 +10,7 @@
 //! | `plan` | the diff between definition files and the cluster |
 //! | `list`, `show` | app listings |
 //! | `follow`, `rollout` | wait for deployments, and report their progress and failures |
+//! | `addresses` | checks that the agents serve published ports |
 //! | `why` | explains why an app is waiting |
 
 mod addresses;

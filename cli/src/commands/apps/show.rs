@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use mesos_services::responses::{AppRow, PodInstance, PodStatus, Task, Versions};
+use mesos_services::responses::{AppRow, PodInstance, PodStatus, ServiceAddresses, Task, Versions};
 use mesos_services::rollout::{RolloutState, RolloutStatus};
 use mesos_services::seconds_of;
 
@@ -44,7 +44,8 @@ pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow
             services.get_json::<Versions>(&versions)?.versions,
         )
     };
-    print(&facts(&row, &rollout, last_failure));
+    let addresses = super::addresses::of(services, &[id].into())?.pop();
+    print(&facts(&row, &rollout, addresses, last_failure));
     if !instances.is_empty() {
         let heads = ["STATE", "AGE", "ADDRESS", "VERSION", "ID"].map(|head| (head, false));
         print(&format!("\n{}", Rows::new(heads.to_vec(), true).lines(&instances)));
@@ -72,7 +73,12 @@ fn ago(time: &str) -> String {
         .map_or("–".to_owned(), |at| format!("{} ago", span(now() - at)))
 }
 
-fn facts(row: &AppRow, rollout: &RolloutStatus, last_failure: Option<String>) -> String {
+fn facts(
+    row: &AppRow,
+    rollout: &RolloutStatus,
+    addresses: Option<ServiceAddresses>,
+    last_failure: Option<String>,
+) -> String {
     let mut facts = vec![
         (if row.is_pod { "pod" } else { "app" }, row.id.clone()),
         ("state", row.state.clone()),
@@ -80,6 +86,15 @@ fn facts(row: &AppRow, rollout: &RolloutStatus, last_failure: Option<String>) ->
         ("runs", row.runs.clone()),
         ("per instance", format!("cpus {}, {}", number(row.cpus), megabytes(row.mem))),
     ];
+    if let Some(addresses) = addresses {
+        facts.extend(super::addresses::describe_ports(&addresses).map(|it| ("published", it)));
+        facts.extend(
+            addresses
+                .stack
+                .map(|it| ("in its stack", format!("{} at {}", it.names.join(", "), it.virtual_ip))),
+        );
+        facts.extend(addresses.failure.map(|it| ("address fails", it)));
+    }
     facts.extend(row.pull_progress.clone().map(|it| ("progress", it)));
     if rollout.state != RolloutState::Idle {
         facts.push(("deployment", rollout::progress(rollout)));
