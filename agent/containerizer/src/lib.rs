@@ -38,6 +38,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use libprocess::{Deferred, Future, Upid};
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
@@ -197,6 +198,11 @@ pub struct ContainerConfig {
 }
 
 impl ContainerConfig {
+    /// Returns the options of the container's command. The launch rejects invalid options.
+    pub(crate) fn options(&self) -> ProcessOptions {
+        ProcessOptions::of(&self.command).unwrap_or_default()
+    }
+
     /// Returns the top-level container's sandbox, which contains this one and which no task can replace. Each
     /// nested sandbox is at `containers/ID` in its parent's.
     pub(crate) fn outermost_sandbox(&self) -> &Path {

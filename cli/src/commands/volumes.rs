@@ -8,12 +8,14 @@ use mesos_api::v1::resource::disk_info::Persistence;
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
+use mesos_services::definition::extensions::volumes::parse_persistence_id;
 use serde_json::{Value, json};
 
+use super::apps::api::Services;
 use crate::change::{
     Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of, scalar, volume_id,
 };
-use crate::client::{Client, ClusterFlags};
+use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
 use crate::lists::{AGENTS, List, Object, OutputFlags, amount, column, find, float, print_filtered, text};
 use crate::output::{megabytes, number, outln};
@@ -152,6 +154,12 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
             let (client, agent, found) = volume.find()?;
             let VolumeArgs { on, id } = &volume;
             on.flags.confirm(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
+            if found.shared.is_some()
+                && parse_persistence_id(id).is_some()
+                && volume.destroy_named(&client, &agent)?
+            {
+                return Ok(ExitCode::SUCCESS);
+            }
             convert(&client, &agent, on.wait, |agent_id| call::DestroyVolumes {
                 agent_id,
                 volumes: vec![found.clone()],
@@ -207,6 +215,33 @@ impl AgentArgs {
 }
 
 impl VolumeArgs {
+    /// Destroys a named volume through the service scheduler. Returns false if the scheduler does not know the volume.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    fn destroy_named(&self, client: &Client, agent: &Agent) -> anyhow::Result<bool> {
+        let (host, id) = (&agent.host, &self.id);
+        match Services::locate(client)
+            .and_then(|it| it.ask("DELETE", &with_query("/volumes", &[("id", id)]), None))
+        {
+            Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
+                return Ok(false);
+            }
+            result => result?,
+        };
+        let pending = format!("{host}: volume {id} will be destroyed when the agent is next offered");
+        if !self.on.wait.wait {
+            outln!("{pending}");
+            return Ok(true);
+        }
+        for _ in 0..120 {
+            if resources_of(client, &agent.id)?.iter().all(|it| volume_id(it) != Some(id)) {
+                outln!("{host}: volume {id} destroyed");
+                return Ok(true);
+            }
+            std::thread::sleep(std::time::Duration::from_millis(250));
+        }
+        Err(CommandError::TimedOut(pending).into())
+    }
+
     fn find(&self) -> anyhow::Result<(Client, Agent, Resource)> {
         let (client, agent) = self.on.find()?;
         let there = resources_of(&client, &agent.id)?;

@@ -90,6 +90,7 @@ impl Hosted for Marathon {
         Type::ReservationRefinement,
         Type::GpuResources,
         Type::RegionAware,
+        Type::SharedResources,
     ];
     const PATHS: &'static [(&'static str, &'static str)] = &[
         ("/v2", "Marathon's API: apps, pods, groups, deployments."),
@@ -432,7 +433,8 @@ impl Marathon {
 
     /// The master sends no update if an unreachable agent returns without a task, as after a lost launch.
     fn reconcile_unreachable(&mut self, calls: &mut Calls<'_>) {
-        let tasks = self.services.unreachable_tasks();
+        let now = self.now(calls);
+        let tasks = self.services.unreachable_tasks().chain(self.services.named_volume_probes(now));
         calls.reconcile_tasks(tasks.map(|(task, agent)| (task.into(), Some(agent.into()))).collect());
         calls.after(UNREACHABLE_INTERVAL, Self::reconcile_unreachable);
     }

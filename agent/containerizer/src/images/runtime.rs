@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::CommandInfo;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -63,6 +64,14 @@ pub enum Stop {
 }
 
 impl Stop {
+    /// Applies the stop signal in the command's [`ProcessOptions`], if any.
+    pub fn with_options_of(mut self, command: &CommandInfo) -> Stop {
+        let (Stop::Main(signal) | Stop::All(signal) | Stop::Shell(signal)) = &mut self;
+        let requested = ProcessOptions::of(command).ok().and_then(|it| it.stop_signal);
+        *signal = requested.filter(|it| (1..=SIGRTMAX).contains(it)).unwrap_or(*signal);
+        self
+    }
+
     /// Returns how to stop a task that has no image.
     pub fn without_image(command: &CommandInfo) -> Stop {
         if command.shell() { Stop::Shell(Signal::SIGTERM as i32) } else { Stop::default() }

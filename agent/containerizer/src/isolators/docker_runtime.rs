@@ -150,7 +150,9 @@ fn has_volume_only_in_sandbox(config: &ContainerConfig) -> bool {
             it.host_path.as_ref().or(of_sandbox) == Some(path)
         })
     };
-    let persistent = config.resources.iter().filter_map(|it| it.disk.as_ref()?.volume.as_ref());
+    let has_named = config.options().has_named_volumes;
+    let unnamed = config.resources.iter().filter(|it| !has_named || it.shared.is_none());
+    let persistent = unnamed.filter_map(|it| it.disk.as_ref()?.volume.as_ref());
     persistent
         .chain(volumes())
         .any(|it| !it.container_path.starts_with('/') && !is_mapped(&it.container_path))

@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::resources::Resources;
 use mesos_api::v1::volume::{Mode, source};
 use mesos_api::v1::{ContainerId, ContainerInfo, Resource, Secret, Volume, volume};
@@ -43,6 +44,7 @@ pub(super) struct PersistentVolume {
     pub(super) source: PathBuf,
     container_path: String,
     read_only: bool,
+    is_shared: bool,
 }
 
 /// A volume cannot be mounted.
@@ -56,7 +58,9 @@ pub(super) enum VolumeError {
     MissingField(&'static str),
     #[error("volumes of the type {} are not supported", .0.as_str_name())]
     UnsupportedType(source::Type),
-    #[error("`{0}` does not exist, and the container has no image")]
+    #[error(
+        "`{0}` does not exist, and the container has no image; a relative path is created in the sandbox"
+    )]
     NoMountPoint(PathBuf),
     #[error("there is no `{0}` on this machine")]
     NoHostPath(PathBuf),
@@ -121,7 +125,7 @@ impl FilesystemLinux {
         config: &ContainerConfig,
         volume: PersistentVolume,
     ) -> Result<Mount, VolumeError> {
-        let PersistentVolume { source, container_path, read_only } = volume;
+        let PersistentVolume { source, container_path, read_only, .. } = volume;
         let file = FileId::at(&source)
             .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
         Ok(Mount {
@@ -132,7 +136,12 @@ impl FilesystemLinux {
         })
     }
 
-    fn volume(&self, config: &ContainerConfig, volume: &Volume) -> Result<Mount, VolumeError> {
+    fn volume(
+        &self,
+        config: &ContainerConfig,
+        volume: &Volume,
+        options: &ProcessOptions,
+    ) -> Result<Mount, VolumeError> {
         if let Some(mut linked) = self.linked_volume(config, volume) {
             linked.container_path.clone_from(&volume.container_path);
             linked.read_only |= volume.mode() == Mode::Ro;
@@ -162,7 +171,7 @@ impl FilesystemLinux {
         let read_only = volume.mode() == Mode::Ro;
         let mount = Mount { source, access, read_only, ..self.mount_at(config, &volume.container_path)? };
         if access == Access::Agent {
-            return self.resolve_persistent(config, mount);
+            return self.resolve_persistent(config, mount, options, &volume.container_path);
         }
         Ok(mount)
     }
@@ -175,6 +184,7 @@ impl FilesystemLinux {
                 source: self.layout.volume(entry)?,
                 container_path: volume.container_path.clone(),
                 read_only: volume.mode() == Mode::Ro,
+                is_shared: entry.is_shared(),
             })
         });
         volumes.collect()
@@ -183,7 +193,13 @@ impl FilesystemLinux {
     /// Redirects a source in a sandbox to the persistent volume at that path, if any. With an image, the launcher sees
     /// the host's view of the sandbox, in which a persistent volume is only an empty mount point. Also admits the
     /// writers of a task group, with or without an image.
-    fn resolve_persistent(&self, config: &ContainerConfig, mount: Mount) -> Result<Mount, VolumeError> {
+    fn resolve_persistent(
+        &self,
+        config: &ContainerConfig,
+        mount: Mount,
+        options: &ProcessOptions,
+        container_path: &str,
+    ) -> Result<Mount, VolumeError> {
         let (sandbox, volumes) = match config.sandbox.ancestors().nth(2) {
             Some(parent) if !mount.source.starts_with(&config.sandbox) => {
                 (parent, self.persistent.of_ancestor(&config.id).unwrap_or_default())
@@ -202,11 +218,14 @@ impl FilesystemLinux {
         let read_only = mount.read_only || volume.read_only;
         let is_of_parent = sandbox != config.sandbox;
         let has_image = has_image(config.container.as_ref());
-        if !has_image && (!is_of_parent || source != volume.source) {
+        let is_named = options.has_named_volumes && volume.is_shared && !is_of_parent;
+        let is_direct = has_image || is_named;
+        let is_seeded = is_named && !volume.read_only && options.seeded_volumes.contains(container_path);
+        if !is_direct && (!is_of_parent || source != volume.source) {
             return Ok(mount);
         }
         let identify = || -> io::Result<FileId> {
-            if has_image && !volume.read_only {
+            if is_direct && !volume.read_only {
                 create_dirs_beneath(&volume.source, &source, owner, false)?;
             }
             // A container's own volumes are given to its user when they are attached.
@@ -228,8 +247,8 @@ impl FilesystemLinux {
         };
         let file = identify()
             .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
-        Ok(if has_image {
-            Mount { source, access: Access::Allowed(file), read_only, ..mount }
+        Ok(if is_direct {
+            Mount { source, access: Access::Allowed(file), read_only, is_seeded, ..mount }
         } else {
             mount
         })
@@ -386,13 +405,16 @@ impl Isolator for FilesystemLinux {
         }
         let mut mounts = Vec::new();
         let mut add = || -> Result<(), VolumeError> {
-            for volume in self.persistent_volumes(&config.resources) {
+            let options = config.options();
+            // A second mount in the sandbox would bypass a read-only mount.
+            let persistent = self.persistent_volumes(&config.resources).into_iter();
+            for volume in persistent.filter(|it| !(it.is_shared && options.has_named_volumes)) {
                 mounts.push(self.persistent_mount(config, volume)?);
             }
             let volumes = config.container.iter().flat_map(|container| &container.volumes);
             // `volume/secret` and `docker/runtime` mount secret and image volumes.
             for volume in volumes.filter(|volume| secret_in(volume).is_none() && volume.image.is_none()) {
-                let mount = self.volume(config, volume);
+                let mount = self.volume(config, volume, &options);
                 mounts.push(mount.map_err(|error| VolumeError::At {
                     container_path: volume.container_path.clone(),
                     source: Box::new(error),

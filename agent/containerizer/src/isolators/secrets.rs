@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use mesos_api::v1::Secret;
 use mesos_api::v1::environment::variable;
+use mesos_api::v1::volume::Mode;
 
 use super::filesystem_linux::{FilesystemLinux, secret_in};
 use super::{Isolator, IsolatorError, ReadFileError, operator_files};
@@ -88,16 +89,20 @@ impl Isolator for SecretVolumes {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let grants = vec![IsolationFeature::Secrets];
+        let trees = config.options().file_trees;
         let mut mounts = Vec::new();
         for volume in config.container.iter().flat_map(|container| &container.volumes) {
             let Some(secret) = secret_in(volume) else { continue };
-            let what = format!("mount the secret at `{}`", volume.container_path);
+            let is_tree = trees.contains(&volume.container_path);
+            let kind = if is_tree { "files" } else { "secret" };
+            let what = format!("mount the {kind} at `{}`", volume.container_path);
             let value = self.secrets.resolve(secret).map_err(refused(self.name(), what.clone()))?;
             let place = self
                 .filesystem
                 .mount_at(config, &volume.container_path)
                 .map_err(refused(self.name(), what))?;
-            mounts.push(Mount { secret: Some(launch::Secret(value)), read_only: true, ..place });
+            let read_only = !is_tree || volume.mode() == Mode::Ro;
+            mounts.push(Mount { secret: Some(launch::Secret(value)), is_tree, read_only, ..place });
         }
         let namespaces = if mounts.is_empty() { Vec::new() } else { vec![Namespace::Mount] };
         Ok(Preparation { grants, namespaces, mounts, ..Preparation::default() })

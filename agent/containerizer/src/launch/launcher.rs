@@ -258,6 +258,11 @@ impl Identity {
         Ok(Identity(Some((user, groups))))
     }
 
+    /// Returns the UID and GID that the launcher switches to, if any.
+    pub(super) fn ids(&self) -> Option<(u32, u32)> {
+        self.0.as_ref().map(|(user, _)| (user.uid.as_raw(), user.gid.as_raw()))
+    }
+
     /// Returns whether the user differs from the launcher's.
     pub(super) fn differs_from_launcher(&self) -> bool {
         self.0.as_ref().is_some_and(|(user, _)| !user.uid.is_root())

@@ -12,8 +12,10 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
+use mesos_api::process_options::FileTree;
 use nix::libc;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use prost::Message as _;
 use rustix::fs::{
     AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, StatVfsMountFlags, StatxFlags, Uid, fstat,
     openat2,
@@ -24,7 +26,7 @@ use rustix::process::fchdir;
 use super::error::{LaunchError, step};
 use super::launcher::Identity;
 use super::secret::{Secret, SecretFile};
-use super::{Access, FileId, LaunchPlan, Mount, Namespace, Overlay, Run};
+use super::{Access, FileId, LaunchPlan, Mount, Namespace, Overlay, Run, file_tree, seed};
 
 const NONE: Option<&str> = None;
 /// The kernel's limit on symlinks in one path. See path_resolution(7).
@@ -324,11 +326,17 @@ impl<'a> MountView<'a> {
         // symlink at any time.
         let binds_source = each.file_system.is_none() && each.secret.is_none();
         let source = binds_source.then(|| self.open_source(each)).transpose()?;
+        let tree = each
+            .secret
+            .as_ref()
+            .filter(|_| each.is_tree)
+            .map(|it| FileTree::decode(&it.0[..]))
+            .transpose()?;
         let (at, _) = match self.open_target(each, root, &below) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let is_directory = match &source {
                     Some((source, _)) => FileType::from_raw_mode(fstat(source)?.st_mode).is_dir(),
-                    None => each.file_system.is_some(),
+                    None => each.file_system.is_some() || tree.as_ref().is_some_and(file_tree::is_directory),
                 };
                 self.create_target(each, root, &below, is_directory, SYMLINKS_MAX)?;
                 self.open_target(each, root, &below)?
@@ -350,6 +358,13 @@ impl<'a> MountView<'a> {
                 std::os::unix::fs::chown(&each.source, Some(account.uid), Some(account.gid))?;
             }
         }
+        // Root copies only from the image's own filesystem, never from `/proc` or from another volume.
+        if let Some((volume, _)) = source.as_ref().filter(|_| each.is_seeded && self.plan.root.is_some())
+            && mount_id(&at)? == mount_id(root)?
+        {
+            let imposed = self.plan.account.as_ref().filter(|it| it.is_imposed);
+            seed::seed(volume, &at, imposed.map(|it| (it.uid, it.gid)))?;
+        }
         if let Some(kind) = &each.file_system {
             let mut flags = match kind.as_str() {
                 "proc" | "sysfs" | "mqueue" => MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | MsFlags::MS_NODEV,
@@ -360,7 +375,10 @@ impl<'a> MountView<'a> {
             let data = Some(each.options.as_str()).filter(|options| !options.is_empty());
             mount(Some(kind.as_str()), &in_proc(&at), Some(kind.as_str()), flags, data)?;
         } else {
-            let secret = each.secret.as_ref().map(Secret::file).transpose()?;
+            let secret = match &tree {
+                Some(tree) => Some(SecretFile::of_tree(tree, self.user.ids())?),
+                None => each.secret.as_ref().map(Secret::file).transpose()?,
+            };
             let bound = secret.as_ref().map(SecretFile::path).or_else(|| Some(in_proc(&source.as_ref()?.0)));
             mount(bound.as_ref(), &in_proc(&at), NONE, MsFlags::MS_BIND | MsFlags::MS_REC, NONE)?;
         }

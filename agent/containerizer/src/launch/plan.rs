@@ -93,6 +93,12 @@ pub struct Mount {
     pub(crate) is_requested: bool,
     /// Whether `source` first gets a copy of the image's directory `target`.
     pub(crate) is_populated: bool,
+    /// Whether `source` is a named volume that gets that copy only while it is empty.
+    #[serde(default)]
+    pub(crate) is_seeded: bool,
+    /// Whether `secret` is an encoded [`FileTree`](mesos_api::process_options::FileTree).
+    #[serde(default)]
+    pub(crate) is_tree: bool,
 }
 
 /// Whose permissions are used to open the source of a bind mount.

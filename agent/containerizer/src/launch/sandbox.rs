@@ -22,6 +22,8 @@ use crate::rotation::LimitError;
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
+    #[error("the variable MESOS_PROCESS_OPTIONS is invalid, or needs a newer agent")]
+    ProcessOptions(#[source] serde_json::Error),
     #[error("the executor's command names no program")]
     NoProgram,
     #[error("this agent cannot create the container: {0} needs {1}, which its --isolation does not name")]

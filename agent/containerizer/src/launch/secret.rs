@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
+use mesos_api::process_options::FileTree;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use serde::{Deserialize, Serialize};
 
@@ -38,6 +39,20 @@ impl Secret {
 }
 
 impl SecretFile {
+    /// Unpacks shipped files on a new tmpfs. The process must be in its own mount namespace.
+    pub(super) fn of_tree(tree: &FileTree, owner: Option<(u32, u32)>) -> io::Result<SecretFile> {
+        mount(
+            Some("tmpfs"),
+            STAGING_MOUNT,
+            Some("tmpfs"),
+            MsFlags::MS_NOSUID | MsFlags::MS_NODEV,
+            Some("mode=700"),
+        )?;
+        let file = SecretFile;
+        super::file_tree::unpack(tree, &file.path(), owner)?;
+        Ok(file)
+    }
+
     pub(super) fn path(&self) -> PathBuf {
         Path::new(STAGING_MOUNT).join("secret")
     }

@@ -8,6 +8,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use mesos_api::process_options::ProcessOptions;
 use mesos_api::resources::Resources;
 use mesos_checkpoint::Layout;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -71,6 +72,7 @@ pub(crate) fn start(
         refuse_unsupported(config.container.as_ref(), &preparation.grants)
             .map_err(|error| error.explained(&settings.left_out))?;
     }
+    let options = ProcessOptions::of(&config.command).map_err(SandboxError::ProcessOptions)?;
     let own = config.command.environment.as_ref();
     let owner = owner_of(config)?;
     let mut plan = plan(settings, config, owner.as_ref(), Run::Program(program));
@@ -101,6 +103,9 @@ pub(crate) fn start(
     }
     let of_task = config.parent.as_ref().filter(|_| config.stdio.is_some()).map(|it| it.directory.clone());
     plan.directory = preparation.directory.or(of_task).or(in_image.clone()).unwrap_or(plan.directory);
+    if let Some(directory) = options.working_dir.filter(|_| !preparation.runs_as_agent) {
+        plan.directory.push(directory);
+    }
     plan.is_in_image = in_image.is_some();
     plan.limits = match &config.parent {
         // A check or an exec session has its task's rlimits.

@@ -74,6 +74,7 @@ pub(crate) fn attach_volumes(
     let in_use: Vec<_> = in_use.iter().filter_map(|it| settings.layout.volume(it)).collect();
     let of_launch = Resources::from_checked(&config.resources);
     let of_launch: Vec<_> = of_launch.iter().filter_map(|it| settings.layout.volume(it)).collect();
+    let has_named_volumes = config.options().has_named_volumes;
     let mut mounted_at = BTreeSet::new();
     for volume in Resources::from_checked(resources).iter() {
         let (Some(target), Some(mounted)) =
@@ -84,6 +85,10 @@ pub(crate) fn attach_volumes(
         let found = fs::metadata(&target).map_err(failed(format!("the volume `{}`", target.display())))?;
         // A running database may have given its volume to another user, and must still be able to write to it.
         let mut owner = owner_of(config)?.filter(|_| !in_use.contains(&target));
+        let is_named = has_named_volumes && volume.is_shared();
+        // The services of a stack start in any order. Root and readers must not take the volume from its writer.
+        owner =
+            owner.filter(|it| !is_named || (!it.uid.is_root() && writes_to(config, &mounted.container_path)));
         // Apache Mesos chowns the volume at every launch.
         if let Some(user) = owner.as_ref().filter(|_| settings.image_semantics == ImageSemantics::Docker)
             && !is_unclaimed(&target, user.uid.as_raw())
@@ -108,6 +113,7 @@ pub(crate) fn attach_volumes(
         let closed = match (settings.separates_teams, volume.is_shared()) {
             // The volume is reachable only through its mounts, and a pod's containers may have different users.
             (true, false) if is_hidden => 0,
+            (true, true) if is_hidden && is_named => 0,
             (true, false) => 0o077,
             (true, true) | (false, false) => 0o007,
             (false, true) => 0,
@@ -165,6 +171,14 @@ pub(crate) fn attach_volumes(
         }
     }
     Ok(())
+}
+
+/// Returns whether the container maps a path at or below `sandbox_path` for writing.
+fn writes_to(config: &ContainerConfig, sandbox_path: &str) -> bool {
+    let mut volumes = config.container.iter().flat_map(|it| &it.volumes);
+    volumes.any(|it| {
+        it.mode() == mesos_api::v1::volume::Mode::Rw && Path::new(it.host_path()).starts_with(sandbox_path)
+    })
 }
 
 /// Returns the volume that a container has mounted at this path in its sandbox. Outside the container, the

@@ -6,6 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 use std::time::Duration;
 
+use mesos_api::process_options;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CommandInfo, KillPolicy, TaskState};
 use mesos_containerizer::environment::variables;
@@ -67,7 +68,12 @@ impl CommandLaunch {
         };
         let mut command = program.command();
         let own: BTreeMap<&str, &str> = self.command.environment.iter().flat_map(variables).collect();
-        command.envs(own).env_remove(IMAGE_VARIABLE).stdout(stdout).stderr(stderr);
+        command
+            .envs(own)
+            .env_remove(IMAGE_VARIABLE)
+            .env_remove(process_options::VARIABLE)
+            .stdout(stdout)
+            .stderr(stderr);
         if has_terminal {
             // SAFETY: `take_terminal` only makes system calls, which is safe between fork and exec.
             unsafe { command.pre_exec(take_terminal) };

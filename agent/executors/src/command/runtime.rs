@@ -79,6 +79,7 @@ impl CommandExecutor {
                 let image = running::image();
                 let stop =
                     image.as_ref().map_or(Stop::without_image(&start.command), |it| it.stop(&start.command));
+                let stop = stop.with_options_of(&start.command);
                 let hint = image.and_then(|it| it.failure_hint);
                 // Spawning a shell is cheaper than spawning a thread. Any other program may be on a hung
                 // filesystem.

@@ -31,6 +31,7 @@ mod render;
 mod rollouts;
 mod tasks;
 mod views;
+mod volumes;
 
 use dialect::Dialect;
 pub(super) use groups::GroupReader;
@@ -219,6 +220,7 @@ impl Call<'_, '_> {
             ["tasks", ref path @ ..] => self.tasks(path),
             ["deployments", ref path @ ..] => self.deployments(path),
             ["rollouts", ref path @ ..] => self.rollouts(path),
+            ["volumes"] => self.volumes(),
             ["queue", ref path @ ..] => self.queue(path),
             ["info" | "events" | "endpoints" | "addresses" | "plugins"] if !is_read => {
                 self.method_not_allowed()

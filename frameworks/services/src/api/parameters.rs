@@ -41,6 +41,7 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
         (["pods", ..], &Method::DELETE) if path.iter().any(|part| part.contains("::")) => {
             &[Flag("wipe"), FORCE]
         }
+        (["volumes"], _) => &[Text("id")],
         (["queue"], _) => &[Word("embed", &["lastUnusedOffers"])],
         // Plans are always in the light format.
         (["events"], _) => &[Text("event_type"), Word("plan-format", &["light"])],

@@ -161,6 +161,7 @@ impl Services {
             }
         }
         self.check_addresses(&services).map_err(ChangeError::Invalid)?;
+        self.check_named_volumes(&services).map_err(ChangeError::Invalid)?;
         self.assign_ports(&mut services)?;
         for (id, service) in self.deployments.iter().filter(locks).flat_map(|it| self.unfinished_changes(it))
         {
@@ -367,10 +368,13 @@ impl Services {
             Some(role) if settings.is_some_and(|it| it.enforce_role) => role.clone(),
             _ => self.settings.role.clone(),
         };
-        if default == "*" && !service.persistent_volumes().is_empty() {
+        if default == "*" && (service.has_named_volumes() || !service.persistent_volumes().is_empty()) {
             ROLE_OF_VOLUMES.clone_into(&mut default);
         }
-        let Some(role) = service.role().map(str::to_owned) else {
+        // An app that gains a named volume still has the role `*` that it was assigned before.
+        let Some(role) =
+            service.role().filter(|it| *it != "*" || !service.has_named_volumes()).map(str::to_owned)
+        else {
             service.set_role(default);
             return self.check_accepted_roles(service);
         };

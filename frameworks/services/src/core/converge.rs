@@ -117,7 +117,7 @@ impl ManagedService {
     fn limits(&self, wanted: usize) -> Limits {
         let service = self.enforced();
         let parallelism = service.extensions().update.map_or(0, |it| it.parallelism);
-        Limits::new(wanted, service.upgrade_strategy(), parallelism, !service.persistent_volumes().is_empty())
+        Limits::new(wanted, service.upgrade_strategy(), parallelism, service.stops_first())
     }
 
     /// Selects `n` instances that satisfy `may`. The instances that contribute least to the capacity come first.
@@ -206,7 +206,11 @@ impl ManagedService {
             }
             Some(Hold::Paused) => {
                 let has_failed = |it: &Instance| {
-                    is_current(it) && !it.is_stable && it.is_unpublished && it.volumes.is_empty()
+                    is_current(it)
+                        && !it.is_stable
+                        && it.is_unpublished
+                        && it.volumes.is_empty()
+                        && !self.enforced().stops_first()
                 };
                 let kept = self.maintain(self.wanted, |it| !has_failed(it));
                 let failed = self.select(usize::MAX, has_failed);
@@ -222,7 +226,11 @@ impl ManagedService {
     /// Selects the instances whose stop needs no replacement first: they cannot run on another agent.
     fn immovable_evictions(&self) -> Vec<String> {
         let is_global = self.is_global();
-        self.select(usize::MAX, |it| it.is_evicted && it.is_active() && (is_global || !it.volumes.is_empty()))
+        self.select(usize::MAX, |it| {
+            it.is_evicted
+                && it.is_active()
+                && (is_global || !it.volumes.is_empty() || self.of(it).has_named_volumes())
+        })
     }
 
     /// Returns for how many seconds the service has been waiting for nothing but a suitable offer.
@@ -289,7 +297,8 @@ impl Services {
             managed.queue.since.get_or_insert(now);
             self.queued.insert(id.clone());
         }
-        if managed.instances.values().any(Instance::is_stranded) {
+        if managed.instances.values().any(|it| it.is_stranded() || managed.is_stranded_with_named_volume(it))
+        {
             self.stranded.insert(id.clone());
         }
         if stop.is_empty() {

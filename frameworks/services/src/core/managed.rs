@@ -12,10 +12,13 @@ use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
 use super::{Instance, Timestamp};
+use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
 use crate::definition::{App, Service};
 
 /// The number of definition versions retained.
 const VERSIONS: usize = 25;
+/// Fewer versions are retained if their shipped files exceed this size, because they are all in one store entry.
+const SHIPPED_HISTORY_BYTES: usize = 5 * SHIPPED_BYTES_MAX;
 /// The number of terminated instances retained per pod.
 const TERMINATIONS: usize = 10;
 
@@ -212,7 +215,9 @@ impl ManagedService {
     pub(crate) fn add_version(&mut self, service: Service, version: Timestamp, config: Timestamp) {
         self.configs.insert(version, config);
         self.versions.insert(version, Arc::new(service));
-        while self.versions.len() > VERSIONS {
+        let shipped =
+            |all: &Versions| all.values().map(|it| it.extensions().process.shipped_bytes()).sum::<usize>();
+        while self.versions.len() > VERSIONS || shipped(&self.versions) > SHIPPED_HISTORY_BYTES {
             let needed = [Some(self.enforced), self.last_healthy()];
             let oldest = self.versions.keys().copied().find(|version| !needed.contains(&Some(*version)));
             oldest.and_then(|version| self.versions.remove(&version));

@@ -13,6 +13,7 @@
 //! | `global`, `restart` | how many instances a global or finished service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
+//! | `named_volumes` | volumes that belong to a group, and that its apps share |
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
 //! | `problems`, `crashes` | what `mesos status` reports |
@@ -39,6 +40,7 @@ mod host_ports;
 mod instance;
 mod launch;
 mod managed;
+mod named_volumes;
 mod offers;
 pub(super) mod once;
 mod placement;
@@ -111,6 +113,7 @@ pub(super) struct Services {
     agents: agents::KnownAgents,
     /// The roles of all services, as of the last write to the store.
     roles: BTreeSet<String>,
+    named_volumes: named_volumes::NamedVolumes,
     /// Volumes that await destruction, by the ID of their former instance.
     unneeded: BTreeMap<String, volumes::UnneededVolumes>,
     /// Since when an agent's offers have lacked the reservation of a lost first launch, by instance ID.

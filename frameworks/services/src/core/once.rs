@@ -1,5 +1,6 @@
 //! One-off tasks for jobs. They support every app feature except ports and health checks.
 
+use mesos_api::process_options;
 use mesos_api::v1::{Offer, TaskInfo};
 use mesos_driver::OfferRemainder;
 
@@ -47,6 +48,7 @@ pub fn app_task(
     let mut task = launch::task(&PathId::root(), app, &instance, offer, taken);
     (task.name, task.task_id, task.discovery) = (name.to_owned(), task_id.into(), None);
     let variables = task.command.iter_mut().flat_map(|command| &mut command.environment);
-    variables.for_each(|it| it.variables.retain(|variable| app.env.contains_key(&variable.name)));
+    let is_kept = |name: &String| app.env.contains_key(name) || name == process_options::VARIABLE;
+    variables.for_each(|it| it.variables.retain(|variable| is_kept(&variable.name)));
     Some(task)
 }

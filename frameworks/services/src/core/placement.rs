@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::launch::InstanceResources;
 use super::managed::OfferStats;
+use super::named_volumes::Site;
 use super::offers::{Launch, fit, is_for_role};
 use super::pool::{Mismatch, remainder_of};
 use super::spread::Rank;
@@ -199,6 +200,7 @@ impl Services {
         let Some(mut candidates) = self.all.get(id).map(|it| self.candidates(it, version, plans)) else {
             return;
         };
+        let mut demand = self.volume_demand(id, version, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
         let (is_restore, sequence) = (version != managed.enforced, managed.next_sequence());
@@ -208,7 +210,13 @@ impl Services {
         while n_missing > 0
             && let Some(Reverse((rank, candidate))) = candidates.pop()
         {
-            let may_be_beaten = expects_unknown_agents && (rank.wastes_gpus || rank.n_peers > 0);
+            let is_pinned = demand.as_ref().is_some_and(|it| it.is_pinned());
+            if is_pinned && candidate == Candidate::Expected {
+                needs_offers = true;
+                continue;
+            }
+            let may_be_beaten =
+                !is_pinned && expects_unknown_agents && (rank.wastes_gpus || rank.n_peers > 0);
             if let (Candidate::Offer(n), false) = (candidate, may_be_beaten) {
                 let plan = &mut plans[n];
                 if plan.is_full() || *room == 0 {
@@ -222,21 +230,25 @@ impl Services {
                 tried.insert(n);
                 let agent = plan.offer.agent_id.as_str();
                 let Some(ports) = self.agents.by_id.get_mut(agent).map(|it| &mut it.ports) else { continue };
-                let is_vacating = self.vacating_agents.get(agent) == Some(&VacateReason::Maintenance);
+                let is_vacating =
+                    !is_pinned && self.vacating_agents.get(agent) == Some(&VacateReason::Maintenance);
                 let launch = Launch { id, managed, version, is_vacating };
-                let (mut instance, taken) =
-                    match fit(launch, plan.offer, &mut plan.pool, ports, &self.settings, now, uuid) {
-                        Ok(placed) => placed,
-                        Err(why) => {
-                            if let Some(search) =
-                                managed.search.as_mut().filter(|_| why != Mismatch::UnfulfilledRole)
-                            {
-                                search.unfit.insert(agent.to_owned());
-                            }
-                            plan.record_mismatch(&mut managed.queue, why, now);
-                            continue;
+                let site = Site { offer: plan.offer, pool: &mut plan.pool, operations: &mut plan.operations };
+                let placed = self.named_volumes.attach(demand.as_mut(), site, &self.settings, now, |pool| {
+                    fit(launch, plan.offer, pool, ports, &self.settings, now, uuid)
+                });
+                let (mut instance, taken) = match placed {
+                    Ok(placed) => placed,
+                    Err(why) => {
+                        if let Some(search) =
+                            managed.search.as_mut().filter(|_| why != Mismatch::UnfulfilledRole)
+                        {
+                            search.unfit.insert(agent.to_owned());
                         }
-                    };
+                        plan.record_mismatch(&mut managed.queue, why, now);
+                        continue;
+                    }
+                };
                 instance.sequence = sequence;
                 plan.launch(id, managed.of(&instance), &instance, taken);
                 self.owners.insert(instance.id.clone(), id.clone());
@@ -254,6 +266,7 @@ impl Services {
                 candidates.push(Reverse((rank.after_launch(), candidate)));
             }
         }
+        self.dirty.groups |= demand.is_some_and(|it| it.has_created);
         managed.queue.processed += tried.len();
         managed.search.iter_mut().for_each(|it| it.needs_offers |= needs_offers);
         if has_launched {

@@ -1,11 +1,12 @@
 //! Compares each service with its definition, for `mesos status` and `mesos why`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::problems::{Condition, Workload, WorkloadProblem};
 
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::definition::PathId;
+use crate::definition::extensions::volumes::DEFAULT_SIZE;
 use crate::rollout::RolloutState;
 
 /// Seconds that an instance may wait for an offer or take to restart. Longer than the offer filter.
@@ -155,7 +156,11 @@ impl Diagnosis<'_> {
         if managed.to_launch == 0 || managed.delay.until > self.now {
             return None;
         }
+        let named = self.services.named_volumes.of(self.id, managed.enforced());
         let (cause, needs) = match self.hosts(|it| it.is_waiting() && it.spare_since.is_none()) {
+            _ if !named.is_empty() => {
+                (format!("can run only on {}, which has its named volumes", named[0].host), None)
+            }
             Some(hosts) => (format!("waits for its persistent volumes on {hosts}"), None),
             None => {
                 let mismatches = managed.queue.rejected.values().map(|(_, why, _)| *why);
@@ -205,7 +210,15 @@ impl Diagnosis<'_> {
         let service = self.managed.enforced();
         let tasks = service.tasks().into_iter().map(|it| [it.cpus, it.mem, it.disk, it.gpus.into()]);
         let executor = service.executor().map(|it| [it.cpus, it.mem, it.disk, 0.0]);
-        let volumes = service.persistent_volumes().into_iter().map(|(_, it)| [0.0, 0.0, it.size as f64, 0.0]);
+        let named: BTreeMap<_, _> = service
+            .extensions()
+            .volumes
+            .values()
+            .map(|it| (&it.name, it.size.unwrap_or(DEFAULT_SIZE)))
+            .collect();
+        let sizes =
+            service.persistent_volumes().into_iter().map(|(_, it)| it.size).chain(named.into_values());
+        let volumes = sizes.map(|size| [0.0, 0.0, size as f64, 0.0]);
         tasks.chain(executor).chain(volumes).fold([0.0; 4], |sum, it| std::array::from_fn(|n| sum[n] + it[n]))
     }
 

@@ -146,11 +146,12 @@ impl Services {
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
+            let is_pinned = managed.enforced().has_named_volumes();
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_evicted = match self.vacating_agents.get(&instance.agent_id) {
                     Some(VacateReason::Drain) => true,
                     // An instance with volumes cannot move, so it serves for as long as possible.
-                    Some(VacateReason::Maintenance) => instance.volumes.is_empty(),
+                    Some(VacateReason::Maintenance) => instance.volumes.is_empty() && !is_pinned,
                     None => false,
                 };
                 let is_absent = self.absent_agents.contains(&instance.agent_id);

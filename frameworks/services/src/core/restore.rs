@@ -10,9 +10,11 @@ use mesos_api::v1::{self, Offer, Resource, TaskState};
 
 use super::deployment::ActionKind;
 use super::instance::{LocalVolume, instance_of};
+use super::named_volumes::NamedVolume;
 use super::pool::owner_of;
-use super::volumes::is_member;
+use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
+use crate::definition::extensions::volumes::parse_persistence_id;
 use crate::definition::{PathId, Service};
 use crate::host::{Consequence, Difference, Inventory};
 
@@ -53,6 +55,10 @@ impl Services {
         let defined = self.defined();
         let mut differences = Vec::new();
         for (instance, reservation) in &reservations {
+            if parse_persistence_id(instance).is_some() && !self.unneeded.contains_key(*instance) {
+                differences.extend(self.compare_named_volume(instance, &reservations, inventory));
+                continue;
+            }
             let Some((consequence, detail)) = self.compare_reservation(instance, reservation, &defined)
             else {
                 continue;
@@ -89,6 +95,36 @@ impl Services {
         let stopped: BTreeSet<_> = stops.map(|it| &it.id).collect();
         let remaining = self.all.iter().filter(|(id, it)| !it.is_being_deleted && !stopped.contains(id));
         remaining.map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Adopts a named volume. Returns `None` if it is known.
+    fn compare_named_volume(
+        &mut self,
+        id: &str,
+        reservations: &BTreeMap<&str, Reservation<'_>>,
+        inventory: &Inventory<'_>,
+    ) -> Option<Difference> {
+        let Reservation { agent, role, .. } = reservations.get(id)?;
+        let is_it = |it: &&Resource| persistence_id(it) == Some(id);
+        let size = agent.total_resources.iter().find(is_it)?.scalar.as_ref()?.value as u64;
+        let orphans = inventory
+            .tasks
+            .iter()
+            .filter(|(task, it)| self.instance(task).is_none() && it.resources.iter().any(|it| is_it(&it)));
+        let found = NamedVolume {
+            id: id.to_owned(),
+            agent_id: agent.agent_info.id.as_ref()?.to_string(),
+            host: agent.agent_info.hostname.clone(),
+            role: (*role).to_owned(),
+            size,
+            orphans: orphans.map(|(task, _)| (*task).to_owned()).collect(),
+            ..NamedVolume::default()
+        };
+        let (object, is_known) = (format!("volume {id} on {}", found.host), self.named_volume(id).is_some());
+        match self.adopt_named_volume(found, |other| reservations.contains_key(other)) {
+            true => (!is_known).then(|| Consequence::Adopt.of(object, "the named volume keeps its data")),
+            false => Some(Consequence::Keep.of(object, "unused; another volume has its name")),
+        }
     }
 
     /// Adopts a reservation if necessary. Returns `None` if its instance is known and keeps it.

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
+use super::named_volumes::NamedVolumes;
 use super::{Deployment, Group, Instance, ManagedService, Services, Timestamp, groups, volumes};
 use crate::definition::PathId;
 use crate::host::{Entry, LoadError};
@@ -42,6 +43,8 @@ struct StoredDeployments<'a> {
 struct StoredGroups {
     groups: BTreeMap<PathId, Group>,
     removed: Vec<groups::DeletedService>,
+    #[serde(default)]
+    named_volumes: NamedVolumes,
 }
 
 impl Services {
@@ -64,6 +67,7 @@ impl Services {
             } else if key == GROUPS {
                 let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
                 (services.groups, services.removed) = (stored.groups, stored.removed);
+                services.named_volumes = stored.named_volumes;
                 services.drop_overlong_groups();
             } else if !key.starts_with('/') {
                 instances.push(serde_json::from_str::<StoredInstance<Instance>>(&value).map_err(wrong)?);
@@ -132,7 +136,11 @@ impl Services {
             entries.push((DEPLOYMENTS.to_owned(), serde_json::to_string(&stored).ok()));
         }
         if dirty.groups {
-            let stored = StoredGroups { groups: self.groups.clone(), removed: self.removed.clone() };
+            let stored = StoredGroups {
+                groups: self.groups.clone(),
+                removed: self.removed.clone(),
+                named_volumes: self.named_volumes.clone(),
+            };
             entries.push((GROUPS.to_owned(), serde_json::to_string(&stored).ok()));
         }
         entries

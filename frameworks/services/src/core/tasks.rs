@@ -20,6 +20,9 @@ const KILL_RETRY_SECS: u64 = 30;
 impl Services {
     /// Handles a status update.
     pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
+        if self.update_named_volumes(status, now) {
+            return;
+        }
         self.update_task(status, now);
         if status.state() == TaskState::TaskGoneByOperator
             && let Some((id, instance)) = self.instance(status.task_id.as_str())
@@ -324,6 +327,7 @@ impl Services {
         }
         if let Some(instance) = managed.instances.remove(instance_id) {
             self.owners.remove(instance_id);
+            self.dirty.groups |= self.named_volumes.add_orphans(id, managed.of(&instance), &instance);
             managed.record_termination(instance.clone(), now);
             if has_volumes {
                 self.free(&instance, now);

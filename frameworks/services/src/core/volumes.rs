@@ -23,8 +23,8 @@ pub(super) const GIVEN_UP_AFTER: u64 = 7 * 24 * 60 * 60;
 /// The volumes of a removed instance, which await destruction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct UnneededVolumes {
-    agent_id: String,
-    role: String,
+    pub(super) agent_id: String,
+    pub(super) role: String,
     pub(super) since: Timestamp,
     /// Since when the agent's offers have not contained these resources.
     pub(super) missing_since: Option<Timestamp>,
@@ -100,7 +100,7 @@ pub(super) fn make(disk: &Resource, volume: &LocalVolume, principal: Option<&str
 pub(super) fn plain(volume: &Resource) -> Resource {
     let source = volume.disk.as_ref().and_then(|it| it.source.clone());
     let disk = source.map(|source| Box::new(DiskInfo { source: Some(source), ..DiskInfo::default() }));
-    Resource { disk, ..volume.clone() }
+    Resource { disk, shared: None, ..volume.clone() }
 }
 
 /// Takes an existing volume from the offer by its persistence ID.

@@ -216,7 +216,9 @@ pub fn read_within(
     checked_length(&definition)?;
     normalize::enums(&mut definition);
     legacy::update(&mut definition);
-    let has_volumes = has_volume(&definition, "persistent");
+    let named = definition.get("extensions").and_then(|it| it["volumes"].as_object());
+    let writes_named = named.is_some_and(|mounts| mounts.values().any(|it| it["readOnly"] != true));
+    let has_volumes = writes_named || has_volume(&definition, "persistent");
     let has_unreachable = definition.contains_key("unreachableStrategy");
     if has_volumes || has_volume(&definition, "external") {
         let defaults = serde_json::to_value(UpgradeStrategy::WITH_VOLUMES).unwrap_or_default();
@@ -288,6 +290,13 @@ impl App {
     pub(crate) fn persistent_volumes(&self) -> impl Iterator<Item = (&str, &Persistent)> {
         let volumes = self.container.iter().flat_map(|it| &it.volumes);
         volumes.filter_map(|it| Some((it.container_path.as_str(), it.persistent.as_ref()?)))
+    }
+
+    /// Returns whether an instance must terminate before its replacement starts, because both would write the same data.
+    pub(crate) fn stops_first(&self) -> bool {
+        let writes = self.extensions.volumes.values().any(|it| !it.read_only);
+        self.persistent_volumes().next().is_some()
+            || (writes && self.upgrade_strategy.maximum_over_capacity == 0.0)
     }
 
     pub(crate) fn ports(&self) -> Vec<Port<'_>> {

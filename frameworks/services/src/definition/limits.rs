@@ -6,10 +6,13 @@ use std::collections::BTreeSet;
 use mesos_api::pattern::{Budget, Pattern, PatternError};
 use serde::Serialize;
 
+use super::extensions::process::SHIPPED_BYTES_MAX;
 use super::{IgnoredField, Invalid, lookahead};
 
-/// The maximum JSON size of an app or pod definition.
+/// The maximum JSON size of an app or pod definition, without its shipped files.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
+/// The maximum JSON size of the files that are shipped with an app, including their names.
+const FILES_BYTES_MAX: usize = 2 * SHIPPED_BYTES_MAX;
 /// The maximum number of apps, pods and groups in one request.
 const DEFINITIONS_MAX: usize = 10_000;
 /// The maximum total size of a request's definitions, including defaults.
@@ -102,8 +105,15 @@ pub fn length_of(value: &impl Serialize) -> usize {
 }
 
 pub(super) fn checked_length(definition: &impl Serialize) -> Result<usize, Invalid> {
+    let of_files = || serde_json::json!(definition).pointer("/extensions/process/files").map_or(0, length_of);
     match length_of(definition) {
         length @ ..=DEFINITION_BYTES_MAX => Ok(length),
+        length
+            if length <= DEFINITION_BYTES_MAX + FILES_BYTES_MAX
+                && length <= DEFINITION_BYTES_MAX + of_files() =>
+        {
+            Ok(length)
+        }
         _ => Err(Invalid::value("/", format!("must not be longer than {DEFINITION_BYTES_MAX} bytes"))),
     }
 }

@@ -251,6 +251,15 @@ impl Service {
         }
     }
 
+    /// See [`App::stops_first`].
+    pub(crate) fn stops_first(&self) -> bool {
+        self.as_app().map_or_else(|| !self.persistent_volumes().is_empty(), App::stops_first)
+    }
+
+    pub(crate) fn has_named_volumes(&self) -> bool {
+        !self.extensions().volumes.is_empty()
+    }
+
     /// Returns the executor's resources, or `None` for an app that uses the command executor.
     pub(crate) fn executor(&self) -> Option<ExecutorResources> {
         match self {

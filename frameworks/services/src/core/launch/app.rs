@@ -33,9 +33,14 @@ pub(in crate::core) fn task(
         variables.set("MARATHON_APP_DOCKER_IMAGE", &docker.image);
     }
     variables.labels(&app.labels);
-    variables.ports(&ports);
-    variables.add(&app.env, &app.secrets);
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
+    // Many programs listen on `$HOST:$PORT`, which Docker does not set, and which are addresses outside the container.
+    if app.extensions.network.stack && (has_image || app.networks.iter().any(|it| !it.is_host())) {
+        variables.remove("HOST");
+    } else {
+        variables.ports(&ports);
+    }
+    variables.add(&app.env, &app.secrets);
     let program = app.args.as_ref().and_then(|args| args.first()).filter(|_| !has_image);
     let command = CommandInfo {
         shell: Some(app.cmd.is_some()),
@@ -65,7 +70,7 @@ pub(in crate::core) fn task(
         ..TaskInfo::default()
     };
     if matches!(&*app.executor, "" | "//cmd") {
-        return info;
+        return super::process::apply(&app.extensions, info);
     }
     // A custom executor runs the task, and reads its command from `data`.
     let executor = ExecutorInfo {

@@ -34,6 +34,10 @@ impl Variables {
         self.0.insert(name.clone(), Variable { name, value, ..Variable::default() });
     }
 
+    pub(super) fn remove(&mut self, name: &str) {
+        self.0.remove(name);
+    }
+
     pub(super) fn labels(&mut self, labels: &Labels) {
         let short = labels.iter().filter(|(key, value)| key.len().max(value.len()) <= LABEL_MAX);
         let names: Vec<_> = short.clone().map(|(key, _)| variable_name(key)).collect();

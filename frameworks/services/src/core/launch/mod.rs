@@ -4,6 +4,7 @@ mod app;
 mod environment;
 mod needs;
 mod pod;
+mod process;
 
 pub(super) use app::task;
 use mesos_api::v1::{

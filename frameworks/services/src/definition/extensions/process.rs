@@ -2,6 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use mesos_api::process_options::{FileTree, TreeEntry};
+use mesos_api::v1::r_limit_info::r_limit;
+use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
 /// The maximum size of the files that are shipped with one app, in bytes. Each version and each task has a copy.
@@ -56,4 +61,41 @@ pub struct ShippedFile {
     pub data: Option<String>,
     /// The permission bits. See chmod(2).
     pub mode: u32,
+}
+
+impl Process {
+    /// Returns the size of the shipped files in bytes.
+    pub fn shipped_bytes(&self) -> usize {
+        let files = self.files.values().flat_map(|it| it.entries.values()).flat_map(|it| &it.data);
+        files.map(|data| data.trim_end_matches('=').len() * 3 / 4).sum()
+    }
+
+    /// Returns the number of a `stop_signal` such as `SIGQUIT`, `quit` or `3`, if it is set and valid.
+    pub(crate) fn stop_signal_number(&self) -> Option<i32> {
+        let text = self.stop_signal.as_ref()?.to_ascii_uppercase();
+        let named = format!("SIG{}", text.trim_start_matches("SIG")).parse::<Signal>().ok();
+        named.map(|it| it as i32).or(text.parse().ok()).filter(|it| (1..=64).contains(it))
+    }
+}
+
+impl ShippedMount {
+    pub(crate) fn decode(&self) -> Result<FileTree, base64::DecodeError> {
+        let mut tree = FileTree::default();
+        for (path, file) in &self.entries {
+            let data = file.data.as_ref().map(|it| STANDARD.decode(it)).transpose()?;
+            tree.entries.insert(path.clone(), TreeEntry { data, mode: file.mode });
+        }
+        Ok(tree)
+    }
+}
+
+impl Ulimit {
+    pub(crate) fn kind(name: &str) -> Option<r_limit::Type> {
+        r_limit::Type::from_str_name(&format!("RLMT_{}", name.to_ascii_uppercase()))
+    }
+
+    /// Returns the soft and hard limits as `rlim_t` values, in which -1 is `RLIM_INFINITY`.
+    pub(crate) fn values(self) -> [u64; 2] {
+        [self.soft as u64, self.hard as u64]
+    }
 }

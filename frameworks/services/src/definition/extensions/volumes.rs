@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::definition::PathId;
+
 /// The size of a named volume for which no app gives one, in MB.
 pub const DEFAULT_SIZE: u64 = 1024;
 
@@ -19,4 +21,24 @@ pub struct VolumeMount {
     pub subpath: Option<String>,
     /// Whether an empty volume stays empty, instead of getting the image's files at the mount point.
     pub no_copy: bool,
+}
+
+/// Returns the `container_path` of a named volume's resource, by which a task's mounts refer to it.
+pub(crate) fn sandbox_path(name: &str) -> String {
+    format!(".volumes/{name}")
+}
+
+/// Returns `shop#data#SUFFIX` for the volume `data` of `/shop`. It is a directory name, so it fits into 255 bytes.
+pub(crate) fn persistence_id(group: &PathId, name: &str, suffix: u32) -> String {
+    format!("{}#{name}#{suffix:08x}", group.joined("_"))
+}
+
+/// Returns the group and the name in the persistence ID of a named volume, or `None` for another volume.
+pub fn parse_persistence_id(id: &str) -> Option<(PathId, &str)> {
+    match id.split('#').collect::<Vec<_>>()[..] {
+        [group, name, suffix] if suffix.len() == 8 => {
+            Some((PathId::resolve(&group.replace('_', "/"), &PathId::root()).ok()?, name))
+        }
+        _ => None,
+    }
 }

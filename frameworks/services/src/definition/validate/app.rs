@@ -19,11 +19,14 @@ pub(in crate::definition) fn check(
     let mut validator = Validator::default();
     validator.id(id);
     validator.lifecycle(app);
-    validator.update_policy(app.extensions.update, app.persistent_volumes().next().is_some());
+    validator.update_policy(app.extensions.update, app.stops_first());
     let has_image = app.container.as_ref().is_some_and(|container| container.docker.is_some());
     let both = app.cmd.is_some() && app.args.is_some();
     validator.reject_if(
-        both || (app.cmd.is_none() && app.args.as_ref().is_none_or(Vec::is_empty) && !has_image),
+        both || (app.cmd.is_none()
+            && app.args.as_ref().is_none_or(Vec::is_empty)
+            && !has_image
+            && app.extensions.process.entrypoint.is_none()),
         "/",
         "AppDefinition must either contain one of 'cmd' or 'args', and/or a 'container'.",
     );
@@ -46,6 +49,7 @@ pub(in crate::definition) fn check(
     validator.fetch(&app.fetch, "/fetch");
     validator.secrets(&app.secrets);
     validator.env(&app.env, &app.secrets, "/env");
+    validator.process(id, app);
     networks(app, &mut validator);
     validator.app_addresses(id, app);
     if let Some(container) = &app.container {

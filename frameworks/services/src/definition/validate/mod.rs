@@ -4,6 +4,7 @@ mod addresses;
 mod app;
 mod lifecycle;
 mod pod;
+mod process;
 #[cfg(test)]
 mod tests;
 mod update;

@@ -31,6 +31,7 @@ pub(in crate::definition) fn check(
         "/id",
         "is too long together with the names of containers",
     );
+    validator.no_process(&pod.extensions);
     validator.secrets(&pod.secrets);
     validator.env(&pod.environment, &pod.secrets, "/environment");
     validator.networks(&pod.networks);

@@ -1,0 +1,85 @@
+//! Applies `extensions.process` and `extensions.volumes` to an app's task.
+
+use mesos_api::process_options::{self, ProcessOptions};
+use mesos_api::v1::environment::Variable;
+use mesos_api::v1::r_limit_info::RLimit;
+use mesos_api::v1::{
+    CommandInfo, ContainerInfo, RLimitInfo, Secret, TaskInfo, Volume, container_info, secret, volume,
+};
+use prost::Message as _;
+
+use crate::definition::extensions::Extensions;
+use crate::definition::extensions::process::{ShippedMount, Ulimit};
+use crate::definition::extensions::volumes::{VolumeMount, sandbox_path};
+
+pub(super) fn apply(extensions: &Extensions, mut task: TaskInfo) -> TaskInfo {
+    let Extensions { process, volumes, .. } = extensions;
+    let command = task.command.get_or_insert_default();
+    if let Some(entrypoint) = &process.entrypoint {
+        let arguments = [&entrypoint[..], &command.arguments].concat();
+        set_program(command, arguments);
+    }
+    let options = ProcessOptions {
+        working_dir: process.working_dir.clone(),
+        stop_signal: process.stop_signal_number(),
+        file_trees: process.files.keys().cloned().collect(),
+        seeded_volumes: volumes.iter().filter(|(_, it)| !it.no_copy).map(|(path, _)| path.clone()).collect(),
+        has_named_volumes: !volumes.is_empty(),
+    };
+    if options != ProcessOptions::default() {
+        let (name, value) =
+            (process_options::VARIABLE.to_owned(), Some(serde_json::json!(options).to_string()));
+        command.environment.get_or_insert_default().variables.push(Variable {
+            name,
+            value,
+            ..Variable::default()
+        });
+    }
+    if let Some(arguments) = &process.health_command
+        && let Some(check) = task.health_check.as_mut().and_then(|it| it.command.as_mut())
+    {
+        set_program(check, arguments.clone());
+    }
+    let mounts: Vec<_> = process.files.iter().map(shipped).chain(volumes.iter().map(named)).collect();
+    let rlimits: Vec<_> = process.ulimits.iter().map(rlimit).collect();
+    if !mounts.is_empty() || !rlimits.is_empty() || process.hostname.is_some() {
+        let plain = ContainerInfo { r#type: container_info::Type::Mesos as i32, ..ContainerInfo::default() };
+        let container = task.container.get_or_insert(plain);
+        container.volumes.extend(mounts);
+        container.hostname.clone_from(&process.hostname);
+        container.rlimit_info = (!rlimits.is_empty()).then_some(RLimitInfo { rlimits });
+    }
+    task
+}
+
+fn set_program(command: &mut CommandInfo, arguments: Vec<String>) {
+    (command.shell, command.value) = (Some(false), arguments.first().cloned());
+    command.arguments = arguments;
+}
+
+fn mount(target: &str, read_only: bool) -> Volume {
+    let mode = if read_only { volume::Mode::Ro } else { volume::Mode::Rw };
+    Volume { container_path: target.to_owned(), mode: mode as i32, ..Volume::default() }
+}
+
+/// The files are a secret's value, which the master neither keeps nor shows.
+fn shipped((target, files): (&String, &ShippedMount)) -> Volume {
+    let value = files.decode().ok().map(|tree| secret::Value { data: tree.encode_to_vec() });
+    let source = volume::Source {
+        r#type: Some(volume::source::Type::Secret as i32),
+        secret: Some(Secret { r#type: Some(secret::Type::Value as i32), reference: None, value }),
+        ..volume::Source::default()
+    };
+    Volume { source: Some(source), ..mount(target, files.read_only) }
+}
+
+fn named((target, volume): (&String, &VolumeMount)) -> Volume {
+    let path =
+        volume.subpath.iter().fold(sandbox_path(&volume.name), |path, below| format!("{path}/{below}"));
+    Volume { host_path: Some(path), ..mount(target, volume.read_only) }
+}
+
+fn rlimit((name, limit): (&String, &Ulimit)) -> RLimit {
+    let [soft, hard] = limit.values().map(Some);
+    RLimit { r#type: Ulimit::kind(name).map(|it| it as i32), soft, hard }
+}

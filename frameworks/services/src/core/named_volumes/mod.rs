@@ -1,0 +1,282 @@
+//! Named volumes. Each is a shared persistent volume that belongs to a group, and outlives the apps that mount it.
+//!
+//! Only a request that names a volume destroys it. `attach` places the instances that mount volumes.
+
+mod attach;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesos_api::v1::{Offer, Resource, TaskState, TaskStatus};
+use serde::{Deserialize, Serialize};
+
+pub(super) use self::attach::Site;
+use super::instance::has_terminated;
+use super::residency::DataLoss;
+use super::volumes::{UnneededVolumes, persistence_id};
+use super::{Instance, ManagedService, Phase, Services, Timestamp};
+use crate::definition::extensions::volumes::parse_persistence_id;
+use crate::definition::{Invalid, PathId, Service};
+
+/// The maximum number of named volumes below a top-level group. All volumes are in one store entry.
+const VOLUMES_MAX: usize = 1_000;
+/// Seconds in which offers can show a volume under a new agent ID, before the master is asked about the old ID.
+const PROBE_AFTER_SECS: u64 = 10;
+
+/// The named volumes by path, such as `/shop/data`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(super) struct NamedVolumes(BTreeMap<String, NamedVolume>);
+
+/// The location of a named volume. It is stored before the volume is created.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct NamedVolume {
+    /// The persistence ID, which also labels the reservation.
+    pub(super) id: String,
+    pub(super) agent_id: String,
+    pub(super) host: String,
+    pub(crate) role: String,
+    /// The user of the app that mounted the volume first.
+    pub(crate) user: Option<String>,
+    /// In MB.
+    pub(super) size: u64,
+    /// The IDs of tasks that have no instance any more, but may still be writing.
+    pub(super) orphans: BTreeSet<String>,
+    /// Since when the agent's offers have lacked the volume.
+    #[serde(skip)]
+    pub(super) missing_since: Option<Timestamp>,
+}
+
+/// A volume cannot be destroyed.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0} mounts the volume; delete that app, or deploy it without the volume")]
+pub(crate) struct VolumeInUse(PathId);
+
+fn path_of(group: &PathId, name: &str) -> String {
+    format!("{group}/{name}")
+}
+
+/// Returns the paths of the volumes that the service `id` mounts.
+fn mounted(id: &PathId, service: &Service) -> BTreeSet<String> {
+    service.extensions().volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
+}
+
+impl NamedVolume {
+    /// The role matters, because another team can create a volume with the same ID.
+    fn is(&self, resource: &Resource) -> bool {
+        persistence_id(resource) == Some(self.id.as_str())
+            && resource.reservations.last().is_some_and(|it| it.role() == self.role)
+    }
+}
+
+impl NamedVolumes {
+    pub(super) fn of(&self, id: &PathId, service: &Service) -> Vec<&NamedVolume> {
+        mounted(id, service).iter().filter_map(|path| self.0.get(path)).collect()
+    }
+
+    /// Records the tasks of a removed instance whose termination was never confirmed. Returns whether there are any.
+    pub(super) fn add_orphans(&mut self, id: &PathId, service: &Service, instance: &Instance) -> bool {
+        let mut is_changed = false;
+        for path in mounted(id, service) {
+            let Some(volume) = self.0.get_mut(&path).filter(|it| it.agent_id == instance.agent_id) else {
+                continue;
+            };
+            for task in instance.tasks.iter().filter(|it| !it.has_terminated()) {
+                is_changed |= volume.orphans.insert(instance.task_id(task));
+            }
+        }
+        is_changed
+    }
+}
+
+impl ManagedService {
+    /// Returns whether `instance` mounts a named volume on an unreachable agent.
+    pub(super) fn is_stranded_with_named_volume(&self, instance: &Instance) -> bool {
+        matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_))
+            && self.of(instance).has_named_volumes()
+    }
+
+    /// Returns whether the service `id` mounts the volume `path`, will mount it, or would after a rollback.
+    fn mounts(&self, id: &PathId, path: &str) -> bool {
+        let fallback = self.fallback_version().and_then(|it| self.versions.get(&it));
+        let running = self.instances.values().map(|it| self.of(it));
+        running
+            .chain([self.service(), self.enforced()])
+            .chain(fallback)
+            .any(|it| mounted(id, it).contains(path))
+    }
+}
+
+impl Services {
+    /// Rejects definitions that could never mount their volumes.
+    pub(super) fn check_named_volumes(
+        &self,
+        services: &BTreeMap<PathId, Option<Service>>,
+    ) -> Result<(), Invalid> {
+        let refuse = |why: String| Err(Invalid::value("/extensions/volumes", why));
+        let mut new: BTreeMap<PathId, BTreeSet<String>> = BTreeMap::new();
+        for (id, service) in services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
+            let mut first = None;
+            for mount in service.extensions().volumes.values() {
+                let path = path_of(&id.parent(), &mount.name);
+                let Some(volume) = self.named_volumes.0.get(&path) else {
+                    new.entry(id.first(1).unwrap_or_else(PathId::root)).or_default().insert(path);
+                    continue;
+                };
+                let (other_path, other) = first.get_or_insert((path.clone(), volume));
+                if service.role() != Some(volume.role.as_str()) {
+                    return refuse(format!(
+                        "{path} is reserved for the role {}, which {id} does not have",
+                        volume.role
+                    ));
+                } else if mount.size.is_some_and(|it| it > volume.size) {
+                    return refuse(format!("{path} was created with {} MB, and cannot grow", volume.size));
+                } else if other.agent_id != volume.agent_id {
+                    return refuse(format!(
+                        "{id} cannot mount volumes of two agents: {other_path} is on {}, and {path} on {}",
+                        other.host, volume.host
+                    ));
+                }
+            }
+        }
+        for (group, added) in new {
+            let prefix = path_of(&group, "");
+            let existing =
+                self.named_volumes.0.range(prefix.clone()..).take_while(|(it, _)| it.starts_with(&prefix));
+            if existing.count() + added.len() > VOLUMES_MAX {
+                return refuse(format!("{group} can have {VOLUMES_MAX} named volumes; destroy some"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes which volumes `offer` has, and follows them to a new agent ID.
+    pub(super) fn observe_named_volumes(&mut self, offer: &Offer, now: Timestamp) {
+        let mut groups = BTreeSet::new();
+        for resource in offer.resources.iter().filter(|it| it.shared.is_some()) {
+            let Some((group, name)) = persistence_id(resource).and_then(parse_persistence_id) else {
+                continue;
+            };
+            let path = path_of(&group, name);
+            let Some(volume) = self.named_volumes.0.get_mut(&path).filter(|it| it.is(resource)) else {
+                continue;
+            };
+            volume.missing_since = None;
+            if volume.agent_id != offer.agent_id.as_str() {
+                // An agent kills all its tasks before it takes a new ID.
+                volume.orphans.clear();
+                volume.host.clone_from(&offer.hostname);
+                volume.agent_id = offer.agent_id.to_string();
+                self.dirty.groups = true;
+            }
+            groups.insert(group);
+        }
+        let mut gone = Vec::new();
+        for (id, managed) in groups.iter().flat_map(|group| self.within(group)) {
+            for instance in managed.instances.values().filter(|it| managed.is_stranded_with_named_volume(it))
+            {
+                if self
+                    .named_volumes
+                    .of(id, managed.of(instance))
+                    .iter()
+                    .any(|it| it.agent_id != instance.agent_id)
+                {
+                    gone.push((id.clone(), instance.id.clone()));
+                }
+            }
+        }
+        for (id, instance) in gone {
+            self.retire(&id, &instance, now);
+            self.drive(&id, now);
+        }
+    }
+
+    /// Returns the task IDs and agent IDs to reconcile for the apps that wait for a volume. A persistence ID stands in
+    /// for a task, because reconciliation is the only way to learn that an agent was marked gone.
+    pub(crate) fn named_volume_probes(&self, now: Timestamp) -> BTreeSet<(String, &str)> {
+        let mut probes = BTreeSet::new();
+        for (id, managed) in self.queued.iter().filter_map(|id| self.all.get_key_value(id)) {
+            let is_due = managed
+                .queue
+                .since
+                .is_some_and(|it| now.secs_since(it.max(managed.delay.until)) >= PROBE_AFTER_SECS);
+            for volume in self.named_volumes.of(id, managed.enforced()) {
+                let tasks = volume.orphans.iter().chain(is_due.then_some(&volume.id));
+                probes.extend(tasks.map(|task| (task.clone(), volume.agent_id.as_str())));
+            }
+        }
+        probes
+    }
+
+    /// Applies a status update to the named volumes. Returns true if it answers a probe, and is about no task.
+    pub(super) fn update_named_volumes(&mut self, status: &TaskStatus, now: Timestamp) -> bool {
+        let task = status.task_id.as_str();
+        let Some((group, name)) = parse_persistence_id(task) else {
+            if has_terminated(status.state()) && self.instance(task).is_none() {
+                self.named_volumes.0.values_mut().for_each(|it| self.dirty.groups |= it.orphans.remove(task));
+            }
+            return false;
+        };
+        let is_here =
+            |it: &NamedVolume| status.agent_id.as_ref().is_some_and(|agent| agent.as_str() == it.agent_id);
+        if status.state() == TaskState::TaskGoneByOperator && self.named_volume(task).is_some_and(is_here) {
+            self.abandon_named_volume(&path_of(&group, name), now);
+        }
+        true
+    }
+
+    /// Forgets a volume whose agent is gone, so that its apps start with an empty volume. Nothing is destroyed.
+    fn abandon_named_volume(&mut self, path: &str, now: Timestamp) {
+        let Some(NamedVolume { host, .. }) = self.named_volumes.0.remove(path) else { return };
+        tracing::warn!(volume = path, host, "the data of a named volume is lost: its agent was marked gone");
+        self.dirty.groups = true;
+        for (id, managed) in self.all.iter_mut().filter(|(id, it)| it.mounts(id, path)) {
+            managed.data_loss = Some(DataLoss { host: host.clone(), at: now, version: managed.latest() });
+            self.dirty.services.insert(id.clone());
+        }
+    }
+
+    /// Looks up a volume by its persistence ID.
+    pub(crate) fn named_volume(&self, id: &str) -> Option<&NamedVolume> {
+        let (group, name) = parse_persistence_id(id)?;
+        self.named_volumes.0.get(&path_of(&group, name)).filter(|it| it.id == id)
+    }
+
+    /// Records a volume that an agent has after a restore. Returns false if another volume has taken its name.
+    /// `exists` tells whether an agent has the volume with a persistence ID.
+    pub(super) fn adopt_named_volume(
+        &mut self,
+        mut found: NamedVolume,
+        exists: impl Fn(&str) -> bool,
+    ) -> bool {
+        let Some(path) = parse_persistence_id(&found.id).map(|(group, name)| path_of(&group, name)) else {
+            return false;
+        };
+        if let Some(known) = self.named_volumes.0.get(&path) {
+            if known.role != found.role || (known.id != found.id && exists(&known.id)) {
+                return false;
+            }
+            found.user.clone_from(&known.user);
+        }
+        self.named_volumes.0.insert(path, found);
+        self.dirty.groups = true;
+        true
+    }
+
+    /// Schedules a volume for destruction on its agent's next offer.
+    pub(crate) fn destroy_named_volume(
+        &mut self,
+        group: &PathId,
+        name: &str,
+        now: Timestamp,
+    ) -> Result<(), VolumeInUse> {
+        let path = path_of(group, name);
+        if let Some((id, _)) = self.within(group).find(|(id, it)| it.mounts(id, &path)) {
+            return Err(VolumeInUse(id.clone()));
+        }
+        if let Some(NamedVolume { id, agent_id, role, .. }) = self.named_volumes.0.remove(&path) {
+            self.unneeded.insert(id, UnneededVolumes { agent_id, role, since: now, missing_since: None });
+            (self.dirty.groups, self.dirty.deployments) = (true, true);
+        }
+        Ok(())
+    }
+}
