@@ -10,7 +10,7 @@ use libprocess::{Context, Deferred, Future, Id, Pid, Process, Upid};
 use mesos_agent::{
     ContainerConfig, Containerizer, Host, Machine, Report, ReportKind, ResourceLimits, Termination, Usage,
 };
-use mesos_api::v1::{ContainerId, Resource, TaskId, TaskInfo, TaskState};
+use mesos_api::v1::{ContainerId, Resource, TaskId, TaskInfo, TaskState, TaskStatus, task_status};
 use mesos_driver::{Executor, ExecutorCalls, ExecutorEnvironment, ExecutorProcess};
 use nix::sys::signal::Signal;
 use parking_lot::Mutex;
@@ -22,6 +22,15 @@ use crate::disk::{Countdown, MemoryDisk};
 /// The resources of every agent.
 pub const RESOURCES: &str = "cpus:4;mem:1024;disk:100";
 
+/// A task whose command starts with this word fails after a second.
+pub const CRASHES: &str = "crash";
+/// A task whose command starts with this word never passes its health check.
+pub const HANGS: &str = "hang";
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The consecutive failed checks after which an executor kills its task.
+const CHECK_FAILURES_MAX: usize = 3;
+
 /// The tasks of an agent.
 #[derive(Default)]
 pub struct Tasks {
@@ -30,6 +39,10 @@ pub struct Tasks {
     pub n_started: usize,
     /// Every task ever started, including before a reboot.
     pub started: BTreeSet<TaskId>,
+    /// The started tasks, until a test takes them.
+    pub launches: Vec<TaskInfo>,
+    /// How many of its next health checks each task fails.
+    pub failing_checks: BTreeMap<TaskId, usize>,
     /// The CPUs of each running task.
     running: BTreeMap<TaskId, f64>,
     /// Tasks whose executor was shut down.
@@ -64,8 +77,8 @@ impl Computer {
     /// Reboots the host, which kills every container.
     pub fn reboot(&mut self, sim: &mut Simulation, node: SimNode, rng: &mut StdRng) {
         self.disk.cut_power(rng);
-        let Tasks { run_forever, started, .. } = std::mem::take(&mut *self.tasks.lock());
-        self.tasks = Arc::new(Mutex::new(Tasks { run_forever, started, ..Tasks::default() }));
+        let Tasks { run_forever, started, launches, .. } = std::mem::take(&mut *self.tasks.lock());
+        self.tasks = Arc::new(Mutex::new(Tasks { run_forever, started, launches, ..Tasks::default() }));
         self.containers = Containers::start(sim, node, &self.tasks);
         self.n_boots += 1;
     }
@@ -212,6 +225,28 @@ struct Sleeper {
 }
 
 impl Sleeper {
+    /// Runs the health check. `n_failures` counts the consecutive failures, and is `None` before the first check.
+    fn check(&mut self, calls: &mut ExecutorCalls<'_, Self>, n_failures: Option<usize>) {
+        let Some(task_id) = self.task.clone() else { return };
+        let fails =
+            self.tasks.lock().failing_checks.get_mut(&task_id).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
+        if fails || n_failures != Some(0) {
+            let status = TaskStatus {
+                task_id,
+                state: TaskState::TaskRunning as i32,
+                reason: Some(task_status::Reason::TaskHealthCheckStatusUpdated as i32),
+                healthy: Some(!fails),
+                ..TaskStatus::default()
+            };
+            calls.send_status_update(status).expect("a state that executors may report");
+        }
+        let n_failures = if fails { n_failures.unwrap_or(0) + 1 } else { 0 };
+        if n_failures == CHECK_FAILURES_MAX {
+            return self.ends(calls, TaskState::TaskKilled);
+        }
+        calls.after(CHECK_INTERVAL, move |sleeper, calls| sleeper.check(calls, Some(n_failures)));
+    }
+
     fn ends(&mut self, calls: &mut ExecutorCalls<'_, Self>, state: TaskState) {
         if let Some(task_id) = self.task.take() {
             self.tasks.lock().running.remove(&task_id);
@@ -229,6 +264,7 @@ impl Executor for Sleeper {
             let mut tasks = self.tasks.lock();
             tasks.running.insert(task.task_id.clone(), cpus);
             tasks.n_started += 1;
+            tasks.launches.push(task.clone());
             if !tasks.started.insert(task.task_id.clone()) {
                 tasks.broken.push(format!("{} runs twice", task.task_id));
             }
@@ -238,6 +274,13 @@ impl Executor for Sleeper {
             }
         }
         self.task = Some(task.task_id.clone());
+        let command = task.command.as_ref().map_or("", |it| it.value());
+        if command.starts_with(CRASHES) {
+            calls.after(Duration::from_secs(1), |sleeper, calls| sleeper.ends(calls, TaskState::TaskFailed));
+        }
+        if task.health_check.is_some() && !command.starts_with(HANGS) {
+            calls.after(CHECK_INTERVAL, |sleeper, calls| sleeper.check(calls, None));
+        }
         calls.report(task.task_id, TaskState::TaskRunning, None).expect("a state that executors may report");
         if !self.tasks.lock().run_forever {
             calls.after(self.life, |sleeper, calls| sleeper.ends(calls, TaskState::TaskFinished));

@@ -6,6 +6,7 @@ mod clocks;
 mod containers;
 mod disk;
 mod framework;
+mod histories;
 mod operator;
 mod services;
 mod stalls;
@@ -90,6 +91,15 @@ fn services_are_replaced_when_their_agent_dies_with_the_leader() {
 #[test]
 fn an_upgrade_keeps_its_capacity_while_everything_around_it_dies() {
     upgrade::run_all(seeds(20));
+}
+
+#[test]
+fn random_histories_of_services_keep_their_invariants() {
+    let seeds = seeds(12);
+    let n_seeds = seeds.end - seeds.start;
+    let n_withdrawals: u64 = seeds.map(histories::run).sum();
+    println!("{n_seeds} histories: {n_withdrawals} planned withdrawals");
+    assert!(n_seeds < 10 || n_withdrawals > n_seeds, "only {n_withdrawals} withdrawals");
 }
 
 #[test]

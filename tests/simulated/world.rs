@@ -253,8 +253,24 @@ impl SimulatedCluster {
         self.start_agent(n);
     }
 
+    /// Partitions an agent from the masters.
+    pub fn isolate_agent(&mut self, n: usize) {
+        let masters: Vec<_> = self.masters.iter().map(|it| it.node).collect();
+        self.sim.network().partition(&[self.agents[n].node], &masters);
+    }
+
+    /// Returns whether both an agent and the leader consider the agent registered.
+    pub fn is_registered(&mut self, n: usize) -> bool {
+        let master = self.acting().pop().and_then(|(leader, _)| self.master(leader));
+        let (Some(master), Some(id), Some(agent)) = (master, self.agent_id(n), &self.agents[n].up) else {
+            return false;
+        };
+        self.sim.with(agent, |agent| agent.is_registered()) == Some(true)
+            && self.sim.with(&master, |master| master.has_agent(&id)) == Some(true)
+    }
+
     /// Reboots an agent's host.
-    fn cut_power(&mut self, n: usize) {
+    pub fn cut_power(&mut self, n: usize) {
         self.crash_agent(n);
         let it = &mut self.agents[n];
         self.sim.crash(it.executors);

@@ -5,6 +5,7 @@ mod checks;
 mod clock;
 mod histories;
 mod lifecycle;
+mod placement;
 mod pods;
 mod problems;
 mod replacement;

@@ -1,0 +1,180 @@
+//! Spreading, GPU agents, host ports, global services, restart policies and dependency conditions.
+
+use super::*;
+
+fn app(name: &str, instances: usize, lifecycle: Value) -> Value {
+    let extensions = json!({"lifecycle": lifecycle, "update": {}});
+    json!({"id": name, "cmd": name, "cpus": 1, "instances": instances, "extensions": extensions})
+}
+
+fn dependent(condition: &str) -> Value {
+    let mut web = app("/web", 1, json!({"conditions": {"/init": condition}}));
+    web["dependencies"] = json!(["/init"]);
+    web
+}
+
+/// Offers `agents` in one batch after a search round, and starts the tasks. Agent names are single letters.
+fn batch(world: &mut ServicesFixture, agents: &str) {
+    world.services.next_search_round(world.now);
+    let offered = |agent: String| Offer { resources: world.agents[&agent].clone(), ..offer(&agent, "", "") };
+    let offers: Vec<_> = agents.chars().map(String::from).map(offered).collect();
+    let responses = world.services.offers(&offers, world.now, || {
+        world.n_ids += 1;
+        Uuid::from_u128(world.n_ids)
+    });
+    world.act();
+    for (offer, operations) in offers.iter().zip(responses) {
+        for task in world.apply_operations(&offer.hostname, operations) {
+            world.send_status(&task, TaskState::TaskRunning);
+        }
+    }
+}
+
+/// Returns a cluster whose agents the scheduler knows.
+fn cluster() -> ServicesFixture {
+    let mut world = ServicesFixture::new(&["a", "b", "c"]);
+    batch(&mut world, "abc");
+    world
+}
+
+fn hosts(world: &ServicesFixture) -> String {
+    let mut hosts: Vec<_> = world.tasks.values().map(|it| it.agent.as_str()).collect();
+    hosts.sort_unstable();
+    hosts.concat()
+}
+
+fn exit_newest(world: &mut ServicesFixture, state: TaskState) {
+    let task = world.tasks.keys().next_back().unwrap().clone();
+    world.send_status(&task, state);
+    world.settle();
+}
+
+#[test]
+fn instances_spread_when_scaling_up_and_down() {
+    let mut world = cluster();
+    world.update(json!([app("/web", 2, json!({}))]), false).unwrap();
+    world.settle();
+    assert_eq!(hosts(&world), "aa");
+    world.update(json!([app("/web", 6, json!({}))]), false).unwrap();
+    batch(&mut world, "abc");
+    world.settle();
+    assert_eq!(hosts(&world), "aabbcc");
+    world.update(json!([app("/web", 3, json!({}))]), false).unwrap();
+    world.settle();
+    assert_eq!(hosts(&world), "abc");
+}
+
+#[test]
+fn the_share_of_a_late_agent_is_held_back_briefly() {
+    let mut world = cluster();
+    world.update(json!([app("/web", 6, json!({}))]), false).unwrap();
+    ["a", "a", "b"].into_iter().for_each(|agents| batch(&mut world, agents));
+    assert_eq!(hosts(&world), "aabb");
+    (0..5).for_each(|_| batch(&mut world, "ab"));
+    assert_eq!(hosts(&world), "aaabbb");
+    world.update(json!([app("/web", 8, json!({}))]), true).unwrap();
+    batch(&mut world, "ab");
+    assert_eq!(hosts(&world), "aaaabbbb", "a silent agent is waited for only once");
+}
+
+#[test]
+fn gpu_agents_take_only_what_fits_nowhere_else() {
+    let mut world = ServicesFixture::new(&[]);
+    for (agent, resources) in [("a", "cpus:9;gpus:1"), ("b", "cpus:3")] {
+        world.agents.insert(
+            agent.to_owned(),
+            offer(agent, "", &format!("{resources};mem:9000;ports:[1-9]")).resources,
+        );
+    }
+    batch(&mut world, "ab");
+    world.update(json!([app("/web", 4, json!({}))]), false).unwrap();
+    batch(&mut world, "a");
+    assert_eq!(hosts(&world), "");
+    batch(&mut world, "ab");
+    assert_eq!(hosts(&world), "abbb");
+}
+
+#[test]
+fn a_global_service_follows_the_agents_and_survives_a_wrong_constraint() {
+    let mut world = cluster();
+    let mut logs = app("/logs", 1, json!({"global": true}));
+    world.update(json!([logs]), false).unwrap();
+    world.settle();
+    world.restart();
+    world.agents.insert("d".to_owned(), world.agents["a"].clone());
+    world.settle();
+    assert_eq!(hosts(&world), "abcd");
+    for (pattern, expected) in [("typo", "abcd"), ("b|d", "bd")] {
+        logs["constraints"] = json!([["hostname", "LIKE", pattern]]);
+        world.update(json!([logs]), true).unwrap();
+        batch(&mut world, "abcd");
+        world.settle();
+        assert_eq!(hosts(&world), expected);
+    }
+    assert!(world.services.deployments.is_empty());
+}
+
+#[test]
+fn restarts_are_limited_across_failovers_but_lost_instances_are_replaced() {
+    let mut world = cluster();
+    let definition = json!([app("/web", 1, json!({"restart": "on-failure", "maxRestarts": 1}))]);
+    world.update(definition.clone(), false).unwrap();
+    world.settle();
+    for (state, n_tasks) in [(TaskState::TaskFailed, 1), (TaskState::TaskGone, 1), (TaskState::TaskFailed, 0)]
+    {
+        exit_newest(&mut world, state);
+        world.restart();
+        world.settle();
+        assert_eq!(world.tasks.len(), n_tasks);
+    }
+    assert_eq!(world.services.problems(world.now).len(), 1);
+    world.update(definition, false).unwrap();
+    world.settle();
+    assert_eq!(world.tasks.len(), 1);
+}
+
+#[test]
+fn a_new_version_that_is_not_restarted_rolls_back() {
+    for state in [TaskState::TaskFailed, TaskState::TaskFinished] {
+        let mut world = cluster();
+        let mut web = app("/web", 1, json!({"restart": "no"}));
+        world.update(json!([web]), false).unwrap();
+        world.settle();
+        (world.keep, web["cmd"]) = (1, json!("exit"));
+        world.update(json!([web]), false).unwrap();
+        batch(&mut world, "abc");
+        exit_newest(&mut world, state);
+        assert_eq!(world.commands(), ["/web"]);
+        assert!(world.services.deployments.is_empty());
+    }
+}
+
+#[test]
+fn a_dependent_starts_only_after_a_successful_completion() {
+    let mut world = cluster();
+    let endless = json!([app("/init", 1, json!({})), dependent("completed")]);
+    assert!(matches!(world.update(endless, false), Err(ChangeError::Invalid(_))));
+    let stack = json!([app("/init", 1, json!({"restart": "no"})), dependent("completed")]);
+    for (state, commands) in [(TaskState::TaskFailed, vec![]), (TaskState::TaskFinished, vec!["/web"])] {
+        world.update(stack.clone(), true).unwrap();
+        world.settle();
+        assert_eq!(world.commands(), ["/init"]);
+        exit_newest(&mut world, state);
+        world.restart();
+        world.settle();
+        assert_eq!(world.commands(), commands);
+    }
+    assert!(world.services.deployments.is_empty() && world.services.problems(world.now).is_empty());
+}
+
+#[test]
+fn a_started_dependency_must_still_become_healthy() {
+    for (condition, n_tasks) in [("started", 2), ("healthy", 1)] {
+        let mut world = cluster();
+        let mut init = app("/init", 1, json!({}));
+        init["healthChecks"] = json!([{"protocol": "COMMAND", "command": {"value": "false"}}]);
+        world.update(json!([init, dependent(condition)]), false).unwrap();
+        world.settle();
+        assert_eq!((world.tasks.len(), world.services.deployments.len()), (n_tasks, 1));
+    }
+}
