@@ -391,8 +391,10 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let mut prepared = prepare(address, flags, host)?;
     prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
     let kernel = isolators.iter().find_map(|isolator| isolator.service_backend());
-    prepared.agent.routes =
-        Routes::new(Router::open(layout.meta().join("service-table.json"), kernel, address.ip()));
+    let stacks = isolators.iter().find_map(|isolator| isolator.stack_backend());
+    prepared.agent.routes = Routes::new(
+        Router::open(layout.meta().join("service-table.json"), kernel, address.ip()).with_stacks(stacks),
+    );
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, sandboxes) = prepared.agent.running();

@@ -18,6 +18,8 @@ use self::proxy::Proxy;
 pub(crate) struct Router {
     replica: VersionedTable,
     data_plane: Option<DataPlane>,
+    /// Routes stacks beside the proxy, which serves only published ports.
+    stacks: Option<Box<dyn Backend>>,
 }
 
 struct DataPlane {
@@ -34,8 +36,13 @@ impl Router {
         let backend = kernel.unwrap_or_else(|| Box::new(Proxy::new(ip)));
         Router {
             replica: VersionedTable::load(&file),
+            stacks: None,
             data_plane: Some(DataPlane { backend, listeners, file }),
         }
+    }
+
+    pub(crate) fn with_stacks(self, stacks: Option<Box<dyn Backend>>) -> Router {
+        Router { stacks, ..self }
     }
 
     pub(crate) fn has_services(&self) -> bool {
@@ -75,7 +82,9 @@ impl Router {
                 false
             });
         }
-        status.failures.extend(plane.backend.apply(&table, agent.id.as_ref().map_or("", |id| id.as_str())));
+        for backend in self.stacks.iter_mut().chain([&mut plane.backend]) {
+            status.failures.extend(backend.apply(&table, agent.id.as_ref().map_or("", |id| id.as_str())));
+        }
         if status.applied != before {
             self.replica.save(&plane.file);
         }

@@ -100,6 +100,11 @@ pub trait Isolator: Send + Sync + 'static {
         None
     }
 
+    /// Like [`service_backend`](Self::service_backend), for an isolator that routes stacks but no published ports.
+    fn stack_backend(&self) -> Option<Box<dyn mesos_discovery::Backend>> {
+        None
+    }
+
     /// Returns the data plane for the addresses of services, or `None` if the isolator has none.
     fn service_backend(&self) -> Option<Box<dyn mesos_discovery::Backend>> {
         None
@@ -340,7 +345,10 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
             "posix/rlimits" => Arc::new(privileges::Limits),
             "linux/nnp" => Arc::new(privileges::NoNewPrivileges),
             "network/cni" => Arc::new(cni::Cni::new(settings.cni.clone())?),
-            "network/slirp4netns" => Arc::new(SlirpNetwork { state: settings.cni.state.clone() }),
+            "network/slirp4netns" => Arc::new(SlirpNetwork {
+                state: settings.cni.state.clone(),
+                stacks: cni::RootlessStacks::new(&settings.cni),
+            }),
             "disk/du" => disks(disk_du::DuMeter, settings.enforces_disk, settings)?,
             "linux/seccomp" => Arc::new(seccomp::Seccomp::new(&settings.seccomp)?),
             "network/ports" => {

@@ -11,6 +11,7 @@ pub(crate) mod network;
 pub mod owners;
 mod relay;
 mod slirp;
+pub(crate) mod stack;
 
 use std::io;
 use std::net::SocketAddr;

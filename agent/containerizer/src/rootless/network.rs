@@ -1,17 +1,20 @@
 //! `network/slirp4netns`: provides the network `mesos-bridge` without root. Each container gets a network namespace of
-//! its own, with published ports and outgoing connections. It has no address that others can reach.
+//! its own, with published ports and outgoing connections. Only the containers of its [`stack`] can reach it directly.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mesos_api::resources::Resources;
 use mesos_api::v1::{ContainerId, NetworkInfo};
+use mesos_discovery::{Backend, NAMES_LABEL};
 use serde::{Deserialize, Serialize};
 
 use super::helper::is_installed;
 use super::slirp::{CONTAINER_IP, HOST_IP, NAME_SERVER, PROGRAM};
+use super::stack::{self, StackPlan};
 use crate::ContainerConfig;
+use crate::isolators::cni::RootlessStacks;
 use crate::isolators::{Isolator, IsolatorError};
 use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
 
@@ -27,6 +30,7 @@ pub(crate) struct SlirpPlan {
     pub(super) udp: Vec<(u16, u16)>,
     /// The agent's address, if the container has an executor.
     pub(super) agent: Option<SocketAddr>,
+    pub(super) stack: Option<StackPlan>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +39,8 @@ enum NetworkError {
     OtherNetwork,
     #[error("without root, a nested container cannot have a network of its own")]
     Nested,
+    #[error("without root, the names of a stack and extra hosts need the bridge network")]
+    NamesOnHost,
     #[error("without root, a container with a network of its own cannot share the agent's PID namespace")]
     SharedPids,
     #[error("host port {0} is not in the container's `ports` resource")]
@@ -52,6 +58,7 @@ enum NetworkError {
 pub(crate) struct SlirpNetwork {
     /// Holds a directory for each container.
     pub(crate) state: PathBuf,
+    pub(crate) stacks: RootlessStacks,
 }
 
 fn failed(what: &'static str) -> impl FnOnce(io::Error) -> IsolatorError {
@@ -97,10 +104,10 @@ fn check_host() -> Result<(), NetworkError> {
 }
 
 /// Writes the container's name resolution files, and returns their mounts.
-fn write_files(directory: &Path, hostname: &str, has_image: bool) -> io::Result<Vec<Mount>> {
+fn write_files(directory: &Path, hostname: &str, ip: Ipv4Addr, has_image: bool) -> io::Result<Vec<Mount>> {
     let of_host = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
     let options: Vec<_> = of_host.lines().filter(|line| !line.starts_with("nameserver")).collect();
-    let hosts = format!("{CONTAINER_IP} {hostname}\n{HOST_IP} host.containers.internal\n");
+    let hosts = format!("{ip} {hostname}\n{HOST_IP} host.containers.internal\n");
     let files = [
         ("hostname", format!("{hostname}\n")),
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{hosts}")),
@@ -125,8 +132,13 @@ impl Isolator for SlirpNetwork {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let infos = config.container.iter().flat_map(|container| &container.network_infos);
+        let has_names =
+            infos.clone().flat_map(|it| &it.labels).flat_map(|it| &it.labels).any(|it| it.key == NAMES_LABEL);
+        let unrouted = || failed("set up the addresses of the service");
         let networks: Vec<_> = infos.filter(|info| info.name.is_some()).collect();
-        if networks.is_empty() {
+        if networks.is_empty() && has_names {
+            return Err(unrouted()(io::Error::other(NetworkError::NamesOnHost)));
+        } else if networks.is_empty() {
             return Ok(Preparation::default());
         }
         let plan = plan(config, &networks).and_then(|plan| check_host().map(|()| plan));
@@ -134,20 +146,28 @@ impl Isolator for SlirpNetwork {
         let directory = self.state.join(config.id.to_string());
         let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
         let hostname = hostname.unwrap_or_else(|| config.id.value.clone());
-        let mounts = write_files(&directory, &hostname, config.image.is_some());
+        let ip = if has_names { self.stacks.admit(config).map_err(unrouted())? } else { None };
+        let mounts = write_files(&directory, &hostname, ip.unwrap_or(CONTAINER_IP), config.image.is_some())
+            .map_err(failed("write the container's network files"))?;
+        let stack = if has_names { self.stacks.join(config, &directory).map_err(unrouted())? } else { None };
         Ok(Preparation {
             grants: vec![IsolationFeature::Network],
             namespaces: vec![Namespace::Mount, Namespace::Hostname],
-            mounts: mounts.map_err(failed("write the container's network files"))?,
+            mounts,
             hostname: Some(hostname),
-            slirp: Some(SlirpPlan { directory, ..plan }),
+            slirp: Some(SlirpPlan { directory, stack, ..plan }),
             ..Preparation::default()
         })
+    }
+
+    fn stack_backend(&self) -> Option<Box<dyn Backend>> {
+        Some(Box::new(self.stacks.clone()))
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
         let all = fs::read_dir(&self.state).into_iter().flatten().flatten();
         for entry in all.filter(|entry| running.iter().all(|id| *entry.file_name() != *id.value)) {
+            stack::remove_socket(&entry.path());
             // Retried on the next start.
             let _ = fs::remove_dir_all(entry.path());
         }
@@ -155,7 +175,9 @@ impl Isolator for SlirpNetwork {
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
-        match fs::remove_dir_all(self.state.join(container.to_string())) {
+        let directory = self.state.join(container.to_string());
+        stack::remove_socket(&directory);
+        match self.stacks.leave(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result.map_err(failed("remove the container's network files")),
         }

@@ -17,6 +17,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::{SigSet, Signal};
 use nix::unistd::{ForkResult, dup2_stdin, fork, getppid};
 
+use super::stack::StackPlan;
 use crate::launch::raise_loopback;
 
 /// The connections per route, each with two threads. Further clients wait in the listen backlog.
@@ -31,12 +32,16 @@ pub(super) struct Route {
 
 /// Moves this single-threaded process into a new network namespace, and leaves a relay behind. The `inbound` routes
 /// lead into the namespace. The loopback address `outbound` leads to the same address on the host.
-pub(super) fn unshare_network(inbound: Vec<Route>, outbound: Option<SocketAddr>) -> io::Result<()> {
+pub(super) fn unshare_network(
+    inbound: Vec<Route>,
+    outbound: Option<SocketAddr>,
+    stack: Option<StackPlan>,
+) -> io::Result<()> {
     let (mut relay, launcher) = UnixStream::pair()?;
     // SAFETY: the launcher is single-threaded.
     if let ForkResult::Child = unsafe { fork() }? {
         drop(relay);
-        let Err(error) = run(&launcher, inbound, outbound);
+        let Err(error) = run(&launcher, inbound, outbound, stack);
         eprintln!("the port relay has failed: {error}");
         std::process::exit(1);
     }
@@ -51,6 +56,7 @@ fn run(
     mut launcher: &UnixStream,
     inbound: Vec<Route>,
     outbound: Option<SocketAddr>,
+    stack: Option<StackPlan>,
 ) -> io::Result<std::convert::Infallible> {
     set_name(c"mesos-relay")?;
     set_pdeathsig(Signal::SIGKILL)?;
@@ -64,6 +70,7 @@ fn run(
     let inside = Builder::new().spawn(move || -> io::Result<Option<Route>> {
         setns(File::open(format!("/proc/{}/ns/net", getppid()))?, CloneFlags::CLONE_NEWNET)?;
         inbound.into_iter().try_for_each(Route::spawn)?;
+        stack.map(StackPlan::spawn).transpose()?;
         outbound.map(|to| TcpListener::bind(to).map(|listener| Route { listener, to })).transpose()
     })?;
     if let Some(route) = inside.join().map_err(|_| io::Error::other("a thread panicked"))?? {

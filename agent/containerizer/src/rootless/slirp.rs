@@ -49,7 +49,8 @@ impl<'a> Slirp<'a> {
             inbound.push(Route { listener, to: (CONTAINER_IP, container).into() });
         }
         let agent = self.plan.agent.filter(|agent| agent.ip().is_loopback());
-        relay::unshare_network(inbound, agent).map_err(step("create a network namespace"))?;
+        relay::unshare_network(inbound, agent, self.plan.stack.clone())
+            .map_err(step("create a network namespace"))?;
         // As under Docker, any user may listen on port 80.
         fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0")
             .map_err(step("open the ports below 1024"))?;

@@ -37,6 +37,8 @@ use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+pub(crate) use self::bridge::links::Links;
+pub(crate) use self::bridge::services::rootless::RootlessStacks;
 use self::bridge::services::{KernelBackend, Membership, ServiceNetwork};
 pub use self::bridge::{AddressPool, InvalidPool, is_on_bridge};
 use self::bridge::{Bridge, Endpoint};

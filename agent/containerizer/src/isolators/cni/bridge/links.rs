@@ -58,10 +58,10 @@ fn rule(priority: u32, prefix_len: u8, table: u8) -> Payload {
 }
 
 /// The interfaces of the network namespace in which it was opened. Adding what exists fails with `EEXIST`.
-pub(super) struct Links(Netlink);
+pub(crate) struct Links(Netlink);
 
 impl Links {
-    pub(super) fn open() -> io::Result<Links> {
+    pub(crate) fn open() -> io::Result<Links> {
         Netlink::open(None).map(Links)
     }
 
@@ -112,7 +112,7 @@ impl Links {
     }
 
     /// Sets a numeric attribute of an interface, such as `IFLA_MTU`.
-    pub(super) fn set(&self, name: &str, kind: u16, value: u32) -> io::Result<()> {
+    pub(crate) fn set(&self, name: &str, kind: u16, value: u32) -> io::Result<()> {
         self.0.request(libc::RTM_SETLINK, 0, link(name, 0).with(kind, value.to_ne_bytes()), |_| {})
     }
 
@@ -127,12 +127,12 @@ impl Links {
     }
 
     /// Brings an interface up, and returns its index.
-    pub(super) fn set_up(&self, name: &str) -> io::Result<u32> {
+    pub(crate) fn set_up(&self, name: &str) -> io::Result<u32> {
         self.0.request(libc::RTM_SETLINK, 0, link(name, libc::IFF_UP), |_| {})?;
         self.get(libc::RTM_GETLINK, link(name, 0), |reply| field(reply, 4).map(u32::from_ne_bytes))
     }
 
-    pub(super) fn add_address(&self, index: u32, address: Ipv4Addr, prefix_len: u8) -> io::Result<()> {
+    pub(crate) fn add_address(&self, index: u32, address: Ipv4Addr, prefix_len: u8) -> io::Result<()> {
         let header = Payload::new([[INET, prefix_len, 0, 0], index.to_ne_bytes()].as_flattened());
         self.create(libc::RTM_NEWADDR, header.with(libc::IFA_LOCAL, address.octets()))
     }

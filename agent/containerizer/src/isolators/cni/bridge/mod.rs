@@ -10,7 +10,7 @@
 
 mod conntrack;
 mod firewall;
-mod links;
+pub(super) mod links;
 mod netlink;
 mod ports;
 pub(super) mod services;

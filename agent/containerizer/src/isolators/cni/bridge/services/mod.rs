@@ -9,6 +9,7 @@ mod hosts;
 mod iptables;
 mod kernel;
 mod plan;
+pub(crate) mod rootless;
 mod ruleset;
 
 use std::collections::BTreeMap;
