@@ -13,6 +13,13 @@ use crate::directory::secrets::{SecretError, SecretName};
 use crate::token::Key;
 
 impl Managed {
+    /// On a master, returns the key with which the members of `team` fingerprint the values that they store, in
+    /// hexadecimal. It decrypts nothing.
+    pub fn fingerprint_key(&self, team: &str) -> String {
+        let key = self.key.for_purpose("secret fingerprints").for_purpose(team);
+        key.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
     /// On a master, returns the ciphertext for the record of the secret `name`.
     ///
     /// # Errors

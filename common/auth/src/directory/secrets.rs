@@ -10,6 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Directory;
 
+/// Takes the place of the team in the names of the cluster admins' secrets. It is not a valid team name.
+pub const CLUSTER_OWNER: &str = "_cluster";
+/// The roles that may use those secrets: the default roles of apps outside teams. No team can own them.
+const CLUSTER_ROLES: [&str; 2] = ["*", "marathon"];
 /// The maximum size of a value, in bytes.
 pub const VALUE_MAX: usize = 64 << 10;
 /// The maximum length of `TEAM/NAME`.
@@ -112,7 +116,11 @@ impl SecretName {
     /// `InvalidName`, or `OtherTeam` unless the secret's team owns `role`.
     pub fn for_role(reference: &str, role: &str) -> Result<SecretName, SecretError> {
         let name: SecretName = reference.parse()?;
-        if role.split('/').next() != Some(name.team()) {
+        let is_owner = match name.team() {
+            CLUSTER_OWNER => CLUSTER_ROLES.contains(&role),
+            team => role.split('/').next() == Some(team),
+        };
+        if !is_owner {
             return Err(SecretError::OtherTeam { name, role: role.to_owned() });
         }
         Ok(name)
@@ -164,7 +172,7 @@ impl Directory {
     ///
     /// `NoTeam`, or `Full` if the team or the cluster would exceed its limit.
     pub fn set_secret(&mut self, name: SecretName, record: SecretRecord) -> Result<(), SecretError> {
-        if !self.teams.contains_key(name.team()) {
+        if name.team() != CLUSTER_OWNER && !self.teams.contains_key(name.team()) {
             return Err(SecretError::NoTeam(name.team().to_owned()));
         }
         let team = format!("{}/", name.team());
@@ -211,6 +219,9 @@ mod tests {
             ("eng/db", "eng", true),
             ("/eng/db/password", "eng/ml", true),
             ("eng/db", "*", false),
+            ("_cluster/db", "*", true),
+            ("_cluster/db", "marathon", true),
+            ("_cluster/db", "eng", false),
             ("eng/db", "engine", false),
             ("eng/db", "ops/eng", false),
             ("eng/../ops/db", "eng", false),

@@ -3,7 +3,7 @@
 use libprocess::Context;
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use mesos_auth::Managed;
-use mesos_auth::directory::secrets::{SecretError, SecretName, SecretRecord, SetSecret};
+use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SecretRecord, SetSecret};
 use mesos_auth::directory::teams::Level;
 use serde_json::json;
 
@@ -12,7 +12,7 @@ use crate::actor::directory::EditError;
 
 impl Master {
     /// `GET /secrets` lists the secrets of the client's teams. `POST /secrets/TEAM/NAME` sets a secret, and
-    /// `DELETE` removes it.
+    /// `DELETE` removes it. `GET /secrets?fingerprint_key=TEAM` returns [`Managed::fingerprint_key`].
     pub(crate) fn secrets(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
@@ -31,6 +31,12 @@ impl Master {
                 .into();
         }
         let permissions = self.permissions(&request);
+        if let Some(team) = request.query.get("fingerprint_key") {
+            if !permissions.has_level(team, Level::Member) {
+                return members_only(team).into();
+            }
+            return request.json(json!(managed.fingerprint_key(team)).to_string()).into();
+        }
         let rows = ctx.blocking(move || {
             let rows = managed.directory.get().secret_rows(|team| permissions.has_level(team, Level::Viewer));
             request.json(json!(rows).to_string())
@@ -47,8 +53,7 @@ impl Master {
         let name: SecretName = request.rest.join("/").parse()?;
         let permissions = self.permissions(request);
         if !permissions.has_level(name.team(), Level::Member) {
-            let why = format!("only members of the team `{}` may change its secrets", name.team());
-            return Ok(Response::text(StatusCode::FORBIDDEN, why).into());
+            return Ok(members_only(name.team()).into());
         }
         let edited = if request.method == Method::DELETE {
             self.edit_directory(ctx, move |directory| directory.remove_secret(name))
@@ -66,6 +71,14 @@ impl Master {
         });
         Ok(response.into())
     }
+}
+
+fn members_only(team: &str) -> Response {
+    let why = match team {
+        CLUSTER_OWNER => "only cluster admins may change the secrets outside teams".to_owned(),
+        _ => format!("only members of the team `{}` may change its secrets", libprocess::quoted(team)),
+    };
+    Response::text(StatusCode::FORBIDDEN, why)
 }
 
 fn status(error: &SecretError) -> StatusCode {
