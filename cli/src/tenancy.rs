@@ -79,7 +79,7 @@ fn memberships(teams: &[TeamRow]) -> Vec<&str> {
 }
 
 /// Returns the teams that the account sees, or `None` if the cluster is not managed.
-fn teams(client: &Client) -> anyhow::Result<Option<Vec<TeamRow>>> {
+pub(crate) fn teams(client: &Client) -> anyhow::Result<Option<Vec<TeamRow>>> {
     client.get_json("/teams").map(Some).or_else(|error| match error.downcast_ref() {
         Some(CommandError::NotFound(_) | CommandError::Conflict(_)) => Ok(None),
         _ => Err(error),

@@ -1,1 +1,33 @@
-//! Translates Compose files into the definitions of apps and jobs.
+//! Translates files of the [Compose specification](https://compose-spec.io) into the definitions of apps.
+//! It runs in the client, and reads only local files.
+//!
+//! | module | contents |
+//! | --- | --- |
+//! | `load` | YAML, variables, the specification's keys, and merging. The result is one tree |
+//! | `node` | that tree, which records the keys that were read |
+//! | `translate` | turns each service into an app |
+//! | `diagnostic` | errors and warnings, with their files and lines |
+//!
+//! Every key that the translation did not read becomes a warning, so no key is ignored silently.
+//!
+//! ```
+//! use mesos_compose::{File, Options, Project, Target};
+//!
+//! let text = "services: {web: {image: 'nginx:${TAG:-1}', ports: ['80:80']}}".to_owned();
+//! let project = Project::load(&[File { path: "shop/compose.yaml".into(), text }], &Options::default())?;
+//! assert_eq!(project.name(), "shop");
+//! let stack = project.translate(&Target { group: "/shop".to_owned(), secret_store: None })?;
+//! assert_eq!(stack.apps["/shop/web"]["container"]["docker"]["image"], "nginx:1");
+//! # Ok::<(), mesos_compose::Error>(())
+//! ```
+
+mod diagnostic;
+mod load;
+mod node;
+#[cfg(test)]
+mod tests;
+mod translate;
+
+pub use diagnostic::{Diagnostic, Error};
+pub use load::{File, Options, Project, files_in};
+pub use translate::{SecretStore, Stack, Target};

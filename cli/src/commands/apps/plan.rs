@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_services::definition::extensions::lifecycle::Lifecycle;
+use mesos_services::definition::extensions::process::Process;
 use serde_json::{Value, json};
 
 use super::api::is_pod;
@@ -175,6 +177,21 @@ impl Plan {
 impl std::fmt::Display for FieldDiff {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let shown = |value: &Option<Value>| value.as_ref().map_or("–".to_owned(), short);
+        // Shipped files are in Base64, and may hold passwords.
+        if let Some(file) = self.path.strip_prefix("extensions.process.files.") {
+            let file = file.replacen(".entries.", "/", 1);
+            return match (&self.old, &self.new, file.strip_suffix(".mode").or(file.strip_suffix(".readOnly")))
+            {
+                (None, ..) => write!(f, "{file}: added"),
+                (_, None, _) => write!(f, "{file}: removed"),
+                (.., Some(file)) => write!(f, "{}: new permissions", file.trim_end_matches('/')),
+                _ => write!(
+                    f,
+                    "{}: new contents",
+                    file.strip_suffix(".data").unwrap_or(&file).trim_end_matches('/')
+                ),
+            };
+        }
         write!(f, "{}: {} → {}", self.path, shown(&self.old), shown(&self.new))
     }
 }
@@ -262,7 +279,13 @@ fn compare(path: &str, old: Option<&Value>, new: Option<&Value>, found: &mut Vec
     if old == new {
         return;
     }
-    match (old, new) {
+    // A section of `extensions` is omitted while it has only defaults.
+    let defaults = match path {
+        "extensions.process" => Some(json!(Process::default())),
+        "extensions.lifecycle" => Some(json!(Lifecycle::default())),
+        _ => None,
+    };
+    match (old.or(defaults.as_ref()), new.or(defaults.as_ref())) {
         (Some(Value::Object(old)), Some(Value::Object(new))) => {
             let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();
             for name in names {

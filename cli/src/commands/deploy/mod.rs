@@ -1,4 +1,6 @@
-//! `mesos deploy`: creates or updates apps from definition files.
+//! `mesos deploy`: creates or updates apps from Compose files or Marathon's JSON.
+
+mod compose;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -11,6 +13,7 @@ use mesos_services::responses::Info;
 use mesos_services::{apps_in, groups_in};
 use serde_json::{Value, json};
 
+use self::compose::ComposeFlags;
 use crate::client::percent_encode;
 use crate::commands::apps::DeploymentFlags;
 use crate::commands::apps::api::{Services, id, is_pod, path_of, path_of_pod};
@@ -21,23 +24,29 @@ use crate::output::{counted, print};
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
+  mesos deploy compose.yaml                  the services of a Compose file, as the apps /STACK/SERVICE
+  mesos deploy compose.yaml prod.yaml        the second file overrides the first
   mesos deploy web.json                      an app, or a list of apps
-  mesos deploy shop/                         all apps and pods in the files of a directory
+  mesos deploy shop/                         a directory's Compose file, or else all of its JSON files
   curl old:8080/v2/groups | mesos deploy -   import apps from Marathon
   mesos deploy web.json --dry-run            print the plan without applying it
   mesos deploy shop/ --prune=/shop           also remove apps in /shop that are not in the files
 
-Definitions use Marathon's format. Waits until all instances are running, then exits with 0; with 2 if a definition is invalid, 6 if
+Files use the Compose specification (docs/compose.md) or Marathon's JSON format.
+
+Waits until all instances are running, then exits with 0; with 2 if a definition is invalid, 6 if
 another deployment conflicts, 7 if it takes longer than --timeout, and 8 if --dry-run would change something. A deployment
 continues after a timeout. `mesos apps rollback` rolls an app back.")]
 pub(crate) struct DeployFlags {
-    /// JSON definition files, or directories of them. Use `-` for stdin.
+    /// Compose or JSON files, or directories of them. Use `-` for stdin.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Remove apps in this group that are not in the files, and delete their persistent volumes. Use `/` for
     /// all groups.
     #[arg(long = "prune", value_name = "GROUP")]
     prune: Option<String>,
+    #[command(flatten)]
+    compose: ComposeFlags,
     #[command(flatten)]
     go: DeploymentFlags,
 }
@@ -49,14 +58,38 @@ struct Definitions {
     groups: BTreeMap<String, Value>,
     /// IDs of the apps that came from a dump of the root group.
     dumped: BTreeSet<String>,
+    /// The files of one Compose project.
+    compose: Vec<mesos_compose::File>,
 }
 
 pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     let mut files = Definitions::default();
     for file in &flags.files {
-        read(file, &mut files)?;
+        match &mesos_compose::files_in(file)[..] {
+            [] => read(file, &mut files)?,
+            _ if !files.compose.is_empty() => {
+                let why = format!("`{}` is another Compose project; deploy it separately", file.display());
+                return Err(CommandError::Usage(why).into());
+            }
+            project => project.iter().try_for_each(|file| read(file, &mut files))?,
+        }
     }
-    let Definitions { apps: mut wanted, groups, dumped } = files;
+    let Definitions { apps: mut wanted, groups, dumped, compose } = files;
+    let (stack_group, stack) = if !compose.is_empty() {
+        compose::translate(&compose, &flags.compose, &flags.go).map(|(group, stack)| (Some(group), stack))?
+    } else if flags.compose == ComposeFlags::default() {
+        Default::default()
+    } else {
+        let why = "--stack, --env_file, --profile and --strict apply only to Compose files";
+        return Err(CommandError::Usage(why.to_owned()).into());
+    };
+    for (id, app) in &stack.apps {
+        if wanted.insert(id.clone(), app.clone()).is_some() {
+            return Err(
+                CommandError::Usage(format!("{id} is defined in a Compose file and in a JSON file")).into()
+            );
+        }
+    }
     if wanted.is_empty() {
         return Err(CommandError::Usage("the files define no apps".to_owned()).into());
     }
@@ -91,6 +124,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
             );
         }
     }
+    let undefined = || running.keys().filter(|id| !wanted.contains_key(*id) && !stack.inactive.contains(*id));
     let ends = match &flags.prune {
         Some(group) => {
             let group = format!("/{}", group.trim_matches('/'));
@@ -103,10 +137,15 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
                 ))
                 .into());
             }
-            running.keys().filter(is_within).filter(|id| !wanted.contains_key(*id)).cloned().collect()
+            undefined().filter(is_within).cloned().collect()
         }
         None => BTreeSet::new(),
     };
+    if let Some(group) = stack_group {
+        for id in undefined().filter(|id| id.starts_with(&format!("{group}/")) && !ends.contains(*id)) {
+            eprintln!("warning: {id} is not in the files, and keeps running; --prune={group} removes it");
+        }
+    }
     for (id, warning) in
         wanted.iter().filter_map(|(id, app)| Some((id, super::apps::data::outside_the_image(app)?)))
     {
@@ -116,7 +155,11 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     if !groups.is_empty() {
         plan.add_groups(&groups_in(&services.get("/groups?embed=group.groups")?), groups);
     }
-    apply_plan(&plan, &services, &flags.go)
+    confirm_plan(&plan, &flags.go)?;
+    if !flags.go.change.dry_run {
+        compose::store_secrets(&stack, &services.client)?;
+    }
+    execute_plan(&plan, &services, &flags.go)
 }
 
 /// Removes the roles that are not in `allowed` from a definition and returns them. Marathon writes its
@@ -142,12 +185,15 @@ fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<Str
 
 /// Prints the plan, applies it, and waits for the deployments.
 pub(crate) fn apply_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
-    let wanted = plan.wanted();
-    // An earlier attempt may have stored a definition that never ran.
-    let unchanged = || StartedChange::unchanged(services, plan.unchanged());
-    if wanted.is_empty() && plan.removals().chain(plan.groups()).next().is_none() {
+    confirm_plan(plan, go)?;
+    execute_plan(plan, services, go)
+}
+
+/// Prints the plan, and asks for confirmation if necessary. With `--dry_run`, fails unless the plan changes nothing.
+fn confirm_plan(plan: &Plan, go: &DeploymentFlags) -> anyhow::Result<()> {
+    if plan.unchanged().count() == plan.steps.len() {
         print(&format!("{}\n", plan.text()));
-        return if go.change.dry_run { Ok(ExitCode::SUCCESS) } else { go.wait(services, unchanged()?) };
+        return Ok(());
     }
     if !go.change.dry_run {
         print(&format!("{}\n", plan.text()));
@@ -155,8 +201,14 @@ pub(crate) fn apply_plan(plan: &Plan, services: &Services, go: &DeploymentFlags)
     go.change.confirm(
         &if go.change.dry_run { plan.text() } else { plan.short_summary() },
         plan.needs_confirmation(),
-    )?;
-    let (pods, apps): (Vec<_>, Vec<_>) = wanted.into_iter().partition(is_pod);
+    )
+}
+
+fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
+    if go.change.dry_run {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let (pods, apps): (Vec<_>, Vec<_>) = plan.wanted().into_iter().partition(is_pod);
     if !pods.is_empty() || plan.groups().next().is_some() {
         // This takes several requests. Validate all definitions first, so that an invalid one cannot leave
         // the plan half applied.
@@ -196,7 +248,8 @@ pub(crate) fn apply_plan(plan: &Plan, services: &Services, go: &DeploymentFlags)
         let said = services.ask("DELETE", &go.path(&path_of(id)), None)?;
         all.push(StartedChange::of(said, vec![id.to_owned()])?);
     }
-    all.extend(unchanged()?);
+    // An earlier attempt may have stored a definition that never ran.
+    all.extend(StartedChange::unchanged(services, plan.unchanged())?);
     go.wait(services, all)
 }
 
@@ -243,6 +296,10 @@ fn read(path: &Path, files: &mut Definitions) -> anyhow::Result<()> {
         std::fs::read_to_string(path)
     };
     let text = text.with_context(|| format!("could not read `{shown}`"))?;
+    if compose::is_compose(path, &text) {
+        files.compose.push(mesos_compose::File { path: path.to_owned(), text });
+        return Ok(());
+    }
     let document: Value = serde_json::from_str(&text)
         .map_err(|error| CommandError::Usage(format!("`{shown}` is not JSON: {error}")))?;
     files.groups.extend(groups_in(&document));

@@ -1,0 +1,103 @@
+//! Reads Compose files for `mesos deploy`, and decides which group and secret store their stack uses.
+
+use std::path::{Path, PathBuf};
+
+use clap::{ArgAction, Args};
+use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SetSecret, VALUE_MAX};
+use mesos_compose::{File, Options, Project, SecretStore, Stack, Target};
+
+use crate::client::{Client, percent_encode};
+use crate::commands::apps::DeploymentFlags;
+use crate::error::CommandError;
+use crate::output::counted;
+use crate::tenancy;
+
+#[derive(Args, Debug, Clone, Default, PartialEq)]
+pub(super) struct ComposeFlags {
+    /// Name of the Compose stack. Defaults to `name` in the file, or the file's directory. If you are a member of one
+    /// team, a name without a slash places the stack in that team.
+    #[arg(long = "stack", value_name = "[TEAM/]NAME")]
+    stack: Option<String>,
+    /// Read the variables of Compose files from this file instead of `.env`. Repeatable.
+    #[arg(long = "env_file", value_name = "FILE", action = ArgAction::Append)]
+    env_files: Vec<PathBuf>,
+    /// Also deploy the Compose services with this profile. Repeatable.
+    #[arg(long = "profile", value_name = "NAME", action = ArgAction::Append)]
+    profiles: Vec<String>,
+    /// Treat warnings about Compose files as errors.
+    #[arg(long = "strict", default_value_t = false, action = ArgAction::Set)]
+    strict: bool,
+}
+
+/// Tells a Compose file from Marathon's JSON: by its extension, or else by its contents.
+pub(super) fn is_compose(path: &Path, text: &str) -> bool {
+    let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
+    let by_contents = || match serde_json::from_str::<serde_json::Value>(text) {
+        Ok(document) => document["services"].is_object() && document["id"].is_null(),
+        Err(_) => extension != "json" && text.trim_start().starts_with(|c| !matches!(c, '{' | '[')),
+    };
+    extension == "yaml" || extension == "yml" || by_contents()
+}
+
+/// Translates `files` and prints the warnings. Returns the stack's group and the stack.
+pub(super) fn translate(
+    files: &[File],
+    flags: &ComposeFlags,
+    go: &DeploymentFlags,
+) -> anyhow::Result<(String, Stack)> {
+    let invalid = |error: mesos_compose::Error| CommandError::Usage(error.to_string());
+    let (parent, name) =
+        flags.stack.as_deref().and_then(|it| it.trim_end_matches('/').rsplit_once('/')).unzip();
+    let environment =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    let options = Options {
+        name: name.map(str::to_owned).or(flags.stack.clone()),
+        environment: environment.collect(),
+        env_files: flags.env_files.clone(),
+        profiles: flags.profiles.clone(),
+    };
+    let project = Project::load(files, &options).map_err(invalid)?;
+    let client = go.change.client()?;
+    let parent = match parent {
+        Some(parent) => parent.to_owned(),
+        None => tenancy::only_team(&client)?.unwrap_or_default(),
+    };
+    let path = format!("{parent}/{}", project.name());
+    let path = path.trim_start_matches('/');
+    let secret_store = if project.has_secrets() { secret_store(&client, path)? } else { None };
+    let target = Target { group: format!("/{path}"), secret_store };
+    let stack = project.translate(&target).map_err(invalid)?;
+    for (name, value) in &stack.secrets {
+        name.parse::<SecretName>().map_err(|error| CommandError::Usage(error.to_string()))?;
+        if value.len() > VALUE_MAX {
+            return Err(CommandError::Usage(format!("{name}: {}", SecretError::InvalidSize)).into());
+        }
+    }
+    stack.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    if flags.strict && !stack.warnings.is_empty() {
+        let warnings = counted(stack.warnings.len() as f64, "warning");
+        return Err(
+            CommandError::Usage(format!("nothing was changed, because of --strict and {warnings}")).into()
+        );
+    }
+    Ok((target.group, stack))
+}
+
+/// `path` is the stack's group, without the leading slash.
+fn secret_store(client: &Client, path: &str) -> anyhow::Result<Option<SecretStore>> {
+    let Some(teams) = tenancy::teams(client)? else { return Ok(None) };
+    let (owner, prefix) = match teams.iter().find(|team| path.split('/').next() == Some(&team.name)) {
+        Some(team) => (team.name.as_str(), path.to_owned()),
+        None => (CLUSTER_OWNER, format!("{CLUSTER_OWNER}/{path}")),
+    };
+    let fingerprint_key = client.get_json(&format!("/secrets?fingerprint_key={}", percent_encode(owner)))?;
+    Ok(Some(SecretStore { prefix, fingerprint_key }))
+}
+
+/// Stores the stack's secrets. Running apps are not affected, because each value has its own name.
+pub(super) fn store_secrets(stack: &Stack, client: &Client) -> anyhow::Result<()> {
+    for (name, value) in &stack.secrets {
+        client.request("POST", &format!("/secrets/{name}"), &SetSecret::new(value))?;
+    }
+    Ok(())
+}

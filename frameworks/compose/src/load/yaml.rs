@@ -1,0 +1,149 @@
+//! Builds a tree from YAML events, and expands aliases and merge keys (<https://yaml.org/type/merge.html>).
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use libyaml_safer::{EventData, Parser, ScalarStyle};
+
+use crate::diagnostic::{Diagnostic, Result};
+use crate::node::{Node, Source, Tag, Value};
+
+const DEPTH_MAX: usize = 64;
+/// The memory that anchors and aliases may take, in bytes. Nested aliases grow exponentially.
+const COPIED_BYTES_MAX: usize = 64 << 20;
+
+/// Returns the documents in `text` that are not empty.
+pub(super) fn parse(text: &str, source: &Rc<Source>) -> Result<Vec<Node>> {
+    // The parser panics on a block scalar that has no final line break.
+    let text = format!("{}\n", text.strip_suffix('\n').unwrap_or(text));
+    let mut parser = Parser::new();
+    parser.set_input(text.as_bytes());
+    let mut builder = Builder { parser, source, anchors: BTreeMap::new(), copied_bytes: 0 };
+    let mut documents = Vec::new();
+    while let Some(document) = builder.node("".into(), 0)? {
+        documents.extend((!document.is_null()).then_some(document));
+    }
+    Ok(documents)
+}
+
+struct Builder<'a> {
+    parser: Parser<&'a [u8]>,
+    source: &'a Rc<Source>,
+    anchors: BTreeMap<String, Node>,
+    copied_bytes: usize,
+}
+
+impl Builder<'_> {
+    /// Returns the next event within a document, and its line.
+    fn event(&mut self) -> Result<(EventData, usize)> {
+        loop {
+            let event = self.parser.parse().map_err(|error| {
+                let line = error.problem_mark().map_or(0, |it| it.line as usize + 1);
+                let context = error.context().map(|it| format!(" {it}")).unwrap_or_default();
+                Diagnostic::at(&self.source.path, line, format!("invalid YAML: {}{context}", error.problem()))
+            })?;
+            match event.data {
+                EventData::StreamStart { .. }
+                | EventData::DocumentStart { .. }
+                | EventData::DocumentEnd { .. } => {}
+                data => return Ok((data, event.start_mark.line as usize + 1)),
+            }
+        }
+    }
+
+    /// Returns the next node, or `None` at the end of the enclosing collection.
+    fn node(&mut self, key: Rc<str>, depth: usize) -> Result<Option<Node>> {
+        let (event, line) = self.event()?;
+        let mut node = Node::null(self.source.clone(), line, key);
+        check_depth(&node, depth)?;
+        let (anchor, tag) = match event {
+            EventData::Alias { anchor } => {
+                let unknown = || node.diagnostic(format!("the anchor `&{anchor}` is not defined above"));
+                let anchored = self.anchors.get(&anchor).ok_or_else(unknown)?;
+                (node.value, node.tag) = (anchored.value.clone(), anchored.tag);
+                self.charge(&mut node, depth)?;
+                return Ok(Some(node));
+            }
+            EventData::Scalar { anchor, tag, value, style, .. } => {
+                let is_plain = style == ScalarStyle::Plain && tag.as_deref() != Some("tag:yaml.org,2002:str");
+                node.value = match &*value {
+                    "" | "~" | "null" | "Null" | "NULL" if is_plain => Value::Null,
+                    "True" | "TRUE" | "False" | "FALSE" if is_plain => Value::Text(value.to_lowercase()),
+                    _ => Value::Text(value),
+                };
+                (anchor, tag)
+            }
+            EventData::SequenceStart { anchor, tag, .. } => {
+                let items = std::iter::from_fn(|| self.node(node.key.clone(), depth + 1).transpose());
+                node.value = Value::List(items.collect::<Result<_>>()?);
+                (anchor, tag)
+            }
+            EventData::MappingStart { anchor, tag, .. } => {
+                node.value = Value::Map(self.mapping(&node.key, depth + 1)?);
+                (anchor, tag)
+            }
+            _ => return Ok(None),
+        };
+        node.tag = match tag.as_deref() {
+            Some("!reset") => Some(Tag::Reset),
+            Some("!override") => Some(Tag::Override),
+            Some(tag) if tag.starts_with('!') => {
+                return Err(node.diagnostic("unknown tag; use !reset or !override, or quote the value"));
+            }
+            _ => None,
+        };
+        if let Some(anchor) = anchor {
+            self.charge(&mut node, depth)?;
+            self.anchors.insert(anchor, node.clone());
+        }
+        Ok(Some(node))
+    }
+
+    fn mapping(&mut self, parent: &Rc<str>, depth: usize) -> Result<BTreeMap<String, Node>> {
+        let (mut map, mut merged) = (BTreeMap::new(), Vec::new());
+        while let Some(key) = self.node(parent.clone(), depth)? {
+            let name = key.text()?;
+            let path =
+                if parent.is_empty() { format!("{name:.100}") } else { format!("{parent:.300}.{name:.100}") };
+            let Some(mut node) = self.node(path.into(), depth)? else { break };
+            node.line = key.line;
+            if name == "<<" {
+                merged.extend(if let Value::List(items) = node.value { items } else { vec![node] });
+            } else if let Some(first) = map.insert(name.to_owned(), node) {
+                return Err(key.diagnostic(format!("`{name}` is already defined at line {}", first.line)));
+            }
+        }
+        for node in merged {
+            let Value::Map(defaults) = node.value else { return Err(node.expected("a mapping")) };
+            for (name, default) in defaults {
+                map.entry(name).or_insert(default);
+            }
+        }
+        Ok(map)
+    }
+
+    /// Charges a copy of `node` at `depth` against the limits.
+    fn charge(&mut self, node: &mut Node, depth: usize) -> Result<()> {
+        check_depth(node, depth)?;
+        self.copied_bytes += size_of::<Node>()
+            + match &node.value {
+                Value::Text(text) => text.len(),
+                Value::Map(map) => map.keys().map(String::len).sum(),
+                Value::Null | Value::List(_) => 0,
+            };
+        if self.copied_bytes > COPIED_BYTES_MAX {
+            return Err(
+                node.diagnostic(format!("the aliases expand to more than {} MiB", COPIED_BYTES_MAX >> 20))
+            );
+        }
+        node.children_mut().into_iter().try_for_each(|child| self.charge(child, depth + 1))
+    }
+}
+
+fn check_depth(node: &Node, depth: usize) -> Result<()> {
+    if depth > DEPTH_MAX {
+        Err(node.diagnostic(format!("is nested more than {DEPTH_MAX} levels deep")))
+    } else {
+        Ok(())
+    }
+}

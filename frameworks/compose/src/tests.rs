@@ -1,0 +1,236 @@
+use std::fs;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::*;
+
+fn directory(files: &[(&str, &str)]) -> TempDir {
+    let directory = tempfile::tempdir().unwrap();
+    for (name, text) in files {
+        let path = directory.path().join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, text).unwrap();
+    }
+    directory
+}
+
+fn translate_in(directory: &TempDir, text: &str) -> Result<Stack, Error> {
+    let environment =
+        [("SET", "set"), ("EMPTY", "")].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    let file = File { path: directory.path().join("compose.yaml"), text: text.to_owned() };
+    let store = SecretStore { prefix: "eng/s".to_owned(), fingerprint_key: "key".to_owned() };
+    let project = Project::load(&[file], &Options { environment, ..Options::default() })?;
+    project.translate(&Target { group: "/s".to_owned(), secret_store: Some(store) })
+}
+
+fn translate(text: &str) -> Result<Stack, Error> {
+    translate_in(&directory(&[]), text)
+}
+
+/// Returns a file with the service `a`, which has an image and `keys`.
+fn service(keys: &str) -> String {
+    format!("services: {{a: {{image: i, {keys}}}}}\n")
+}
+
+fn app(keys: &str) -> Value {
+    translate(&service(keys)).unwrap().apps["/s/a"].clone()
+}
+
+#[track_caller]
+fn assert_refused(result: Result<Stack, Error>, expected: &str) {
+    let error = result.err().expect(expected).to_string();
+    assert!(error.contains(expected), "{error}");
+}
+
+#[test]
+fn keys_become_fields() {
+    for (keys, pointer, expected) in [
+        ("", "/resourceLimits", json!({"cpus": "unlimited", "mem": "unlimited"})),
+        ("mem_limit: 64m", "/mem", json!(64)),
+        (
+            "deploy: {resources: {limits: {cpus: '0.5', memory: 1.5G}}}",
+            "/resourceLimits",
+            json!({"cpus": 0.5, "mem": 1536}),
+        ),
+        (
+            "deploy: {resources: {reservations: {devices: [{capabilities: [gpu], count: 2}]}}}",
+            "/gpus",
+            json!(2),
+        ),
+        (r#"command: sh -c 'a && b' "" c\ d"#, "/args", json!(["sh", "-c", "a && b", "", "c d"])),
+        ("entrypoint: [], command: [x, 1]", "/extensions/process/entrypoint", json!([])),
+        ("environment: [A=b=c, SET, UNSET]", "/env", json!({"A": "b=c", "SET": "set"})),
+        (
+            "environment: {A: no, B: True, x-c: 22:22}",
+            "/env",
+            json!({"A": "no", "B": "true", "x-c": "22:22"}),
+        ),
+        ("stop_grace_period: 1m30s", "/taskKillGracePeriodSeconds", json!(90)),
+        ("restart: 'on-failure:3'", "/extensions/lifecycle/maxRestarts", json!(3)),
+        ("deploy: {mode: global}", "/extensions/lifecycle/global", json!(true)),
+        (
+            "deploy: {placement: {constraints: ['node.labels.os != 1.2']}}",
+            "/constraints",
+            json!([["os", "UNLIKE", r"1\.2"]]),
+        ),
+        ("deploy: {update_config: {failure_action: pause}}", "/extensions/update/onFailure", json!("pause")),
+        (
+            "healthcheck: {test: [CMD, ping, a b]}",
+            "/extensions/process/healthCommand",
+            json!(["ping", "a b"]),
+        ),
+        ("healthcheck: {test: x, disable: true}", "/healthChecks", json!([])),
+        ("container_name: my_a, hostname: a", "/extensions/network/aliases", json!(["my_a"])),
+        (
+            "ports: ['[::1]:90-91:80-81/udp']",
+            "/extensions/network/ports/1",
+            json!({"published": 91, "portIndex": 1, "loopbackOnly": true}),
+        ),
+        (
+            "ports: [{target: 80, published: '90'}, '90:80', 81]",
+            "/container/portMappings/1/containerPort",
+            json!(81),
+        ),
+    ] {
+        assert_eq!(app(keys).pointer(pointer), Some(&expected), "{keys}");
+    }
+}
+
+#[test]
+fn errors_name_the_line_the_key_and_the_remedy() {
+    assert_refused(
+        translate("services:\n  a:\n    imgae: i"),
+        "compose.yaml:3: services.a.imgae: unknown key; did you mean `image`?",
+    );
+    assert_refused(translate("services: {a: {build: .}}"), "docker compose build --push");
+    assert_refused(translate("services: {a_b: {image: i}, a-b: {image: i}}"), "also gets the ID /s/a-b");
+    for (keys, expected) in [
+        ("replicas: 2", "did you mean `deploy.replicas`?"),
+        ("x-meso: {schedule: '@daily'}", "did you mean `x-mesos`?"),
+        ("x-mesos: {shedule: '@daily'}", "did you mean `schedule`?"),
+        ("restart: allways", "did you mean `always`?"),
+        ("image: j", "already defined"),
+        ("deploy: [replicas]", "expected a mapping"),
+        ("ports: ['10.0.0.1:80:80']", "remove 10.0.0.1"),
+        ("ports: ['70000:80']", "up to 65535"),
+        ("volumes: ['data:/data']", "not defined in the top-level `volumes`"),
+        ("volumes: ['./nginx.conf:/etc/nginx.conf']", "could not read"),
+        ("depends_on: [b]", "not defined in the top-level `services`"),
+        ("extends: a", "cycle"),
+        ("user: '${EMPTY:?who}'", "set the variable EMPTY in the environment or in .env: who"),
+        ("user: '${A'", "invalid interpolation"),
+    ] {
+        assert_refused(translate(&service(keys)), expected);
+    }
+}
+
+#[test]
+fn every_unread_key_is_named() {
+    let stack = translate(&service(
+        "sysctls: {a: 1}, deploy: {resources: {limits: {pids: 5}}}, x-other: 1, init: true",
+    ))
+    .unwrap();
+    let keys: Vec<_> = stack.warnings.iter().map(|it| &*it.key).collect();
+    assert_eq!(keys, ["services.a.deploy.resources.limits.pids", "services.a.sysctls"]);
+}
+
+#[test]
+fn variables_are_interpolated() {
+    let text = "$SET ${SET}x $$SET $1 ${EMPTY-a}|${EMPTY:-b} ${NO:-${SET:+{c}}} ${SET:-${NO?}} $";
+    assert_eq!(app(&format!("environment: {{A: '{text}'}}"))["env"]["A"], "set setx $SET $1 |b {c} set $");
+}
+
+#[test]
+fn environment_files_have_quotes_comments_and_precedence() {
+    let file =
+        "# comment\r\nexport A = a # comment\nB=\"$A\\t\\$A\n2\"\nC='$A' # comment\nD=${DOT}#$SET\nE=old\n";
+    let directory = directory(&[(".env", "DOT=dot\nSET=hidden"), ("a.env", file)]);
+    let stack = translate_in(
+        &directory,
+        &service("env_file: [a.env, {path: no, required: false}], environment: [E=new]"),
+    )
+    .unwrap();
+    assert_eq!(
+        stack.apps["/s/a"]["env"],
+        json!({"A": "a", "B": "a\t$A\n2", "C": "$A", "D": "dot#set", "E": "new"})
+    );
+}
+
+#[test]
+fn anchors_extends_includes_and_overrides_are_merged() {
+    let base = "services: {base: {image: i, env_file: env, command: [old], ports: ['80:80'], user: u}}";
+    let text = "
+include: [sub/base.yaml]
+x-common: &common {environment: [B=1, C=1], working_dir: /common}
+services:
+  a: {<<: *common, working_dir: /own, extends: {file: sub/base.yaml, service: base}}
+  debug: {build: ., profiles: [debug]}
+---
+services:
+  a: {environment: {C: 2}, command: [new], ports: !override ['81:80'], user: !reset null}";
+    let stack = translate_in(&directory(&[("sub/base.yaml", base), ("sub/env", "A=1")]), text).unwrap();
+    assert_eq!(Vec::from_iter(stack.apps.keys()), ["/s/a", "/s/base"]);
+    assert_eq!(Vec::from_iter(&stack.inactive), ["/s/debug"]);
+    let app = &stack.apps["/s/a"];
+    assert_eq!(
+        json!([app["env"], app["args"], app["user"]]),
+        json!([{"A": "1", "B": "1", "C": "2"}, ["new"], null])
+    );
+    assert_eq!(app["extensions"]["process"]["workingDir"], "/own");
+    assert_eq!(app["extensions"]["network"]["ports"][0]["published"], 81);
+}
+
+#[test]
+fn a_service_whose_completion_is_awaited_is_not_restarted() {
+    let text = "services: {a: {image: i, depends_on: {DB_init: {condition: service_completed_successfully}}}, DB_init: {command: x}}";
+    let apps = translate(text).unwrap().apps;
+    assert_eq!(apps["/s/a"]["extensions"]["lifecycle"]["conditions"], json!({"/s/db-init": "completed"}));
+    assert_eq!(apps["/s/db-init"]["extensions"]["lifecycle"]["restart"], "no");
+    assert_eq!(apps["/s/db-init"]["extensions"]["network"]["aliases"], json!(["DB_init"]));
+}
+
+#[test]
+fn local_files_are_shipped_and_a_missing_directory_becomes_a_volume() {
+    let text = service("volumes: ['./conf:/conf/:ro', './data:/data', '/srv:/srv:ro']");
+    let [app, elsewhere] =
+        [(); 2].map(|()| translate_in(&directory(&[("conf/d/f", "x")]), &text).unwrap().apps["/s/a"].clone());
+    assert_eq!(app, elsewhere);
+    assert_eq!(app["extensions"]["process"]["files"]["/conf"]["entries"]["d/f"]["data"], "eA==");
+    // A release that derives another name would start every such service with an empty volume.
+    assert_eq!(app["extensions"]["volumes"]["/data"]["name"], "data-0e8703");
+    assert_eq!(
+        app["container"]["volumes"],
+        json!([{"containerPath": "/srv", "hostPath": "/srv", "mode": "RO"}])
+    );
+}
+
+#[test]
+fn a_secret_changes_its_app_without_appearing_in_it() {
+    let text = service("secrets: [own, other]") + "secrets: {own: {file: f}, other: {external: true}}";
+    let [one, two] = ["one", "two"].map(|value| translate_in(&directory(&[("f", value)]), &text).unwrap());
+    let app = &one.apps["/s/a"];
+    assert_ne!(app, &two.apps["/s/a"]);
+    assert_eq!(one.secrets[app["secrets"]["own"]["source"].as_str().unwrap()], b"one");
+    assert_eq!(app["secrets"]["other"]["source"], "eng/other");
+    assert!(app["extensions"]["process"].is_null());
+}
+
+#[test]
+fn hostile_projects_are_bounded() {
+    let aliases: String = (0..40).map(|n| format!("x-{0}: &a{0} [*a{n}, *a{n}]\n", n + 1)).collect();
+    assert_refused(translate(&format!("x-0: &a0 {}\n{aliases}", "x".repeat(10_000))), "aliases expand");
+    assert_refused(translate(&"[".repeat(200)), "nested");
+    let (doubling, include) = ("A=x$A$A\n".repeat(40), "include: [compose.yaml]");
+    let directory = directory(&[
+        ("env", &doubling),
+        ("compose.yaml", include),
+        ("big/f", &"x".repeat(1 << 20)),
+        ("d/f", ""),
+    ]);
+    std::os::unix::fs::symlink("../env", directory.path().join("d/link")).unwrap();
+    assert_refused(translate_in(&directory, include), "cycle");
+    assert_refused(translate_in(&directory, &service("env_file: env")), "expands to more");
+    assert_refused(translate_in(&directory, &service("volumes: ['./big:/b']")), "too large to ship");
+    assert_refused(translate_in(&directory, &service("volumes: ['./d:/d']")), "leads out of");
+}

@@ -1,0 +1,208 @@
+//! Turns each service of a project into an app. `docs/compose-reference.md` describes every key.
+
+mod files;
+mod health;
+mod lifecycle;
+mod network;
+mod placement;
+mod ports;
+mod process;
+mod resources;
+mod secrets;
+mod units;
+mod volumes;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use mesos_services::apps_in;
+use mesos_services::definition::extensions::Extensions;
+use serde_json::{Value, json};
+
+pub use self::secrets::SecretStore;
+use crate::Project;
+use crate::diagnostic::{Diagnostic, Error, Result};
+use crate::load::declaration;
+use crate::node::Node;
+
+/// Where a project is deployed.
+pub struct Target {
+    /// The absolute ID of the stack's group, such as `/eng/shop`.
+    pub group: String,
+    /// `None` if the cluster stores no secrets. They are then shipped like configs, with a warning.
+    pub secret_store: Option<SecretStore>,
+}
+
+/// A translated project.
+#[derive(Default)]
+pub struct Stack {
+    /// Validated definitions by ID, as from [`apps_in`].
+    pub apps: BTreeMap<String, Value>,
+    /// The IDs of the services whose profiles are not active.
+    pub inactive: BTreeSet<String>,
+    /// The values to store before the apps are deployed, by their names in the secret store.
+    pub secrets: BTreeMap<String, Vec<u8>>,
+    /// The keys that are ignored, or that work differently than under Docker.
+    pub warnings: Vec<Diagnostic>,
+}
+
+impl Project {
+    /// Returns whether the translation can use a [`SecretStore`].
+    pub fn has_secrets(&self) -> bool {
+        self.root.get("secrets").is_some()
+    }
+
+    /// Translates the services of the active profiles, and reads the files that they mount.
+    ///
+    /// # Errors
+    ///
+    /// Has the first error of each service that cannot be deployed.
+    pub fn translate(self, target: &Target) -> Result<Stack, Error> {
+        let (mut stack, mut errors) = (Stack::default(), BTreeSet::new());
+        let (active, inactive): (Vec<_>, Vec<_>) =
+            self.root.entries("services")?.into_iter().partition(|(_, node)| self.is_active(node));
+        if active.is_empty() {
+            let why = if inactive.is_empty() {
+                "defines no services"
+            } else {
+                "all services have profiles; pass --profile"
+            };
+            return Err(self.root.diagnostic(why).into());
+        }
+        stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
+        for &(name, node) in &active {
+            let id = target.id(name);
+            if stack.apps.contains_key(&id) {
+                errors.insert(
+                    node.diagnostic(format!("another service also gets the ID {id}; rename one of them")),
+                );
+            }
+            let service = Service {
+                project: &self,
+                target,
+                active: &active,
+                name,
+                node,
+                app: json!({"id": id, "container": {"type": "MESOS"}}),
+                extensions: Extensions::default(),
+                volumes: Vec::new(),
+                secrets: &mut stack.secrets,
+            };
+            match service.translate() {
+                Ok(app) => stack.apps.extend(app),
+                Err(error) => _ = errors.insert(error),
+            }
+        }
+        if !errors.is_empty() {
+            return Err(Error(errors));
+        }
+        if let Some(models) = self.root.get("models") {
+            self.warnings.add(models.diagnostic(ignored("models")));
+        }
+        Ok(Stack { warnings: self.warnings.into_vec(), ..stack })
+    }
+
+    fn is_active(&self, service: &Node) -> bool {
+        let profiles = service.list("profiles");
+        let is_on = |profile: &Node| self.profiles.iter().any(|it| it == "*" || profile.text() == Ok(it));
+        profiles.is_empty() || profiles.iter().any(is_on)
+    }
+}
+
+impl Target {
+    fn id(&self, service: &str) -> String {
+        let segment = id_segment(service);
+        // Marathon's API uses these words in its paths.
+        let suffix = if matches!(&*segment, "restart" | "tasks" | "versions") { "-service" } else { "" };
+        format!("{}/{segment}{suffix}", self.group)
+    }
+}
+
+/// Converts a name to lowercase letters, digits and inner dashes.
+pub(crate) fn id_segment(name: &str) -> String {
+    name.to_lowercase().replace(|c: char| !c.is_ascii_alphanumeric(), "-").trim_matches('-').to_owned()
+}
+
+/// A service and the parts of its app so far. Each module of this directory translates one group of keys.
+struct Service<'a> {
+    project: &'a Project,
+    target: &'a Target,
+    /// All services that are deployed, by name.
+    active: &'a [(&'a str, &'a Node)],
+    name: &'a str,
+    node: &'a Node,
+    /// The fields of Marathon's format. Its defaults depend on which fields are present.
+    app: Value,
+    extensions: Extensions,
+    /// The items of `container.volumes`.
+    volumes: Vec<Value>,
+    secrets: &'a mut BTreeMap<String, Vec<u8>>,
+}
+
+impl<'a> Service<'a> {
+    fn translate(mut self) -> Result<BTreeMap<String, Value>> {
+        if id_segment(self.name).is_empty() {
+            return Err(self.node.diagnostic("the name needs a letter or digit"));
+        }
+        self.image()?;
+        self.command()?;
+        self.environment()?;
+        self.process_settings()?;
+        self.resources()?;
+        self.replicas()?;
+        self.placement()?;
+        self.network()?;
+        self.mounts()?;
+        self.configs_and_secrets()?;
+        self.dependencies()?;
+        self.restart()?;
+        let startup_seconds = self.health_check()?;
+        self.update_policy(startup_seconds)?;
+        self.warn_of_unread(self.node);
+        self.app["container"]["volumes"] = self.volumes.into();
+        self.app["extensions"] = json!(self.extensions);
+        apps_in(self.app).map_err(|error| self.node.diagnostic(error))
+    }
+
+    fn has_image(&self) -> bool {
+        self.node.get("image").is_some()
+    }
+
+    fn declaration(&self, section: &str, name: &str, reference: &Node) -> Result<&'a Node> {
+        declaration(&self.project.root, section, name, reference)
+    }
+
+    fn warn(&self, node: &Node, message: impl Display) {
+        self.project.warnings.add(node.diagnostic(message));
+    }
+
+    fn warn_of_unread(&self, node: &Node) {
+        node.unread().into_iter().for_each(|(key, node)| self.warn(node, ignored(key)));
+    }
+}
+
+/// Returns the warning for a key that the translation did not read.
+fn ignored(key: &str) -> String {
+    let reason = match key {
+        "build" => "agents pull `image`, so build and push it first",
+        "cap_add" | "cap_drop" | "privileged" => "the container has the agent's default capabilities",
+        "dns" | "dns_opt" | "dns_search" => "the container uses the agent's resolver",
+        "internal" => "the services can connect to addresses outside the stack",
+        "ipam" | "ipv4_address" | "ipv6_address" => {
+            "the cluster assigns addresses; use the names of services"
+        }
+        "logging" => "`mesos logs` shows the output",
+        "platform" => "each agent pulls the image for its own architecture",
+        "read_only" => "the root filesystem is writable",
+        "rollback_config" => "a rollback uses `update_config`",
+        _ => return "ignored: not supported".to_owned(),
+    };
+    format!("ignored: {reason}")
+}
+
+/// Returns the first `n_bytes` of the SHA-256 of the NUL-terminated `parts`, in hexadecimal.
+fn digest(parts: &[&[u8]], n_bytes: usize) -> String {
+    use sha2::{Digest, Sha256};
+    let hasher = parts.iter().fold(Sha256::new(), |hasher, part| hasher.chain_update(part).chain_update([0]));
+    hasher.finalize().iter().take(n_bytes).map(|byte| format!("{byte:02x}")).collect()
+}

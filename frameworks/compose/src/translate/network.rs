@@ -1,0 +1,136 @@
+//! A service's network, names and ports.
+
+use std::collections::BTreeSet;
+
+use mesos_services::definition::extensions::network::PublishedPort;
+use serde_json::json;
+
+use super::{Service, ports};
+use crate::diagnostic::Result;
+use crate::node::Node;
+
+impl Service<'_> {
+    pub(super) fn network(&mut self) -> Result<()> {
+        let is_host = self.node.optional("network_mode", |node| match node.text()? {
+            "host" => Ok(true),
+            "bridge" | "default" | "" => Ok(false),
+            _ => Err(node.diagnostic(
+                "only `bridge` and `host` are supported; containers that share a network need a pod",
+            )),
+        })? == Some(true);
+        self.app["networks"] = json!([{"mode": if is_host { "host" } else { "container/bridge" }}]);
+        self.extensions.network.stack = true;
+        if !is_host {
+            self.extensions.process.hostname =
+                self.node.optional("hostname", Node::string)?.filter(|it| !it.is_empty());
+        }
+        // Every port is open within the stack.
+        self.node.get("expose");
+        self.node.get("deploy").inspect(|it| it.accept("endpoint_mode", &["vip"]));
+        self.aliases()?;
+        self.extra_hosts()?;
+        self.check_networks()?;
+        self.ports(is_host)
+    }
+
+    fn aliases(&mut self) -> Result<()> {
+        let mut names = BTreeSet::from([self.name]);
+        names.extend(self.node.optional("container_name", Node::text)?);
+        names.extend(self.extensions.process.hostname.as_deref());
+        for alias in self.node.entries("networks")?.into_iter().flat_map(|(_, it)| it.list("aliases")) {
+            names.insert(alias.text()?);
+        }
+        for link in self.active.iter().flat_map(|(_, it)| it.list("links")) {
+            let (service, alias) = split_link(link)?;
+            names.extend((service == self.name).then_some(alias));
+        }
+        let id = self.target.id(self.name);
+        names.retain(|name| !matches!(*name, "" | "localhost") && id.rsplit('/').next() != Some(name));
+        self.extensions.network.aliases = names.into_iter().map(str::to_owned).collect();
+        Ok(())
+    }
+
+    fn extra_hosts(&mut self) -> Result<()> {
+        for (name, node) in self.node.entries("extra_hosts")? {
+            if node.text() == Ok("host-gateway") {
+                self.warn(node, "ignored: `host-gateway` is not supported; use the address of a machine");
+            } else {
+                let ip = node.parse("NAME=IP", |text| text.trim_matches(['[', ']', ' ']).parse().ok())?;
+                self.extensions.network.extra_hosts.insert(name.to_owned(), ip);
+            }
+        }
+        Ok(())
+    }
+
+    /// Warns where the stack's single network differs from the networks in the file.
+    fn check_networks(&self) -> Result<()> {
+        let (own, declared) = (networks_of(self.node)?, self.project.root.get("networks"));
+        for &(name, node) in &own {
+            if name == "default" && declared.and_then(|it| it.peek(name)).is_none() {
+                continue;
+            }
+            let network = self.declaration("networks", name, node)?;
+            network.accept("driver", &["bridge", "overlay"]);
+            ["external", "internal", "enable_ipv6"]
+                .into_iter()
+                .for_each(|key| network.accept(key, &["false"]));
+            self.warn_of_unread(network);
+        }
+        for (_, other) in self.active {
+            let shares_one = networks_of(other)?.iter().any(|(name, _)| own.iter().any(|(it, _)| it == name));
+            if let Some(declared) = declared.filter(|_| !shares_one) {
+                self.warn(declared, "a stack has one network, so all of its services can reach each other");
+            }
+        }
+        Ok(())
+    }
+
+    fn ports(&mut self, is_host: bool) -> Result<()> {
+        let (mut seen, mut definitions) = (Vec::new(), Vec::new());
+        for node in self.node.list("ports") {
+            for port in ports::parse(node)? {
+                if is_host && port.target != 0 {
+                    self.warn(
+                        node,
+                        "ignored on the host network, as under Docker; the target 0 publishes $PORT0",
+                    );
+                    continue;
+                }
+                if !is_host && port.target == 0 {
+                    return Err(node.diagnostic("the target 0 needs `network_mode: host`"));
+                }
+                if seen.contains(&port) {
+                    continue;
+                }
+                let (port_index, loopback_only) = (seen.len(), port.loopback_only);
+                let published =
+                    port.published.map(|published| PublishedPort { published, port_index, loopback_only });
+                self.extensions.network.ports.extend(published);
+                let mut definition =
+                    json!({"protocol": port.protocol, "name": port.name.map(super::id_segment)});
+                if !is_host {
+                    definition["containerPort"] = port.target.into();
+                    definition["hostPort"] = port.published.is_none().then_some(0).into();
+                }
+                definitions.push(definition);
+                seen.push(port);
+            }
+        }
+        if is_host {
+            self.app["portDefinitions"] = definitions.into();
+        } else {
+            self.app["container"]["portMappings"] = definitions.into();
+        }
+        Ok(())
+    }
+}
+
+fn networks_of(service: &Node) -> Result<Vec<(&str, &Node)>> {
+    let networks = service.entries("networks")?;
+    Ok(if networks.is_empty() { vec![("default", service)] } else { networks })
+}
+
+/// Splits `SERVICE[:ALIAS]`.
+pub(super) fn split_link(link: &Node) -> Result<(&str, &str)> {
+    link.text().map(|text| text.split_once(':').unwrap_or((text, text)))
+}

@@ -1,0 +1,164 @@
+//! The image, command, environment and other settings of a service's process.
+
+use std::collections::BTreeMap;
+
+use mesos_services::definition::extensions::process::Ulimit;
+use serde_json::json;
+
+use super::{Service, units};
+use crate::File;
+use crate::diagnostic::Result;
+use crate::load::dotenv::{self, Format};
+use crate::node::{Node, Value};
+
+impl Service<'_> {
+    pub(super) fn image(&mut self) -> Result<()> {
+        let node = self.node;
+        let Some(image) = node.get("image") else {
+            if let Some(build) = node.peek("build") {
+                return Err(build.diagnostic(format!(
+                    "the cluster does not build images; add `image: REGISTRY/{}:TAG`, run `docker compose build --push`, \
+                     and deploy again",
+                    self.name
+                )));
+            }
+            let command = node.get("command").or(node.get("entrypoint"));
+            return command.map(drop).ok_or_else(|| node.diagnostic("needs an `image` or a `command`"));
+        };
+        let is_complete =
+            |text: &&str| !text.contains(' ') && !text.split(['/', ':', '@']).any(str::is_empty);
+        let image = image.parse("an image such as nginx:1", |text| Some(text).filter(is_complete))?;
+        node.accept("pull_policy", &["always", "missing", "if_not_present"]);
+        let pulls = node.peek("pull_policy").is_some_and(|it| it.text() == Ok("always"));
+        self.app["container"]["docker"] = json!({"image": image, "forcePullImage": pulls});
+        Ok(())
+    }
+
+    pub(super) fn command(&mut self) -> Result<()> {
+        let entrypoint = self.node.optional("entrypoint", |it| self.arguments(it))?;
+        if !self.has_image()
+            && entrypoint.is_none()
+            && let Some(Ok(line)) = self.node.get("command").map(Node::text)
+        {
+            // The specification has no services without images. These get a shell, as in `mesos run`.
+            self.app["cmd"] = line.into();
+            return Ok(());
+        }
+        let mut arguments = self.node.optional("command", |it| self.arguments(it))?.unwrap_or_default();
+        if self.has_image() {
+            if let Some(command) =
+                self.node.get("command").filter(|_| arguments.is_empty() && entrypoint.is_none())
+            {
+                self.warn(command, "is empty, so the image's command applies; `entrypoint` replaces it");
+            }
+            self.extensions.process.entrypoint = entrypoint;
+        } else {
+            arguments.splice(..0, entrypoint.into_iter().flatten());
+        }
+        if !arguments.is_empty() {
+            self.app["args"] = arguments.into();
+        }
+        Ok(())
+    }
+
+    fn arguments(&self, node: &Node) -> Result<Vec<String>> {
+        if let Value::List(items) = &node.value {
+            return items.iter().map(Node::string).collect();
+        }
+        let (words, operator) = node.parse("a command with balanced quotes", split_words)?;
+        if let Some(operator) = operator {
+            self.warn(
+                node,
+                format!("ends at `{operator}`, as under Docker, because no shell runs it; use `sh -c '…'`"),
+            );
+        }
+        Ok(words)
+    }
+
+    pub(super) fn environment(&mut self) -> Result<()> {
+        let mut variables = self.read_env_files("env_file")?;
+        for (name, value) in self.node.entries("environment")? {
+            let inherited = || value.source.variables.get(name).cloned();
+            match if value.is_null() { inherited() } else { Some(value.string()?) } {
+                Some(value) => variables.insert(name.to_owned(), value),
+                None => variables.remove(name),
+            };
+        }
+        self.app["env"] = json!(variables);
+        let mut labels = self.read_env_files("label_file")?;
+        for (name, value) in [self.node.entries("labels")?, self.node.entries("deploy.labels")?].concat() {
+            labels.insert(name.to_owned(), if value.is_null() { String::new() } else { value.string()? });
+        }
+        self.app["labels"] = json!(labels);
+        Ok(())
+    }
+
+    fn read_env_files(&self, key: &str) -> Result<BTreeMap<String, String>> {
+        let mut variables = BTreeMap::new();
+        for item in self.node.list(key) {
+            let path = if item.is_map() { item.required("path")? } else { item };
+            let format =
+                item.optional("format", |it| it.one_of(&[("raw", Format::Raw)]))?.unwrap_or(Format::Compose);
+            if item.optional("required", Node::boolean)? != Some(false) || path.path()?.exists() {
+                let file = File::named_by(path)?;
+                dotenv::parse(&file, format, &item.source.variables, &mut variables, &self.project.warnings)?;
+            }
+        }
+        Ok(variables)
+    }
+
+    pub(super) fn process_settings(&mut self) -> Result<()> {
+        let (node, process) = (self.node, &mut self.extensions.process);
+        let text = |key| node.optional(key, Node::string).map(|text| text.filter(|it| !it.is_empty()));
+        process.working_dir = text("working_dir")?;
+        process.stop_signal = text("stop_signal")?;
+        for (name, limit) in node.entries("ulimits")? {
+            let value = |key| {
+                let value = if limit.is_map() { limit.required(key)? } else { limit };
+                value.parse("a number, or -1 for no limit", |text| text.parse().ok())
+            };
+            process.ulimits.insert(name.to_owned(), Ulimit { soft: value("soft")?, hard: value("hard")? });
+        }
+        // `${UID}:${GID}` with unset variables means the default user.
+        self.app["user"] = text("user")?.filter(|it| it != ":").into();
+        self.app["tty"] = node.flag("tty")?.then_some(true).into();
+        self.app["taskKillGracePeriodSeconds"] =
+            node.optional("stop_grace_period", units::whole_seconds)?.unwrap_or(10).into();
+        if let Some(size) = node.optional("shm_size", units::megabytes)?.filter(|it| *it > 0.0) {
+            self.app["container"]["linuxInfo"]["ipcInfo"] =
+                json!({"mode": "PRIVATE", "shmSize": size as u32});
+        }
+        node.accept("init", &["true"]);
+        ["privileged", "read_only", "stdin_open"].into_iter().for_each(|key| node.accept(key, &["false"]));
+        for option in node.list("security_opt") {
+            match &*option.text()?.replace('=', ":") {
+                "no-new-privileges" | "no-new-privileges:true" => {}
+                other => self.warn(option, format!("ignored: `{other}` is not supported")),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Splits a command at unquoted whitespace, up to the first shell operator, which is also returned.
+fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut chars = line.chars();
+    let operator = loop {
+        match (chars.next(), quote) {
+            (None, Some(_)) => return None,
+            (end @ (None | Some(';' | '&' | '|' | '<' | '>')), None) => break end,
+            (Some('\\'), None | Some('"')) => word.get_or_insert_default().push(chars.next()?),
+            (Some(c @ ('"' | '\'')), None) => {
+                word.get_or_insert_default();
+                quote = Some(c);
+            }
+            (Some(c), Some(open)) if c == open => quote = None,
+            (Some(c), None) if c.is_ascii_whitespace() => words.extend(word.take()),
+            (Some(c), _) => word.get_or_insert_default().push(c),
+        }
+    };
+    // The `2` of `2>&1` belongs to the operator.
+    words.extend(word.filter(|it| operator != Some('>') || it.parse::<u8>().is_err()));
+    Some((words, operator))
+}

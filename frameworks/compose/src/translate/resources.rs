@@ -1,0 +1,95 @@
+//! CPUs, memory and GPUs. As under Docker, a service has no limit unless it sets one.
+
+use serde_json::json;
+
+use super::{Service, units};
+use crate::diagnostic::Result;
+use crate::node::Node;
+
+/// The default reservations. They are small, so that a stack of twenty services fits on a laptop.
+const CPUS: f64 = 0.1;
+const MEGABYTES: f64 = 128.0;
+
+impl Service<'_> {
+    pub(super) fn resources(&mut self) -> Result<()> {
+        let cpus = |keys| self.amount(keys, units::cpus);
+        let memory = |keys| self.amount(keys, units::megabytes);
+        let amounts = [
+            (
+                "cpus",
+                CPUS,
+                cpus(&["deploy.resources.reservations.cpus"])?,
+                cpus(&["deploy.resources.limits.cpus", "cpus"])?,
+            ),
+            (
+                "mem",
+                MEGABYTES,
+                memory(&["deploy.resources.reservations.memory", "mem_reservation"])?,
+                memory(&["deploy.resources.limits.memory", "mem_limit"])?,
+            ),
+        ];
+        for (name, default, reservation, limit) in amounts {
+            if limit.is_some() && reservation > limit {
+                return Err(self
+                    .node
+                    .diagnostic(format!("the reservation of {name} is greater than its limit")));
+            }
+            self.app[name] = reservation.unwrap_or(default.min(limit.unwrap_or(default))).into();
+            self.app["resourceLimits"][name] = limit.map_or(json!("unlimited"), |it| json!(it));
+        }
+        self.app["gpus"] = self.gpus()?.into();
+        Ok(())
+    }
+
+    /// Reads an amount that each of `keys` can set. 0 counts as unset.
+    fn amount(&self, keys: &[&str], parse: fn(&Node) -> Result<f64>) -> Result<Option<f64>> {
+        let mut amount = None;
+        for node in keys.iter().filter_map(|key| self.node.get(key)) {
+            let value = parse(node)?;
+            if value > 0.0 && amount.replace(value).is_some_and(|first| first != value) {
+                return Err(node.diagnostic(format!("differs from `{}`; remove one of them", keys[0])));
+            }
+        }
+        Ok(amount)
+    }
+
+    fn gpus(&self) -> Result<u64> {
+        let mut total = 0;
+        for device in self.node.list("deploy.resources.reservations.devices") {
+            let is_nvidia = device.peek("driver").is_some_and(|it| it.text() == Ok("nvidia"));
+            if !is_nvidia && !device.list("capabilities").iter().any(|it| it.text() == Ok("gpu")) {
+                return Err(device.diagnostic("only GPUs can be reserved, with `capabilities: [gpu]`"));
+            }
+            total += self.gpu_count(device)?;
+        }
+        for device in self.node.list("gpus") {
+            total += self.gpu_count(device)?;
+        }
+        for resource in self.node.list("deploy.resources.reservations.generic_resources") {
+            let spec = resource.required("discrete_resource_spec")?;
+            spec.required("kind")?
+                .parse("`gpu`", |kind| kind.to_lowercase().ends_with("gpu").then_some(()))?;
+            total += u64::from(spec.required("value")?.count()?);
+        }
+        if total > 0 {
+            self.node.accept("runtime", &["nvidia"]);
+        }
+        Ok(total)
+    }
+
+    fn gpu_count(&self, device: &Node) -> Result<u64> {
+        device.accept("driver", &["nvidia"]);
+        // A container with GPUs gets all of the driver's libraries.
+        device.get("capabilities");
+        let count = if device.is_map() { device.get("count") } else { Some(device) };
+        if let Some(count) = count.filter(|it| !matches!(it.text(), Ok("all" | "-1"))) {
+            return Ok(count.count()?.into());
+        }
+        let count = device.list("device_ids").len().max(1);
+        self.warn(
+            device,
+            format!("the cluster chooses the GPUs, and reserves {count}; set `count` to a number"),
+        );
+        Ok(count as u64)
+    }
+}

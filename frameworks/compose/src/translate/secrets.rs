@@ -1,0 +1,141 @@
+//! `configs` and `secrets`. Configs are part of the app's definition, and secrets go to the cluster's secret store.
+
+use std::path::Path;
+
+use mesos_services::definition::extensions::process::SHIPPED_BYTES_MAX;
+use serde_json::json;
+
+use super::{Service, digest, files, units};
+use crate::diagnostic::Result;
+use crate::load::{read_at_most, unreadable};
+use crate::node::Node;
+
+/// Where a cluster stores the secrets of a stack.
+///
+/// A secret's name ends with a fingerprint of its value. A new value therefore changes the definitions that use it, and a
+/// rollback returns to the old value.
+pub struct SecretStore {
+    /// The start of the names, such as `eng/shop`. External secrets are looked up below its first segment.
+    pub prefix: String,
+    /// The key of the fingerprints. Without it, a name cannot be used to test guesses of the value.
+    pub fingerprint_key: String,
+}
+
+enum Secret {
+    /// Its name in the store, or in each agent's `--secret_dir`.
+    Stored(String),
+    Inline(Vec<u8>),
+}
+
+impl Service<'_> {
+    pub(super) fn configs_and_secrets(&mut self) -> Result<()> {
+        for grant in self.node.list("configs") {
+            let (name, target) = self.source_and_target(grant, "/")?;
+            let config = self.declaration("configs", name, grant)?;
+            if external_name(name, config)?.is_some() {
+                return Err(config.diagnostic(
+                    "the cluster stores no external configs; use `file`, `content` or a secret",
+                ));
+            }
+            self.ship_value(grant, config, target, &contents(config)?)?;
+            self.warn_of_unread(config);
+        }
+        for grant in self.node.list("secrets") {
+            let (name, target) = self.source_and_target(grant, "/run/secrets")?;
+            match self.secret(name, grant)? {
+                Secret::Stored(source) => {
+                    self.unmount(&target);
+                    self.app["secrets"][name] = json!({"source": source});
+                    self.volumes.push(json!({"containerPath": target, "secret": name}));
+                }
+                Secret::Inline(value) => {
+                    self.ship_value(grant, self.declaration("secrets", name, grant)?, target, &value)?
+                }
+            }
+        }
+        if self.has_image()
+            && let Some(node) = self.node.get("x-mesos.pull_secret")
+        {
+            let name = node.text()?;
+            let Secret::Stored(source) = self.secret(name, node)? else {
+                return Err(node.diagnostic("needs an external secret, or a cluster from `mesos init`"));
+            };
+            self.app["secrets"][name] = json!({"source": source});
+            self.app["container"]["docker"]["pullConfig"] = json!({"secret": name});
+        }
+        Ok(())
+    }
+
+    /// A relative target is in `directory`, or without an image in the sandbox.
+    fn source_and_target<'n>(&self, grant: &'n Node, directory: &str) -> Result<(&'n str, String)> {
+        let name = if grant.is_map() { grant.required("source")? } else { grant }.text()?;
+        let target = grant.optional("target", Node::text)?.unwrap_or(name);
+        let directory = Path::new(if self.has_image() { directory } else { "" });
+        Ok((name, self.mount_point(grant, &directory.join(target))?))
+    }
+
+    fn ship_value(&mut self, grant: &Node, declared: &Node, target: String, value: &[u8]) -> Result<()> {
+        // Docker bind-mounts a file, so a script stays executable.
+        let is_executable =
+            declared.optional("file", Node::path)?.is_some_and(|it| files::is_executable(&it));
+        let mode = grant.optional("mode", units::mode)?.unwrap_or(if is_executable { 0o555 } else { 0o444 });
+        self.unmount(&target);
+        self.extensions.process.files.insert(target, files::single(Some(value), mode));
+        Ok(())
+    }
+
+    fn secret(&mut self, name: &str, reference: &Node) -> Result<Secret> {
+        let declared = self.declaration("secrets", name, reference)?;
+        let secret = match (external_name(name, declared)?, &self.target.secret_store) {
+            (Some(name), Some(store)) if !name.contains('/') => {
+                Secret::Stored(format!("{}/{name}", store.prefix.split('/').next().unwrap_or_default()))
+            }
+            (Some(name), _) => Secret::Stored(name.to_owned()),
+            (None, Some(store)) => {
+                let (name, value) = (format!("{}/{name}", store.prefix), contents(declared)?);
+                let name = format!(
+                    "{name}.{}",
+                    digest(&[store.fingerprint_key.as_bytes(), name.as_bytes(), &value], 8)
+                );
+                // The store holds no empty values.
+                if value.is_empty() {
+                    Secret::Inline(value)
+                } else {
+                    self.secrets.insert(name.clone(), value);
+                    Secret::Stored(name)
+                }
+            }
+            (None, None) => {
+                self.warn(declared, "is readable in the app's definition, because only a cluster from `mesos init` stores secrets");
+                Secret::Inline(contents(declared)?)
+            }
+        };
+        self.warn_of_unread(declared);
+        Ok(secret)
+    }
+}
+
+/// Returns the name of a top-level config, secret or volume outside the project, or `None` if it is not external.
+pub(super) fn external_name<'a>(key: &'a str, declared: &'a Node) -> Result<Option<&'a str>> {
+    let name = declared.get("external.name").or(declared.get("name"));
+    let is_external = declared.get("external").is_some_and(Node::is_map) || declared.flag("external")?;
+    is_external.then(|| name.map_or(Ok(key), Node::text)).transpose()
+}
+
+fn contents(declared: &Node) -> Result<Vec<u8>> {
+    match ["file", "environment", "content"].map(|key| declared.get(key)) {
+        [Some(file), None, None] => {
+            let path = file.path()?;
+            read_at_most(&path, SHIPPED_BYTES_MAX).map_err(|error| unreadable(file, &path, &error))
+        }
+        [None, Some(variable), None] => {
+            let name = variable.text()?;
+            let value = variable.source.variables.get(name).cloned().map(String::into_bytes);
+            value.ok_or_else(|| {
+                variable.diagnostic(format!("set the variable {name} in the environment or in .env"))
+            })
+        }
+        [None, None, Some(content)] => Ok(content.string()?.into_bytes()),
+        _ => Err(declared.diagnostic("needs exactly one source, such as `file` or `environment`")),
+    }
+}

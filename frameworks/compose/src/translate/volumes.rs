@@ -1,0 +1,227 @@
+//! `volumes` and `tmpfs`. A local path is shipped, an absolute path is on the agent, and a name is a volume of the stack.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use mesos_services::definition::extensions::volumes::{DEFAULT_SIZE, VolumeMount};
+use serde_json::json;
+
+use super::secrets::external_name;
+use super::{Service, digest, files, id_segment, units};
+use crate::diagnostic::Result;
+use crate::node::{Node, normalize};
+
+const TMPFS_MODE: u32 = 0o1777;
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Volume,
+    Bind,
+    Tmpfs,
+}
+
+/// An item of `volumes`, in either syntax.
+struct Mount<'a> {
+    node: &'a Node,
+    kind: Kind,
+    /// Empty for an anonymous volume.
+    source: &'a str,
+    target: String,
+    read_only: bool,
+    no_copy: bool,
+}
+
+impl Service<'_> {
+    pub(super) fn mounts(&mut self) -> Result<()> {
+        if let Some(node) = self.node.list("volumes_from").first() {
+            return Err(node.diagnostic("is not supported; mount a named volume in both services"));
+        }
+        let mut by_target = BTreeMap::new();
+        for node in self.node.list("volumes") {
+            let mount = if node.is_map() { self.long_mount(node)? } else { self.short_mount(node)? };
+            by_target.insert(mount.target.clone(), mount);
+        }
+        for mount in by_target.into_values() {
+            match mount.kind {
+                Kind::Volume if mount.source.is_empty() => {
+                    let name = volume_name(&format!("{}{}", self.name, mount.target));
+                    self.add_volume(mount, name, None)?;
+                }
+                Kind::Volume => self.named_volume(mount)?,
+                Kind::Bind => self.bind(mount)?,
+                Kind::Tmpfs => {
+                    let mode = mount.node.optional("tmpfs.mode", units::mode)?.unwrap_or(TMPFS_MODE);
+                    let mut directory = files::single(None, mode);
+                    directory.read_only = mount.read_only;
+                    self.extensions.process.files.insert(mount.target, directory);
+                }
+            }
+        }
+        for node in self.node.list("tmpfs") {
+            let (target, options) = node.text().map(|it| it.split_once(':').unwrap_or((it, "")))?;
+            if !options.is_empty() {
+                self.warn(node, format!("ignored: the options `{options}` are not supported"));
+            }
+            let target = self.mount_point(node, Path::new(target))?;
+            self.extensions.process.files.insert(target, files::single(None, TMPFS_MODE));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the service has a writable mount that outlives its instances.
+    pub(super) fn writes_data(&self) -> bool {
+        self.extensions.volumes.values().any(|it| !it.read_only)
+            || self.volumes.iter().any(|it| it["mode"] == "RW")
+    }
+
+    /// Removes a config or secret that a later file overrides.
+    pub(super) fn unmount(&mut self, target: &str) {
+        self.extensions.process.files.remove(target);
+        self.volumes.retain(|it| it["containerPath"] != target || it["secret"].is_null());
+    }
+
+    pub(super) fn mount_point(&self, node: &Node, target: &Path) -> Result<String> {
+        let target = normalize(target);
+        if target.file_name().is_none() || self.has_image() && target.is_relative() {
+            return Err(node.expected("a target such as /data"));
+        }
+        Ok(target.to_string_lossy().into_owned())
+    }
+
+    fn long_mount<'n>(&self, node: &'n Node) -> Result<Mount<'n>> {
+        Ok(Mount {
+            node,
+            kind: node.required("type")?.one_of(&[
+                ("volume", Kind::Volume),
+                ("bind", Kind::Bind),
+                ("tmpfs", Kind::Tmpfs),
+            ])?,
+            source: node.optional("source", Node::text)?.unwrap_or_default(),
+            target: self.mount_point(node, Path::new(node.required("target")?.text()?))?,
+            read_only: node.flag("read_only")?,
+            no_copy: node.flag("volume.nocopy")?,
+        })
+    }
+
+    fn short_mount<'n>(&self, node: &'n Node) -> Result<Mount<'n>> {
+        let (source, target, options) =
+            node.parse("[SOURCE:]TARGET[:ro]", |text| match text.split(':').collect::<Vec<_>>()[..] {
+                [target] => Some(("", target, "rw")),
+                ["", ..] => None,
+                [source, target] => Some((source, target, "rw")),
+                [source, target, options] => Some((source, target, options)),
+                _ => None,
+            })?;
+        let kind = if source.starts_with(['.', '/', '~']) { Kind::Bind } else { Kind::Volume };
+        let target = self.mount_point(node, Path::new(target))?;
+        let mut mount = Mount { node, kind, source, target, read_only: false, no_copy: false };
+        for option in options.split(',') {
+            match option {
+                "ro" => mount.read_only = true,
+                "nocopy" => mount.no_copy = true,
+                // Containers have no SELinux labels, and the consistency modes are for macOS.
+                "rw" | "z" | "Z" | "cached" | "delegated" | "consistent" => {}
+                _ => self.warn(node, format!("ignored: the option `{option}` is not supported")),
+            }
+        }
+        Ok(mount)
+    }
+
+    fn named_volume(&mut self, mount: Mount<'_>) -> Result<()> {
+        let declared = self.declaration("volumes", mount.source, mount.node)?;
+        let external = external_name(mount.source, declared)?;
+        let name = external.or(declared.optional("name", Node::text)?).unwrap_or(mount.source);
+        if let Some(driver) = declared.get("driver").filter(|it| it.text() != Ok("local")) {
+            return Err(driver.diagnostic(
+                "only `local` is supported; mount the storage on the agents, and use its absolute path",
+            ));
+        }
+        if let Some(device) = declared.get("driver_opts.device") {
+            let options = declared.optional("driver_opts.o", Node::text)?.unwrap_or_default();
+            if !options.split(',').any(|it| it == "bind") {
+                return Err(device.diagnostic(
+                    "is not supported; mount the storage on the agents, and use its absolute path",
+                ));
+            }
+            declared.get("driver_opts.type");
+            let read_only = mount.read_only || options.split(',').any(|it| it == "ro");
+            self.bind(Mount { source: device.text()?, read_only, ..mount })?;
+        } else {
+            if external.is_some() {
+                self.warn(
+                    declared,
+                    "`external` is ignored: the volume belongs to this stack, and starts empty",
+                );
+            }
+            let size = declared.optional("x-mesos.size", units::megabytes)?;
+            self.add_volume(mount, name.to_owned(), size.map(|it| it as u64))?;
+        }
+        self.warn_of_unread(declared);
+        Ok(())
+    }
+
+    fn add_volume(&mut self, mount: Mount<'_>, name: String, size: Option<u64>) -> Result<()> {
+        let Mount { node, target, read_only, no_copy, .. } = mount;
+        if self.extensions.lifecycle.global {
+            self.warn(node, "each instance of a global service has its own writable volume, which is deleted with the service");
+            let persistent = json!({"size": size.unwrap_or(DEFAULT_SIZE)});
+            self.volumes.push(json!({"containerPath": target, "mode": "RW", "persistent": persistent}));
+        } else {
+            let subpath = node.optional("volume.subpath", Node::string)?;
+            self.extensions.volumes.insert(target, VolumeMount { name, size, read_only, subpath, no_copy });
+        }
+        Ok(())
+    }
+
+    fn bind(&mut self, mount: Mount<'_>) -> Result<()> {
+        let Mount { node, source, read_only, .. } = mount;
+        if source.is_empty() {
+            return Err(node.diagnostic("`source` is missing"));
+        }
+        let may_create = node.optional("bind.create_host_path", Node::boolean)? != Some(false);
+        let (path, project) = (node.resolve(source), &self.project.root.source.directory);
+        // `${PWD}/conf` is as local as `./conf`.
+        let in_project = path.strip_prefix(project).ok().filter(|_| project.parent().is_some());
+        let is_empty = files::is_missing_or_empty(&path);
+        if source.starts_with('/') && (in_project.is_none() || is_empty) {
+            if source.ends_with("/docker.sock") {
+                self.warn(
+                    node,
+                    "the stack does not run in Docker Engine, so this socket does not show its containers",
+                );
+            } else if !read_only {
+                self.warn(node, format!("`{source}` is on whichever agent runs the instance; a named volume keeps the two together"));
+            }
+            let mode = if read_only { "RO" } else { "RW" };
+            self.volumes.push(
+                json!({"containerPath": mount.target, "hostPath": path.to_string_lossy(), "mode": mode}),
+            );
+        } else if is_empty && (path.exists() || may_create && !looks_like_file(&path, &mount.target)) {
+            // The name must not depend on where the project is checked out.
+            let name = volume_name(&normalize(in_project.unwrap_or(Path::new(source))).to_string_lossy());
+            self.warn(
+                node,
+                format!(
+                    "`{source}` is missing or empty, so its data is kept in the volume `{name}` on an agent"
+                ),
+            );
+            self.add_volume(Mount { no_copy: true, ..mount }, name, None)?;
+        } else {
+            if !read_only {
+                self.warn(node, format!("each instance gets a copy of `{source}`, and changes to it are lost; add `:ro`, or use a named volume"));
+            }
+            self.extensions.process.files.insert(mount.target, files::read(node, &path, read_only)?);
+        }
+        Ok(())
+    }
+}
+
+/// Docker creates a directory for a missing `./nginx.conf`, which is never what the user wants.
+fn looks_like_file(source: &Path, target: &str) -> bool {
+    [source, Path::new(target)].iter().all(|it| it.extension().is_some_and(|it| it != "d"))
+}
+
+/// Returns a readable name that is unique to `path`.
+fn volume_name(path: &str) -> String {
+    id_segment(&format!("{:.40}-{}", id_segment(path), digest(&[path.as_bytes()], 3)))
+}
