@@ -233,12 +233,7 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
         ("PUT /v2/apps/a", json!({"id": "/b"}), 422, "/id"),
         ("PUT /v2/apps/a", json!({"healthChecks": [{"interval": 5}]}), 422, "/healthChecks/0/interval"),
         ("PUT /v2/apps/a", docker(json!({"network": "NONE"})), 422, "/container/docker/network"),
-        (
-            "POST /v2/pods",
-            with(pod("/p"), json!({"scaling": {"maxInstances": 2}})),
-            422,
-            "/scaling/maxInstances",
-        ),
+        ("POST /v2/pods", with(pod("/p"), json!({"legacySharedCgroups": true})), 422, "/legacySharedCgroups"),
         ("PUT /v2/groups", json!({"groups": [{"id": "g", "scaleBy": 2}]}), 422, "/groups/0/scaleBy"),
         ("PUT /v2/groups/none", json!({"scaleBy": 2}), 404, "/none"),
         ("POST /v2/tasks/delete", json!({"ids": [], "wipe": true}), 422, "/wipe"),
@@ -254,4 +249,16 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
     let answered = api.get("/v2/groups");
     api.check("PUT /v2/groups", answered, 200);
     assert!(api.get("/v1/jobs/a?historySummary=true")["historySummary"].is_object());
+}
+
+#[test]
+fn listed_jobs_have_metronomes_form_and_keep_their_day_match() {
+    let mut api = Api::new();
+    let schedules = json!([{"id": "both", "cron": "0 6 8-14 * 5"}, {"id": "either", "cron": "0 6 8-14 * 5", "dayMatch": "EITHER"}]);
+    api.check("POST /v1/jobs", with(job("a"), json!({"schedules": schedules})), 201);
+    let listed = api.get("/v1/jobs?embed=activeRuns")[0].take();
+    assert!(listed["activeRuns"].is_null() && listed["run"]["mem"].is_u64(), "{listed}");
+    assert_ne!(listed["schedules"][0]["nextRunAt"], listed["schedules"][1]["nextRunAt"]);
+    api.check("PUT /v1/jobs/a", listed.clone(), 200);
+    assert_eq!(api.get("/v1/jobs/a"), listed);
 }

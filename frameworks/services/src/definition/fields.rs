@@ -20,9 +20,10 @@ const NAME_BYTES_MAX: usize = 64;
 const UNKNOWN_MAX: usize = 1_000;
 const UNKNOWN: &str = "is not supported; check the spelling, or leave the field out";
 /// Unknown fields at or below these paths are errors, because Marathon would not ignore them.
-const NEVER_IGNORED: [&str; 6] = [
+const NEVER_IGNORED: [&str; 7] = [
     "/extensions",
     "/uris",
+    "/scaleBy",
     "/legacySharedCgroups",
     "/container/appc",
     "/container/docker/credential",
@@ -30,7 +31,7 @@ const NEVER_IGNORED: [&str; 6] = [
 ];
 
 /// Returns the `known` name that `name` most likely misspells. Case, `_` and `-` are ignored. A name matches if at
-/// most a third of its letters differ (Damerau-Levenshtein), or if one name abbreviates the other.
+/// most two letters and a third of its length differ (Damerau-Levenshtein), or if one name abbreviates the other.
 ///
 /// ```
 /// use mesos_services::definition::nearest_match;
@@ -49,7 +50,7 @@ pub fn nearest_match<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -
         let distance = strsim::osa_distance(&name, &other);
         let abbreviates =
             name.len().min(other.len()) >= 3 && (name.starts_with(&other) || other.starts_with(&name));
-        (distance * 3 <= name.len().max(other.len()) || abbreviates).then_some((distance, candidate))
+        (distance <= (name.len().max(other.len()) / 3).min(2) || abbreviates).then_some((distance, candidate))
     });
     scored.min().map(|(_, candidate)| candidate)
 }

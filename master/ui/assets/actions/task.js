@@ -15,7 +15,7 @@ function KillInstance({ task: { id, name = id, framework_id } }) {
 
 function KillRun({ task }) {
   const jobs = useDocument('/jobs/v1/jobs?embed=activeRuns', task.id)
-  const run = Array.isArray(jobs) && jobs.flatMap(job => job.activeRuns).find(run => run.tasks.some(({ id }) => id === task.id))
+  const run = Array.isArray(jobs) && jobs.flatMap(job => job.activeRuns ?? []).find(run => run.tasks.some(({ id }) => id === task.id))
   if (!run) return
   const { id, jobId } = run
   const stop = () => request(`/jobs/${encodeURIComponent(jobId)}/runs/${id}/actions/stop`, 'POST', {}).then(() => `${jobId} is stopping.`)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use libprocess::http::{Method, Response};
-use mesos_services::definition::{Invalid, SHORT_LIST_MAX, check_count, normalize_scalars};
+use mesos_services::definition::{Invalid, SHORT_LIST_MAX, check_count, is_blank, normalize_scalars};
 use mesos_services::host::{EXTENSIONS_HEADER, has_flag};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use super::schedule_spec::{ScheduleSpec, time};
 use super::spec::{JobSpec, RunSpec};
 use super::{ApiError, ApiResult, Call, EMBEDS, created, ok};
 use crate::jobs::core::{
-    FinishedRun, History, Job, JobError, JobRecord, Overrides, Run, Schedule, Stage, Task,
+    FinishedRun, History, Job, JobError, JobRecord, Overrides, Recurrence, Run, Schedule, Stage, Task,
 };
 use crate::jobs::responses::{self, RunStatus, RunTask};
 
@@ -24,7 +24,16 @@ impl Call<'_> {
         match (path, &self.request.method) {
             ([], &Method::GET) => {
                 let embedded = self.embedded();
-                let jobs = self.visible().map(|record| self.shape(record, &embedded));
+                let jobs = self.visible().map(|record| {
+                    let mut job = self.shape(record, &embedded);
+                    // Metronome omits an empty list here, and `dcos job list` shows every job with the field as running.
+                    if !self.wants_extensions()
+                        && let Some(fields) = job.as_object_mut()
+                    {
+                        fields.retain(|name, runs| name != "activeRuns" || !is_blank(runs));
+                    }
+                    job
+                });
                 ok(&jobs.collect::<Vec<_>>())
             }
             ([], &Method::POST) => self.create(),
@@ -145,8 +154,12 @@ impl Call<'_> {
         }
     }
 
+    fn wants_extensions(&self) -> bool {
+        self.request.header(EXTENSIONS_HEADER) == Some("1")
+    }
+
     fn schedule_spec(&self, schedule: &Schedule) -> ScheduleSpec {
-        ScheduleSpec::of(schedule, self.request.header(EXTENSIONS_HEADER) == Some("1"))
+        ScheduleSpec::of(schedule, self.wants_extensions())
     }
 
     fn schedule(&self, job: &str, id: &str) -> Option<ScheduleSpec> {
@@ -248,7 +261,9 @@ impl Call<'_> {
     fn shape(&self, record: &JobRecord, embedded: &[&str]) -> Value {
         let mut shape = serde_json::to_value(JobSpec::of(&record.job)).unwrap_or_default();
         let Value::Object(object) = &mut shape else { return shape };
-        for name in embedded {
+        // Metronome always shows schedules. Its clients could not send back the intervals of Chronos.
+        let is_cron = record.job.schedules.iter().all(|it| matches!(it.when, Recurrence::Cron { .. }));
+        for name in embedded.iter().chain(is_cron.then_some(&"schedules")) {
             let value = match *name {
                 "activeRuns" => self.scheduler.jobs.runs_of(&record.job.id).map(run).collect(),
                 "schedules" => {
