@@ -9,6 +9,7 @@ use mesos_api::problems::{Condition, Workload};
 use mesos_batch::jobs::FRAMEWORK;
 use mesos_batch::jobs::responses::{Job, Run, RunStatus};
 use mesos_detector::HostPort;
+use mesos_services::responses::AppRow;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -16,6 +17,7 @@ use serde_json::{Value, json};
 use crate::args::without_list;
 use crate::change::{ChangeFlags, counted};
 use crate::client::{Client, ClusterFlags, percent_encode};
+use crate::commands::apps::schedule;
 use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http::{self, Response};
@@ -168,16 +170,36 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
             let is_wanted = |job: &JobRow| {
                 without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()))
             };
-            let rows: Vec<_> = jobs.iter().map(|job| row(job, &absent)).filter(is_wanted).collect();
+            let apps = schedule::apps(&client)?.into_iter().filter_map(app_row);
+            let rows: Vec<_> =
+                jobs.iter().map(|job| row(job, &absent)).chain(apps).filter(is_wanted).collect();
             print_filtered(&JOBS, &rows, &flags.filter, &flags.form)?;
+        }
+        Some(JobsCommand::Show { name, .. }) if is_app(&name) => {
+            return Err(CommandError::Usage(format!(
+                "{name} is the ID of an app; use `mesos apps show {name}`"
+            ))
+            .into());
+        }
+        Some(JobsCommand::Stop { names, .. } | JobsCommand::Remove { names, .. })
+            if names.iter().any(|it| is_app(it)) =>
+        {
+            let why = "a job from a Compose file is an app; `mesos apps restart` stops its run, and `mesos apps remove` removes it";
+            return Err(CommandError::Usage(why.to_owned()).into());
         }
         Some(JobsCommand::Show { name, cluster }) => show(&cluster.client()?, &name)?,
         Some(JobsCommand::Add(flags)) => add(&flags)?,
         Some(JobsCommand::Run { names, flags }) => {
-            let api = JobsClient::of(&flags.client()?)?;
-            api.find_all(&names)?;
+            let client = flags.client()?;
+            let api = JobsClient::of(&client)?;
+            let (apps, jobs): (Vec<_>, Vec<_>) = names.iter().cloned().partition(|name| is_app(name));
+            api.find_all(&jobs)?;
             flags.confirm(&format!("{}: a run will start", names.join(", ")), false)?;
-            for name in names {
+            for id in apps {
+                schedule::start_run(&client, &id)?;
+                outln!("{id}: run started");
+            }
+            for name in jobs {
                 let run: Run = serde_json::from_value(api.ask(
                     "POST",
                     &format!("/v1/jobs/{}/runs", percent_encode(&name)),
@@ -436,6 +458,29 @@ fn row(job: &Job, absent: &[Problem]) -> JobRow {
         last: if good >= bad { good } else { bad },
         outcome: if good >= bad { "finished" } else { "failed" },
     }
+}
+
+/// Returns whether `name` stands for an app with a schedule. The name of a job has no slash.
+fn is_app(name: &str) -> bool {
+    name.contains('/')
+}
+
+fn app_row(app: AppRow) -> Option<JobRow> {
+    let (status, seconds) = (app.schedule?, |at: mesos_api::Timestamp| at.0 as f64 / 1000.0);
+    Some(JobRow {
+        name: app.id,
+        state: match (status.is_active, app.running) {
+            (false, _) => "idle",
+            (true, 0) => "waiting",
+            (true, _) => "running",
+        },
+        schedule: status.cron,
+        next: status.next_run_at.map(seconds),
+        successes: status.n_successes,
+        failures: status.n_failures,
+        last: status.last_run_at.map(seconds),
+        outcome: if status.has_last_run_failed { "failed" } else { "finished" },
+    })
 }
 
 fn show(client: &Client, name: &str) -> anyhow::Result<()> {

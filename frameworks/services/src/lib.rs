@@ -10,6 +10,7 @@
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `table_sync` | sends the service table to the master |
 //! | `access` | who may see and run a workload; shared with jobs |
+//! | `recurrence` | cron expressions and repeating intervals; shared with jobs |
 //! | `api` | Marathon's HTTP API |
 //! | `responses`, `rollout` | response bodies of that API, shared with the CLI |
 //! | `files` | definition files, for the CLI |
@@ -23,6 +24,7 @@ mod endpoints;
 mod files;
 mod health;
 pub mod host;
+pub mod recurrence;
 pub mod responses;
 pub mod rollout;
 mod scheduler;

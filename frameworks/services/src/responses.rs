@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -59,6 +60,31 @@ pub struct AppRow {
     pub runs: String,
     /// Time of the latest version, in Unix seconds.
     pub since: f64,
+    /// Set if the app runs on a schedule. Between runs, its state is `scheduled` or `failed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleStatus>,
+}
+
+/// The runs of an app that has a schedule. It is also stored with the app.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScheduleStatus {
+    /// The cron expression.
+    pub cron: String,
+    /// `None` while the app is suspended.
+    pub next_run_at: Option<Timestamp>,
+    /// When `next_run_at` was computed.
+    pub planned_at: Timestamp,
+    /// Whether a run has started and not ended.
+    pub is_active: bool,
+    /// When the last run ended.
+    pub last_run_at: Option<Timestamp>,
+    /// Whether an instance of that run failed for good.
+    pub has_last_run_failed: bool,
+    /// The number of runs whose instances all exited with status 0.
+    pub n_successes: u64,
+    /// The number of failed runs.
+    pub n_failures: u64,
 }
 
 /// The runtime state of an app. In `GET /v2/apps`, these fields share one JSON object with the [`App`] definition.

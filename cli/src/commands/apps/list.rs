@@ -84,7 +84,7 @@ pub(crate) fn run(flags: AppListFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn rows(services: &Services, filter: &str) -> anyhow::Result<Vec<AppRow>> {
+pub(crate) fn rows(services: &Services, filter: &str) -> anyhow::Result<Vec<AppRow>> {
     let mut rows = Vec::new();
     loop {
         let asked = [("filter", filter), ("from", &rows.len().to_string()), ("rows", &PAGE_SIZE.to_string())];

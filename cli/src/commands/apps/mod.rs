@@ -23,6 +23,7 @@ pub(crate) mod plan;
 pub(crate) mod policy;
 mod publish;
 mod rollout;
+pub(crate) mod schedule;
 mod show;
 pub(crate) mod why;
 
@@ -115,6 +116,8 @@ enum AppsCommand {
         go: DeploymentFlags,
     },
     /// Stop and remove apps, and delete their persistent volumes.
+    ///
+    /// A group with a trailing slash, such as /shop/, stands for all of its apps. Named volumes are kept.
     Remove {
         #[arg(value_name = "APP", required = true)]
         names: Vec<String>,
@@ -286,9 +289,21 @@ fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow
     super::deploy::apply_plan(&plan, &services, &go)
 }
 
+/// Replaces each name such as `/shop/` with the IDs in that group.
+fn expand_groups(services: &Services, names: &[String]) -> anyhow::Result<Vec<String>> {
+    let mut expanded = Vec::new();
+    for name in names {
+        let prefix = format!("/{}/", name.trim_matches('/'));
+        let rows = if name.ends_with('/') { list::rows(services, "")? } else { Vec::new() };
+        let ids: Vec<_> = rows.into_iter().map(|row| row.id).filter(|id| id.starts_with(&prefix)).collect();
+        expanded.extend(if ids.is_empty() { vec![name.clone()] } else { ids });
+    }
+    Ok(expanded)
+}
+
 fn remove(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let (apps, rows) = find_all(&services, names)?;
+    let (apps, rows) = find_all(&services, &expand_groups(&services, names)?)?;
     let deleted = data::warnings(apps.iter());
     go.change.confirm(&format!("{} will be stopped{deleted}", instances_of(&rows)), true)?;
     if let Some(deleted) = deleted.strip_prefix("; ") {

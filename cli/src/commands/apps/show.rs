@@ -95,6 +95,7 @@ fn facts(
         );
         facts.extend(addresses.failure.map(|it| ("address fails", it)));
     }
+    facts.extend(row.schedule.as_ref().map(|it| ("schedule", super::schedule::describe(it))));
     facts.extend(row.pull_progress.clone().map(|it| ("progress", it)));
     if rollout.state != RolloutState::Idle {
         facts.push(("deployment", rollout::progress(rollout)));

@@ -1,6 +1,6 @@
 //! When the instances of a service start, restart and are replaced.
 
-use mesos_services::definition::extensions::lifecycle::{DependencyCondition, Restart};
+use mesos_services::definition::extensions::lifecycle::{DependencyCondition, Restart, Schedule};
 use mesos_services::definition::extensions::update::{FailureAction, UpdatePolicy};
 use serde_json::json;
 
@@ -65,6 +65,17 @@ impl Service<'_> {
         self.extensions.lifecycle.restart = restart;
         self.extensions.lifecycle.max_restarts =
             attempts.filter(|it| *it > 0 && restart == Restart::OnFailure);
+        Ok(())
+    }
+
+    pub(super) fn schedule(&mut self) -> Result<()> {
+        let Some(cron) = self.node.get("x-mesos.schedule") else { return Ok(()) };
+        let schedule = Schedule {
+            cron: cron.string()?,
+            time_zone: self.node.optional("x-mesos.time_zone", Node::string)?,
+        };
+        schedule.recurrence().map_err(|error| cron.diagnostic(error))?;
+        self.extensions.lifecycle.schedule = Some(schedule);
         Ok(())
     }
 

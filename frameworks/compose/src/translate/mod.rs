@@ -156,6 +156,7 @@ impl<'a> Service<'a> {
         self.configs_and_secrets()?;
         self.dependencies()?;
         self.restart()?;
+        self.schedule()?;
         let startup_seconds = self.health_check()?;
         self.update_policy(startup_seconds)?;
         self.warn_of_unread(self.node);

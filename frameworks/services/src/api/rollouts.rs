@@ -28,6 +28,16 @@ impl Call<'_, '_> {
                 promoted.map_err(|why| ApiError::new(409, format!("{id} {why}")))?;
                 Ok(Response::new(StatusCode::ACCEPTED))
             }
+            ([id @ .., "run"], &Method::POST) => {
+                let id = path_id(id)?;
+                self.check_change(&id)?;
+                if !self.exists(&id) {
+                    return Err(ApiError::no_app(id.as_str()));
+                }
+                let started = self.marathon.services.start_run(&id, self.now);
+                started.map_err(|why| ApiError::new(409, format!("{id} {why}")))?;
+                Ok(Response::new(StatusCode::ACCEPTED))
+            }
             _ => self.method_not_allowed(),
         }
     }

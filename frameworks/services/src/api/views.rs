@@ -93,6 +93,8 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
         "paused"
     } else if managed.has_given_up() {
         "failed"
+    } else if managed.wanted == 0 && managed.schedule.as_ref().is_some_and(|it| it.next_run_at.is_some()) {
+        "scheduled"
     } else if managed.has_completed() {
         "finished"
     } else if managed.to_launch > 0 && managed.delay.until > now {
@@ -131,6 +133,7 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
         cpus: tasks.iter().map(|it| it.cpus).sum(),
         mem: tasks.iter().map(|it| it.mem).sum(),
         runs: runs(service),
+        schedule: managed.schedule.clone(),
         since: managed.changed_at().0 as f64 / 1000.0,
     }
 }

@@ -182,6 +182,7 @@ impl Services {
                     managed.delay = managed::LaunchBackoff::default();
                 }
             }
+            managed.begin_schedule(now);
             managed.begin_lifecycle(action.kind == ActionKind::Restart);
             let n_more = managed.wanted.saturating_sub(wanted_before);
             self.recall_spares(&action.id, n_more);

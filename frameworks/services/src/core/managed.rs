@@ -14,6 +14,7 @@ use super::rollout::Rollout;
 use super::{Instance, Timestamp};
 use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
 use crate::definition::{App, Service};
+use crate::responses::ScheduleStatus;
 
 /// The number of definition versions retained.
 const VERSIONS: usize = 25;
@@ -63,6 +64,8 @@ pub(crate) struct ManagedService {
     pub(super) requested: Option<usize>,
     #[serde(default, skip_serializing_if = "Exits::is_empty")]
     pub(super) exits: Exits,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) schedule: Option<ScheduleStatus>,
     #[serde(skip)]
     pub(super) coverage: Coverage,
     #[serde(skip)]
@@ -155,6 +158,7 @@ impl ManagedService {
             virtual_ip: None,
             requested: None,
             exits: Exits::default(),
+            schedule: None,
             coverage: Coverage::default(),
             search: None,
             rollout: Rollout::default(),

@@ -10,7 +10,7 @@
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | canaries, deadlines and automatic rollbacks |
 //! | `tasks`, `health` | status updates, check results and timeouts |
-//! | `global`, `restart` | how many instances a global or finished service wants |
+//! | `global`, `restart`, `schedule` | how many instances a global, finished or scheduled service wants |
 //! | `placement`, `spread`, `agents`, `host_ports` | choosing agents and ports, and which instances to stop |
 //! | `offers`, `constraints`, `volumes`, `launch` | matching offers and building tasks |
 //! | `named_volumes` | volumes that belong to a group, and that its apps share |
@@ -53,6 +53,7 @@ mod residency;
 mod restart;
 mod restore;
 mod rollout;
+mod schedule;
 mod spread;
 mod stored;
 mod tasks;

@@ -94,10 +94,15 @@ impl Diagnosis<'_> {
 
     fn crashes(&self) -> Option<WorkloadProblem> {
         if let Some(fault) = &self.managed.exits.fault {
+            let summary = if self.managed.schedule.is_some() {
+                "failed in its last run"
+            } else {
+                "has failed, and is not restarted"
+            };
             return Some(WorkloadProblem {
                 task_id: Some(fault.task_id.clone()),
                 detail: format!("on {}: {}", fault.host, fault.message),
-                ..self.problem(Condition::Crashing, "has failed, and is not restarted", "")
+                ..self.problem(Condition::Crashing, summary, "")
             });
         }
         let crashes = self.managed.ongoing_crashes()?;

@@ -375,6 +375,7 @@ impl Services {
             self.drive(&id, now);
         }
         self.expire_agents(now);
+        self.run_schedules(now);
         self.supervise_rollouts(now);
     }
 }

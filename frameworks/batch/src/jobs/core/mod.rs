@@ -3,7 +3,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `job`, `when` | job definitions and schedules |
+//! | `job` | job definitions and schedules |
 //! | `run` | a run of a job, and its tasks |
 //! | `change` | updating definitions, starting and stopping runs |
 //! | `tasks` | status updates and timeouts |
@@ -14,7 +14,6 @@
 
 mod change;
 mod clock;
-mod cron;
 mod job;
 mod offers;
 mod problems;
@@ -23,17 +22,15 @@ mod run;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod when;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(super) use change::JobError;
-pub(super) use cron::DayMatch;
 pub(super) use job::{FinishedRun, History, Job, JobRecord, Overrides, Retry, Schedule};
 use mesos_services::host::{Entry, LoadError};
+pub(super) use mesos_services::recurrence::{DayMatch, Recurrence, ScheduleError};
 pub(super) use run::{Run, Stage, Task};
 use serde::Deserialize;
-pub(super) use when::{Recurrence, ScheduleError};
 
 /// Store key prefixes.
 const JOB: &str = "job/";

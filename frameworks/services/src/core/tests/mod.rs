@@ -11,6 +11,7 @@ mod problems;
 mod replacement;
 mod restore;
 mod rollout;
+mod schedule;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};

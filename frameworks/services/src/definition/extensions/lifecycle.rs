@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::recurrence::{DayMatch, Recurrence, ScheduleError};
+
 /// The scheduling mode, restart policy and start conditions of an app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -16,6 +18,29 @@ pub struct Lifecycle {
     pub max_restarts: Option<u32>,
     /// What each of the app's `dependencies` must reach before the app starts, by absolute ID.
     pub conditions: BTreeMap<String, DependencyCondition>,
+    /// Starts the instances only at these times.
+    pub schedule: Option<Schedule>,
+}
+
+/// When an app runs.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Schedule {
+    /// An expression such as `0 3 * * *` or `@daily`. See crontab(5).
+    pub cron: String,
+    /// An IANA time zone. The default is UTC.
+    pub time_zone: Option<String>,
+}
+
+impl Schedule {
+    /// Parses the schedule.
+    ///
+    /// # Errors
+    ///
+    /// The expression or the time zone is invalid, or the expression never matches.
+    pub fn recurrence(&self) -> Result<Recurrence, ScheduleError> {
+        Recurrence::cron(&self.cron, self.time_zone.as_deref().unwrap_or("UTC"), DayMatch::Either)
+    }
 }
 
 /// When an instance whose program has exited is started again.

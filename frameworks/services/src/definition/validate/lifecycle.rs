@@ -20,6 +20,24 @@ impl Validator {
             "/extensions/lifecycle/conditions",
             "each key must be the absolute ID of one of the app's dependencies",
         );
+        if let Some(schedule) = &lifecycle.schedule {
+            let path = "/extensions/lifecycle/schedule";
+            if let Err(error) = schedule.recurrence() {
+                self.reject_if(true, path, error);
+            }
+            self.reject_if(
+                lifecycle.restart == Restart::Always,
+                path,
+                "needs the restart policy no or on-failure",
+            );
+            self.reject_if(
+                lifecycle.global
+                    || app.persistent_volumes().next().is_some()
+                    || app.extensions.update.is_some_and(|it| it.canaries > 0),
+                path,
+                "cannot be combined with global mode, canaries, or the persistent volumes of each instance",
+            );
+        }
         if !lifecycle.global {
             return;
         }

@@ -1,5 +1,7 @@
 //! Job schedules: cron expressions with a time zone, and ISO 8601 repeating intervals.
 
+mod cron;
+
 use jiff::civil::DateTime;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::TimeZone;
@@ -7,7 +9,8 @@ use jiff::{SignedDuration, Span, Zoned};
 use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use super::cron::{Cron, CronError, DayMatch};
+use self::cron::Cron;
+pub use self::cron::{CronError, DayMatch};
 
 /// The minimum period of a repeating interval, in seconds.
 const PERIOD_MIN: i64 = 1;
@@ -19,7 +22,8 @@ const TRANSITIONS_MAX: usize = 512;
 /// The times at which a job runs.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub(crate) enum Recurrence {
+#[allow(missing_docs)] // The variants document their fields.
+pub enum Recurrence {
     /// A cron expression in an IANA time zone. See crontab(5).
     Cron {
         cron: String,
@@ -33,7 +37,8 @@ pub(crate) enum Recurrence {
 
 /// Why a schedule is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum ScheduleError {
+#[allow(missing_docs)] // The messages document the variants.
+pub enum ScheduleError {
     #[error("a cron expression and its time zone have at most {TEXT_MAX} bytes")]
     CronTooLong,
     #[error("`{cron}` is not a valid cron expression: {error}")]
@@ -50,7 +55,8 @@ pub(crate) enum ScheduleError {
 
 /// What is wrong with an ISO 8601 repeating interval.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RepetitionError {
+#[allow(missing_docs)] // The messages document the variants.
+pub enum RepetitionError {
     #[error("must have 3 parts")]
     PartCount,
     #[error("must start with R")]
@@ -72,7 +78,7 @@ impl Recurrence {
     ///
     /// Returns a user-facing message if the expression or the zone is invalid, or if the expression never
     /// matches.
-    pub(crate) fn cron(cron: &str, zone: &str, days: DayMatch) -> Result<Recurrence, ScheduleError> {
+    pub fn cron(cron: &str, zone: &str, days: DayMatch) -> Result<Recurrence, ScheduleError> {
         if cron.len().max(zone.len()) > TEXT_MAX {
             return Err(ScheduleError::CronTooLong);
         }
@@ -92,11 +98,7 @@ impl Recurrence {
     /// # Errors
     ///
     /// Returns a user-facing message if the interval or the zone is invalid.
-    pub(crate) fn repeat(
-        text: &str,
-        zone: Option<&str>,
-        now: Timestamp,
-    ) -> Result<Recurrence, ScheduleError> {
+    pub fn repeat(text: &str, zone: Option<&str>, now: Timestamp) -> Result<Recurrence, ScheduleError> {
         if text.len().max(zone.map_or(0, str::len)) > TEXT_MAX {
             return Err(ScheduleError::RepetitionTooLong);
         }
@@ -129,7 +131,7 @@ impl Recurrence {
     }
 
     /// Returns the first occurrence after `after`.
-    pub(crate) fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
+    pub fn next_after(&self, after: Timestamp) -> Option<Timestamp> {
         match self {
             Recurrence::Cron { cron, zone, days } => {
                 next_by_cron(&Cron::parse(cron, *days).ok()?, &time_zone(zone).ok()?, after)
@@ -140,7 +142,7 @@ impl Recurrence {
 
     /// Moves a repeating interval that starts after `now`, so that the occurrence before `due`, or else the first
     /// occurrence, is at `now`. Returns `None` for any other schedule.
-    pub(crate) fn restarted(&self, due: Timestamp, now: Timestamp) -> Option<Recurrence> {
+    pub fn restarted(&self, due: Timestamp, now: Timestamp) -> Option<Recurrence> {
         let Recurrence::Repeat { times, start, period, zone } = self else { return None };
         (*start > now).then(|| {
             let n_dropped = self.n_until(due).saturating_sub(2);
@@ -175,7 +177,7 @@ impl Recurrence {
     }
 
     /// Formats the remaining occurrences, starting at `next`, in the syntax that Chronos clients use.
-    pub(crate) fn to_iso(&self, next: Option<Timestamp>) -> Option<String> {
+    pub fn to_iso(&self, next: Option<Timestamp>) -> Option<String> {
         let Recurrence::Repeat { times, start, period, zone } = self else { return None };
         let used = next.map_or(u64::MAX, |next| self.n_until(Timestamp(next.0.saturating_sub(1))));
         let times = times.map_or(String::new(), |times| times.saturating_sub(used).to_string());

@@ -31,7 +31,7 @@ const YEAR: Field = Field { name: "year", min: 1970, max: 2199, words: &[] };
 /// Which days match an expression that restricts both the day of the month and the day of the week.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
-pub(crate) enum DayMatch {
+pub enum DayMatch {
     /// As in crontab(5), and in the schedules that older releases stored.
     #[default]
     Either,
@@ -41,7 +41,8 @@ pub(crate) enum DayMatch {
 
 /// Why a text is not a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum CronError {
+#[allow(missing_docs)] // The messages document the variants.
+pub enum CronError {
     #[error("it must have 5 fields: minute, hour, day, month, day of week. A year may follow")]
     FieldCount,
     #[error("use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually")]

@@ -1,0 +1,108 @@
+//! Scheduled apps, which want instances only during a run. A run ends when `restart` has no instance left to replace.
+//!
+//! Unlike a job of the batch scheduler, such an app can use the names and volumes of its stack.
+
+use super::rollout::Rollout;
+use super::{ManagedService, Services, Timestamp};
+use crate::definition::PathId;
+use crate::responses::ScheduleStatus;
+
+/// The next run is planned again if the clock goes back by more seconds than this. A smaller step repeats no run.
+const STEP_BACK_SECS: u64 = 3600;
+
+/// Why a run cannot start.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub(crate) enum RunError {
+    #[error("has no schedule")]
+    NotScheduled,
+    #[error("is suspended; scale it to 1")]
+    Suspended,
+    #[error("has not finished its previous run")]
+    Active,
+    #[error("is being deployed")]
+    Deploying,
+}
+
+impl ManagedService {
+    /// Leaves a scheduled app without instances when a deployment reaches it. This stops an active run.
+    pub(super) fn begin_schedule(&mut self, now: Timestamp) {
+        self.plan_next_run(now);
+        if let Some(status) = &mut self.schedule {
+            (status.is_active, self.wanted) = (false, 0);
+        }
+    }
+
+    fn plan_next_run(&mut self, now: Timestamp) {
+        let (service, old) = (self.enforced().clone(), self.schedule.take());
+        let schedule = service.extensions().lifecycle.schedule.as_ref().filter(|_| !self.is_being_deleted);
+        self.schedule = schedule.map(|schedule| ScheduleStatus {
+            cron: schedule.cron.clone(),
+            next_run_at: schedule
+                .recurrence()
+                .ok()
+                .and_then(|it| it.next_after(now))
+                .filter(|_| service.instances() > 0),
+            planned_at: now,
+            ..old.unwrap_or_default()
+        });
+    }
+
+    /// Records the result of a run that has ended. Returns whether there was one.
+    fn finish_run(&mut self, now: Timestamp) -> bool {
+        let has_failed = self.has_given_up();
+        let Some(status) = self.schedule.as_mut().filter(|it| it.is_active && self.wanted == 0) else {
+            return false;
+        };
+        *if has_failed { &mut status.n_failures } else { &mut status.n_successes } += 1;
+        (status.is_active, status.last_run_at, status.has_last_run_failed) = (false, Some(now), has_failed);
+        true
+    }
+}
+
+impl Services {
+    /// Starts the runs that are due. All times that passed during an outage result in one run.
+    pub(super) fn run_schedules(&mut self, now: Timestamp) {
+        let mut due = Vec::new();
+        for (id, managed) in &mut self.all {
+            let Some(status) = &managed.schedule else { continue };
+            let is_due = status.next_run_at.is_some_and(|at| at <= now);
+            let needs_plan = is_due || status.planned_at > now.after_secs(STEP_BACK_SECS);
+            if needs_plan {
+                managed.plan_next_run(now);
+            }
+            if managed.finish_run(now) || needs_plan {
+                self.dirty.services.insert(id.clone());
+            }
+            due.extend(is_due.then(|| id.clone()));
+        }
+        for id in due {
+            if let Err(reason) = self.start_run(&id, now) {
+                tracing::warn!(app = %id, %reason, "skipping a scheduled run");
+            }
+        }
+    }
+
+    /// Starts a run now. Runs of one app never overlap.
+    pub(crate) fn start_run(&mut self, id: &PathId, now: Timestamp) -> Result<(), RunError> {
+        let managed =
+            self.all.get_mut(id).filter(|it| it.schedule.is_some()).ok_or(RunError::NotScheduled)?;
+        if self.deployments.iter().flat_map(|it| it.actions()).any(|action| action.id == *id) {
+            return Err(RunError::Deploying);
+        }
+        if managed.enforced().instances() == 0 {
+            return Err(RunError::Suspended);
+        }
+        if managed.wanted > 0 {
+            return Err(RunError::Active);
+        }
+        managed.finish_run(now);
+        managed.schedule.iter_mut().for_each(|it| it.is_active = true);
+        managed.wanted = managed.enforced().instances();
+        // A failed run must not fall back to an earlier version.
+        (managed.rollout, managed.crashes) = (Rollout::default(), None);
+        managed.begin_lifecycle(true);
+        self.dirty.services.insert(id.clone());
+        self.drive(id, now);
+        Ok(())
+    }
+}
