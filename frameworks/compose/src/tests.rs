@@ -234,3 +234,11 @@ fn hostile_projects_are_bounded() {
     assert_refused(translate_in(&directory, &service("volumes: ['./big:/b']")), "too large to ship");
     assert_refused(translate_in(&directory, &service("volumes: ['./d:/d']")), "leads out of");
 }
+
+#[test]
+fn the_reference_mentions_every_key() {
+    let reference = include_str!("../../../docs/compose-reference.md");
+    for key in load::schema::KEYS.iter().flat_map(|(_, keys)| keys.split(' ')) {
+        assert!(reference.contains(&format!("`{key}`")), "{key}");
+    }
+}

@@ -122,7 +122,7 @@ export function press(event) {
 const icons = {
   connected: 'running', leader: 'running', elected: 'running', killing: 'draining', starting: 'staging', standby: 'staging', recovering: 'staging', joining: 'staging',
   disconnected: 'unreachable', lost: 'failed', error: 'failed', dropped: 'failed', gone: 'unreachable', ended: 'finished', drained: 'deactivated',
-  planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', suspended: 'deactivated', delayed: 'warning',
+  planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', suspended: 'deactivated', scheduled: 'deactivated', delayed: 'warning',
   succeeded: 'finished', new: 'deactivated', past: 'deactivated', removed: 'deactivated',
 }
 export const State = ({ of, children }) => html`<span class="state ${icons[of] ?? of}">${children ?? of}</span>`

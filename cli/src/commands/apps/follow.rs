@@ -272,6 +272,12 @@ fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::
         }
         Err(error) => return Err(error),
     };
+    if app.spec.extensions.lifecycle.schedule.is_some()
+        && let Some(status) = super::list::row(services, app.id())?.schedule
+    {
+        print(&format!("{name}: scheduled {}\n", super::schedule::describe(&status)));
+        return Ok(());
+    }
     if started.version.is_none() && !super::list::row(services, app.id())?.disconnected_agents.is_empty() {
         let why = format!(
             "{name}: the agent of an instance does not respond; run `mesos why app:{name}` for details"

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesos_services::definition::extensions::Extensions;
 use mesos_services::definition::extensions::lifecycle::Lifecycle;
 use mesos_services::definition::extensions::process::Process;
 use serde_json::{Value, json};
@@ -224,12 +225,28 @@ fn described(app: &Value) -> String {
     let image = app["container"]["docker"]["image"].as_str();
     let image = image.map(|image| format!(" of {image}")).unwrap_or_default();
     let amount = |name: &str| app[name].as_f64().unwrap_or_default();
+    let extensions: Extensions = serde_json::from_value(app["extensions"].clone()).unwrap_or_default();
     format!(
-        "{}{image}, each with cpus {} and {}",
+        "{}{image}{}, each with {}cpus {} and {}{}",
         instances(app),
+        if extensions.lifecycle.global { " on every agent" } else { "" },
+        if app["resourceLimits"]["mem"] == "unlimited" { "at least " } else { "" },
         number(amount("cpus")),
-        megabytes(amount("mem"))
+        megabytes(amount("mem")),
+        details(&extensions)
     )
+}
+
+/// Lists what a new app opens, keeps and uploads, each on an indented line.
+fn details(extensions: &Extensions) -> String {
+    let lists: [(&str, Vec<String>); 4] = [
+        ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),
+        ("ports", extensions.network.ports.iter().map(|it| it.published.to_string()).collect()),
+        ("volumes", extensions.volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
+        ("files", extensions.process.files.keys().cloned().collect()),
+    ];
+    let lines = lists.iter().filter(|(_, items)| !items.is_empty());
+    lines.map(|(name, items)| format!("\n      {name}: {}", items.join(", "))).collect()
 }
 
 /// Whether instances of the definition `old` have to be replaced to run `new`.

@@ -126,6 +126,11 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
             let at = seconds_of(timestamp).unwrap_or_default();
             format!("An instance failed {} ago on {host}: {message}", span(now() - at))
         });
+    if let Some(status) = row.schedule.as_ref().filter(|it| !it.is_active) {
+        let last = if status.has_last_run_failed { " Its last run failed." } else { "" };
+        let schedule = super::schedule::describe(status);
+        return Ok(format!("{name} is scheduled {schedule}.{last} `mesos jobs run {name}` runs it now."));
+    }
     match row.state.as_str() {
         "finished" => return Ok(format!("{name} has finished. `mesos apps restart {name}` runs it again.")),
         "failed" => {
