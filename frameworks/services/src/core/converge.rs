@@ -175,9 +175,11 @@ impl ManagedService {
         let counts = self.count(&class_of);
         let lost =
             config.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
-        let room = if limits.has_volumes {
+        let room = if !self.enforced().persistent_volumes().is_empty() {
             // An old version must not get data that the new version has written.
             self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.config != self.config)
+        } else if limits.has_volumes {
+            self.wanted.saturating_sub(counts.all())
         } else {
             limits.room(counts) + self.n_instances(|it| it.is_evicted && it.is_active())
         };

@@ -33,7 +33,7 @@ pub(crate) struct UpgradeStep {
 }
 
 impl Counts {
-    fn all(self) -> usize {
+    pub(crate) fn all(self) -> usize {
         self.old
             + self.old_unhealthy
             + self.old_unknown
@@ -108,7 +108,7 @@ pub(crate) fn next(limits: Limits, counts: Counts) -> UpgradeStep {
         // The strategy allows neither a kill nor a launch, so exceed one of its limits by one instance to
         // make progress.
         true if has_volumes && counts.old > 0 => UpgradeStep { kill_old: 1, ..next },
-        true => UpgradeStep { launch: 1, ..next },
+        true => UpgradeStep { launch: limits.room(counts).min(1), ..next },
         false => next,
     }
 }

@@ -117,7 +117,7 @@ impl ServicesFixture {
 }
 
 proptest! {
-    /// Under any failures, no kill leaves too few healthy instances (checked by `ServicesFixture::receive_kill`), there
+    /// Under any failures, no stop leaves too few healthy instances (checked by `ServicesFixture::withdraw`), there
     /// are never too many instances, and every upgrade completes once the failures stop.
     #[test]
     fn upgrades_keep_their_capacity(

@@ -72,6 +72,7 @@ struct Running {
     agent: String,
     info: TaskInfo,
     state: TaskState,
+    is_withdrawn: bool,
     is_killed: bool,
 }
 
@@ -86,7 +87,7 @@ struct ServicesFixture {
     unreachable_agents: BTreeSet<String>,
     tasks: BTreeMap<String, Running>,
     events: Vec<Value>,
-    /// The minimum number of healthy instances that every kill must leave.
+    /// The minimum number of healthy instances that every withdrawal or kill must leave.
     keep: usize,
 }
 
@@ -146,6 +147,11 @@ impl ServicesFixture {
                 None => _ = self.stored.remove(&key),
             }
         }
+        let is_withdrawn =
+            |task: &&String| self.services.instance(task).is_some_and(|(_, it)| it.is_withdrawn());
+        for task in self.tasks.keys().filter(is_withdrawn).cloned().collect::<Vec<_>>() {
+            self.withdraw(&task);
+        }
         for effect in self.services.take_effects() {
             match effect {
                 Effect::Kill { task_id, .. } => self.receive_kill(&task_id),
@@ -155,9 +161,16 @@ impl ServicesFixture {
     }
 
     fn receive_kill(&mut self, task_id: &str) {
+        self.withdraw(task_id);
+        if let Some(task) = self.tasks.get_mut(task_id) {
+            task.is_killed = true;
+        }
+    }
+
+    fn withdraw(&mut self, task_id: &str) {
         let was_serving = self.is_serving(task_id);
-        let Some(task) = self.tasks.get_mut(task_id).filter(|task| !task.is_killed) else { return };
-        task.is_killed = true;
+        let Some(task) = self.tasks.get_mut(task_id).filter(|task| !task.is_withdrawn) else { return };
+        task.is_withdrawn = true;
         let left = self.tasks.keys().filter(|task| self.is_serving(task)).count();
         assert!(
             !was_serving || left >= self.keep,
@@ -173,7 +186,7 @@ impl ServicesFixture {
 
     /// Returns whether a task is running, reachable and known to the scheduler.
     fn is_serving(&self, task_id: &str) -> bool {
-        let task = self.tasks.get(task_id).filter(|task| self.is_known(task_id) && !task.is_killed);
+        let task = self.tasks.get(task_id).filter(|task| self.is_known(task_id) && !task.is_withdrawn);
         task.is_some_and(|task| {
             task.state == TaskState::TaskRunning && !self.unreachable_agents.contains(&task.agent)
         })
@@ -213,7 +226,10 @@ impl ServicesFixture {
                 let id = info.task_id.to_string();
                 launched.push(id.clone());
                 let state = TaskState::TaskStaging;
-                self.tasks.insert(id, Running { agent: agent.to_owned(), info, state, is_killed: false });
+                self.tasks.insert(
+                    id,
+                    Running { agent: agent.to_owned(), info, state, is_withdrawn: false, is_killed: false },
+                );
             }
         }
         launched
