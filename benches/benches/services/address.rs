@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 const TRUSTED: &str = "--trusted_networks=10.0.0.0/24";
 /// The machine of the master and the clients. The agents are on machines 1 to 3.
 const CLIENT: u8 = 100;
-const PUBLISHED: u16 = 8080;
+const PUBLISHED: u16 = 8000;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
 const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 /// Below TCP's initial retransmission timeout, so that a dropped SYN counts as a lost request.

@@ -22,7 +22,7 @@ use std::time::Duration;
 use mesos_discovery::{Backend, Instance, RouteFailure, Service, ServiceTable};
 use nix::libc;
 
-use self::devices::ClusterId;
+use self::devices::{ClusterId, GATEWAY};
 use self::kernel::{Failure, Installation};
 use super::super::{Settings, directories, lock, namespace};
 use super::{BridgeError, Endpoint, interface_name, links, step};
@@ -99,7 +99,10 @@ impl Membership {
             .map_err(step("add the route to the overlay IP"))?;
         let configure = || {
             let links = super::Links::open()?;
-            links.add_address(links.set_up(interface)?, ip, self.subnet.prefix())
+            let index = links.set_up(interface)?;
+            links.add_address(index, ip, self.subnet.prefix())?;
+            // Makes the overlay IP the source of UDP replies to clients outside the stack.
+            links.set_route(index, GATEWAY, 32, ip)
         };
         namespace::enter(ns, configure).and_then(|it| it).map_err(step("add the overlay IP"))
     }

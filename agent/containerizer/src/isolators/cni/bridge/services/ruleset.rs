@@ -11,7 +11,7 @@ use super::devices::{ClusterId, GATEWAY, TUNNEL_PORT, TUNNEL_SOURCE_PORTS};
 use super::plan::{Plan, tunnel_address};
 
 /// Each chain, with its hook if it has one. The NAT chains precede the bridge's chains.
-const CHAINS: [(&str, &str); 13] = [
+const CHAINS: [(&str, &str); 14] = [
     ("refuse", ""),
     ("ports", ""),
     ("virtual_ips", ""),
@@ -24,6 +24,7 @@ const CHAINS: [(&str, &str); 13] = [
     ("forward", "type filter hook forward priority 0;"),
     ("clamp", "type filter hook postrouting priority 0;"),
     ("nat_postrouting", "type nat hook postrouting priority 99;"),
+    ("nat_input", "type nat hook input priority 99;"),
     ("input", "type filter hook input priority 200;"),
 ];
 
@@ -40,6 +41,7 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     let mut rules = Ruleset { cluster, agent_ip, script };
     rules.add("refuse", "meta l4proto tcp reject with tcp reset");
     rules.add("refuse", "reject");
+    rules.udp_sources(plan);
     rules.published_ports(plan);
     if let Some(subnet) = plan.subnet {
         rules.tunnel(plan);
@@ -71,6 +73,19 @@ impl Ruleset {
 
     fn to_tunnel(&self) -> String {
         format!("oifname {} snat ip to {} fully-random", self.cluster.tunnel(), tunnel_address(self.agent_ip))
+    }
+
+    /// A UDP server on 0.0.0.0 replies from the address that its route to the client prefers. If a backend has several
+    /// addresses, the client therefore needs a source address that selects the address to which it has sent.
+    fn udp_sources(&mut self, plan: &Plan) {
+        let (agent, group) = (self.agent_ip, self.cluster.interface_group());
+        let to_host = format!("meta l4proto udp ct status dnat ip daddr {agent} snat ip to {agent}");
+        self.add("nat_postrouting", format!("ip saddr {GATEWAY} {to_host}"));
+        self.add("nat_input", format!("iifname \"{INTERFACE_PREFIX}*\" {to_host}"));
+        if let Some(subnet) = plan.subnet {
+            let enters = format!("oifgroup {group} ip saddr != {subnet} ip daddr {subnet}");
+            self.add("nat_postrouting", format!("meta l4proto udp {enters} snat ip to {GATEWAY}"));
+        }
     }
 
     fn published_ports(&mut self, plan: &Plan) {
