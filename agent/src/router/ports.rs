@@ -15,7 +15,9 @@ const UDP_UNCONNECTED: &str = "07";
 type Port = (u16, Protocol);
 
 pub(super) fn in_use(port: PublishedPort) -> String {
-    format!("port {port} is in use; stop the program that listens there, or publish another port")
+    // Many Compose files publish the default port of the services API.
+    let hint = if port.port == 8080 { " (a master does, unless --services_port moves its API)" } else { "" };
+    format!("port {port} is in use; stop the program that listens there{hint}, or publish another port")
 }
 
 /// Decides between a service and a program of the host that want the same port.

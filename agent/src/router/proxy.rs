@@ -244,8 +244,13 @@ mod tests {
 
     fn table(port: u16, protocol: Protocol, host_ports: &[u16]) -> ServiceTable {
         let instance = |host_port: &u16| {
-            let targets =
-                vec![Target { published: port, protocol, host_port: Some(*host_port), container_port: 1 }];
+            let targets = vec![Target {
+                published: port,
+                protocol,
+                host_port: Some(*host_port),
+                container_port: 1,
+                loopback_only: false,
+            }];
             (
                 host_port.to_string(),
                 Instance { agent_ip: Some(IP), targets, is_published: true, ..Default::default() },

@@ -128,6 +128,19 @@ pub struct Instance {
 }
 
 impl Instance {
+    /// Returns the host ports that must stay closed, because they would expose a loopback-only port to the network. Agents
+    /// reach these ports through the overlay.
+    pub fn private_host_ports(&self) -> BTreeSet<u16> {
+        let ports = |loopback_only: bool| -> BTreeSet<u16> {
+            self.targets
+                .iter()
+                .filter(|it| it.loopback_only == loopback_only)
+                .filter_map(|it| it.host_port)
+                .collect()
+        };
+        self.overlay_ip.map(|_| &ports(true) - &ports(false)).unwrap_or_default()
+    }
+
     /// Returns where `published` leads on this instance.
     pub fn target(&self, published: PublishedPort) -> Option<&Target> {
         self.targets.iter().find(|it| (it.published, it.protocol) == (published.port, published.protocol))
@@ -141,6 +154,9 @@ pub struct Target {
     pub published: u16,
     /// See [`PublishedPort::protocol`].
     pub protocol: Protocol,
+    /// See [`PublishedPort::loopback_only`].
+    #[serde(default)]
+    pub loopback_only: bool,
     /// The port at [`Instance::agent_ip`], if the instance has a host port.
     pub host_port: Option<u16>,
     /// The port on which the program listens, which is the port at [`Instance::overlay_ip`].

@@ -44,7 +44,7 @@ impl<'a> Slirp<'a> {
         let address = executor.to;
         let mut inbound = vec![executor];
         for &(host, container) in &self.plan.tcp {
-            let listener = TcpListener::bind((Ipv4Addr::UNSPECIFIED, host));
+            let listener = TcpListener::bind((host_ip(self.plan), host));
             let listener = listener.map_err(step(format!("publish TCP port {host}")))?;
             inbound.push(Route { listener, to: (CONTAINER_IP, container).into() });
         }
@@ -62,6 +62,15 @@ impl<'a> Slirp<'a> {
     }
 }
 
+/// Returns the address of the host ports. A stack's host ports serve only the agents' proxies, so they stay off the network
+/// if the agent does.
+fn host_ip(plan: &SlirpPlan) -> Ipv4Addr {
+    match plan.agent {
+        Some(SocketAddr::V4(agent)) if plan.stack.is_some() && agent.ip().is_loopback() => *agent.ip(),
+        _ => Ipv4Addr::UNSPECIFIED,
+    }
+}
+
 /// Returns a route from a free loopback port of the host to the same address in the container.
 fn executor_route() -> io::Result<Route> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
@@ -73,7 +82,7 @@ fn publish_udp(plan: &SlirpPlan, host: u16, container: u16) -> io::Result<()> {
     let directory = File::open(&plan.directory)?;
     let mut api = UnixStream::connect(format!("/proc/self/fd/{}/api", directory.as_raw_fd()))?;
     let arguments =
-        json!({ "proto": "udp", "host_addr": "0.0.0.0", "host_port": host, "guest_port": container });
+        json!({ "proto": "udp", "host_addr": host_ip(plan), "host_port": host, "guest_port": container });
     api.write_all(json!({ "execute": "add_hostfwd", "arguments": arguments }).to_string().as_bytes())?;
     api.shutdown(Shutdown::Write)?;
     let reply: Value = serde_json::from_reader(api)?;

@@ -137,6 +137,7 @@ fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Insta
         Some(Target {
             published: it.port,
             protocol: it.protocol,
+            loopback_only: it.loopback_only,
             host_port: port.host,
             container_port: port.internal_port()?,
         })

@@ -364,7 +364,11 @@ impl Isolator for Cni {
         let member = labels.any(|it| it.key == NAMES_LABEL).then(|| self.services.admit(config));
         let unrouted = |error| failed("set up the addresses of the service")(io::Error::other(error));
         let member = member.transpose().map_err(unrouted)?;
-        let wanted: Vec<&NetworkInfo> = infos.filter(|info| info.name.is_some()).collect();
+        let mut named: Vec<NetworkInfo> = infos.filter(|info| info.name.is_some()).cloned().collect();
+        if let Some(member) = &member {
+            member.close_private_ports(&mut named);
+        }
+        let wanted: Vec<&NetworkInfo> = named.iter().collect();
         if wanted.is_empty() {
             if let Some(member) = &member {
                 return self.with_names_only(config, member).map_err(failed("write hosts"));

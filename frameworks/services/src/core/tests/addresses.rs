@@ -84,6 +84,17 @@ fn a_withdrawal_waits_for_the_revision_that_unpublishes_it() {
 }
 
 #[test]
+fn the_host_port_behind_a_loopback_port_is_private() {
+    let (mut world, mut db) = (shop(), member("/shop/db", "one", 81));
+    db["extensions"]["network"]["ports"][0]["loopbackOnly"] = true.into();
+    world.update(json!([db]), false).unwrap();
+    world.settle();
+    let publication = publication(&world);
+    let instances = publication.versioned.table().services.values().flat_map(|it| it.instances.values());
+    assert_eq!(instances.map(|it| it.private_host_ports().len()).collect::<Vec<_>>(), [1, 1, 0, 0]);
+}
+
+#[test]
 fn a_stack_that_exceeds_the_subnet_is_refused() {
     let mut world = ServicesFixture::new(&["a"]);
     world.services.settings.subnet = "10.9.0.0/24".parse().unwrap();

@@ -12,13 +12,14 @@ mod plan;
 pub(crate) mod rootless;
 mod ruleset;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use mesos_api::v1::NetworkInfo;
 use mesos_discovery::{Backend, Instance, RouteFailure, Service, ServiceTable};
 use nix::libc;
 
@@ -82,9 +83,17 @@ pub(in super::super) struct Membership {
     cluster: ClusterId,
     subnet: mesos_discovery::Subnet,
     pub(in super::super) overlay_ip: Option<Ipv4Addr>,
+    private_host_ports: BTreeSet<u16>,
 }
 
 impl Membership {
+    /// Removes the mappings of [`Instance::private_host_ports`].
+    pub(in super::super) fn close_private_ports(&self, networks: &mut [NetworkInfo]) {
+        let is_private =
+            |port: u32| u16::try_from(port).is_ok_and(|it| self.private_host_ports.contains(&it));
+        networks.iter_mut().for_each(|network| network.port_mappings.retain(|it| !is_private(it.host_port)));
+    }
+
     /// Adds the overlay IP, if any, to a container's veth pair. It disappears with the network namespace `ns`.
     pub(in super::super) fn attach(
         &self,
@@ -177,6 +186,7 @@ impl ServiceNetwork {
             cluster: ClusterId::of(framework),
             subnet: applied.table.subnet,
             overlay_ip: instance.overlay_ip,
+            private_host_ports: instance.private_host_ports(),
         })
     }
 
