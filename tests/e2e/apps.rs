@@ -141,6 +141,13 @@ fn repeating_a_failed_deployment_fails() {
     for _ in 0..2 {
         world.check(&["deploy", &file, "--timeout=1secs"], 7, "0 of 1 running");
     }
+    for (cmd, code, said) in [("true", 0, "/once: finished"), ("false", 1, "exited with status 1")] {
+        let app = json!({"id": "once", "cmd": cmd, "extensions": {"lifecycle": {"restart": "no"}}});
+        std::fs::write(&file, app.to_string()).expect("it is written");
+        world.run(&["deploy", &file]);
+        eventually(SOON, "the command has exited", || world.ports("once").is_empty());
+        world.check(&["deploy", &file], code, said);
+    }
 }
 
 #[test]

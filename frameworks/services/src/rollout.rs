@@ -27,6 +27,8 @@ pub struct RolloutStatus {
     pub is_checked: bool,
     /// The latest crash or failing check of an up-to-date instance, until the service recovers.
     pub fault: Option<Fault>,
+    /// Whether `fault` is a crash. A failing check is normal while an instance starts.
+    pub has_crashed: bool,
     /// Why the latest change failed.
     pub failure: Option<Failure>,
     /// The retained versions that were healthy, oldest first.

@@ -165,6 +165,23 @@ test('a job is run manually, its log is one click away, and it is removed', asyn
   await page.context().close()
 })
 
+test('the app page reports a failed upgrade, and promotes a canary', async () => {
+  const update = { canaries: 1, minHealthySeconds: 0, shutdownDelaySeconds: 0 }
+  await services('/apps', { ...sleeps, id: '/canary' })
+  await running('/canary', 1)
+  const page = await open(browser, cluster, at('/canary', '/versions'))
+  await services('/apps/canary', { cpus: 1000, extensions: { update: { ...update, deadlineSeconds: 1 } } }, 'PUT')
+  await page.getByText('The app was rolled back.').waitFor()
+  await page.screenshot({ path: `${shots}/rolled-back.png` })
+  await services('/apps/canary', { env: { MODE: 'new' }, extensions: { update } }, 'PUT')
+  await page.getByRole('button', { name: 'Promote…' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Promote' }).click()
+  await running('/canary', 1)
+  assert.deepEqual(page.complaints, [])
+  await page.context().close()
+  await services('/apps/canary?force=true', {}, 'DELETE')
+})
+
 test('the task page kills an app instance and a job run', async () => {
   const page = await open(browser, cluster)
   const dialog = page.getByRole('dialog')

@@ -41,6 +41,8 @@ pub(super) struct Checker {
     running: Option<(u64, u32, Timer)>,
     runs: u64,
     timed_out: bool,
+    /// Why the previous probe had no result. Repeating it would bury the task's own stderr.
+    last_reason: Option<String>,
     /// The stall counters at the start of the probe.
     stalls: Stalls,
 }
@@ -51,7 +53,16 @@ impl Checker {
         found: Deferred<ProbeResult>,
         location: Option<ProbeLocation>,
     ) -> Checker {
-        Checker { plan, found, location, running: None, runs: 0, timed_out: false, stalls: Stalls::default() }
+        Checker {
+            plan,
+            found,
+            location,
+            running: None,
+            runs: 0,
+            timed_out: false,
+            last_reason: None,
+            stalls: Stalls::default(),
+        }
     }
 
     fn probe(&mut self, ctx: &mut Context<Self>) {
@@ -128,8 +139,12 @@ impl Checker {
     }
 
     fn report(&mut self, result: ProbeResult, ctx: &mut Context<Self>) {
+        let previous = self.last_reason.take();
         if let ProbeResult::Inconclusive(reason) = &result {
-            eprintln!("a check of the task had no result: {reason}");
+            if previous.as_ref() != Some(reason) {
+                eprintln!("a check of the task had no result: {reason}");
+            }
+            self.last_reason = Some(reason.clone());
         }
         if result.is_healthy(&[]) || ctx.stalls() == self.stalls {
             self.found.call(result);

@@ -5,8 +5,9 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use mesos_services::definition::extensions::lifecycle::Restart;
 use mesos_services::responses::{Deployment, DeploymentStarted, PodState, PodStatus, Queue, Task};
-use mesos_services::rollout::{FailureOutcome, RolloutState, rollback_id};
+use mesos_services::rollout::{FailureOutcome, RolloutState, RolloutStatus, rollback_id};
 use serde_json::Value;
 
 use super::api::{App, Services, is_missing, path_of, path_of_pod};
@@ -151,7 +152,7 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
             anyhow::ensure!(has_canaries, CommandError::Conflict(text));
             print(&format!("{text}\n"));
         } else {
-            outcome(services, app, started)?;
+            outcome(services, app, started, &status)?;
         }
     }
     Ok(())
@@ -203,7 +204,9 @@ fn poll_progress(
             if idle.contains(app) || busy.len() == APPS_SHOWN_MAX {
                 continue;
             }
-            let state = match rollout::status(services, app)? {
+            let status = rollout::status(services, app)?;
+            let has_crashed = status.as_ref().is_some_and(|it| it.has_crashed);
+            let state = match status {
                 Some(status) if rollout::needs_decision(&status) || status.is_settled => {
                     held.extend((!status.is_settled).then_some(&deployment.id));
                     idle.insert(app.clone());
@@ -212,8 +215,11 @@ fn poll_progress(
                 Some(status) => rollout::progress(&status),
                 None => "waiting for its instances".to_owned(),
             };
-            let reason =
-                if shown.is_stalled(app, &state) { stall_reason(services, app, &mut queue)? } else { None };
+            let reason = if !has_crashed && shown.is_stalled(app, &state) {
+                stall_reason(services, app, &mut queue)?
+            } else {
+                None
+            };
             shown.set_state(app, state, reason);
             busy.insert(app.as_str());
         }
@@ -260,7 +266,12 @@ fn has_failed(app: &App) -> bool {
 }
 
 /// Prints an app's status after its deployment.
-fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::Result<()> {
+fn outcome(
+    services: &Services,
+    name: &str,
+    started: &StartedChange,
+    status: &RolloutStatus,
+) -> anyhow::Result<()> {
     let app = match services.app(name) {
         Ok(app) => app,
         Err(error) if is_missing(&error) => {
@@ -286,6 +297,13 @@ fn outcome(services: &Services, name: &str, started: &StartedChange) -> anyhow::
     }
     let running: Vec<_> = app.tasks().iter().filter(|task| is_running(task)).collect();
     let n_running = running.len();
+    // The missing instances of a settled app have exited with status 0, and are not restarted.
+    let may_finish = app.spec.extensions.lifecycle.restart != Restart::Always;
+    if may_finish && status.is_settled && status.wanted < app.spec.instances {
+        let rest = if n_running > 0 { format!("{n_running} running, the others ") } else { String::new() };
+        print(&format!("{name}: {rest}finished\n"));
+        return Ok(());
+    }
     if n_running < app.spec.instances {
         let state = state(&app, n_running);
         if has_failed(&app) {

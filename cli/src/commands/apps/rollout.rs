@@ -44,8 +44,10 @@ pub(super) fn progress(status: &RolloutStatus) -> String {
     if status.outdated > 0 {
         text.push_str(&format!(", {} {others} left", status.outdated));
     }
-    if let Some(fault) = &status.fault {
-        text.push_str(&format!("; {}", fault_text(fault)));
+    match &status.fault {
+        Some(fault) if status.has_crashed => text.push_str(&format!("; {}", fault_text(fault))),
+        Some(fault) => text.push_str(&format!("; waiting for a check on {}: {}", fault.host, fault.message)),
+        None => {}
     }
     text
 }

@@ -284,6 +284,7 @@ impl ManagedService {
             is_settled: self.is_settled(),
             is_checked: self.enforced().tasks().iter().any(|it| it.has_health_check),
             fault: self.fault(),
+            has_crashed: self.has_given_up() || self.ongoing_crashes().is_some(),
             failure: self.rollout.failure.clone(),
             healthy_versions: self.rollout.healthy.iter().copied().collect(),
             rollback_version: self.rollback_version(),
@@ -301,7 +302,8 @@ impl Services {
             for action in actions() {
                 let Some(managed) = self.all.get_mut(&action.id) else { continue };
                 managed.observe_progress(now);
-                if managed.finish_rollout() {
+                // A one-off service that still runs is settled, but has not succeeded yet.
+                if deployment.is_satisfied(action, managed) && managed.finish_rollout() {
                     self.dirty.services.insert(action.id.clone());
                 }
                 match managed.rollout.progress {
@@ -311,8 +313,9 @@ impl Services {
                     _ => {}
                 }
             }
-            let counts_crashes =
-                deployment.before.len() == 1 || now.secs_since(last_progress) >= PEER_GRACE_SECS;
+            let mut begun = deployment.steps.iter().take(deployment.current + 1).flat_map(|it| &it.actions);
+            let is_alone = begun.next().is_none_or(|first| begun.all(|it| it.id == first.id));
+            let counts_crashes = is_alone || now.secs_since(last_progress) >= PEER_GRACE_SECS;
             let mut failures = Vec::new();
             for (id, managed) in actions().filter_map(|it| self.all.get_key_value(&it.id)) {
                 if let Some(reason) = managed.failure_reason(counts_crashes, now) {
