@@ -95,11 +95,11 @@ fn an_upgrade_keeps_its_capacity_while_everything_around_it_dies() {
 
 #[test]
 fn random_histories_of_services_keep_their_invariants() {
-    let seeds = seeds(12);
+    let seeds = seeds(6);
     let n_seeds = seeds.end - seeds.start;
     let n_withdrawals: u64 = seeds.map(histories::run).sum();
     println!("{n_seeds} histories: {n_withdrawals} planned withdrawals");
-    assert!(n_seeds < 10 || n_withdrawals > n_seeds, "only {n_withdrawals} withdrawals");
+    assert!(n_seeds < 6 || n_withdrawals > n_seeds, "only {n_withdrawals} withdrawals");
 }
 
 #[test]

@@ -9,16 +9,16 @@ use std::time::Duration;
 use libprocess::http::Method;
 use serde_json::{Value, json};
 
-use self::observer::{App, Observer, is_good};
+use self::observer::{App, NAMED, Observer, is_good};
 use crate::containers::{CRASHES, HANGS};
 use crate::services::cluster;
 use crate::world::N_AGENTS;
 
-const N_EVENTS: usize = 25;
+const N_EVENTS: usize = 35;
 /// How long a cluster without further faults may take to serve what is due.
 const DUE_WITHIN: Duration = Duration::from_secs(180);
 /// The apps that events name. No event names `/web2` or `/db2`, whose IDs have the same prefixes.
-const TARGETS: [&str; 5] = ["/web", "/web", "/db", "/db", "/logs"];
+const TARGETS: [&str; 6] = ["/web", "/web", "/db", "/db", "/logs", NAMED];
 
 struct History {
     observer: Observer,
@@ -46,7 +46,10 @@ impl History {
                 "canaries": canaries, "autoPromote": canaries > 0 && self.draw(0..2) == 0,
             });
         }
-        if id.starts_with("/db") {
+        if id == NAMED {
+            app["instances"] = json!(1);
+            app["extensions"]["volumes"] = json!({"data": {"name": "data", "size": 1}});
+        } else if id.starts_with("/db") {
             let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 1}});
             app["container"] = json!({"type": "MESOS", "volumes": [volume]});
         } else if id == "/logs" {
@@ -82,7 +85,7 @@ impl History {
 
     fn cancel(&mut self, id: &str, deployment: &str) {
         let force = self.draw(0..2) == 0;
-        self.observer.apps.get_mut(id).unwrap().was_stopped |= force;
+        self.observer.apps.get_mut(id).unwrap().may_stay_bad |= force;
         self.observer.request(
             Method::DELETE,
             &format!("deployments/{deployment}?force={force}"),
@@ -151,13 +154,19 @@ impl History {
     }
 
     fn user_event(&mut self) {
-        let id = TARGETS[self.draw(0..TARGETS.len() as u64)];
+        // Most events of a history hit one app, so that they overlap.
+        let n = if self.draw(0..5) > 0 {
+            self.observer.world.sim.seed().0 as usize
+        } else {
+            self.draw(0..TARGETS.len() as u64)
+        };
+        let id = TARGETS[n % TARGETS.len()];
         let app = self.observer.app(id);
         let tasks = self.observer.running(id);
         let task = tasks.get(self.draw(0..tasks.len().max(1) as u64));
         let is_checked = app["healthChecks"] != json!([]);
         match (self.draw(0..17), task, app["deployments"][0]["id"].as_str()) {
-            (0..3, ..) if id != "/logs" => {
+            (0..3, ..) if id != "/logs" && id != NAMED => {
                 let change = json!({"instances": self.draw(0..6)});
                 self.observer.request(Method::PUT, &format!("apps{id}?force=true"), &change);
             }
@@ -204,7 +213,7 @@ impl History {
     fn is_served(&mut self, id: &str) -> bool {
         let (app, rollout) = (self.observer.app(id), self.observer.get(&format!("rollouts{id}")));
         let known = &self.observer.apps[id];
-        let reverts = known.definition["extensions"]["update"].is_object() && !known.was_stopped;
+        let reverts = known.definition["extensions"]["update"].is_object() && !known.may_stay_bad;
         let command = app["cmd"].as_str().unwrap();
         let wanted = if id == "/logs" { N_AGENTS } else { app["instances"].as_u64().unwrap() as usize };
         if rollout["state"] == "awaiting-promotion" {
@@ -221,7 +230,7 @@ impl History {
 /// Returns the number of planned withdrawals that were checked.
 pub fn run(seed: u64) -> u64 {
     let mut history = History { observer: Observer::new(cluster(seed)), n_versions: 0 };
-    let ids = ["/web", "/web2", "/db", "/db2", "/logs"];
+    let ids = ["/web", "/web2", "/db", "/db2", "/logs", NAMED];
     ids.into_iter().for_each(|id| history.create(id));
     for _ in 0..N_EVENTS {
         history.event();

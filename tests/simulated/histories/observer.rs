@@ -25,6 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const REACTION_TIME: Duration = Duration::from_secs(8);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The app with a named volume, which outlives the app.
+pub const NAMED: &str = "/db-stack/store";
+
 pub fn is_good(command: &str) -> bool {
     !command.starts_with(CRASHES) && !command.starts_with(HANGS)
 }
@@ -32,8 +35,8 @@ pub fn is_good(command: &str) -> bool {
 pub struct App {
     /// As created.
     pub definition: Value,
-    /// Whether a deployment was cancelled without a rollback.
-    pub was_stopped: bool,
+    /// Whether a bad version may stay: its deployment was cancelled without a rollback, or a partition hid its crash.
+    pub may_stay_bad: bool,
     /// The lowest instance count since the app last had no deployment.
     fewest: usize,
     /// The highest instance count ever.
@@ -43,7 +46,7 @@ pub struct App {
 impl App {
     pub fn new(definition: Value) -> App {
         App {
-            was_stopped: false,
+            may_stay_bad: false,
             fewest: 0,
             most: definition["instances"].as_u64().unwrap() as usize,
             definition,
@@ -60,7 +63,7 @@ struct Task {
     is_running: bool,
     /// When a fault or a request last hit the task.
     disturbed_at: Option<Time>,
-    /// Whether the task's agent was ever vacated or lost.
+    /// Whether the task's agent was ever vacated or lost, or the task is a replacement that may become unnecessary.
     may_move: bool,
 }
 
@@ -249,6 +252,9 @@ impl Observer {
         {
             let (is_lost, is_vacated) = (self.lost == Some(task.agent), self.vacated == Some(task.agent));
             task.may_move |= is_lost || is_vacated;
+            if let Some(app) = self.apps.get_mut(task.app.as_str()) {
+                app.may_stay_bad |= is_lost && task.command.starts_with(CRASHES);
+            }
             if is_lost || (is_vacated && !task.app.starts_with("/web")) {
                 task.disturbed_at = Some(self.world.sim.now());
             }
@@ -270,13 +276,20 @@ impl Observer {
     fn started(&mut self, agent: usize, info: &TaskInfo, running: &BTreeSet<String>) {
         let (id, command) = (info.task_id.to_string(), info.command.as_ref().unwrap().value().to_owned());
         self.log(format!("  {id} runs `{command}` on agent {agent}"));
-        let (app, instance) = (format!("/{}", info.name), id.rsplitn(3, '.').nth(2).unwrap().to_owned());
+        let (app, instance) = (
+            format!("/{}", id.split('.').next().unwrap().replace('_', "/")),
+            id.rsplitn(3, '.').nth(2).unwrap().to_owned(),
+        );
         let volume =
             info.resources.iter().find_map(|it| Some(it.disk.as_ref()?.persistence.as_ref()?.id.clone()));
         assert_eq!(volume.is_some(), app.starts_with("/db"), "the volume of {id}");
         for (other_id, other) in self.tasks.iter().filter(|_| volume.is_some()) {
             let has_same_volume = (other.agent, &other.volume) == (agent, &volume);
-            assert_eq!(other.instance == instance, has_same_volume, "the volumes of {id} and {other_id}");
+            assert_eq!(
+                other.instance == instance || (app == NAMED && other.app == NAMED),
+                has_same_volume,
+                "the volumes of {id} and {other_id}"
+            );
             assert!(!has_same_volume || !running.contains(other_id), "{id} and {other_id} share a volume");
         }
         let task = Task {
@@ -287,7 +300,7 @@ impl Observer {
             volume,
             is_running: true,
             disturbed_at: None,
-            may_move: false,
+            may_move: self.vacated.is_some(),
         };
         self.tasks.insert(id.clone(), task);
         let n_volumes = self.volumes().iter().filter(|(owner, ..)| *owner == app).count();
@@ -299,7 +312,7 @@ impl Observer {
 
     /// Returns the app, agent and ID of each volume that has been used and not deleted.
     fn volumes(&self) -> BTreeSet<(&str, usize, &String)> {
-        let kept = self.tasks.values().filter(|it| !self.deleted.contains(&it.instance));
+        let kept = self.tasks.values().filter(|it| it.app == NAMED || !self.deleted.contains(&it.instance));
         kept.filter_map(|it| Some((it.app.as_str(), it.agent, it.volume.as_ref()?))).collect()
     }
 

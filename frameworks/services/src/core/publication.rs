@@ -148,13 +148,14 @@ impl Services {
             let mut has_changed = false;
             let is_pinned = managed.enforced().has_named_volumes();
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
+                let is_absent = self.absent_agents.contains(&instance.agent_id);
                 let is_evicted = match self.vacating_agents.get(&instance.agent_id) {
                     Some(VacateReason::Drain) => true,
                     // An instance with volumes cannot move, so it serves for as long as possible.
                     Some(VacateReason::Maintenance) => instance.volumes.is_empty() && !is_pinned,
-                    None => false,
+                    // A new leader reports maintenance only once the agent has reregistered.
+                    None => is_absent && instance.is_evicted,
                 };
-                let is_absent = self.absent_agents.contains(&instance.agent_id);
                 let n_reports =
                     if is_absent { ABSENT_REPORTS_MAX.min(instance.n_absent_reports + 1) } else { 0 };
                 if is_evicted != instance.is_evicted {

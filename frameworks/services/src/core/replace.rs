@@ -107,7 +107,10 @@ pub(crate) fn next(limits: Limits, counts: Counts) -> UpgradeStep {
     match is_stuck {
         // The strategy allows neither a kill nor a launch, so exceed one of its limits by one instance to
         // make progress.
-        true if has_volumes && counts.old > 0 => UpgradeStep { kill_old: 1, ..next },
+        true if has_volumes && counts.old > 0 => {
+            // An instance that is being restored is already missing from the capacity.
+            UpgradeStep { kill_old: usize::from(counts.restoring == 0), ..next }
+        }
         true => UpgradeStep { launch: limits.room(counts).min(1), ..next },
         false => next,
     }
@@ -166,6 +169,12 @@ mod tests {
             next(3, counts, strategy(1.0, 0.0), true),
             UpgradeStep { kill_old: 1, ..UpgradeStep::default() }
         );
+    }
+
+    #[test]
+    fn no_second_instance_with_volumes_stops_while_one_is_restored() {
+        let counts = Counts { old: 2, restoring: 1, ..Counts::default() };
+        assert_eq!(super::next(Limits::new(3, strategy(1.0, 0.0), 0, true), counts), UpgradeStep::default());
     }
 
     /// An event between two steps.

@@ -209,3 +209,15 @@ fn a_drain_never_runs_a_singleton_twice() {
     wait(&mut world, 6);
     assert_eq!((start_on(&mut world, "b").len(), world.killed().len()), (0, 1));
 }
+
+#[test]
+fn a_move_continues_if_its_agent_is_missing_after_a_failover() {
+    let mut world = deployed(web("v1", 1));
+    vacate(&mut world, "a", VacateReason::Maintenance);
+    start_on(&mut world, "b");
+    world.restart();
+    let report = ProblemRequest { absent_agents: ["a".to_owned()].into(), ..Default::default() };
+    world.services.observe_agents(report, world.now);
+    world.settle();
+    assert_eq!(published(&world), ["v1@b"]);
+}
