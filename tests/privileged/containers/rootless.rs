@@ -202,3 +202,34 @@ fn exec_enters_a_pod_on_the_bridge() {
     });
     laptop.stop_and_delete();
 }
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn the_apps_of_a_stack_share_names_and_a_volume() {
+    let laptop = Laptop::start("nobody:200000:65536\n", "666");
+    let app = |id: &str, script: &str, ports, mount| {
+        let files = json!({ "/srv": { "entries": { "a/b": { "data": "c2hpcHBlZAo=", "mode": 0o600 } } } });
+        json!({ "id": id, "cmd": script, "networks": [{ "mode": "container/bridge" }],
+            "container": { "type": "MESOS", "docker": { "image": laptop.image("db") }, "portMappings": ports },
+            "extensions": { "network": { "stack": true }, "volumes": mount, "process": { "files": files, "workingDir": "/srv" } } })
+    };
+    let script = "until wget -q -O got http://db:5432; do sleep 0.1; done
+        touch /shared/x || cat got /shared/index.html a/b > index.html; exec httpd -f -p 80";
+    let apps = json!([
+        app("/shop/db", "exec httpd -f -p 5432 -h /db", json!([]), json!({ "/db": { "name": "data" } })),
+        app(
+            "/shop/web",
+            script,
+            json!([{ "containerPort": 80, "hostPort": 0 }]),
+            json!({ "/shared": { "name": "data", "readOnly": true } })
+        ),
+    ]);
+    let file = laptop.home.path().join("shop.json");
+    fs::write(&file, apps.to_string()).expect("a file");
+    let (code, output) =
+        laptop.run(&["deploy", "--yes", "--timeout=1mins", &file.to_string_lossy()]).into_combined();
+    assert_eq!(code, Some(0), "{output}");
+    let page = || get(laptop.task_port, "/").map(|(_, body)| body).unwrap_or_default();
+    eventually_is(SOON, "the page", "hello\nhello\nshipped\n".to_owned(), page);
+    laptop.stop_and_delete();
+}

@@ -1,10 +1,12 @@
 //! Warnings about the persistent volumes of apps and pods.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use serde_json::Value;
 
 use super::api::is_pod;
+use crate::error::CommandError;
 use crate::output::megabytes;
 
 /// Returns a warning that lists the definition's persistent volumes, or `None` if it has none.
@@ -51,6 +53,62 @@ pub(crate) fn outside_the_image(definition: &Value) -> Option<String> {
     ))
 }
 
+/// Returns the name of each mounted persistent or named volume, with the path at which a program sees it.
+fn mounts(definition: &Value) -> BTreeSet<(&str, &str)> {
+    let of_pod = items(&definition["containers"])
+        .flat_map(|it| items(&it["volumeMounts"]))
+        .filter(|mount| persistent(&definition["volumes"]).any(|it| it["name"] == mount["name"]))
+        .filter_map(|it| it["name"].as_str().zip(it["mountPath"].as_str()));
+    let volumes = &definition["container"]["volumes"];
+    let is_kept = |path: &&str| {
+        persistent(volumes)
+            .filter_map(|it| relative(&it["containerPath"]))
+            .any(|it| Path::new(path).starts_with(it))
+    };
+    let of_app = items(volumes)
+        .filter_map(|it| relative(&it["hostPath"]).filter(is_kept).zip(it["containerPath"].as_str()));
+    let named = named_mounts(definition).filter_map(|(path, it)| Some((it["name"].as_str()?, path.as_str())));
+    of_pod.chain(of_app).chain(named).collect()
+}
+
+fn named_mounts(app: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    app["extensions"]["volumes"].as_object().into_iter().flatten()
+}
+
+/// Returns a warning for each path that leads to a volume's data in `old`, but not in `new`.
+pub(crate) fn moved_mounts(old: &Value, new: &Value) -> Vec<String> {
+    let warning = |(name, path): &(&str, &str)| {
+        format!(
+            "the volume `{name}` is no longer mounted at {path}. Its data is kept, but a program that still uses {path} will not find it"
+        )
+    };
+    mounts(old).difference(&mounts(new)).map(warning).collect()
+}
+
+/// Rejects renaming a running app that writes to a named volume. The new app would start before the old app stops, and
+/// two databases on the same files corrupt them.
+pub(crate) fn check_renames(
+    running: &BTreeMap<String, Value>,
+    wanted: &BTreeMap<String, Value>,
+) -> Result<(), CommandError> {
+    fn written<'a>(id: &'a str, app: &'a Value) -> impl Iterator<Item = (&'a str, &'a str, &'a String)> {
+        let writable =
+            named_mounts(app).filter(move |(_, it)| it["readOnly"] != true && app["instances"] != 0);
+        writable.filter_map(move |(path, it)| Some((id.rsplit_once('/')?.0, it["name"].as_str()?, path)))
+    }
+    let dropped = running.iter().filter(|(id, _)| !wanted.contains_key(*id));
+    let writers: BTreeMap<_, _> =
+        dropped.flat_map(|(id, app)| written(id, app).map(move |it| (it, id))).collect();
+    for (id, app) in wanted.iter().filter(|(id, _)| !running.contains_key(*id)) {
+        if let Some(((_, name, _), old)) = written(id, app).find_map(|it| writers.get_key_value(&it)) {
+            return Err(CommandError::Conflict(format!(
+                "{id} and {old} would both write to the volume `{name}`. To rename {old}, first run `mesos apps scale {old} 0`; to run both, deploy them together"
+            )));
+        }
+    }
+    Ok(())
+}
+
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
@@ -75,6 +133,31 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn moving_a_mount_gets_a_warning() {
+        let definitions = |path: &str| {
+            [
+                json!({"containers": [{"volumeMounts": [{"name": "db", "mountPath": path}]}], "volumes": [{"name": "db", "persistent": {}}]}),
+                json!({"container": {"volumes": [{"containerPath": "db", "persistent": {}}, {"containerPath": path, "hostPath": "db"}]}}),
+                json!({"extensions": {"volumes": {path: {"name": "db"}}}}),
+            ]
+        };
+        for (old, new) in definitions("/a").iter().zip(&definitions("/b")) {
+            assert_eq!((moved_mounts(old, old).len(), moved_mounts(old, new).len()), (0, 1), "{old}");
+        }
+    }
+
+    #[test]
+    fn a_writer_is_renamed_only_while_it_is_stopped() {
+        let apps = |ids: &[&str], n: u32| -> BTreeMap<_, _> {
+            let app = json!({"instances": n, "extensions": {"volumes": {"/data": {"name": "data"}}}});
+            ids.iter().map(|id| ((*id).to_owned(), app.clone())).collect()
+        };
+        let allows = |n, ids: &[&str]| check_renames(&apps(&["/a/db"], n), &apps(ids, 1)).is_ok();
+        assert!(!allows(1, &["/a/pg"]));
+        assert!(allows(0, &["/a/pg"]) && allows(1, &["/a/db", "/a/pg"]) && allows(1, &["/b/pg"]));
+    }
 
     #[test]
     fn a_relative_volume_of_an_image_gets_a_warning_unless_it_is_mapped() {

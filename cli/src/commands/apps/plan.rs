@@ -161,14 +161,16 @@ impl Plan {
                 .iter()
                 .fold(format!("~ {id:width$}  a group"), |text, field| format!("{text}\n      {field}")),
             StepKind::Unchanged => format!("  {id:width$}  unchanged"),
-            StepKind::Change { old, fields, replaces, .. } => {
+            StepKind::Change { old, new, fields, replaces } => {
                 let what = if *replaces && wanted(old) > 0.0 {
                     format!("replaces {}", instances(old))
                 } else {
                     "changes".to_owned()
                 };
                 let fields = fields.iter().map(|field| format!("\n      {field}"));
-                format!("~ {id:width$}  {what}{}", fields.collect::<String>())
+                let warnings =
+                    data::moved_mounts(old, new).into_iter().map(|it| format!("\n      warning: {it}"));
+                format!("~ {id:width$}  {what}{}", fields.chain(warnings).collect::<String>())
             }
         });
         lines.collect::<Vec<_>>().join("\n")

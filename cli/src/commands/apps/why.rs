@@ -207,13 +207,19 @@ fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer
     let (resource, needed) = match reason {
         "InsufficientCpus" => ("cpus", app.cpus),
         "InsufficientMemory" => ("mem", app.mem),
-        "InsufficientDisk" if super::data::deleted_with(&json!(app)).is_some() => {
+        "InsufficientDisk"
+            if !app.extensions.volumes.is_empty() || super::data::deleted_with(&json!(app)).is_some() =>
+        {
             let advice = "`mesos volumes` lists the volumes that occupy the disks";
             return ("no free disk fits its volumes".to_owned(), advice.to_owned());
         }
         "InsufficientDisk" => ("disk", app.disk),
         "InsufficientGpus" => ("gpus", f64::from(app.gpus)),
         "InsufficientPorts" => return ("no suitable port is free".to_owned(), String::new()),
+        "UnfulfilledConstraint" if !app.extensions.volumes.is_empty() => {
+            let because = "they do not suit all the apps that share its volumes";
+            return (because.to_owned(), "compare their constraints and GPUs".to_owned());
+        }
         "UnfulfilledConstraint" => {
             return ("its constraints exclude them".to_owned(), json!(app)["constraints"].to_string());
         }
@@ -226,10 +232,23 @@ fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer
         "AgentMaintenance" => return ("they are scheduled for maintenance".to_owned(), String::new()),
         other => return (other.to_owned(), String::new()),
     };
-    let amount = |offer: &&Offer| {
-        offer.resources.iter().filter(|it| it.name == resource).filter_map(|it| it.scalar).sum::<f64>()
+    let largest = |with_reserved: bool| {
+        let amount = |offer: &&Offer| {
+            let usable =
+                offer.resources.iter().filter(|it| it.name == resource && (with_reserved || it.role == "*"));
+            usable.filter_map(|it| it.scalar).sum::<f64>()
+        };
+        offers.iter().map(amount).fold(0.0, f64::max)
     };
-    let most = offers.iter().map(amount).fold(0.0, f64::max);
+    let (most, unreserved) = (largest(true), largest(false));
+    if most >= needed && unreserved < needed {
+        let detail = format!(
+            "it needs {}, they offer {} at most; apps with persistent volumes keep their reservations when scaled down",
+            number(needed),
+            number(unreserved)
+        );
+        return (format!("too little unreserved {resource}"), detail);
+    }
     (
         format!("too little {resource}"),
         format!("it needs {}, they offer {} at most", number(needed), number(most)),
@@ -239,6 +258,17 @@ fn describe_decline_reason(reason: &str, app: &definition::App, offers: &[&Offer
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_reservations_of_stopped_instances_do_not_count_as_offered() {
+        let resources = [("*", 0.5), ("marathon", 3.0)]
+            .map(|(role, n)| json!({"name": "cpus", "role": role, "scalar": n}));
+        let offer = serde_json::from_value(json!({"resources": resources})).unwrap();
+        let app = serde_json::from_value(json!({"id": "/db", "cpus": 2})).unwrap();
+        let (because, detail) = describe_decline_reason("InsufficientCpus", &app, &[&offer]);
+        assert_eq!(because, "too little unreserved cpus");
+        assert!(detail.starts_with("it needs 2, they offer 0.5 at most"), "{detail}");
+    }
 
     #[test]
     fn reasons_are_counted_and_compared_with_the_need() {

@@ -135,6 +135,7 @@ impl Services {
         for offer in offers {
             self.agents.observe(offer, &mut uuid);
             self.follow_volumes(offer, now);
+            self.observe_named_volumes(offer, now);
             self.forget_unreserved(offer, now);
             plans.push(OfferPlan::new(offer, self.clean(offer, now)));
         }

@@ -119,3 +119,17 @@ fn an_instance_follows_its_volume_to_an_agent_id_that_is_newer_than_the_backup()
     world.settle();
     assert_eq!((world.commands(), &world.agents), (vec!["a"], &resources));
 }
+
+#[test]
+fn a_named_volume_that_is_newer_than_the_backup_is_adopted() {
+    use super::named_volumes::{app, volume_ids};
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([app("db", "1", &["x"])]));
+    assert_eq!(compare(&mut world), []);
+    let before = volume_ids(&world);
+    world.stored.clear();
+    assert!(compare(&mut world).contains(&Adopt));
+    world.restart();
+    deploy(&mut world, json!([app("db", "2", &["x"])]));
+    assert_eq!((world.commands(), volume_ids(&world)), (vec!["2"], before));
+}

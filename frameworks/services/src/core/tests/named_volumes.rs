@@ -1,0 +1,136 @@
+//! Volumes that belong to a group.
+
+use super::*;
+
+pub(super) fn app(name: &str, cmd: &str, volumes: &[&str]) -> Value {
+    let mounts: BTreeMap<_, _> = volumes.iter().map(|it| (format!("/{it}"), json!({"name": it}))).collect();
+    json!({"id": format!("/shop/{name}"), "cmd": cmd, "extensions": {"volumes": mounts}})
+}
+
+fn on(host: &str, mut app: Value) -> Value {
+    app["constraints"] = json!([["hostname", "IS", host]]);
+    app
+}
+
+fn deploy(world: &mut ServicesFixture, apps: Value) {
+    world.update(apps, true).unwrap();
+    world.settle();
+}
+
+/// Returns the persistence IDs on all agents.
+pub(super) fn volume_ids(world: &ServicesFixture) -> Vec<String> {
+    world
+        .agents
+        .values()
+        .flatten()
+        .filter_map(crate::core::volumes::persistence_id)
+        .map(str::to_owned)
+        .collect()
+}
+
+fn hosts(world: &ServicesFixture) -> Vec<&str> {
+    world.tasks.values().map(|it| it.agent.as_str()).collect()
+}
+
+/// Returns a cluster whose database runs on agent `a`, and the database's task ID.
+fn with_database() -> (ServicesFixture, String) {
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    deploy(&mut world, json!([app("db", "1", &["x"])]));
+    assert_eq!(hosts(&world), ["a"]);
+    let task = world.tasks.keys().next().unwrap().clone();
+    (world, task)
+}
+
+#[test]
+fn apps_that_volumes_connect_run_on_an_agent_that_suits_them_all() {
+    let mut world = ServicesFixture::new(&["a", "b", "c"]);
+    deploy(
+        &mut world,
+        json!([app("one", "1", &["x"]), app("two", "1", &["x", "y"]), on("b", app("three", "1", &["y"]))]),
+    );
+    assert_eq!((hosts(&world), volume_ids(&world).len()), (vec!["b"; 3], 2));
+    deploy(&mut world, json!([on("c", app("four", "1", &["z"]))]));
+    assert!(matches!(
+        world.update(json!([app("five", "1", &["x", "z"])]), false),
+        Err(ChangeError::Invalid(_))
+    ));
+}
+
+#[test]
+fn a_volume_outlives_its_apps_until_it_is_destroyed() {
+    let (mut world, _) = with_database();
+    let before = volume_ids(&world);
+    world.remove("/shop/db");
+    world.settle();
+    world.restart();
+    deploy(&mut world, json!([app("pg", "1", &[])]));
+    deploy(&mut world, json!([app("pg", "1", &["x"])]));
+    assert_eq!((hosts(&world), volume_ids(&world)), (vec!["a"], before));
+    assert!(world.services.destroy_named_volume(&id("/shop"), "x", world.now).is_err());
+    deploy(&mut world, json!([app("pg", "1", &[])]));
+    world.services.destroy_named_volume(&id("/shop"), "x", world.now).unwrap();
+    world.settle();
+    assert!(world.agents["a"].iter().all(|it| it.reservations.is_empty()));
+}
+
+#[test]
+fn a_writer_starts_only_after_its_predecessor_has_terminated() {
+    for is_partitioned in [false, true] {
+        let (mut world, old) = with_database();
+        if is_partitioned {
+            world.send_status(&old, TaskState::TaskUnreachable);
+        }
+        world.update(json!([app("db", "2", &["x"])]), false).unwrap();
+        assert!((0..3).all(|_| world.offer().is_empty()));
+        world.restart();
+        assert!(world.offer().is_empty());
+        world.send_status(&old, TaskState::TaskKilled);
+        world.settle();
+        assert_eq!((world.commands(), hosts(&world)), (vec!["2"], vec!["a"]));
+    }
+}
+
+#[test]
+fn a_lost_creation_is_repeated() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([app("db", "1", &["x"])]), false).unwrap();
+    assert!(!world.answer("a").is_empty());
+    world.act();
+    world.restart();
+    assert!(world.offer().is_empty());
+    world.settle();
+    assert_eq!((hosts(&world), volume_ids(&world).len()), (vec!["a"], 1));
+}
+
+#[test]
+fn an_app_follows_its_volume_to_a_new_agent_id() {
+    let (mut world, task) = with_database();
+    let before = volume_ids(&world);
+    world.send_status(&task, TaskState::TaskUnreachable);
+    world.tasks.clear();
+    let resources = world.agents.remove("a").unwrap();
+    world.agents.insert("c".to_owned(), resources);
+    world.settle();
+    assert_eq!((hosts(&world), volume_ids(&world)), (vec!["c"], before));
+}
+
+#[test]
+fn only_a_gone_agent_lets_an_app_start_without_its_data() {
+    let (mut world, task) = with_database();
+    world.agents.remove("a");
+    world.send_status(&task, TaskState::TaskGone);
+    world.settle();
+    let (probe, _) = world.services.named_volume_probes(world.now).pop_first().unwrap();
+    for (state, expected) in [(TaskState::TaskUnknown, vec![]), (TaskState::TaskGoneByOperator, vec!["b"])] {
+        let status = TaskStatus {
+            task_id: probe.as_str().into(),
+            agent_id: Some("a".into()),
+            state: state as i32,
+            ..TaskStatus::default()
+        };
+        world.services.status(&status, world.now);
+        world.settle();
+        assert_eq!(hosts(&world), expected);
+    }
+    assert_eq!(world.services.all[&id("/shop/db")].data_loss.as_ref().unwrap().host, "a");
+}

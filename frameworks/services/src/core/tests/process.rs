@@ -1,0 +1,47 @@
+//! `extensions.process`.
+
+use mesos_api::process_options::ProcessOptions;
+
+use super::*;
+use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
+
+fn app(process: Value) -> Value {
+    json!({"id": "/web", "args": ["x"], "extensions": {"process": process}})
+}
+
+fn file(path: &str, data: &str) -> Value {
+    json!({"files": {"/etc/app": {"entries": {path: {"data": data, "mode": 0o644}}}}})
+}
+
+#[test]
+fn the_settings_reach_the_task() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world
+        .update(
+            json!([app(json!({"entrypoint": ["sh", "-c"], "stopSignal": "quit", "workingDir": "/srv"}))]),
+            false,
+        )
+        .unwrap();
+    world.settle();
+    let command = world.tasks.values().next().unwrap().info.command.as_ref().unwrap();
+    assert_eq!((command.shell(), command.value(), &*command.arguments.join(" ")), (false, "sh", "sh -c x"));
+    let options = ProcessOptions::of(command).unwrap();
+    assert_eq!((options.stop_signal, options.working_dir.as_deref()), (Some(3), Some("/srv")));
+}
+
+#[test]
+fn a_setting_that_cannot_apply_is_refused_by_name() {
+    for (process, field) in [
+        (json!({"stopSignal": "SIGQUT"}), "stopSignal"),
+        (json!({"hostname": "db"}), "hostname"),
+        (json!({"healthCommand": ["true"]}), "healthCommand"),
+        (json!({"ulimits": {"nofile": {"soft": -1, "hard": 9}}}), "ulimits/nofile"),
+        (file("../x", ""), "files"),
+        (file("x", "?"), "files"),
+        (file("x", &"AAAA".repeat(SHIPPED_BYTES_MAX / 3 + 1)), "files"),
+    ] {
+        let invalid =
+            definition::read(app(process).as_object().unwrap().clone(), &PathId::root()).unwrap_err();
+        assert_eq!(invalid.details[0].path, format!("/extensions/process/{field}"));
+    }
+}
