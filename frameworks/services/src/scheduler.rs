@@ -83,6 +83,7 @@ impl Listener {
 impl Hosted for Marathon {
     const ID: &'static str = super::ID;
     const FRAMEWORK: &'static str = "marathon";
+    const HAS_JSON_PING: bool = true;
     const CAPABILITIES: &'static [Type] = &[
         Type::MultiRole,
         Type::PartitionAware,

@@ -179,7 +179,7 @@ def resolved(name):
 def main():
     service = start()
     client = MarathonClient(f"http://127.0.0.1:{PORT}")
-    assert client.ping() == b"pong" and client.get_info().name == "marathon"
+    assert client.ping() == b'"pong"' and client.get_info().name == "marathon"
 
     seen = []
     def listen():

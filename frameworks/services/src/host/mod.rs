@@ -86,6 +86,8 @@ pub trait Hosted: Scheduler {
     const ID: &'static str;
     /// The framework name.
     const FRAMEWORK: &'static str;
+    /// Whether `/ping` answers in JSON on request. Marathon does, and Metronome does not.
+    const HAS_JSON_PING: bool = false;
     /// The framework's capabilities.
     const CAPABILITIES: &'static [Type];
     /// The API's paths, each with its help text.

@@ -142,6 +142,8 @@ pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &st
     }
     if below.is_empty() {
         let ping = RouteOptions::help("Returns `pong`.").only(Method::GET);
-        ctx.route_shared("/ping", ping, |request| pong(request.header("Accept").unwrap_or_default()).into());
+        ctx.route_shared("/ping", ping, |request| {
+            pong(request.header("Accept").filter(|_| S::HAS_JSON_PING).unwrap_or_default()).into()
+        });
     }
 }
