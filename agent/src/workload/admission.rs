@@ -61,7 +61,12 @@ impl Workload {
         if self.draining.is_some() {
             return Some((Reason::AgentDraining, "the agent is being drained".to_owned()));
         }
-        let limited = tasks.iter().flat_map(|task| task.limits.keys());
+        // An infinite limit needs no enforcement.
+        let limited = tasks
+            .iter()
+            .flat_map(|task| &task.limits)
+            .filter(|(_, it)| it.value != f64::INFINITY)
+            .map(|(name, _)| name);
         if let Some(name) = limited.filter(|name| !self.enforces_limit(name)).min() {
             let message =
                 format!("a limit of {name} needs an isolator that enforces it, and this agent has none");

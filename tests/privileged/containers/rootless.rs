@@ -209,7 +209,7 @@ fn the_apps_of_a_stack_share_names_and_a_volume() {
     let laptop = Laptop::start("nobody:200000:65536\n", "666");
     let app = |id: &str, script: &str, ports, mount| {
         let files = json!({ "/srv": { "entries": { "a/b": { "data": "c2hpcHBlZAo=", "mode": 0o600 } } } });
-        json!({ "id": id, "cmd": script, "networks": [{ "mode": "container/bridge" }],
+        json!({ "id": id, "cmd": script, "resourceLimits": { "mem": "unlimited" }, "networks": [{ "mode": "container/bridge" }],
             "container": { "type": "MESOS", "docker": { "image": laptop.image("db") }, "portMappings": ports },
             "extensions": { "network": { "stack": true }, "volumes": mount, "process": { "files": files, "workingDir": "/srv" } } })
     };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::{fs, io};
 
 use mesos_checkpoint::Write;
-use mesos_discovery::{Backend, RouteFailure, Service, ServiceTable};
+use mesos_discovery::{Backend, Instance, RouteFailure, Service, ServiceTable};
 
 use super::{Applied, ServiceNetwork, Settings, TASK_FILE, directories, lock};
 use crate::ContainerConfig;
@@ -77,9 +77,12 @@ impl Backend for RootlessStacks {
             let (id, service, own) =
                 instances.get(fs::read_to_string(directory.join(TASK_FILE)).ok()?.as_str())?;
             let mut peers = members(table, service).flat_map(|(_, it)| it.instances.values());
+            // Each agent of `mesos local` has a loopback address of its own.
+            let is_local =
+                |it: &Instance| it.agent_ip == own.agent_ip || it.agent_ip.is_some_and(|ip| ip.is_loopback());
             let reason = match write_routes(table, service, directory) {
                 Err(error) => format!("cannot update the routes of task {}: {error}", own.task_id),
-                Ok(()) if peers.all(|it| it.agent_ip == own.agent_ip) => return None,
+                Ok(()) if peers.all(is_local) => return None,
                 Ok(()) => "its stack spans several machines, which needs agents that run as root".to_owned(),
             };
             Some(RouteFailure { service: (*id).to_owned(), reason })
