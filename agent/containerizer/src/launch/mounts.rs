@@ -113,6 +113,11 @@ impl<'a> MountView<'a> {
     pub(super) fn mount_all(&mut self) -> Result<(), LaunchError> {
         let plan = self.plan;
         let root = self.mount_root().map_err(step("mount the root file system"))?;
+        // Before any mount, so that root copies only the image's own files, and no mount hides them.
+        for each in plan.mounts.iter().filter(|it| it.is_seeded && plan.root.is_some()) {
+            self.seed(each, &root)
+                .map_err(step(format!("copy the image's `{}` to its volume", each.target.display())))?;
+        }
         for each in &plan.mounts {
             // A task names the sources of its fetcher, and the targets of its volumes.
             let named = if matches!(plan.run, Run::Fetch(_)) { &each.source } else { &each.target };
@@ -175,6 +180,15 @@ impl<'a> MountView<'a> {
         let root = open(path)?;
         self.private.push(mount_id(&root)?);
         Ok(root)
+    }
+
+    fn seed(&self, volume: &Mount, root: &OwnedFd) -> io::Result<()> {
+        let files = match open_below(root, &volume.target, false) {
+            Err(Errno::NOENT) => return Ok(()),
+            opened => opened?,
+        };
+        let imposed = self.plan.account.as_ref().filter(|it| it.is_imposed);
+        seed::seed(&self.open_source(volume)?.0, &files, imposed.map(|it| (it.uid, it.gid)))
     }
 
     fn is_private(&self, directory: &OwnedFd) -> io::Result<bool> {
@@ -357,13 +371,6 @@ impl<'a> MountView<'a> {
             if let Some(account) = self.plan.account.as_ref().filter(|it| it.is_imposed) {
                 std::os::unix::fs::chown(&each.source, Some(account.uid), Some(account.gid))?;
             }
-        }
-        // Root copies only from the image's own filesystem, never from `/proc` or from another volume.
-        if let Some((volume, _)) = source.as_ref().filter(|_| each.is_seeded && self.plan.root.is_some())
-            && mount_id(&at)? == mount_id(root)?
-        {
-            let imposed = self.plan.account.as_ref().filter(|it| it.is_imposed);
-            seed::seed(volume, &at, imposed.map(|it| (it.uid, it.gid)))?;
         }
         if let Some(kind) = &each.file_system {
             let mut flags = match kind.as_str() {

@@ -56,9 +56,8 @@ fn names(directory: &OwnedFd) -> io::Result<impl Iterator<Item = rustix::io::Res
 fn copy_directory(from: &OwnedFd, to: &OwnedFd, owner: Option<(u32, u32)>) -> io::Result<()> {
     for name in names(from)? {
         match copy_entry(from, to, &name?, owner) {
-            // Another container has created the file, or it is a mount point and thus not the image's.
-            Err(error)
-                if matches!(error.kind(), io::ErrorKind::AlreadyExists | io::ErrorKind::CrossesDevices) => {}
+            // Another container has created the file.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
             result => result?,
         }
     }
