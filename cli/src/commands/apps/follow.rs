@@ -319,7 +319,10 @@ fn outcome(
         check_versions(services, &app, running.iter().filter_map(|it| it.version.as_deref()).collect())?;
     }
     let addresses = running.iter().filter_map(|task| Some(format!("{}:{}", task.host, task.ports.first()?)));
-    let mut addresses: Vec<_> = addresses.collect();
+    // In a stack, the host port behind a loopback-only port is closed.
+    let network = &app.spec.extensions.network;
+    let is_private = network.stack && network.ports.iter().any(|it| it.loopback_only);
+    let mut addresses: Vec<_> = addresses.filter(|_| !is_private).collect();
     let more = if addresses.len() > ADDRESSES_SHOWN_MAX { ", …" } else { "" };
     addresses.truncate(ADDRESSES_SHOWN_MAX);
     let at = if addresses.is_empty() { String::new() } else { format!(" at {}{more}", addresses.join(", ")) };
