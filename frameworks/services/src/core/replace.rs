@@ -177,6 +177,14 @@ mod tests {
         assert_eq!(super::next(Limits::new(3, strategy(1.0, 0.0), 0, true), counts), UpgradeStep::default());
     }
 
+    #[test]
+    fn a_restored_instance_with_volumes_causes_no_extra_launch_or_stop() {
+        for old in [0, 1] {
+            let counts = Counts { old, new: 1, restoring: 1, ..Counts::default() };
+            assert_eq!(next(old + 2, counts, strategy(1.0, 0.0), true), UpgradeStep::default());
+        }
+    }
+
     /// An event between two steps.
     #[derive(Debug, Clone, Copy)]
     enum Event {
