@@ -500,6 +500,7 @@ impl Isolator for Cni {
     }
 
     fn shut_down(&self) {
+        self.services.shut_down();
         if let Err(error) = self.bridge.shut_down() {
             tracing::warn!(%error, "cannot remove the network `{}`", bridge::NAME);
         }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -124,6 +125,7 @@ pub(in super::super) struct ServiceNetwork {
     applied: Mutex<Applied>,
     /// Notified when `applied` changes.
     changed: Condvar,
+    is_shut_down: AtomicBool,
 }
 
 impl ServiceNetwork {
@@ -134,6 +136,7 @@ impl ServiceNetwork {
             installation: Mutex::default(),
             applied: Mutex::default(),
             changed: Condvar::new(),
+            is_shut_down: AtomicBool::new(false),
         }
     }
 
@@ -147,6 +150,9 @@ impl ServiceNetwork {
             return Err(BridgeError::NoIpv4.into());
         };
         let (cluster, mut guard) = (ClusterId::of(&table.framework_id), lock(&self.installation));
+        if self.is_shut_down.load(Ordering::Acquire) {
+            return Ok(());
+        }
         guard.take_if(|it| it.cluster != cluster);
         let installation = match &mut *guard {
             Some(installation) => installation,
@@ -160,6 +166,11 @@ impl ServiceNetwork {
             }
         };
         installation.sync(table, agent_ip)
+    }
+
+    /// Installs nothing from now on. The router's last call may still be running after the agent has terminated.
+    pub(in super::super) fn shut_down(&self) {
+        self.is_shut_down.store(true, Ordering::Release);
     }
 
     /// Removes what this agent or its predecessor has installed, unless another agent of this machine uses it.

@@ -43,8 +43,9 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     rules.add("refuse", "reject");
     rules.udp_sources(plan);
     rules.published_ports(plan);
+    // Also without an overlay here, because other machines may have one, and trust this machine.
+    rules.tunnel(plan);
     if let Some(subnet) = plan.subnet {
-        rules.tunnel(plan);
         rules.stacks(plan, subnet);
     }
     rules.script
@@ -78,7 +79,9 @@ impl Ruleset {
     /// A UDP server on 0.0.0.0 replies from the address that its route to the client prefers. If a backend has several
     /// addresses, the client therefore needs a source address that selects the address to which it has sent.
     fn udp_sources(&mut self, plan: &Plan) {
-        let (agent, group) = (self.agent_ip, self.cluster.interface_group());
+        // The agents of `mesos local` have different loopback addresses, but share these rules.
+        let agent = if self.agent_ip.is_loopback() { Ipv4Addr::LOCALHOST } else { self.agent_ip };
+        let group = self.cluster.interface_group();
         let to_host = format!("meta l4proto udp ct status dnat ip daddr {agent} snat ip to {agent}");
         self.add("nat_postrouting", format!("ip saddr {GATEWAY} {to_host}"));
         self.add("nat_input", format!("iifname \"{INTERFACE_PREFIX}*\" {to_host}"));
