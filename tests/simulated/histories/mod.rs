@@ -104,6 +104,10 @@ impl History {
     }
 
     fn recreate(&mut self, id: &'static str) {
+        if id == NAMED {
+            // The new app needs the agent that has the volume.
+            self.reactivate();
+        }
         self.observer.name_app(id);
         self.observer.request(Method::DELETE, &format!("apps{id}?force=true"), &Value::Null);
         self.wait_until(&format!("{id} is deleted"), |it| {

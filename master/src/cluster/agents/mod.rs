@@ -87,6 +87,8 @@ pub(crate) struct Agent {
     pub killed: OrdSet<(FrameworkId, TaskId)>,
     /// The resource version that operations and launches refer to.
     pub resource_version: Option<mesos_api::v1::Uuid>,
+    /// Whether `total` includes a speculative operation that has failed, until the agent reregisters.
+    pub has_failed_operation: bool,
     /// When this master first sent the drain request, if the agent is draining or drained.
     pub drain_sent: Option<Time>,
     /// When the drain began to wait for schedulers to move their tasks, by the monotonic clock.

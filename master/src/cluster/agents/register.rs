@@ -211,6 +211,7 @@ impl Cluster {
             resource_version,
             drain_sent: None,
             drain_held_since: None,
+            has_failed_operation: false,
         }
     }
 }

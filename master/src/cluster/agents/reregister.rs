@@ -289,7 +289,19 @@ impl Cluster {
         let capabilities = message.agent_capabilities.clone();
         let expected = self.expected_total(&id, &info, &capabilities);
         let has_missed_some = expected.as_ref().is_some_and(|expected| *expected != total);
-        let total = expected.unwrap_or(total);
+        // A retry can cross an operation that was sent after the first attempt, and must not undo that operation.
+        let retrying = self.agents.get(&id).filter(|agent| {
+            let is_same_process =
+                agent.resource_version.is_some() && agent.resource_version == message.resource_version_uuid;
+            is_same_process
+                && agent.connected
+                && agent.info == info
+                && !agent.has_failed_operation
+                && agent.shortfall.is_empty()
+        });
+        let known = retrying.map(|agent| agent.total.non_revocable());
+        let is_retry = expected.is_none() && known.is_some();
+        let total = expected.or(known).unwrap_or(total);
         if self.agents.get(&id).is_some_and(|agent| agent.total != total) {
             // Outstanding offers refer to the old resources.
             self.rescind_offers_of_agent(&id);
@@ -298,7 +310,9 @@ impl Cluster {
             return;
         }
         self.record_reregistration(&id, &message, info.clone(), total.clone());
-        self.record_shortfall(&id, &message.checkpointed_resources);
+        if !is_retry {
+            self.record_shortfall(&id, &message.checkpointed_resources);
+        }
         let unavailability = self.machine_of_agent(&info, &pid).and_then(|machine| machine.unavailability);
         self.set_unavailability(&id, unavailability);
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });

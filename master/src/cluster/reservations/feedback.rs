@@ -155,6 +155,7 @@ impl Cluster {
         }
         if is_new && status.state() != OperationState::OperationFinished && is_terminal(&status) {
             tracing::warn!(agent = %id, message = status.message(), "an operation failed; reconciling with the agent");
+            self.record_failed_operation(&id);
             self.send(from, AgentMessage::RetryAfter(RetryAfter { after_ms: 0 }));
         }
         // The freed resources may cover a shortfall. Reregistration recomputes the agent's total.

@@ -361,8 +361,13 @@ impl Cluster {
             agent.capability_list.clone_from(&message.agent_capabilities);
             agent.info = info;
             agent.total = total;
+            agent.has_failed_operation = false;
             agent.resource_version.clone_from(&message.resource_version_uuid);
         });
+    }
+
+    pub(crate) fn record_failed_operation(&mut self, id: &AgentId) {
+        self.agents.inner.change(id, |agent| agent.has_failed_operation = true);
     }
 
     /// Replaces an agent's total resources. A `version` of `None` keeps the current resource version.

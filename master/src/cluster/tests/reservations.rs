@@ -117,6 +117,25 @@ fn later_operations_of_an_accept_use_what_earlier_ones_made() {
 }
 
 #[test]
+fn a_repeated_reregistration_undoes_only_a_failed_operation() {
+    let mut world = ClusterFixture::new();
+    let agent = |world: &ClusterFixture| world.cluster.agents.get(&id("S0").into()).unwrap().clone();
+    world.stream(database()).reporting_agent("cpus:4;mem:1024;disk:100");
+    let mut message = reregistration("S0", vec![]);
+    message.slave.resources = resources("cpus:4;mem:1024;disk:100");
+    message.agent_capabilities.clone_from(&agent(&world).capability_list);
+    message.resource_version_uuid = Some(mesos_api::v1::Uuid { value: vec![1; 16] });
+    world.come_back(1, message.clone()).offer_to_db("cpus:4;mem:1024;disk:100");
+    world.accept(&["O0"], vec![operation(RESERVE)]).come_back(1, message.clone());
+    assert!(!agent(&world).total.checkpointed().is_empty());
+
+    let dropped = update(OperationState::OperationDropped, None, &world.operations()[0]);
+    world.cluster.operation_status(&pid(1), dropped);
+    world.come_back(1, message);
+    assert!(agent(&world).total.checkpointed().is_empty());
+}
+
+#[test]
 fn an_old_agent_gets_a_reservation_that_it_has_missed() {
     let mut world = ClusterFixture::new();
     world.stream(database()).agent(1, "cpus:4;mem:1024;disk:100").offer_to_db("cpus:4;mem:1024;disk:100");

@@ -43,6 +43,7 @@ fn agent(n: usize) -> Arc<Agent> {
         resource_version: None,
         drain_sent: None,
         drain_held_since: None,
+        has_failed_operation: false,
         connected_at: Time::EPOCH,
     })
 }
