@@ -107,9 +107,9 @@ pub(crate) fn next(limits: Limits, counts: Counts) -> UpgradeStep {
     match is_stuck {
         // The strategy allows neither a kill nor a launch, so exceed one of its limits by one instance to
         // make progress.
-        true if has_volumes && counts.old > 0 => {
+        true if has_volumes => {
             // An instance that is being restored is already missing from the capacity.
-            UpgradeStep { kill_old: usize::from(counts.restoring == 0), ..next }
+            UpgradeStep { kill_old: usize::from(counts.old > 0 && counts.restoring == 0), ..next }
         }
         true => UpgradeStep { launch: limits.room(counts).min(1), ..next },
         false => next,
@@ -172,14 +172,8 @@ mod tests {
     }
 
     #[test]
-    fn no_second_instance_with_volumes_stops_while_one_is_restored() {
-        let counts = Counts { old: 2, restoring: 1, ..Counts::default() };
-        assert_eq!(super::next(Limits::new(3, strategy(1.0, 0.0), 0, true), counts), UpgradeStep::default());
-    }
-
-    #[test]
     fn a_restored_instance_with_volumes_causes_no_extra_launch_or_stop() {
-        for old in [0, 1] {
+        for old in [0, 1, 2] {
             let counts = Counts { old, new: 1, restoring: 1, ..Counts::default() };
             assert_eq!(next(old + 2, counts, strategy(1.0, 0.0), true), UpgradeStep::default());
         }
