@@ -161,7 +161,8 @@ export function useDocument(path, version) {
   useEffect(() => {
     if (!path) return set()
     const stop = new AbortController()
-    fetch(path, { signal: stop.signal })
+    // Without the header, an app's version lacks its `extensions`, and a rollback to it would remove them.
+    fetch(path, { signal: stop.signal, headers: { 'Mesos-Extensions': '1' } })
       .then(async response => response.ok ? set(await response.json()) : set({ error: await response.text() }))
       .catch(() => {})
     return () => stop.abort()

@@ -172,6 +172,7 @@ test('the app page reports a failed upgrade, and promotes a canary', async () =>
   const page = await open(browser, cluster, at('/canary', '/versions'))
   await services('/apps/canary', { cpus: 1000, extensions: { update: { ...update, deadlineSeconds: 1 } } }, 'PUT')
   await page.getByText('The app was rolled back.').waitFor()
+  await page.getByText('cpus, extensions').waitFor()
   await page.screenshot({ path: `${shots}/rolled-back.png` })
   await services('/apps/canary', { env: { MODE: 'new' }, extensions: { update } }, 'PUT')
   await page.getByRole('button', { name: 'Promote…' }).click()

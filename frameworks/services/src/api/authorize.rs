@@ -54,7 +54,7 @@ impl Call<'_, '_> {
     /// Runs the admission check. Scaling down is exempt, so that a team can stop what it may no longer launch.
     pub(super) fn admit(&self, id: &PathId, new: &Service) -> Result<(), ApiError> {
         let old = self.marathon.services.all.get(id).map(ManagedService::service);
-        if old.is_some_and(|old| new.instances() < old.instances() && old.differs_only_in_instances(new)) {
+        if old.is_some_and(|old| new.instances() < old.instances() && old.has_same_config(new)) {
             return Ok(());
         }
         Ok(access::admit(&self.permissions, new)?)
@@ -123,7 +123,7 @@ impl Call<'_, '_> {
             let Some(service) = service else { continue };
             match services.all.get(id) {
                 // A tenant may scale and restart what an admin has defined.
-                Some(old) if old.service().differs_only_in_instances(service) => continue,
+                Some(old) if old.service().has_same_config(service) => continue,
                 Some(_) => {}
                 None => _ = new_labels.insert(dns_label(id.as_str()), id),
             }

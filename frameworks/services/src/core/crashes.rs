@@ -20,6 +20,7 @@ pub(super) struct Crashes {
     pub(super) cause: String,
     /// Whether the task was killed for failing its health check.
     pub(super) was_unhealthy: bool,
+    /// When `count` last changed.
     at: Timestamp,
     uptime_secs: u64,
     pub(super) config: Timestamp,
@@ -54,7 +55,7 @@ impl ManagedService {
             host: instance.host.clone(),
             cause: message.or(check.map(|it| it.cause.as_str())).unwrap_or_default().to_owned(),
             was_unhealthy: message.is_none(),
-            at: now,
+            at: series.map(|it| it.at).filter(|at| instance.staged_at < *at).unwrap_or(now),
             uptime_secs,
             config: self.config,
             has_recovered: false,

@@ -207,7 +207,7 @@ impl ManagedService {
     /// Returns the configuration of an earlier version that differs from `service` only in instance count.
     /// Rolling back to it keeps its instances.
     pub(crate) fn config_of(&self, service: &Service) -> Option<Timestamp> {
-        let same = self.versions.iter().rev().find(|(_, other)| other.differs_only_in_instances(service));
+        let same = self.versions.iter().rev().find(|(_, other)| other.has_same_config(service));
         same.and_then(|(version, _)| self.configs.get(version).copied())
     }
 
@@ -252,7 +252,12 @@ impl ManagedService {
     pub(crate) fn record_failure(&mut self, instance_id: &str, now: Timestamp) {
         let delays = self.enforced().backoff_policy();
         let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.config != self.config);
+        let has_policy = self.enforced().extensions().update.is_some();
         let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
+        // Marathon counts every instance. With 20 instances, the third attempt and the rollback would take minutes.
+        if has_policy && now < delay.until {
+            return;
+        }
         // Reset the backoff if nothing has failed for long enough.
         let since = delay.until.0.saturating_add(delay.length).saturating_add(delays.max_ms);
         let next = if delay.length == 0 || now.0 > since {

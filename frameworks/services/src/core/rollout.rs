@@ -99,7 +99,7 @@ impl ManagedService {
     /// Returns the configuration of the last healthy version, if `service` can keep its instances.
     pub(super) fn healthy_config_of(&self, service: &Service) -> Option<Timestamp> {
         let version = self.last_healthy()?;
-        self.versions.get(&version).filter(|it| it.differs_only_in_instances(service))?;
+        self.versions.get(&version).filter(|it| it.has_same_config(service))?;
         self.configs.get(&version).copied()
     }
 
@@ -140,7 +140,7 @@ impl ManagedService {
         }
         // Rollbacks and restarts need no canaries.
         let mut healthy = self.rollout.healthy.iter().filter_map(|version| self.versions.get(version));
-        let is_proven = healthy.any(|it| it.differs_only_in_instances(self.service()));
+        let is_proven = healthy.any(|it| it.has_same_config(self.service()));
         let has_canaries = self.service().extensions().update.is_some_and(|it| it.canaries > 0);
         self.rollout.gate = (has_canaries && !is_proven && self.wanted > 0).then_some(Gate::Canaries);
         (self.rollout.progress, self.crashes) = (None, None);
@@ -248,8 +248,7 @@ impl ManagedService {
             return self.last_healthy();
         }
         let latest = self.service();
-        let differs =
-            |it: &Service| it.instances() != latest.instances() || !it.differs_only_in_instances(latest);
+        let differs = |it: &Service| it.instances() != latest.instances() || !it.has_same_config(latest);
         let mut versions = self.versions.iter().rev();
         versions
             .find(|(version, it)| self.rollout.healthy.contains(version) && differs(it))

@@ -112,7 +112,7 @@ impl Service {
 
     /// Returns whether two definitions are equal apart from instance count, update policy and version, so that they
     /// can share instances.
-    pub(crate) fn differs_only_in_instances(&self, other: &Service) -> bool {
+    pub(crate) fn has_same_config(&self, other: &Service) -> bool {
         let comparable = |it: &Service| {
             let mut it = it.with_instances(0);
             it.set_version(String::new(), None);

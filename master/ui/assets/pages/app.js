@@ -79,7 +79,7 @@ const failureOutcomes = {
 }
 
 /** Explains why the latest change failed, and links to the failed task's log. */
-const FailedChange = ({ failure: { reason, outcome, fault }, framework }) => html`<p class="bad">The last change failed. ${failureReasons[reason]} ${failureOutcomes[outcome]}
+const FailedChange = ({ failure: { reason, outcome, fault }, framework }) => html`<p class="bad">The last change failed. ${failureReasons[reason]} ${(reason !== 'exited' || outcome !== 'retrying') && failureOutcomes[outcome]}
   ${' '}${fault && html`<a class="within" href=${address(`tasks/${framework}/${encodeURIComponent(fault.taskId)}/log`)}>On ${fault.host}: ${fault.message}</a>`}</p>`
 
 const tabs = { instances: 'Instances', versions: 'Versions', definition: 'Definition', why: 'Why pending' }

@@ -77,6 +77,17 @@ fn a_bad_version_is_rolled_back_across_failovers_and_the_old_tasks_stay() {
 }
 
 #[test]
+fn many_crashing_instances_do_not_delay_the_rollback() {
+    let mut app = web("v1", json!({}));
+    app["instances"] = 30.into();
+    let mut world = running(std::slice::from_ref(&app));
+    app["cmd"] = "crash".into();
+    world.update(json!([app]), false).unwrap();
+    run(&mut world, 15);
+    assert_eq!(failure(&world, "/web"), Some((FailureReason::CrashLoop, FailureOutcome::RolledBack)));
+}
+
+#[test]
 fn without_a_policy_nothing_is_rolled_back_but_the_healthy_version_is_kept() {
     let mut world = running(&[web("v1", Value::Null)]);
     let healthy = status(&world, "/web").version;
