@@ -173,7 +173,7 @@ def resolved(name):
     """Resolves an app's ports through DNS."""
     resolver = dns.resolver.Resolver(configure=False)
     resolver.nameservers, resolver.port = ["127.0.0.1"], DNS_PORT
-    return sorted(record.port for record in resolver.resolve(name, "SRV"))
+    return sorted(record.port for record in resolver.resolve(name, "SRV", raise_on_no_answer=False))
 
 
 def main():

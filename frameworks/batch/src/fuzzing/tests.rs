@@ -256,9 +256,9 @@ fn listed_jobs_have_metronomes_form_and_keep_their_day_match() {
     let mut api = Api::new();
     let schedules = json!([{"id": "both", "cron": "0 6 8-14 * 5"}, {"id": "either", "cron": "0 6 8-14 * 5", "dayMatch": "EITHER"}]);
     api.check("POST /v1/jobs", with(job("a"), json!({"schedules": schedules})), 201);
-    let listed = api.get("/v1/jobs?embed=activeRuns")[0].take();
+    let listed = api.get("/v1/jobs?embed=activeRuns&embed=schedules")[0].take();
     assert!(listed["activeRuns"].is_null() && listed["run"]["mem"].is_u64(), "{listed}");
     assert_ne!(listed["schedules"][0]["nextRunAt"], listed["schedules"][1]["nextRunAt"]);
     api.check("PUT /v1/jobs/a", listed.clone(), 200);
-    assert_eq!(api.get("/v1/jobs/a"), listed);
+    assert_eq!(api.get("/v1/jobs/a?embed=schedules"), listed);
 }

@@ -12,7 +12,7 @@ use super::schedule_spec::{ScheduleSpec, time};
 use super::spec::{JobSpec, RunSpec};
 use super::{ApiError, ApiResult, Call, EMBEDS, created, ok};
 use crate::jobs::core::{
-    FinishedRun, History, Job, JobError, JobRecord, Overrides, Recurrence, Run, Schedule, Stage, Task,
+    FinishedRun, History, Job, JobError, JobRecord, Overrides, Run, Schedule, Stage, Task,
 };
 use crate::jobs::responses::{self, RunStatus, RunTask};
 
@@ -261,9 +261,8 @@ impl Call<'_> {
     fn shape(&self, record: &JobRecord, embedded: &[&str]) -> Value {
         let mut shape = serde_json::to_value(JobSpec::of(&record.job)).unwrap_or_default();
         let Value::Object(object) = &mut shape else { return shape };
-        // Metronome always shows schedules. Its clients could not send back the intervals of Chronos.
-        let is_cron = record.job.schedules.iter().all(|it| matches!(it.when, Recurrence::Cron { .. }));
-        for name in embedded.iter().chain(is_cron.then_some(&"schedules")) {
+        // Later versions of Metronome always embed schedules, but its Python client fails on them.
+        for name in embedded {
             let value = match *name {
                 "activeRuns" => self.scheduler.jobs.runs_of(&record.job.id).map(run).collect(),
                 "schedules" => {
