@@ -225,6 +225,7 @@ impl VolumeArgs {
             Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
                 return Ok(false);
             }
+            Ok(Value::Null) => return Ok(false),
             result => result?,
         };
         let pending = format!("{host}: volume {id} will be destroyed when the agent is next offered");

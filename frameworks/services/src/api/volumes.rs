@@ -3,7 +3,7 @@
 use libprocess::http::{Method, Response, StatusCode};
 use libprocess::quoted;
 
-use super::{ApiError, ApiResult, Call};
+use super::{ApiError, ApiResult, Call, response};
 use crate::access;
 use crate::definition::extensions::volumes::parse_persistence_id;
 
@@ -13,14 +13,20 @@ impl Call<'_, '_> {
             return self.method_not_allowed();
         }
         let id = self.request.query.get("id").map(ToString::to_string).unwrap_or_default();
-        let unknown =
-            || ApiError::new(404, format!("there is no named volume with the id `{}`", quoted(&id)));
-        let (group, name) = parse_persistence_id(&id).ok_or_else(unknown)?;
+        let invalid = || {
+            ApiError::new(
+                400,
+                format!("`{}` is not the id of a named volume; `mesos volumes` lists them", quoted(&id)),
+            )
+        };
+        let (group, name) = parse_persistence_id(&id).ok_or_else(invalid)?;
         self.check_change(&group)?;
-        let volume = self.marathon.services.named_volume(&id).ok_or_else(unknown)?;
+        let Some(volume) = self.marathon.services.named_volume(&id) else {
+            return Ok(Response::new(StatusCode::NO_CONTENT));
+        };
         access::check_run(&self.permissions, Some(&volume.role), volume.user.as_deref())?;
         let destroyed = self.marathon.services.destroy_named_volume(&group, name, self.now);
         destroyed.map_err(|why| ApiError::new(409, why.to_string()))?;
-        Ok(Response::new(StatusCode::ACCEPTED))
+        Ok(response(StatusCode::ACCEPTED, &serde_json::json!({"id": id})))
     }
 }
