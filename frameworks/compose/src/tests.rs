@@ -117,6 +117,8 @@ fn errors_name_the_line_the_key_and_the_remedy() {
         ("volumes: ['data:/data']", "not defined in the top-level `volumes`"),
         ("volumes: ['./nginx.conf:/etc/nginx.conf']", "could not read"),
         ("depends_on: [b]", "not defined in the top-level `services`"),
+        ("depends_on: [a]", "depend on itself"),
+        ("command: [test, !, -f]", "quote"),
         ("extends: a", "cycle"),
         ("user: '${EMPTY:?who}'", "set the variable EMPTY in the environment or in .env: who"),
         ("user: '${A'", "invalid interpolation"),
@@ -203,6 +205,15 @@ fn local_files_are_shipped_and_a_missing_directory_becomes_a_volume() {
         app["container"]["volumes"],
         json!([{"containerPath": "/srv", "hostPath": "/srv", "mode": "RO"}])
     );
+}
+
+#[test]
+fn a_writable_absolute_directory_stays_a_host_path_once_it_has_files() {
+    let directory = directory(&[("data/f", "x")]);
+    let path = directory.path().join("data");
+    let stack =
+        translate_in(&directory, &service(&format!("volumes: ['{}:/data']", path.display()))).unwrap();
+    assert_eq!(stack.apps["/s/a"]["container"]["volumes"][0]["hostPath"], json!(path));
 }
 
 #[test]

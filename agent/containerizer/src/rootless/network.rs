@@ -49,9 +49,13 @@ enum NetworkError {
     InvalidPort(u32),
     #[error("the protocol of a port mapping must be tcp or udp")]
     Protocol,
-    #[error("without root, it needs `slirp4netns`, which is not installed (Debian's package: slirp4netns)")]
+    #[error(
+        "without root, it needs `slirp4netns`, which is not installed (Debian's package: slirp4netns); or use the host network"
+    )]
     NoProgram,
-    #[error("without root, it needs access to /dev/net/tun, whose mode is normally 0666")]
+    #[error(
+        "without root, it needs access to /dev/net/tun, whose mode is normally 0666; or use the host network"
+    )]
     NoTun(#[source] io::Error),
 }
 

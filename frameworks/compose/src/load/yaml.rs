@@ -1,6 +1,7 @@
 //! Builds a tree from YAML events, and expands aliases and merge keys (<https://yaml.org/type/merge.html>).
 
 use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
 use libyaml_safer::{EventData, Parser, ScalarStyle};
@@ -37,7 +38,11 @@ impl Builder<'_> {
     /// Returns the next event within a document, and its line.
     fn event(&mut self) -> Result<(EventData, usize)> {
         loop {
-            let event = self.parser.parse().map_err(|error| {
+            // The parser panics on a tag that is followed by a comma, as in `[test, !, -f]`.
+            let parsed = catch_unwind(AssertUnwindSafe(|| self.parser.parse())).map_err(|_| {
+                Diagnostic::at(&self.source.path, 0, "invalid YAML; quote values that start with `!`")
+            })?;
+            let event = parsed.map_err(|error| {
                 let line = error.problem_mark().map_or(0, |it| it.line as usize + 1);
                 let context = error.context().map(|it| format!(" {it}")).unwrap_or_default();
                 Diagnostic::at(&self.source.path, line, format!("invalid YAML: {}{context}", error.problem()))

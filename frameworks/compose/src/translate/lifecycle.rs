@@ -22,6 +22,9 @@ impl Service<'_> {
             let (condition, is_required) =
                 (condition(node)?, node.optional("required", Node::boolean)? != Some(false));
             node.accept("restart", &["false"]);
+            if name == self.name {
+                return Err(node.diagnostic("a service cannot depend on itself"));
+            }
             let Some((_, other)) = self.active.iter().find(|(it, _)| *it == name) else {
                 if is_required {
                     self.declaration("services", name, node)?;

@@ -19,7 +19,10 @@ impl Service<'_> {
             )),
         })? == Some(true);
         self.app["networks"] = json!([{"mode": if is_host { "host" } else { "container/bridge" }}]);
-        self.extensions.network.stack = true;
+        // Without the bridge there are no names, as under Docker. Such a project runs on agents that cannot isolate tasks.
+        let is_on_host =
+            |service: &Node| service.peek("network_mode").is_some_and(|it| it.text() == Ok("host"));
+        self.extensions.network.stack = !self.active.iter().all(|(_, service)| is_on_host(service));
         if !is_host {
             self.extensions.process.hostname =
                 self.node.optional("hostname", Node::string)?.filter(|it| !it.is_empty());
@@ -27,7 +30,9 @@ impl Service<'_> {
         // Every port is open within the stack.
         self.node.get("expose");
         self.node.get("deploy").inspect(|it| it.accept("endpoint_mode", &["vip"]));
-        self.aliases()?;
+        if self.extensions.network.stack {
+            self.aliases()?;
+        }
         self.extra_hosts()?;
         self.check_networks()?;
         self.ports(is_host)

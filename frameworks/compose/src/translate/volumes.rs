@@ -180,17 +180,18 @@ impl Service<'_> {
         }
         let may_create = node.optional("bind.create_host_path", Node::boolean)? != Some(false);
         let (path, project) = (node.resolve(source), &self.project.root.source.directory);
-        // `${PWD}/conf` is as local as `./conf`.
         let in_project = path.strip_prefix(project).ok().filter(|_| project.parent().is_some());
         let is_empty = files::is_missing_or_empty(&path);
-        if source.starts_with('/') && (in_project.is_none() || is_empty) {
+        // `${PWD}/conf` is as local as `./conf`. But a data directory must not turn into a copy once it has files.
+        let is_config = in_project.is_some() && !is_empty && (read_only || path.is_file());
+        if source.starts_with('/') && !is_config {
             if source.ends_with("/docker.sock") {
                 self.warn(
                     node,
                     "the stack does not run in Docker Engine, so this socket does not show its containers",
                 );
             } else if !read_only {
-                self.warn(node, format!("`{source}` is on whichever agent runs the instance; a named volume keeps the two together"));
+                self.warn(node, format!("`{source}` must exist on the agents, and its data does not move with the service; prefer a named volume"));
             }
             let mode = if read_only { "RO" } else { "RW" };
             self.volumes.push(
