@@ -15,7 +15,6 @@ use mesos_api::v1::{
     AgentId, AgentInfo, Filters, FrameworkId, FrameworkInfo, OfferId, Unavailability, WeightInfo, agent_info,
     scheduler,
 };
-use mesos_detector::RetryAfter;
 use mesos_registry::{Operation, RegistryOperation};
 use uuid::Uuid;
 
@@ -73,8 +72,6 @@ pub(crate) enum AgentMessage {
     Apply(Box<ApplyOperationMessage>),
     AcknowledgeOperation(AcknowledgeOperationStatusMessage),
     ReconcileOperations(ReconcileOperationsMessage),
-    /// Asks the agent to reregister with its full state.
-    RetryAfter(RetryAfter),
     /// Tells an agent that considers itself registered to reregister. Sent as a ping with `connected` unset.
     Disconnected,
     Shutdown(ShutdownMessage),

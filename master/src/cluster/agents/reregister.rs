@@ -300,7 +300,6 @@ impl Cluster {
                 && agent.shortfall.is_empty()
         });
         let known = retrying.map(|agent| agent.total.non_revocable());
-        let is_retry = expected.is_none() && known.is_some();
         let total = expected.or(known).unwrap_or(total);
         if self.agents.get(&id).is_some_and(|agent| agent.total != total) {
             // Outstanding offers refer to the old resources.
@@ -310,9 +309,7 @@ impl Cluster {
             return;
         }
         self.record_reregistration(&id, &message, info.clone(), total.clone());
-        if !is_retry {
-            self.record_shortfall(&id, &message.checkpointed_resources);
-        }
+        self.record_shortfall(&id, &message.checkpointed_resources);
         let unavailability = self.machine_of_agent(&info, &pid).and_then(|machine| machine.unavailability);
         self.set_unavailability(&id, unavailability);
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });

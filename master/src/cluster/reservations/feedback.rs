@@ -15,7 +15,6 @@ use mesos_api::v1::offer::Operation as Info;
 use mesos_api::v1::offer::operation::Type;
 use mesos_api::v1::scheduler::call::{AcknowledgeOperationStatus, ReconcileOperations};
 use mesos_api::v1::{AgentId, FrameworkId, Operation, OperationId, OperationState, OperationStatus, Uuid};
-use mesos_detector::RetryAfter;
 
 use super::OperationError;
 use crate::cluster::agents::Agent;
@@ -156,7 +155,7 @@ impl Cluster {
         if is_new && status.state() != OperationState::OperationFinished && is_terminal(&status) {
             tracing::warn!(agent = %id, message = status.message(), "an operation failed; reconciling with the agent");
             self.record_failed_operation(&id);
-            self.send(from, AgentMessage::RetryAfter(RetryAfter { after_ms: 0 }));
+            self.send(from, AgentMessage::Disconnected);
         }
         // The freed resources may cover a shortfall. Reregistration recomputes the agent's total.
         let has_shortfall = self.agents.get(&id).is_some_and(|agent| !agent.shortfall.is_empty());

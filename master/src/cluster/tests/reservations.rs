@@ -238,7 +238,7 @@ fn an_operator_is_answered_when_the_agent_has_written_or_refused() {
           free disk:30 -> disk(reservations: [(DYNAMIC,db,dba)]):30
         -> agent apply RESERVE None
         request 1: agent 00000000-0000-0000-0000-000000000000-S0 failed to apply the operation: 
-        -> agent come back
+        -> agent disconnected
           free disk:30 -> disk(reservations: [(DYNAMIC,db,dba)]):30
         -> agent apply RESERVE None
         request 2: agent 00000000-0000-0000-0000-000000000000-S0 has not confirmed it yet
@@ -327,7 +327,7 @@ fn a_framework_receives_operation_feedback() {
           recovered offered disk:10 filter=5
           recovered offered disk(reservations: [(DYNAMIC,db,dba)]):90
         -> framework operation Some("a") OPERATION_FINISHED
-        -> agent come back
+        -> agent disconnected
         -> framework operation Some("lost") OPERATION_DROPPED
         the agent does not know it
         -> agent reconcile 1 operations

@@ -82,7 +82,6 @@ impl ClusterFixture {
             }
             AgentMessage::AcknowledgeOperation(_) => "acknowledge the operation".to_owned(),
             AgentMessage::ReconcileOperations(m) => format!("reconcile {} operations", m.operations.len()),
-            AgentMessage::RetryAfter(_) => "come back".to_owned(),
             AgentMessage::Drain(m) => format!("drain mark_gone={}", m.config.mark_gone()),
             AgentMessage::Acknowledge(m) => format!("acknowledge {}", m.task_id),
             AgentMessage::Disconnected => "disconnected".to_owned(),
