@@ -93,6 +93,7 @@ fn an_upgrade_keeps_its_capacity_while_everything_around_it_dies() {
     upgrade::run_all(seeds(20));
 }
 
+/// Each seed takes about a second. For a long run, set `CLUSTER_SEEDS`.
 #[test]
 fn random_histories_of_services_keep_their_invariants() {
     let seeds = seeds(6);

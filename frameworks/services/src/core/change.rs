@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dependencies::{OrderError, levels};
 use super::deployment::{ActionKind, ServiceChange, Step, steps};
-use super::{Deployment, Group, ManagedService, Services, Timestamp, conditions};
+use super::{Deployment, Group, ManagedService, Services, Timestamp};
 use crate::definition::{Invalid, PathId, Service, VersionInfo};
 
 /// The range from which service ports are assigned. Load balancers identify apps by these ports.
@@ -100,8 +100,6 @@ impl Services {
             self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| Service::clone(it.service()))
         };
         let before = plan.changes.keys().map(|id| (id.clone(), old(id))).collect();
-        let changed = plan.changes.keys().filter_map(|id| plan.services.get(id)?.as_ref());
-        let awaited = conditions::awaited(changed);
         for (id, new) in plan.services {
             match (plan.changes.get(&id), new) {
                 (Some((change, _)), Some(service)) => {
@@ -123,7 +121,7 @@ impl Services {
                 current: 0,
                 waits_at: 0.into(),
                 shown_plan: Default::default(),
-                awaited,
+                awaited: self.awaited(&plan.changes),
                 before,
             });
             self.begin_step(self.deployments.len() - 1, now);

@@ -1,6 +1,6 @@
 //! Dependency conditions: what a service must reach before a deployment continues with its dependents.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::deployment::{ActionKind, ServiceChange};
 use super::{Action, Deployment, ManagedService, Services};
@@ -15,28 +15,7 @@ fn conditions_of(service: &Service) -> impl Iterator<Item = (PathId, DependencyC
     })
 }
 
-/// Returns the strictest condition that `dependents` have for each service, unless it is the default.
-pub(super) fn awaited<'a>(
-    dependents: impl Iterator<Item = &'a Service>,
-) -> BTreeMap<PathId, DependencyCondition> {
-    let mut awaited = BTreeMap::new();
-    for (id, condition) in dependents.flat_map(conditions_of) {
-        let strictest = awaited.entry(id).or_insert(condition);
-        *strictest = condition.max(*strictest);
-    }
-    awaited.retain(|_, it| *it != DependencyCondition::Healthy);
-    awaited
-}
-
 impl Deployment {
-    /// Returns whether an action that starts instances lets the next step begin.
-    pub(super) fn is_satisfied(&self, action: &Action, managed: &ManagedService) -> bool {
-        match self.awaited.get(&action.id) {
-            Some(DependencyCondition::Completed) => managed.wanted == 0 && managed.is_settled(),
-            _ => managed.is_settled() || self.may_overlap(action, managed),
-        }
-    }
-
     /// Returns whether an action may continue during the next step, because its dependents only need it started. An
     /// upgrade may not: its dependents stay untouched if it fails.
     pub(super) fn may_overlap(&self, action: &Action, managed: &ManagedService) -> bool {
@@ -51,6 +30,42 @@ impl Deployment {
 }
 
 impl Services {
+    /// Returns the strictest condition on each changed service, unless it is the default. A completion is also awaited
+    /// for the unchanged services of the same group.
+    pub(super) fn awaited(
+        &self,
+        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+    ) -> BTreeMap<PathId, DependencyCondition> {
+        let may_complete = |id: &PathId| {
+            changes.contains_key(id)
+                && self
+                    .all
+                    .get(id)
+                    .is_some_and(|it| it.service().extensions().lifecycle.restart != Restart::Always)
+        };
+        let mut awaited = BTreeMap::new();
+        let changed = changes.keys().filter_map(|id| self.all.get(id));
+        for (id, condition) in changed.flat_map(|it| conditions_of(it.service())) {
+            let strictest = awaited.entry(id).or_insert(condition);
+            *strictest = condition.max(*strictest);
+        }
+        let groups: BTreeSet<_> = changes.keys().filter(|id| may_complete(id)).map(PathId::parent).collect();
+        for (member, managed) in groups.iter().flat_map(|group| self.within(group)) {
+            let conditions = conditions_of(managed.service());
+            awaited.extend(
+                conditions.filter(|(id, it)| {
+                    *it == DependencyCondition::Completed && id.parent() == member.parent()
+                }),
+            );
+        }
+        awaited.retain(|id, condition| match condition {
+            DependencyCondition::Started => true,
+            DependencyCondition::Healthy => false,
+            DependencyCondition::Completed => may_complete(id),
+        });
+        awaited
+    }
+
     /// Rejects a service that awaits a completion which this change cannot bring about.
     pub(super) fn check_conditions(
         &self,

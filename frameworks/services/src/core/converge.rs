@@ -53,7 +53,10 @@ impl ManagedService {
     /// Returns whether exactly the target number of instances is up to date and stable.
     pub(crate) fn is_settled(&self) -> bool {
         let counts = self.counts();
-        counts.are_done(self.wanted) && counts.new == self.wanted && !self.has_given_up()
+        counts.are_done(self.wanted)
+            && counts.new == self.wanted
+            && !self.has_given_up()
+            && (self.wanted == 0 || !self.exits.must_complete)
     }
 
     /// Returns the versions that have instances to launch and are not in backoff, the most urgent first.
@@ -202,7 +205,9 @@ impl ManagedService {
         match self.hold() {
             Some(Hold::Canaries(n)) => {
                 let healthy = self.last_healthy().and_then(|version| self.versions.get(&version));
-                let n_old = healthy.map_or(self.wanted, |it| it.instances());
+                // The service may have been scaled up since it was last healthy.
+                let n_kept = self.placed_instances().filter(|it| !is_current(it)).count().min(self.wanted);
+                let n_old = healthy.map_or(self.wanted, |it| it.instances()).max(n_kept);
                 let (old, new) = (self.maintain(n_old, |it| !is_current(it)), self.maintain(n, is_current));
                 Actions { restore: n_restores(&old), stop: [old.stop, new.stop].concat(), launch: new.launch }
             }

@@ -30,7 +30,7 @@ pub(crate) struct Deployment {
     /// The cached JSON plan for events, and who may see it.
     #[serde(skip)]
     pub(super) shown_plan: OnceCell<Arc<(Value, Audience)>>,
-    /// What the dependents in this deployment wait for, by dependency.
+    /// What dependents wait for, by dependency.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) awaited: BTreeMap<PathId, DependencyCondition>,
     /// The definitions before the change, for rollback. `None` if the service did not exist.
@@ -129,7 +129,7 @@ impl Services {
             (ActionKind::Start, _) | (_, None) => true,
             (ActionKind::Scale, Some(managed)) if managed.is_scaled_after_cancel() => true,
             (ActionKind::Scale | ActionKind::Restart, Some(managed)) => {
-                deployment.is_satisfied(action, managed)
+                managed.is_settled() || deployment.may_overlap(action, managed)
             }
         };
         let actions = deployment.actions();
@@ -184,6 +184,8 @@ impl Services {
             }
             managed.begin_schedule(now);
             managed.begin_lifecycle(action.kind == ActionKind::Restart);
+            managed.exits.must_complete =
+                self.deployments[n].awaited.get(&action.id) == Some(&DependencyCondition::Completed);
             let n_more = managed.wanted.saturating_sub(wanted_before);
             self.recall_spares(&action.id, n_more);
             self.dirty.services.insert(action.id.clone());

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::tasks::is_lost_with_agent;
 use super::{ManagedService, Services};
 use crate::definition::PathId;
-use crate::definition::extensions::lifecycle::{DependencyCondition, Restart};
+use crate::definition::extensions::lifecycle::Restart;
 use crate::rollout::Fault;
 
 /// The exits of the current configuration. They are stored, so that a failover runs nothing twice.
@@ -19,6 +19,8 @@ pub(super) struct Exits {
     failed: Vec<String>,
     /// The latest of these failures.
     pub(super) fault: Option<Fault>,
+    /// Whether a dependent waits for the completion. Running then proves nothing, so no rollback runs the version again.
+    pub(super) must_complete: bool,
     /// The restarts that count toward `maxRestarts`.
     n_restarts: u64,
 }
@@ -104,10 +106,8 @@ impl Services {
             return false;
         }
         // A server whose new version exits at once with status 0 must not lose its old instances.
-        let is_awaited =
-            self.deployments.iter().any(|it| it.awaited.get(id) == Some(&DependencyCondition::Completed));
-        let replaces_server =
-            !is_awaited && managed.placed_instances().any(|it| it.config != managed.config && it.is_stable);
+        let replaces_server = !managed.exits.must_complete
+            && managed.placed_instances().any(|it| it.config != managed.config && it.is_stable);
         let n_instances =
             (managed.wanted + managed.exits.completed.len() + managed.exits.failed.len()) as u64;
         let exits = &mut managed.exits;

@@ -134,7 +134,10 @@ impl ManagedService {
 
     /// Prepares the replacement of all instances. Call this before the latest version is enforced.
     pub(super) fn begin_upgrade(&mut self) {
-        if self.counts().new > 0 && (self.rollout.healthy.is_empty() || self.is_settled()) {
+        if self.counts().new > 0
+            && !self.exits.must_complete
+            && (self.rollout.healthy.is_empty() || self.is_settled())
+        {
             // The version was deployed by an older release, or its deployment did not finish.
             self.rollout.healthy.insert(self.enforced);
         }

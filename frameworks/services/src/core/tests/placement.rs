@@ -178,3 +178,20 @@ fn a_started_dependency_must_still_become_healthy() {
         assert_eq!((world.tasks.len(), world.services.deployments.len()), (n_tasks, 1));
     }
 }
+
+#[test]
+fn a_changed_migration_is_awaited_and_its_old_version_never_runs_again() {
+    let mut world = cluster();
+    let mut init = app("/init", 1, json!({"restart": "no"}));
+    world.update(json!([init, dependent("completed")]), false).unwrap();
+    world.settle();
+    exit_newest(&mut world, TaskState::TaskFinished);
+    init["cmd"] = json!("v2");
+    world.update(json!([init]), false).unwrap();
+    world.settle();
+    assert_eq!(world.services.deployments.len(), 1);
+    let task = world.tasks.keys().next().unwrap().clone();
+    world.send_status(&task, TaskState::TaskFailed);
+    world.settle();
+    assert_eq!(world.commands(), ["/web"]);
+}
