@@ -313,6 +313,10 @@ pub struct Flags {
     #[arg(skip)]
     #[serde(skip)]
     pub own_estimators: Extensions<MakeEstimator>,
+    /// The listeners of the embedding program that give way to published ports.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub port_holder: Option<std::sync::Arc<dyn crate::PortHolder>>,
 }
 
 /// The values of `--recover`.

@@ -66,4 +66,5 @@ pub use self::resources::Machine;
 pub use self::resources::oversubscription::{
     Estimate, Estimator, MakeEstimator, Observation, ObservedContainer, SystemLoad,
 };
+pub use self::router::PortHolder;
 pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, StartError, clean_up, prepare, reset_umask, start};

@@ -388,12 +388,15 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         return Err(StartError::ApacheTasksRunning(flags.work_dir));
     }
     let in_image = flags.sandbox_directory.clone();
+    let port_holder = flags.port_holder.clone();
     let mut prepared = prepare(address, flags, host)?;
     prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
     let kernel = isolators.iter().find_map(|isolator| isolator.service_backend());
     let stacks = isolators.iter().find_map(|isolator| isolator.stack_backend());
     prepared.agent.routes = Routes::new(
-        Router::open(layout.meta().join("service-table.json"), kernel, address.ip()).with_stacks(stacks),
+        Router::open(layout.meta().join("service-table.json"), kernel, address.ip())
+            .with_stacks(stacks)
+            .with_port_holder(port_holder),
     );
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();

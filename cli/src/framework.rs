@@ -131,6 +131,7 @@ pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
                 isolation: None,
                 restarts: false,
                 services: None,
+                releases_services_port: false,
                 services_user: None,
                 dns_port: None,
                 mesos: Mesos::new(),

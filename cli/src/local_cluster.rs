@@ -1,5 +1,6 @@
 //! An in-process cluster of masters and agents, for `mesos local`, `mesos pi` and `mesos particles`.
 
+mod api_ports;
 mod task_ports;
 
 use std::fs;
@@ -17,6 +18,7 @@ use mesos_detector::{HostPort, Masters};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
 
+use self::api_ports::ApiPorts;
 use crate::commands::agent::EXECUTORS_TIMEOUT;
 use crate::commands::{SHUTDOWN_TIMEOUT, first, start_node};
 use crate::keys::{self, Keys};
@@ -50,6 +52,8 @@ pub(crate) struct ClusterOptions {
     /// The first master's port for the service scheduler, or 0 for ephemeral ports. `None` disables the
     /// scheduler.
     pub(crate) services: Option<u16>,
+    /// Whether a service that publishes a port of `services` gets that port.
+    pub(crate) releases_services_port: bool,
     /// The Unix user of apps and jobs that name none.
     pub(crate) services_user: Option<String>,
     /// The first master's DNS port.
@@ -177,6 +181,7 @@ impl Cluster {
             mesos,
             services: None,
         };
+        let api_ports = Arc::new(ApiPorts::default());
         for (n, node) in nodes.into_iter().enumerate() {
             let dir =
                 if single { work_dir.join("master") } else { master_dir(&work_dir, u16::try_from(n + 1)?) };
@@ -197,15 +202,20 @@ impl Cluster {
                 let dns_address = plan.dns_port.and_then(|port| port.checked_add(u16::try_from(n).ok()?));
                 let dns_address = dns_address.map(|port| SocketAddr::new(plan.ip, port));
                 let at = SocketAddr::new(plan.ip, port);
-                let url = serve_services(
-                    &node,
-                    &master,
-                    at,
-                    dns_address,
-                    plan.services_user.clone(),
-                    tls.clone(),
-                    &access,
-                )?;
+                let (mut api, url) = match listen(at, mesos_services::ID, tls.clone(), &access) {
+                    Ok(node) => {
+                        let url = services::url(&node, &tls);
+                        (Some(services::ApiPort { node, url: url.clone(), master_url: None }), Ok(url))
+                    }
+                    Err(error) => (None, Err(error)),
+                };
+                if let Some(api) = api.as_mut().filter(|_| plan.releases_services_port) {
+                    let url = services::url(&node, &tls);
+                    api_ports.add(api.node.clone(), url.clone());
+                    api.master_url = Some(url);
+                }
+                let user = plan.services_user.clone();
+                services::start(&node, &master, api, dns_address, None, user, Default::default())?;
                 cluster.services.get_or_insert(url);
             }
             let address = node.address();
@@ -218,6 +228,7 @@ impl Cluster {
         let mut common = mesos_agent::Flags::new(all, &work_dir);
         common.isolation = plan.isolation.unwrap_or(common.isolation);
         common.resources = plan.resources.clone();
+        common.port_holder = Some(api_ports);
         common.resolve_isolation()?;
         for (n, ip) in (1..).zip(&agent_ips) {
             let mut flags = mesos_agent::Flags { work_dir: agent_dir(&work_dir, n), ..common.clone() };
@@ -438,39 +449,6 @@ impl Drop for Cluster {
             tracing::warn!(%error, "could not remove the cluster's directory");
         }
     }
-}
-
-/// Starts the service scheduler in a master. Returns the URL of its dedicated port, or the error from binding
-/// it.
-fn serve_services(
-    node: &Node,
-    master: &mesos_master::Handle,
-    at: SocketAddr,
-    dns_address: Option<SocketAddr>,
-    user: Option<String>,
-    tls: Option<Tls>,
-    access: &AccessPolicy,
-) -> anyhow::Result<anyhow::Result<String>> {
-    let url = match listen(at, mesos_services::ID, tls.clone(), access) {
-        Ok(port) => {
-            let url = services::url(&port, &tls);
-            services::start(
-                node,
-                master,
-                Some((port, url.clone())),
-                dns_address,
-                None,
-                user,
-                Default::default(),
-            )?;
-            Ok(url)
-        }
-        Err(error) => {
-            services::start(node, master, None, dns_address, None, user, Default::default())?;
-            Err(error)
-        }
-    };
-    Ok(url)
 }
 
 /// Starts a node. Tasks run with this process's privileges, so the only local users it trusts are its own and

@@ -101,19 +101,27 @@ pub(crate) fn url(node: &Node, tls: &Option<Tls>) -> String {
     format!("{}://{}", if tls.is_some() { "https" } else { "http" }, node.address())
 }
 
+/// A separate node for the schedulers' APIs. It shuts down with the master's node.
+pub(crate) struct ApiPort {
+    pub(crate) node: Node,
+    pub(crate) url: String,
+    /// The master's base URL, if this node may shut down earlier. The frameworks then advertise their paths below it.
+    pub(crate) master_url: Option<String>,
+}
+
 /// Starts the schedulers on a master's node. They are active while that master leads, and store their state
-/// with the masters. `port` is a separate node for their APIs, with its URL; it shuts down with the master's
-/// node.
+/// with the masters.
 pub(crate) fn start(
     node: &Node,
     master: &mesos_master::Handle,
-    port: Option<(Node, String)>,
+    port: Option<ApiPort>,
     dns_address: Option<SocketAddr>,
     role: Option<String>,
     user: Option<String>,
     subnet: Subnet,
 ) -> anyhow::Result<Pid<jobs::Host>> {
-    let url = port.as_ref().map(|(_, url)| url.clone()).unwrap_or_default();
+    let url = port.as_ref().map(|it| it.url.clone()).unwrap_or_default();
+    let webui_url = |id: &str| Some(format!("{}/{id}", port.as_ref()?.master_url.as_ref()?));
     let options = |owner: &str| {
         let reader = master.reader();
         Options {
@@ -132,12 +140,16 @@ pub(crate) fn start(
     let services = node.spawn(
         services::ID,
         services::Host::new(options(services::ID), names)
+            .with_webui_url(webui_url(services::ID))
             .with_role(role)
             .with_subnet(subnet)
             .with_user(user.clone()),
     )?;
-    let jobs = node.spawn(jobs::ID, jobs::Host::new(options(jobs::ID), ()).with_user(user))?;
-    if let Some((port, _)) = port {
+    let jobs = node.spawn(
+        jobs::ID,
+        jobs::Host::new(options(jobs::ID), ()).with_webui_url(webui_url(jobs::ID)).with_user(user),
+    )?;
+    if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;
         serve_versions(&jobs, &port)?;

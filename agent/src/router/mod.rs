@@ -5,12 +5,14 @@ mod proxy;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use mesos_api::resources::Resources;
 use mesos_api::v1::AgentInfo;
-use mesos_discovery::{Backend, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
+use mesos_discovery::{Backend, Protocol, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
 
 use self::ports::HostListeners;
+pub use self::ports::PortHolder;
 use self::proxy::Proxy;
 
 /// The agent's replica of the service table. The default router is for a simulated host, and routes nothing.
@@ -20,6 +22,7 @@ pub(crate) struct Router {
     data_plane: Option<DataPlane>,
     /// Routes stacks beside the proxy, which serves only published ports.
     stacks: Option<Box<dyn Backend>>,
+    port_holder: Option<Arc<dyn PortHolder>>,
 }
 
 struct DataPlane {
@@ -37,12 +40,17 @@ impl Router {
         Router {
             replica: VersionedTable::load(&file),
             stacks: None,
+            port_holder: None,
             data_plane: Some(DataPlane { backend, listeners, file }),
         }
     }
 
     pub(crate) fn with_stacks(self, stacks: Option<Box<dyn Backend>>) -> Router {
         Router { stacks, ..self }
+    }
+
+    pub(crate) fn with_port_holder(self, port_holder: Option<Arc<dyn PortHolder>>) -> Router {
+        Router { port_holder, ..self }
     }
 
     pub(crate) fn has_services(&self) -> bool {
@@ -63,6 +71,10 @@ impl Router {
         let Some(plane) = self.data_plane.as_mut().filter(|_| is_needed) else { return status };
 
         let mut table = self.replica.table().clone();
+        if let Some(holder) = &self.port_holder {
+            let ports = table.services.values().flat_map(|it| &it.published);
+            ports.filter(|it| it.protocol == Protocol::Tcp).for_each(|it| holder.release(it.port));
+        }
         let task_ports = Resources::from_checked(&agent.resources).ports();
         let in_use = plane.listeners.as_mut().map(|it| it.conflicts(&table)).unwrap_or_default();
         for (id, service) in &mut table.services {

@@ -14,9 +14,17 @@ const UDP_UNCONNECTED: &str = "07";
 
 type Port = (u16, Protocol);
 
+/// A part of the embedding program that listens on TCP ports only until a service publishes them.
+pub trait PortHolder: std::fmt::Debug + Send + Sync {
+    /// Closes the listener on `port`, if there is one, and blocks until the port is free. The agent calls it on a
+    /// blocking thread, each time before it routes the port.
+    fn release(&self, port: u16);
+}
+
 pub(super) fn in_use(port: PublishedPort) -> String {
-    // Many Compose files publish the default port of the services API.
-    let hint = if port.port == 8080 { " (a master does, unless --services_port moves its API)" } else { "" };
+    // Many Compose files publish Marathon's port.
+    let hint =
+        if port.port == 8080 { " (if that is a master, move its API with --services_port=5080)" } else { "" };
     format!("port {port} is in use; stop the program that listens there{hint}, or publish another port")
 }
 

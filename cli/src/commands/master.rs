@@ -92,7 +92,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         let jobs = services::start(
             &own_node,
             &master,
-            Some((api, url)),
+            Some(services::ApiPort { node: api, url, master_url: None }),
             dns_address,
             services.services_role,
             user,

@@ -96,10 +96,10 @@ pub(crate) fn start_node(builder: NodeBuilder, access: &AccessPolicy) -> anyhow:
 
 /// Starts a node, retrying for up to `timeout` while its port is in use.
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the system")]
-pub(crate) fn when_port_is_free(
+pub(crate) fn when_port_is_free<T>(
     timeout: Duration,
-    start: impl Fn() -> anyhow::Result<Node>,
-) -> anyhow::Result<Node> {
+    start: impl Fn() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let deadline = Instant::now() + timeout;
     let is_in_use = |error: &anyhow::Error| {
         error.root_cause().downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::AddrInUse)

@@ -13,6 +13,9 @@ use crate::error::CommandError;
 pub(super) const RESERVED: [&str; 8] =
     ["keys", "master", "masters", "ip", "advertise_ip", "advertise_port", "port", "hostname"];
 
+/// The API port of a new master. Marathon's 8080 stays free, because many Compose files publish it.
+const SERVICES_PORT: u16 = 5080;
+
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SetupFlags {
     #[command(flatten)]
@@ -32,7 +35,7 @@ pub(crate) struct SetupFlags {
     /// Port of the agent.
     #[arg(long = "agent_port", value_name = "PORT", default_value_t = 5051, value_parser = clap::value_parser!(u16).range(1..))]
     agent_port: u16,
-    /// Port of the master's service and job APIs. Defaults to 8080.
+    /// Port of the master's service and job APIs. Defaults to 5080. An existing master keeps its port.
     #[arg(long = "services_port", value_name = "PORT")]
     services_port: Option<u16>,
     /// Another flag for the master, such as cluster=prod. Repeatable.
@@ -52,6 +55,16 @@ impl SetupFlags {
         }
     }
 
+    /// Returns `None` for an existing master that has the daemon's default port, on which its clients rely.
+    fn services_port(&self, layout: &Layout) -> anyhow::Result<Option<String>> {
+        let file = layout.generated_settings(NodeRole::Master);
+        let is_new = !file.exists() && !layout.work_dir(NodeRole::Master).join("registry").exists();
+        Ok(match self.services_port.or(is_new.then_some(SERVICES_PORT)) {
+            Some(port) => Some(port.to_string()),
+            None => Settings::read(&file)?.get("services_port").map(str::to_owned),
+        })
+    }
+
     /// Returns the flags of a daemon. Fails if the operator's file contradicts them.
     pub(super) fn settings(&self, layout: &Layout, role: NodeRole) -> anyhow::Result<Settings> {
         let mut settings = Settings::default();
@@ -67,7 +80,7 @@ impl SetupFlags {
             NodeRole::Master => {
                 settings.set("masters", masters);
                 settings.set("services", true);
-                self.services_port.iter().for_each(|port| settings.set("services_port", port));
+                self.services_port(layout)?.iter().for_each(|port| settings.set("services_port", port));
                 &self.master_flag
             }
             NodeRole::Agent => {
@@ -112,4 +125,26 @@ fn parse_extra(assignment: &str, role: NodeRole) -> Result<(String, &str), Comma
         return invalid(format!("this command sets --{flag} itself; see --help"));
     }
     Ok((flag, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+
+    use super::*;
+
+    #[test]
+    fn only_a_new_master_gets_the_new_services_port() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::Directory(dir.path().to_owned());
+        let matches = SetupFlags::augment_args(clap::Command::new("init")).get_matches_from(["init"]);
+        let flags = SetupFlags::from_arg_matches(&matches).unwrap();
+        let settings = || flags.settings(&layout, NodeRole::Master).unwrap();
+        assert_eq!(settings().get("services_port"), Some("5080"));
+        std::fs::create_dir_all(layout.config_dir()).unwrap();
+        for (text, port) in [("", None), ("MESOS_SERVICES_PORT='9000'", Some("9000"))] {
+            std::fs::write(layout.generated_settings(NodeRole::Master), text).unwrap();
+            assert_eq!(settings().get("services_port"), port);
+        }
+    }
 }

@@ -55,14 +55,9 @@ pub(crate) struct LocalFlags {
     #[arg(long = "services", default_value_t = true, action = clap::ArgAction::Set)]
     services: bool,
     /// Port of the Marathon API. Additional masters use consecutive ports. Defaults to 8080, or an ephemeral
-    /// port with --port=0.
-    #[arg(
-        long = "services_port",
-        default_value = "8080",
-        default_value_if("port", "0", "0"),
-        hide_default_value = true
-    )]
-    services_port: u16,
+    /// port with --port=0. The default port is released when a service publishes it.
+    #[arg(long = "services_port", value_name = "PORT")]
+    services_port: Option<u16>,
     /// Unix user of new apps and jobs that name none.
     #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     services_user: Option<String>,
@@ -131,6 +126,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
             "the cluster in --work_dir was created with --masters={stored}. Omit --masters, or choose another directory"
         );
     }
+    let services_port = flags.services_port.unwrap_or(if flags.port == 0 { 0 } else { 8080 });
     let mut cluster = Cluster::start(ClusterOptions {
         ip: flags.ip,
         port: flags.port,
@@ -141,7 +137,8 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         attributes: flags.attributes,
         isolation: Some(flags.isolation),
         restarts: flags.chaos.is_some(),
-        services: (flags.services && flags.chaos.is_none()).then_some(flags.services_port),
+        services: (flags.services && flags.chaos.is_none()).then_some(services_port),
+        releases_services_port: flags.services_port.is_none(),
         services_user: flags.services_user,
         dns_port: flags.dns_port,
         mesos: mesos.clone(),

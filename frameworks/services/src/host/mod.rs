@@ -205,6 +205,7 @@ pub struct Host<S: Hosted> {
     role: Option<String>,
     user: Option<String>,
     subnet: Subnet,
+    webui_url: Option<String>,
     /// The ID and address of the master on this node, while it is the leader.
     master: Option<(String, Masters)>,
     /// The leading master, if it is on another node.
@@ -224,6 +225,7 @@ impl<S: Hosted> Host<S> {
             role: None,
             user: None,
             subnet: Subnet::default(),
+            webui_url: None,
             master: None,
             leader: None,
             lease: Default::default(),
@@ -242,6 +244,12 @@ impl<S: Hosted> Host<S> {
     #[must_use]
     pub fn with_subnet(self, subnet: Subnet) -> Host<S> {
         Host { subnet, ..self }
+    }
+
+    /// Advertises another URL than [`Options::url`].
+    #[must_use]
+    pub fn with_webui_url(self, webui_url: Option<String>) -> Host<S> {
+        Host { webui_url, ..self }
     }
 
     /// Sets the default user. See [`Hosted::set_user`].
@@ -409,7 +417,8 @@ impl<S: Hosted> Host<S> {
             checkpoint: Some(true),
             labels: Some(Labels { labels }),
             failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
-            webui_url: Some(self.options.url.clone()).filter(|url| !url.is_empty()),
+            webui_url: Some(self.webui_url.as_ref().unwrap_or(&self.options.url).clone())
+                .filter(|url| !url.is_empty()),
             principal,
             ..FrameworkInfo::default()
         }
