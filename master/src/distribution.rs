@@ -191,16 +191,20 @@ impl Distribution {
     /// Describes the first failure of each service. An absent agent is reported as a problem of its own.
     fn failures(&self, agents: &BTreeMap<&AgentId, AgentView<'_>>) -> BTreeMap<String, String> {
         let services = &self.routed.table().services;
-        let mut found = BTreeMap::new();
+        let (mut found, mut silent) = (BTreeMap::new(), Vec::new());
         for (id, router) in &self.routers {
             let Some(agent) = agents.get(id).filter(|it| it.connected_at.is_some()) else { continue };
             let reported =
                 router.status.iter().flat_map(|it| &it.failures).map(|it| (&it.service, &*it.reason));
-            let unanswered = services.keys().take_while(|_| router.is_silent);
-            let unanswered =
-                unanswered.map(|it| (it, "the agent does not confirm its routes; it may need an upgrade"));
-            for (service, reason) in reported.chain(unanswered).collect::<BTreeMap<_, _>>() {
+            silent.extend(router.is_silent.then_some(agent.hostname));
+            for (service, reason) in reported.collect::<BTreeMap<_, _>>() {
                 found.entry(service).or_insert((agent.hostname, reason, 0usize)).2 += 1;
+            }
+        }
+        if let Some(&host) = silent.first() {
+            let reason = "the agent does not confirm its routes; it may need an upgrade";
+            for service in services.keys() {
+                found.entry(service).or_insert((host, reason, 0)).2 += silent.len();
             }
         }
         let known = found.into_iter().filter(|(service, _)| services.contains_key(*service));
@@ -266,6 +270,8 @@ mod tests {
                     if n < n_answering {
                         self.agents[n].apply(TableUpdate::decode(&body).unwrap());
                         self.report(n);
+                    } else if self.agents[n].revision().is_none() {
+                        assert!(!String::from_utf8_lossy(&body).contains("/web"), "it has never answered");
                     }
                 }
             }

@@ -13,6 +13,8 @@ use crate::definition::PathId;
 const PORT_WAIT_SECS: u64 = 6;
 /// Seconds that a drain waits for room for a replacement, if the service also runs on other agents.
 const DRAIN_WAIT_SECS: u64 = 30;
+/// A service with more instances is settled once per [`Services::wake`], instead of once per event of an instance.
+pub(super) const UNBATCHED_INSTANCES_MAX: usize = 200;
 
 /// The field of [`Counts`] that an instance belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -271,6 +273,19 @@ impl ManagedService {
 }
 
 impl Services {
+    /// Continues a service after a status update or a check result. Every instance has such events, so a pass over all
+    /// instances for each event would take quadratic time.
+    pub(super) fn instance_changed(&mut self, id: &PathId, now: Timestamp) {
+        if self.all.get(id).is_some_and(|it| it.instances.len() > UNBATCHED_INSTANCES_MAX) {
+            self.wakeups.insert(id.clone(), now);
+            return;
+        }
+        self.settle(id, now);
+        if self.deployments.iter().any(|it| self.is_step_done_by(it, id)) {
+            self.advance_deployments(now);
+        }
+    }
+
     /// Moves a service one step toward its desired state.
     pub(super) fn settle(&mut self, id: &PathId, now: Timestamp) {
         self.changed.insert(id.clone());
@@ -369,7 +384,7 @@ impl Services {
         !self.wakeups.is_empty()
     }
 
-    /// Continues the services whose minimum healthy time or shutdown delay has expired.
+    /// Continues the services whose minimum healthy time or shutdown delay has expired, or whose events were batched.
     pub(crate) fn wake(&mut self, now: Timestamp) {
         let due: Vec<_> =
             self.wakeups.iter().filter(|(_, at)| **at <= now).map(|(id, _)| id.clone()).collect();

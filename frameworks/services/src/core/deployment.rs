@@ -137,6 +137,12 @@ impl Services {
         order.find(|n| !is_done(&actions[*n])).inspect(|n| deployment.waits_at.set(*n)).is_none()
     }
 
+    /// Returns whether a change of the service `id` has completed the step. Cheap if the step waits for another service.
+    pub(super) fn is_step_done_by(&self, deployment: &Deployment, id: &PathId) -> bool {
+        deployment.actions().get(deployment.waits_at.get()).is_none_or(|it| it.id == *id)
+            && self.is_step_done(deployment)
+    }
+
     /// Completes the current step of deployment `n`, then starts the next step or finishes the deployment.
     pub(super) fn next_step(&mut self, n: usize, now: Timestamp) {
         self.dirty.deployments = true;

@@ -121,7 +121,7 @@ impl Services {
             self.kill(instance_id, now);
         }
         self.emit_instance_events(&id, instance_id, condition, was_healthy, now);
-        self.drive(&id, now);
+        self.instance_changed(&id, now);
     }
 
     /// Records a readiness check result. Once ready, a new instance may replace an old one.
@@ -132,7 +132,7 @@ impl Services {
             instance.is_ready |= is_ready;
             instance.readiness = Some(result);
         }
-        self.drive(&id, now);
+        self.instance_changed(&id, now);
     }
 
     /// Emits events for the health checks that a new definition adds and removes.

@@ -120,7 +120,7 @@ impl Services {
         }
         self.advance(&id, &instance_id, state, status, now);
         self.emit_instance_events(&id, &instance_id, condition, was_healthy, now);
-        self.drive(&id, now);
+        self.instance_changed(&id, now);
     }
 
     /// Updates an instance's phase after one of its tasks has changed state.

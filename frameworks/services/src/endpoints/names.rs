@@ -1,6 +1,6 @@
 //! DNS names of apps, following Mesos-DNS: `/shop/web` is `web-shop.marathon.mesos`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -85,9 +85,9 @@ impl Names {
             return Some(Records::Addresses(address(instance).into_iter().collect()));
         }
         let apps = self.0.get(&labels.join("-"))?;
-        let mut found = Vec::new();
+        let (mut found, mut seen) = (Vec::new(), BTreeSet::new());
         for instance in apps.iter().flat_map(|(_, app)| app.published_instances()) {
-            found.extend(address(instance).filter(|address| !found.contains(address)));
+            found.extend(address(instance).filter(|address| seen.insert(*address)));
         }
         Some(Records::Addresses(found))
     }

@@ -195,3 +195,20 @@ fn a_changed_migration_is_awaited_and_its_old_version_never_runs_again() {
     world.settle();
     assert_eq!(world.commands(), ["/web"]);
 }
+
+#[test]
+fn the_events_of_a_large_service_take_effect_at_the_next_wakeup() {
+    let (mut world, n) = (ServicesFixture::new(&["a"]), crate::core::converge::UNBATCHED_INSTANCES_MAX + 1);
+    world.update(json!([{"id": "/web", "cmd": "one", "cpus": 0.1, "instances": n}]), false).unwrap();
+    let (mut services, now) = (std::mem::take(&mut world.services), world.now);
+    services.offer(&offer("a", "", "cpus:100;mem:100000;ports:[1-60000]"), now, || world.uuid());
+    for task in services.tasks().map(|(task, _)| task).collect::<Vec<_>>() {
+        let mut status = TaskStatus { task_id: task.as_str().into(), ..TaskStatus::default() };
+        status.set_state(TaskState::TaskRunning);
+        services.status(&status, now);
+    }
+    assert_eq!(services.all[&id("/web")].counts().new_waiting, n);
+    services.wake(now);
+    assert_eq!(services.all[&id("/web")].counts().new, n);
+    assert!(services.deployments.is_empty());
+}
