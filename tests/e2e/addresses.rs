@@ -79,14 +79,14 @@ fn a_local_cluster_gives_its_default_api_port_to_a_service() {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let file = || std::fs::File::options().append(true).open(log.path()).expect("a file");
     let flags = ["--port=0", "--agents=2", "--isolation=posix/cpu", "--resources=cpus:1;mem:512", "--quiet"];
-    let daemon = Daemon::start(mesos().arg("local").args(flags).stdout(file()).stderr(file()));
+    let mut daemon = Daemon::start(mesos().arg("local").args(flags).stdout(file()).stderr(file()));
     let output = || std::fs::read_to_string(log.path()).expect("text");
     let port_of = |name: &str| -> Option<u16> {
         output().split_once(&format!("{name} at http://127.0.0.1:"))?.1.split_once('\n')?.0.parse().ok()
     };
     eventually(SOON, "it prints its ports", || port_of("services").is_some());
-    let cluster = mesos_testkit::Local { port: port_of("agents").expect("a port"), daemon };
-    let (master, port) = (format!("127.0.0.1:{}", cluster.port), port_of("services").expect("a port"));
+    let (master, port) =
+        (format!("127.0.0.1:{}", port_of("agents").expect("a port")), port_of("services").expect("a port"));
 
     let words = ["run", "web", "--cpus=0.1", "--mem=32", &format!("--publish={port}"), "--", &serves("one")];
     let (code, text) =
@@ -94,4 +94,6 @@ fn a_local_cluster_gives_its_default_api_port_to_a_service() {
     assert_eq!(code, 0, "{text}");
     eventually(SOON, "the service answers", || get(port, "/index.html").is_some_and(|(_, it)| it == "one\n"));
     assert_eq!(output().matches(&format!("http://{master}/services/")).count(), 1, "{}", output());
+    daemon.signal("-TERM");
+    daemon.wait(SOON);
 }

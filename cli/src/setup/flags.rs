@@ -58,7 +58,10 @@ impl SetupFlags {
     /// Returns `None` for an existing master that has the daemon's default port, on which its clients rely.
     fn services_port(&self, layout: &Layout) -> anyhow::Result<Option<String>> {
         let file = layout.generated_settings(NodeRole::Master);
-        let is_new = !file.exists() && !layout.work_dir(NodeRole::Master).join("registry").exists();
+        let registry = layout.work_dir(NodeRole::Master).join("registry");
+        // A managed cluster's registry without settings is a backup on a new machine. Its services may publish 8080.
+        let is_restored = || matches!(mesos_master::read_directory(&registry), Ok(Some(_)));
+        let is_new = !file.exists() && (!registry.exists() || is_restored());
         Ok(match self.services_port.or(is_new.then_some(SERVICES_PORT)) {
             Some(port) => Some(port.to_string()),
             None => Settings::read(&file)?.get("services_port").map(str::to_owned),
