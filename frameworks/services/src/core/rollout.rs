@@ -304,8 +304,7 @@ impl Services {
             for action in actions() {
                 let Some(managed) = self.all.get_mut(&action.id) else { continue };
                 managed.observe_progress(now);
-                // A one-off service that still runs is settled, but has not succeeded yet.
-                if deployment.is_satisfied(action, managed) && managed.finish_rollout() {
+                if managed.is_settled() && managed.finish_rollout() {
                     self.dirty.services.insert(action.id.clone());
                 }
                 match managed.rollout.progress {
