@@ -178,7 +178,8 @@ fn an_executor_on_the_bridge_reaches_an_agent_with_tls() {
         |line: &str| command(format!("{line} {master}")).output().expect("it runs").status.success();
     eventually(SOON, "the app is deployed", || succeeds(&format!("deploy {here}/app.json --yes --no-wait")));
     eventually(SOON, "it answers", || answers("10.214.0.31:31075"));
-    assert!(succeeds("apps remove web --yes"));
+    // The deployment locks the app until its instance is stable.
+    eventually(SOON, "the app is removed", || succeeds("apps remove web --yes"));
 }
 
 #[test]
