@@ -27,6 +27,7 @@ pub const CRASHES: &str = "crash";
 /// A task whose command starts with this word never passes its health check.
 pub const HANGS: &str = "hang";
 
+const CHECK_GRACE: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The consecutive failed checks after which an executor kills its task.
 const CHECK_FAILURES_MAX: usize = 3;
@@ -278,7 +279,9 @@ impl Executor for Sleeper {
         if command.starts_with(CRASHES) {
             calls.after(Duration::from_secs(1), |sleeper, calls| sleeper.ends(calls, TaskState::TaskFailed));
         }
-        if task.health_check.is_some() && !command.starts_with(HANGS) {
+        if command.starts_with(HANGS) {
+            calls.after(CHECK_GRACE, |sleeper, calls| sleeper.ends(calls, TaskState::TaskKilled));
+        } else if task.health_check.is_some() {
             calls.after(CHECK_INTERVAL, |sleeper, calls| sleeper.check(calls, None));
         }
         calls.report(task.task_id, TaskState::TaskRunning, None).expect("a state that executors may report");

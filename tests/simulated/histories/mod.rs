@@ -130,6 +130,7 @@ impl History {
     fn reactivate(&mut self) {
         let Some(agent) = self.observer.vacated else { return };
         self.reconnect();
+        self.wait_until("the leader knows the agent", |it| it.observer.world.is_registered(agent));
         self.wait_until("the agent is reactivated", |it| {
             let is_active =
                 !it.observer.operate("GET_AGENTS", &Value::Null).contains(r#""deactivated":true"#);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::v1::Offer;
 
 use super::offers::is_for_role;
-use super::{ManagedService, Phase, Services, Timestamp, constraints, is_in_maintenance};
+use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints, is_in_maintenance};
 
 /// An agent without an instance is forgotten after this many ticks without an offer. Longer than the offer filter.
 const SILENT_TICKS_MAX: u8 = 20;
@@ -55,10 +55,13 @@ impl ManagedService {
         eligible.chain(kept.map(|it| &it.agent_id)).cloned().collect()
     }
 
-    /// Returns whether `agent` already has its instance of `config`, or has that instance's volumes.
+    /// Returns whether `agent` already has its instance of `config`, or has that instance's volumes. An old version
+    /// only fills gaps, so any proven instance makes it unnecessary.
     pub(super) fn covers(&self, agent: &str, config: Timestamp) -> bool {
         let mut here = self.instances.values().filter(|it| it.agent_id == agent);
-        here.any(|it| (it.config == config && !it.is_being_killed()) || !it.volumes.is_empty())
+        let suffices =
+            |it: &Instance| it.config == config || (config != self.config && it.is_proven(self.config));
+        here.any(|it| (suffices(it) && !it.is_being_killed()) || !it.volumes.is_empty())
     }
 }
 

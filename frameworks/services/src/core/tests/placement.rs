@@ -212,3 +212,22 @@ fn the_events_of_a_large_service_take_effect_at_the_next_wakeup() {
     assert_eq!(services.all[&id("/web")].counts().new, n);
     assert!(services.deployments.is_empty());
 }
+
+#[test]
+fn a_cancelled_upgrade_of_a_global_service_restores_the_agent_that_lacks_an_instance() {
+    let mut world = cluster();
+    let mut logs = app("/logs", 1, json!({"global": true}));
+    world.update(json!([logs]), false).unwrap();
+    world.settle();
+    logs["cmd"] = json!("v2");
+    let deployment = world.update(json!([logs]), false).unwrap();
+    batch(&mut world, "a");
+    world.now = world.now.after_secs(6);
+    world.services.tick(world.now);
+    world.services.stop_deployment(&deployment.id, world.now);
+    world.settle();
+    let task = world.tasks.iter().find(|(_, it)| it.agent == "c").unwrap().0.clone();
+    world.send_status(&task, TaskState::TaskFailed);
+    world.settle();
+    assert_eq!(hosts(&world), "abc");
+}
