@@ -182,6 +182,7 @@ impl Cluster {
             services: None,
         };
         let api_ports = Arc::new(ApiPorts::default());
+        let first_master_url = nodes.first().map(|node| services::url(node, &tls));
         for (n, node) in nodes.into_iter().enumerate() {
             let dir =
                 if single { work_dir.join("master") } else { master_dir(&work_dir, u16::try_from(n + 1)?) };
@@ -228,7 +229,7 @@ impl Cluster {
         let mut common = mesos_agent::Flags::new(all, &work_dir);
         common.isolation = plan.isolation.unwrap_or(common.isolation);
         common.resources = plan.resources.clone();
-        common.port_holder = Some(api_ports);
+        common.port_holder = Some(api_ports.clone());
         common.resolve_isolation()?;
         for (n, ip) in (1..).zip(&agent_ips) {
             let mut flags = mesos_agent::Flags { work_dir: agent_dir(&work_dir, n), ..common.clone() };
@@ -253,6 +254,13 @@ impl Cluster {
             let agent = cluster.mesos.start_agent(&node, flags.clone())?;
             let address = node.address();
             cluster.agents.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, agent)) });
+        }
+        // After a restart, a stored service may already have the port.
+        if let (Some(Ok(url)), Some(master)) = (&mut cluster.services, first_master_url)
+            && plan.releases_services_port
+            && !api_ports.contains(&master)
+        {
+            *url = format!("{master}/services/");
         }
         Ok(cluster)
     }

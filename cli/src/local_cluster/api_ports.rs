@@ -18,6 +18,11 @@ impl ApiPorts {
     pub(super) fn add(&self, node: Node, master_url: String) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push((node, master_url));
     }
+
+    /// Returns whether this master's API still has its own port.
+    pub(super) fn contains(&self, master_url: &str) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|(_, url)| url == master_url)
+    }
 }
 
 impl PortHolder for ApiPorts {
