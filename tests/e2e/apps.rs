@@ -355,21 +355,20 @@ fn data_loss_is_announced_and_no_ops_fail() {
 #[test]
 fn a_compose_project_is_deployed_run_and_pruned() {
     let (apps, directory) = (AppsFixture::start("29710-29719"), tempfile::tempdir().unwrap());
-    let (path, out) = (directory.path().to_str().unwrap(), directory.path().join("out"));
+    let path = directory.path().to_str().unwrap();
     let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
-    let job = "{command: 'echo ran > $OUT', network_mode: host, x-mesos: {schedule: '0 0 1 1 * 2199'}}";
+    let job = "{command: 'test $WORD = set', network_mode: host, x-mesos: {schedule: '0 0 1 1 * 2199'}}";
     write("compose.yaml", &format!("name: My_Shop\nservices: {{job: {job}}}"));
     write(
         "compose.override.yaml",
         "services: {old: {command: x, scale: 0, network_mode: host, dns: 10.0.0.1}}",
     );
-    write(".env", &format!("OUT={}", out.display()));
+    write(".env", "WORD=set");
     apps.check(&["deploy", path, "--strict"], 2, "services.old.dns: ignored");
     apps.check(&["deploy", path, "--dry_run"], 8, "+ /my-shop/job");
     apps.check(&["deploy", path], 0, "/my-shop/job: scheduled");
     apps.check(&["jobs", "run", "/my-shop/job"], 0, "run started");
     eventually(SOON, "the run finishes", || apps.run(&["jobs"]).1.contains("finished"));
-    assert_eq!(std::fs::read_to_string(out).unwrap(), "ran\n");
 
     write("compose.override.yaml", "");
     apps.check(&["deploy", path, "--dry_run"], 0, "--prune=/my-shop removes it");

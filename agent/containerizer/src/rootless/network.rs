@@ -54,7 +54,7 @@ enum NetworkError {
     )]
     NoProgram,
     #[error(
-        "without root, it needs access to /dev/net/tun, whose mode is normally 0666; or use the host network"
+        "without root, any network but the host's needs access to /dev/net/tun, whose mode is normally 0666"
     )]
     NoTun(#[source] io::Error),
 }
