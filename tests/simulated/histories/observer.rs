@@ -78,6 +78,9 @@ pub struct Observer {
     agent_ids: Vec<AgentId>,
     tasks: BTreeMap<String, Task>,
     published: BTreeSet<String>,
+    polled_at: Time,
+    /// The time of the latest request.
+    changed_at: Option<Time>,
     /// The instances that a request has deleted with their volumes.
     deleted: BTreeSet<String>,
     history: Vec<String>,
@@ -98,6 +101,8 @@ impl Observer {
         }
         Observer {
             agent_ids: (0..N_AGENTS).map(|n| world.agent_id(n).unwrap()).collect(),
+            polled_at: world.sim.now(),
+            changed_at: None,
             world,
             apps: BTreeMap::new(),
             vacated: None,
@@ -144,6 +149,7 @@ impl Observer {
     /// Sends a change. Its task or deployment may have ended in the meantime.
     pub fn request(&mut self, method: Method, path: &str, body: &Value) {
         let (status, text) = self.ask(method.clone(), &format!("/services/v2/{path}"), body);
+        self.changed_at = Some(self.world.sim.now());
         self.log(format!("{method} {path} {body}: {status}"));
         assert!(matches!(status, 200..300 | 404 | 409), "{text}");
     }
@@ -169,6 +175,8 @@ impl Observer {
         let app = self.get(&format!("apps{id}"))["app"].take();
         let (n, known) = (app["instances"].as_u64().unwrap() as usize, self.apps.get_mut(id).unwrap());
         let is_idle = app["deployments"] == json!([]) && app["tasksRunning"] == n;
+        // A scale-down that was cancelled at once still withdraws its instances.
+        let is_idle = is_idle && self.changed_at.is_none_or(|at| at + POLL_INTERVAL < self.polled_at);
         known.fewest = if is_idle { n } else { known.fewest.min(n) };
         known.most = known.most.max(n);
         app
@@ -220,6 +228,7 @@ impl Observer {
             self.observe_tasks();
             if let Some((_, text)) = endpoints.filter(|(status, _)| status.is_success()) {
                 self.observe_endpoints(&serde_json::from_str(&text).unwrap());
+                self.polled_at = self.world.sim.now();
             }
         }
         // Checks the invariants of masters and agents.
@@ -300,7 +309,7 @@ impl Observer {
             volume,
             is_running: true,
             disturbed_at: None,
-            may_move: self.vacated.is_some(),
+            may_move: self.tasks.values().any(|it| it.app == app && it.may_move && it.is_running),
         };
         self.tasks.insert(id.clone(), task);
         let n_volumes = self.volumes().iter().filter(|(owner, ..)| *owner == app).count();
