@@ -28,6 +28,9 @@ UDP = """s = socket(type=SOCK_DGRAM); s.settimeout(1); s.bind(("", 20000)); s.co
 s.send(bytes(3000)); print(s.recv(99).decode())"""
 # A VXLAN-GPE header and the start of an IPv4 packet.
 FORGE = """s = socket(type=SOCK_DGRAM); s.bind(("", %d)); s.sendto(bytes([12, 0, 0, 1, 0, 0, 0, 0, 69]) + bytes(60), to); print("sent")"""
+FROM_PORT_700 = """create_connection(to, 30, ("", 700))"""
+PEER_PORT = """s = create_server(to); print(flush=True); print(s.accept()[1][1])"""
+NOBODY = "import encodings.idna, os; os.setuid(65534)\n"
 
 
 def client(enter, host, port, code=TCP):
@@ -109,8 +112,17 @@ def service_addresses():
     virtual_ip = output(web, "getent hosts db").split()[0]
     closed = [(source, ip, 80) for source in (stranger.enter, blog) for ip in (bridge_ip, overlay_ip, virtual_ip)]
     closed += [(stranger.enter, "10.0.0.2", 8002), (m1.enter, overlay_ip, 80), (m1.enter, virtual_ip, 80)]
+    closed += [(m2.enter, bridge_ip, 80, NOBODY + code) for code in (TCP, UDP)]
+    expect("/shop/db", m2.enter, "127.0.0.1", 8002, NOBODY + TCP)
     for request, process in [(request, client(*request)) for request in closed]:
         assert answer(process) == "", request
+
+    # An NFS server trusts the privileged ports of an agent.
+    for source, machine, host in [(inside("/bridged"), stranger, HOSTS["stranger"]), (web, m3, "tool")]:
+        server = client(machine.enter, "", 2049, PEER_PORT)
+        assert server.stdout.readline() == "\n"
+        answer(client(source, host, 2049, FROM_PORT_700))
+        assert int(answer(server)) >= 1024, host
 
     # The forged packet is malformed, so the receiver counts it once it has left the tunnel. Only the last sender is trusted.
     for source, port in [(stranger.enter, 600), (web, 600), (db, 600), (m1.enter, 6000), (m1.enter, 600)]:

@@ -18,6 +18,11 @@ use super::subnet::Subnet;
 use super::{BridgeError, INTERFACE_PREFIX, interface_name, step, sysctl};
 use crate::environment::DEFAULT_PATH;
 
+/// Masquerading keeps a privileged source port privileged. Any user of a container can bind such a port, and servers such
+/// as NFS would take that user for root on this machine. This end of a rule translates the port to an unprivileged one.
+pub(super) const MASQUERADE_PRIVILEGED_PORTS: &str =
+    "meta l4proto { tcp, udp } th sport < 1024 masquerade to :1024-65535";
+
 pub(super) struct Firewall {
     pub(super) subnet: Subnet,
     /// The agent's address. If it is a loopback address, other machines cannot reach the published ports.
@@ -71,6 +76,7 @@ impl Firewall {
                 }}
                 chain postrouting {{
                     type nat hook postrouting priority 100
+                    ip saddr {subnet} ip daddr != {subnet} oifname != {containers} {MASQUERADE_PRIVILEGED_PORTS}
                     ip saddr {subnet} ip daddr != {subnet} oifname != {containers} masquerade
                     # A reply to a loopback address or to the container's own address would not leave the container.
                     ip saddr {{ 127.0.0.0/8, {subnet} }} ip daddr {subnet} ct status dnat snat to {gateway}

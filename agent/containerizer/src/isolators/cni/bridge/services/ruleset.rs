@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::net::Ipv4Addr;
 
 use super::super::INTERFACE_PREFIX;
+use super::super::firewall::MASQUERADE_PRIVILEGED_PORTS;
 use super::devices::{ClusterId, GATEWAY, TUNNEL_PORT, TUNNEL_SOURCE_PORTS};
 use super::plan::{Plan, tunnel_address};
 
@@ -41,6 +42,7 @@ pub(super) fn render(cluster: ClusterId, agent_ip: Ipv4Addr, plan: &Plan) -> Str
     let mut rules = Ruleset { cluster, agent_ip, script };
     rules.add("refuse", "meta l4proto tcp reject with tcp reset");
     rules.add("refuse", "reject");
+    rules.privileged_sources();
     rules.udp_sources(plan);
     rules.published_ports(plan);
     // Also without an overlay here, because other machines may have one, and trust this machine.
@@ -74,6 +76,13 @@ impl Ruleset {
 
     fn to_tunnel(&self) -> String {
         format!("oifname {} snat ip to {} fully-random", self.cluster.tunnel(), tunnel_address(self.agent_ip))
+    }
+
+    /// Must precede the other rules that masquerade a container.
+    fn privileged_sources(&mut self) {
+        let (containers, tunnel) = (format!("\"{INTERFACE_PREFIX}*\""), self.cluster.tunnel());
+        let leaves = format!("iifname {containers} oifname != {containers} oifname != {tunnel}");
+        self.add("nat_postrouting", format!("{leaves} {MASQUERADE_PRIVILEGED_PORTS}"));
     }
 
     /// A UDP server on 0.0.0.0 replies from the address that its route to the client prefers. If a backend has several
@@ -185,6 +194,8 @@ impl Ruleset {
         // An instance also has an address on the bridge, which is open only through its host ports.
         self.add("forward", "ct status dnat accept");
         self.add("forward", format!("oifgroup {group} ip daddr != {subnet} drop"));
+        // Any team can run a task in the machine's own network. The agent, which is root, connects to the executors.
+        self.add("nat_output", format!("oifgroup {group} meta skuid != 0 goto refuse"));
 
         self.add("nat_postrouting", format!("ip saddr != {subnet} {}", self.to_tunnel()));
         let local = plan.stacks.values().flat_map(|it| &it.local);
