@@ -35,7 +35,8 @@ struct DataPlane {
 impl Router {
     /// Loads the table that the previous agent saved in `file`. Without a `kernel` backend, it proxies for the agent at `ip`.
     pub(crate) fn open(file: PathBuf, kernel: Option<Box<dyn Backend>>, ip: IpAddr) -> Router {
-        let listeners = kernel.is_some().then(HostListeners::default);
+        let listeners =
+            kernel.is_some().then(|| HostListeners::load(file.with_file_name("published-ports.json")));
         let backend = kernel.unwrap_or_else(|| Box::new(Proxy::new(ip)));
         Router {
             replica: VersionedTable::load(&file),

@@ -1,8 +1,9 @@
 //! Keeps published ports away from the ports on which the host's programs listen.
 
 use std::collections::BTreeSet;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
+use std::path::PathBuf;
 
 use mesos_discovery::{Protocol, PublishedPort, ServiceTable};
 
@@ -32,12 +33,25 @@ pub(super) fn in_use(port: PublishedPort) -> String {
 ///
 /// The first of them keeps the port, so that no task can take it from a service. A system account always wins, so that no
 /// service keeps the port of a daemon that was restarting.
-#[derive(Default)]
 pub(super) struct HostListeners {
     granted: BTreeSet<Port>,
+    /// Holds `granted`, so that a task cannot listen on a port and wait for the agent to restart.
+    file: PathBuf,
 }
 
 impl HostListeners {
+    /// Loads the ports that the previous agent granted. Without a valid `file`, every listener keeps its port.
+    pub(super) fn load(file: PathBuf) -> HostListeners {
+        let granted = fs::read(&file).ok().and_then(|it| serde_json::from_slice(&it).ok());
+        HostListeners { granted: granted.unwrap_or_default(), file }
+    }
+
+    fn save(&self) -> io::Result<()> {
+        let temporary = self.file.with_extension("tmp");
+        fs::write(&temporary, serde_json::to_vec(&self.granted)?)?;
+        fs::rename(temporary, &self.file)
+    }
+
     /// Returns the published ports that must not be routed.
     pub(super) fn conflicts(&mut self, table: &ServiceTable) -> BTreeSet<Port> {
         let wanted: BTreeSet<_> =
@@ -54,7 +68,12 @@ impl HostListeners {
     fn grant(&mut self, wanted: &BTreeSet<Port>, listeners: &[(Port, u32)]) -> BTreeSet<Port> {
         let winners = listeners.iter().filter(|(port, uid)| *uid < UID_MIN || !self.granted.contains(port));
         let conflicts: BTreeSet<_> = winners.map(|(port, _)| *port).collect();
-        self.granted = wanted - &conflicts;
+        let previous = std::mem::replace(&mut self.granted, wanted - &conflicts);
+        if previous != self.granted
+            && let Err(error) = self.save()
+        {
+            tracing::warn!(%error, file = %self.file.display(), "cannot save the published ports");
+        }
         conflicts
     }
 }
@@ -100,8 +119,10 @@ mod tests {
 
     #[test]
     fn only_a_system_account_takes_a_port_from_a_service() {
-        let (port, mut host) = ((80, Protocol::Tcp), HostListeners::default());
+        let (port, dir) = ((80, Protocol::Tcp), tempfile::tempdir().unwrap());
         for (uid, is_routed) in [(Some(1000), false), (None, true), (Some(1000), true), (Some(0), false)] {
+            // The agent restarts before each step.
+            let mut host = HostListeners::load(dir.path().join("ports"));
             let listeners = Vec::from_iter(uid.map(|uid| (port, uid)));
             assert_eq!(host.grant(&[port].into(), &listeners).is_empty(), is_routed, "{uid:?}");
         }
