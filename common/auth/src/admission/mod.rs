@@ -30,7 +30,7 @@ pub const IMAGE_USER: &str = "";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The workload names a user that its team does not have.
-    #[error("team {team} may not run tasks as user `{}`; omit the user, or use one of: {}", quoted(user), allowed.join(", "))]
+    #[error("team {team} may not run tasks as user `{}`; omit the user, or use one of: {}. A cluster admin can add a user with `mesos teams allow {team} user=USER`", quoted(user), allowed.join(", "))]
     User {
         /// The workload's team.
         team: String,

@@ -75,7 +75,7 @@ impl Master {
 
 fn members_only(team: &str) -> Response {
     let why = match team {
-        CLUSTER_OWNER => "only cluster admins may change the secrets outside teams".to_owned(),
+        CLUSTER_OWNER => "only cluster admins may change the secrets outside your teams".to_owned(),
         _ => format!("only members of the team `{}` may change its secrets", libprocess::quoted(team)),
     };
     Response::text(StatusCode::FORBIDDEN, why)
