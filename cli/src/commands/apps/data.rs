@@ -109,6 +109,27 @@ pub(crate) fn check_renames(
     Ok(())
 }
 
+/// Rejects replacing a named volume with a writable copy of a local directory, which would lose all later writes.
+/// One stray file in a Compose project's empty `./data` causes that change.
+pub(crate) fn check_copies(
+    running: &BTreeMap<String, Value>,
+    wanted: &BTreeMap<String, Value>,
+) -> Result<(), CommandError> {
+    for (id, app) in wanted {
+        for (path, volume) in running.get(id).into_iter().flat_map(named_mounts) {
+            let copy = &app["extensions"]["process"]["files"][path];
+            let has_files = copy["entries"].as_object().is_some_and(|it| it.keys().any(|it| !it.is_empty()));
+            if has_files && copy["readOnly"] != true {
+                let name = volume["name"].as_str().unwrap_or_default();
+                return Err(CommandError::Conflict(format!(
+                    "{id}: a copy of local files would replace the volume `{name}` at {path}, and writes to it would be lost. To keep the volume, empty the local directory; to ship the files, add `:ro`"
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
@@ -146,6 +167,18 @@ mod tests {
         for (old, new) in definitions("/a").iter().zip(&definitions("/b")) {
             assert_eq!((moved_mounts(old, old).len(), moved_mounts(old, new).len()), (0, 1), "{old}");
         }
+    }
+
+    #[test]
+    fn a_volume_does_not_turn_into_a_writable_copy() {
+        let apps = |it: Value| BTreeMap::from([("/a/db".to_owned(), json!({"extensions": it}))]);
+        let running = apps(json!({"volumes": {"/data": {"name": "data"}}}));
+        let allows = |copy: Value| {
+            check_copies(&running, &apps(json!({"process": {"files": {"/data": copy}}}))).is_ok()
+        };
+        assert!(!allows(json!({"entries": {"": {}, "notes": {}}})));
+        assert!(allows(json!({"entries": {"": {}, "notes": {}}, "readOnly": true})));
+        assert!(allows(json!({"entries": {"": {}}})));
     }
 
     #[test]

@@ -235,13 +235,17 @@ fn described(app: &Value) -> String {
         if app["resourceLimits"]["mem"] == "unlimited" { "at least " } else { "" },
         number(amount("cpus")),
         megabytes(amount("mem")),
-        details(&extensions)
+        details(app, &extensions)
     )
 }
 
-/// Lists what a new app opens, keeps and uploads, each on an indented line.
-fn details(extensions: &Extensions) -> String {
-    let lists: [(&str, Vec<String>); 4] = [
+/// Lists what a new app may use, opens, keeps and uploads, each on an indented line.
+fn details(app: &Value, extensions: &Extensions) -> String {
+    let limit = |name: &str| app["resourceLimits"][name].as_f64();
+    let limits = [limit("cpus").map(|it| format!("cpus {}", number(it))), limit("mem").map(megabytes)];
+    let lists: [(&str, Vec<String>); 6] = [
+        ("limits", limits.into_iter().flatten().collect()),
+        ("gpus", app["gpus"].as_f64().filter(|it| *it > 0.0).map(number).into_iter().collect()),
         ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),
         ("ports", extensions.network.ports.iter().map(|it| it.published.to_string()).collect()),
         ("volumes", extensions.volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
@@ -326,6 +330,12 @@ mod tests {
     use mesos_services::apps_in;
 
     use super::*;
+
+    #[test]
+    fn a_new_app_shows_its_limits_and_gpus() {
+        let app = json!({"gpus": 2, "resourceLimits": {"cpus": "unlimited", "mem": 200}});
+        assert_eq!(details(&app, &Extensions::default()), "\n      limits: 200 MB\n      gpus: 2");
+    }
 
     #[test]
     fn a_plan_names_what_differs() {

@@ -152,6 +152,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         eprintln!("mesos: warning: {id}: {warning}");
     }
     super::apps::data::check_renames(&running, &wanted)?;
+    super::apps::data::check_copies(&running, &wanted)?;
     let mut plan = Plan::new(&running, wanted, &ends);
     if !groups.is_empty() {
         plan.add_groups(&groups_in(&services.get("/groups?embed=group.groups")?), groups);
