@@ -116,6 +116,7 @@ fn errors_name_the_line_the_key_and_the_remedy() {
         ("ports: ['70000:80']", "up to 65535"),
         ("volumes: ['data:/data']", "not defined in the top-level `volumes`"),
         ("volumes: ['./nginx.conf:/etc/nginx.conf']", "could not read"),
+        ("scale: 2, volumes: [/data]", "name the volume to share it"),
         ("depends_on: [b]", "not defined in the top-level `services`"),
         ("depends_on: [a]", "depend on itself"),
         ("command: [test, !, -f]", "quote"),
@@ -135,6 +136,14 @@ fn every_unread_key_is_named() {
     .unwrap();
     let keys: Vec<_> = stack.warnings.iter().map(|it| &*it.key).collect();
     assert_eq!(keys, ["services.a.deploy.resources.limits.pids", "services.a.sysctls"]);
+}
+
+#[test]
+fn a_database_that_is_taken_for_a_script_gets_a_warning() {
+    for (keys, expected) in [("command: db", 1), ("command: db, restart: on-failure", 0), ("", 0)] {
+        let stack = translate(&service(&format!("volumes: [/data], {keys}"))).unwrap();
+        assert_eq!(stack.warnings.len(), expected, "{keys}");
+    }
 }
 
 #[test]

@@ -65,6 +65,14 @@ impl Service<'_> {
             }
             self.app["backoffSeconds"] = policy.optional("delay", units::whole_seconds)?.into();
         }
+        let is_guessed = ["restart", "deploy"].iter().all(|key| self.node.get(key).is_none());
+        if is_guessed && restart == Restart::OnFailure && self.has_image() && self.writes_data() {
+            // A database with options looks like a setup script, which must not run over and over.
+            self.warn(
+                self.node,
+                "stays down once it exits with 0; set `restart` to `always` for a server, or to `on-failure` for a script",
+            );
+        }
         self.extensions.lifecycle.restart = restart;
         self.extensions.lifecycle.max_restarts =
             attempts.filter(|it| *it > 0 && restart == Restart::OnFailure);

@@ -44,6 +44,12 @@ impl Service<'_> {
         for mount in by_target.into_values() {
             match mount.kind {
                 Kind::Volume if mount.source.is_empty() => {
+                    // Docker gives each replica its own, so the program does not expect a second writer.
+                    if !mount.read_only && self.app["instances"].as_u64().is_some_and(|it| it > 1) {
+                        return Err(mount.node.diagnostic(
+                            "replicas cannot each have an anonymous volume; name the volume to share it, or remove it",
+                        ));
+                    }
                     let name = volume_name(&format!("{}{}", self.name, mount.target));
                     self.add_volume(mount, name, None)?;
                 }
