@@ -216,6 +216,49 @@ fn a_rollback_deletes_no_data() {
 }
 
 #[test]
+fn a_service_and_a_group_never_share_an_id() {
+    let mut api = Api::new();
+    api.check("POST /v2/apps", app("/shop/web"), 201);
+    for (request, body) in [
+        ("POST /v2/apps", app("/shop")),
+        ("POST /v2/pods", pod("/shop")),
+        ("POST /v2/apps", app("/shop/web/a/b")),
+        ("POST /v2/groups", json!({"id": "/shop/web/a"})),
+        ("PUT /v2/apps", json!([app("/a"), app("/a/b")])),
+        ("PUT /v2/groups/g", json!({"apps": [app("a")], "groups": [{"id": "a"}]})),
+    ] {
+        assert!(api.check(request, body, 422).contains("same identifier"));
+    }
+    api.check("POST /v2/groups", json!({"id": "/empty/inner"}), 201);
+    api.check("POST /v2/apps", app("/empty"), 201);
+    api.check("GET /v2/groups/empty", Value::Null, 404);
+    api.check("PUT /v2/groups/shop", json!({"apps": [app("web/a")]}), 200);
+    assert_eq!(api.ids(), "/empty /shop/web/a");
+}
+
+#[test]
+fn a_group_version_shows_the_definitions_of_its_time() {
+    let mut api = Api::new();
+    api.check("PUT /v2/groups/g", json!({"apps": [app("a"), app("sub/b")], "pods": [pod("p")]}), 200);
+    let at = api.get("/v2/groups/g/versions")[0].as_str().unwrap().to_owned();
+    let apps = [with(app("a"), json!({"cmd": "y"})), app("new")];
+    api.check("PUT /v2/groups/g", json!({"apps": apps, "groups": []}), 200);
+    let old = api.get(&format!("/v2/groups/g/versions/{at}"));
+    assert!(old["version"] == at && old["apps"][0]["cmd"] == "x" && old["apps"][1].is_null(), "{old}");
+    assert!(old["pods"][0]["id"] == "/g/p" && old["groups"][0]["apps"][0]["id"] == "/g/sub/b", "{old}");
+    assert_eq!(api.get(&format!("/v2/groups/versions/{at}"))["groups"][0], old);
+    api.check(&format!("GET /v2/groups/other/versions/{at}"), Value::Null, 404);
+}
+
+#[test]
+fn a_dry_run_ignores_running_deployments() {
+    let mut api = Api::new();
+    api.check("POST /v2/apps", with(app("/a"), json!({"instances": 1})), 201);
+    api.check("PUT /v2/groups?dryRun=true", json!({"apps": [app("a")]}), 200);
+    api.check("PUT /v2/groups", json!({"apps": [app("a")]}), 409);
+}
+
+#[test]
 fn fields_and_parameters_are_honoured_or_refused_by_name() {
     let mut api = Api::new();
     let defaults = json!({"storeUrls": [], "taskRateLimit": null, "tasksRunning": 1, "ipAddress": null});
@@ -231,7 +274,7 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
         ("POST /v2/info", Value::Null, 405, "POST"),
         ("PUT /v2/apps/a", json!({"instnaces": 0}), 422, "/instnaces"),
         ("PUT /v2/apps/a", json!({"id": "/b"}), 422, "/id"),
-        ("PUT /v2/apps/a", json!({"healthChecks": [{"interval": 5}]}), 422, "/healthChecks/0/interval"),
+        ("PUT /v2/apps/a", json!({"healthChecks": [{"protocl": "TCP"}]}), 422, "/healthChecks/0/protocl"),
         ("PUT /v2/apps/a", docker(json!({"network": "NONE"})), 422, "/container/docker/network"),
         ("POST /v2/pods", with(pod("/p"), json!({"legacySharedCgroups": true})), 422, "/legacySharedCgroups"),
         ("PUT /v2/groups", json!({"groups": [{"id": "g", "scaleBy": 2}]}), 422, "/groups/0/scaleBy"),

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::apps::{LazySeq, path_id};
 use super::render::{self, Embedded};
-use super::{ApiError, ApiResult, Call, deployed, id_in, ok, response};
+use super::{ApiError, ApiResult, Call, Dialect, deployed, id_in, ok, response};
 use crate::access::{Audience, may_view_group};
 use crate::core::{Group, Request, Services, StartedDeployment, Timestamp};
 use crate::definition;
@@ -29,6 +29,12 @@ impl Call<'_, '_> {
         {
             let versions = self.marathon.services.versions_of_group(&path_id(id)?, &self.permissions);
             return ok(&versions.into_iter().rev().collect::<Vec<_>>());
+        }
+        if let [id @ .., "versions", version] = path
+            && self.request.method == Method::GET
+            && let Some(at) = Timestamp::parse(version)
+        {
+            return self.group_version(&path_id(id)?, at);
         }
         let group = path_id(path)?;
         let missing = || ApiError::new(404, format!("Group '{group}' does not exist"));
@@ -51,6 +57,23 @@ impl Call<'_, '_> {
             }
             _ => self.method_not_allowed(),
         }
+    }
+
+    fn group_version(&self, group: &PathId, at: Timestamp) -> ApiResult {
+        let services = &self.marathon.services;
+        let is_visible =
+            services.versions_of_group(group, &self.permissions).first().is_some_and(|it| *it <= at);
+        if !is_visible || !services.has_group_version(group, at) {
+            return Err(ApiError::new(404, format!("Group '{group}' has no version {at}")));
+        }
+        let members =
+            services.definitions_at(group, at, &self.permissions).map_err(|app| not_kept(&app, at))?;
+        ok(&PastGroupView {
+            tree: &self.tree(),
+            id: group.clone(),
+            at,
+            members: members.into_iter().collect(),
+        })
     }
 
     /// Builds a request that deletes everything in `group`.
@@ -128,12 +151,7 @@ impl Call<'_, '_> {
             if !services.has_group_version(group, at) {
                 return Err(ApiError::new(404, format!("Group '{group}' has no version {version}")));
             }
-            let changes = services.rollback_to(group, at).map_err(|app| {
-                ApiError::new(
-                    404,
-                    format!("App '{app}' has changed too often since {version}: that version is not kept"),
-                )
-            })?;
+            let changes = services.rollback_to(group, at).map_err(|app| not_kept(&app, at))?;
             self.check_rollback(&changes)?;
             let request = Request { services: changes, ..Request::default() };
             return self.put(group, request, false);
@@ -195,7 +213,9 @@ impl Call<'_, '_> {
 
     fn put(&mut self, group: &PathId, request: Request, is_new: bool) -> ApiResult {
         if self.has("dryRun") {
-            let mut request = Request { force: self.has("force"), ..request };
+            // Marathon's dry run ignores running deployments.
+            let force = self.has("force") || self.dialect() == Dialect::Marathon;
+            let mut request = Request { force, ..request };
             self.check(&mut request)?;
             return ok(&json!({"steps": self.marathon.services.dry_run(&request)?}));
         }
@@ -221,6 +241,13 @@ struct Tree<'a> {
     now: Timestamp,
 }
 
+impl Tree<'_> {
+    fn settings(&self, group: &PathId) -> Group {
+        let settings = self.services.groups.get(group).filter(|_| may_view_group(self.permissions, group));
+        settings.cloned().unwrap_or_default()
+    }
+}
+
 /// The JSON representation of a group. It is serialized directly, because a `Value` tree would take many
 /// times the size of its text.
 struct GroupView<'a> {
@@ -244,8 +271,7 @@ impl Serialize for GroupView<'_> {
         let groups =
             if tree.has_groups { services.groups_in(group, tree.permissions) } else { BTreeSet::new() };
         let groups = groups.iter().map(|id| GroupView { tree, id, deployment: None });
-        let settings = services.groups.get(group).filter(|_| may_view_group(tree.permissions, group));
-        let settings = settings.cloned().unwrap_or_default();
+        let settings = tree.settings(group);
         let last_change =
             || services.versions_of_group(group, tree.permissions).last().copied().unwrap_or_default();
         let mut map = serializer.serialize_map(None)?;
@@ -261,6 +287,51 @@ impl Serialize for GroupView<'_> {
         map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
         map.end()
     }
+}
+
+/// A group with the definitions of an earlier version. Settings have no history, so it shows the current settings.
+struct PastGroupView<'a> {
+    tree: &'a Tree<'a>,
+    id: PathId,
+    at: Timestamp,
+    /// Includes the members of subgroups.
+    members: Vec<(&'a PathId, &'a Service)>,
+}
+
+impl Serialize for PastGroupView<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let (tree, at, dialect) = (self.tree, self.at, self.tree.embedded.dialect);
+        let depth = self.id.parts().count();
+        let (mut own, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for &(id, service) in &self.members {
+            match id.parent().first(depth + 1) {
+                Some(subgroup) => groups.entry(subgroup).or_default().push((id, service)),
+                None => own.push(service),
+            }
+        }
+        let apps = own.iter().filter(|_| tree.has_apps).filter_map(|it| it.as_app());
+        let pods = own.iter().filter(|_| tree.has_pods).filter_map(|it| it.as_pod());
+        let groups = groups.into_iter().filter(|_| tree.has_groups).map(|(id, members)| PastGroupView {
+            tree,
+            id,
+            at,
+            members,
+        });
+        let settings = tree.settings(&self.id);
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("id", &self.id)?;
+        map.serialize_entry("dependencies", &settings.dependencies)?;
+        map.serialize_entry("enforceRole", &settings.enforce_role)?;
+        map.serialize_entry("version", &at)?;
+        map.serialize_entry("apps", &LazySeq(apps.map(|app| dialect.render(app))))?;
+        map.serialize_entry("pods", &LazySeq(pods.map(|pod| dialect.render(pod))))?;
+        map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
+        map.end()
+    }
+}
+
+fn not_kept(app: &PathId, version: Timestamp) -> ApiError {
+    ApiError::new(404, format!("App '{app}' has changed too often since {version}: that version is not kept"))
 }
 
 fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {

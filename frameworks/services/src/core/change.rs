@@ -96,6 +96,7 @@ impl Services {
                 None => _ = self.groups.remove(group),
             }
         }
+        self.remove_replaced_groups(&request);
         let old = |id: &PathId| {
             self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| Service::clone(it.service()))
         };
@@ -149,6 +150,7 @@ impl Services {
         if !only_deletes {
             self.check_deployments(request, &locked)?;
             self.check_groups(request).map_err(ChangeError::Invalid)?;
+            self.check_distinct_ids(request).map_err(ChangeError::Invalid)?;
         }
         let mut services = request.services.clone();
         for (id, service) in &mut services {
@@ -299,8 +301,11 @@ impl Services {
                 let is_same = !managed.is_being_deleted
                     && managed.service().instances() == new.instances()
                     && managed.service().extensions().update == new.extensions().update;
+                // A scheduled app wants no instances between its runs.
+                let is_scaled = managed.schedule.is_some()
+                    || managed.requested.unwrap_or(managed.wanted) == new.instances();
                 // A deployment that this request cancels needs a successor, or nothing would supervise the upgrade.
-                let is_done = managed.requested.unwrap_or(managed.wanted) == new.instances()
+                let is_done = is_scaled
                     && !managed.has_given_up()
                     && managed.enforced == managed.latest()
                     && !self.deployments.iter().any(|it| it.affects(id));

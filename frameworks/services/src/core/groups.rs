@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Request, Services, Timestamp};
 use crate::access::{may_view_group, may_view_service};
-use crate::definition::{PathId, Service, length_of};
+use crate::definition::{Invalid, PathId, Service, length_of};
 
 /// Limits on the count and total size of retained deleted definitions. Every group change rewrites all of
 /// them.
@@ -98,6 +98,67 @@ impl Services {
         let removed = self.removed.iter().filter(|it| it.id.is_within(group));
         let removed = removed.filter(|it| may_view_service(client, &it.service)).map(|it| it.until);
         services.chain(groups).chain(removed).filter(|it| *it > Timestamp::default()).collect()
+    }
+
+    /// Returns the definitions in a group at `time` that `client` may see. Fails like
+    /// [`rollback_to`](Self::rollback_to).
+    pub(crate) fn definitions_at<'a>(
+        &'a self,
+        group: &'a PathId,
+        time: Timestamp,
+        client: &'a Permissions,
+    ) -> Result<BTreeMap<&'a PathId, &'a Service>, PathId> {
+        let removed = self
+            .removed
+            .iter()
+            .filter(|it| it.id.parent().is_within(group) && (it.since..it.until).contains(&time));
+        let mut definitions: BTreeMap<_, _> = removed.map(|it| (&it.id, &it.service)).collect();
+        for (id, managed) in self.visible_within(group, client) {
+            match managed.at(time) {
+                Some(service) => _ = definitions.insert(id, service),
+                None if managed.is_younger_than(time) => {}
+                None => return Err(id.clone()),
+            }
+        }
+        definitions.retain(|_, service| may_view_service(client, service));
+        Ok(definitions)
+    }
+
+    fn has_service(&self, id: &PathId) -> bool {
+        self.all.get(id).is_some_and(|it| !it.is_being_deleted)
+    }
+
+    /// Returns whether a service in `group` exists, and is not deleted by `request`.
+    fn keeps_members(&self, group: &PathId, request: &Request) -> bool {
+        self.within(group).any(|(id, _)| !matches!(request.services.get(id), Some(None)))
+    }
+
+    /// Rejects a request that gives a service and a group the same ID. Pairs that an older release stored stay usable.
+    pub(super) fn check_distinct_ids(&self, request: &Request) -> Result<(), Invalid> {
+        let services = || request.services.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id);
+        let named = || request.groups.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id);
+        let implied = services().chain(named()).flat_map(PathId::ancestors);
+        let kept = services().filter(|id| self.keeps_members(id, request));
+        let clash = implied.chain(named().chain(kept).cloned()).find(|group| {
+            let was_service = self.has_service(group);
+            let is_stored_pair = was_service && self.has_group(group);
+            request.services.get(group).map_or(was_service, Option::is_some) && !is_stored_pair
+        });
+        clash.map_or(Ok(()), |id| {
+            let why = format!("Groups and Applications may not have the same identifier. Delete the existing {id}, or choose another id");
+            Err(Invalid::value("/id", why))
+        })
+    }
+
+    /// Removes the empty groups whose IDs the new services of `request` take, as Marathon does.
+    pub(super) fn remove_replaced_groups(&mut self, request: &Request) {
+        let new = request.services.iter().filter(|(id, it)| it.is_some() && !self.has_service(id));
+        let replaced: Vec<_> =
+            new.flat_map(|(id, _)| self.settings_within(id)).map(|(id, _)| id.clone()).collect();
+        for group in &replaced {
+            self.groups.remove(group);
+            self.dirty.groups = true;
+        }
     }
 
     /// Returns the changes that roll a group's apps back to `time`. Pods are left unchanged.

@@ -82,6 +82,24 @@ impl UnknownField {
             nearest: nearest_match(name, known.iter().copied()).map(str::to_owned),
         }
     }
+
+    /// A name that only adds or omits whole words is not misspelled. Published definitions have such fields, for
+    /// example `portType` and `interval` in checks.
+    fn is_misspelled(&self) -> bool {
+        let name = self.path.rsplit('/').next().unwrap_or_default();
+        let adds_words = |long: &str, short: &str| {
+            long.strip_prefix(short)
+                .is_some_and(|rest| rest.len() > 2 && rest.starts_with(char::is_uppercase))
+        };
+        self.nearest.as_deref().is_some_and(|known| !adds_words(name, known) && !adds_words(known, name))
+    }
+
+    fn reason(&self) -> String {
+        match &self.nearest {
+            Some(nearest) => format!("is not supported; did you mean `{nearest}`?"),
+            None => UNKNOWN.to_owned(),
+        }
+    }
 }
 
 /// A field that has no effect, neither here nor in Marathon.
@@ -90,26 +108,26 @@ impl UnknownField {
 pub struct IgnoredField {
     /// The path within its definition, such as `/container/portMappings`.
     pub path: String,
-    reason: &'static str,
+    reason: String,
 }
 
 impl RequestBudget {
-    pub(super) fn ignore(&mut self, path: &str, reason: &'static str) {
+    pub(super) fn ignore(&mut self, path: &str, reason: &str) {
         if self.ignored.len() < SHORT_LIST_MAX && self.ignored.iter().all(|it| it.path != path) {
-            self.ignored.push(IgnoredField { path: path.to_owned(), reason });
+            self.ignored.push(IgnoredField { path: path.to_owned(), reason: reason.to_owned() });
         }
     }
 
     /// Notes unknown `fields` as ignored, but rejects them if one is misspelled.
     pub(crate) fn ignore_unknown(&mut self, fields: Vec<UnknownField>) -> Result<(), Invalid> {
         let is_error = |it: &UnknownField| {
-            it.nearest.is_some() || NEVER_IGNORED.iter().any(|path| it.path.starts_with(path))
+            it.is_misspelled() || NEVER_IGNORED.iter().any(|path| it.path.starts_with(path))
         };
         self.n_unknown += fields.len();
         if fields.len() >= SHORT_LIST_MAX || self.n_unknown > UNKNOWN_MAX || fields.iter().any(is_error) {
             return refuse(fields);
         }
-        fields.iter().for_each(|it| self.ignore(&it.path, UNKNOWN));
+        fields.iter().for_each(|it| self.ignore(&it.path, &it.reason()));
         Ok(())
     }
 }
@@ -121,10 +139,7 @@ pub(crate) fn refuse_ignored(fields: Vec<IgnoredField>) -> Result<(), Invalid> {
 
 /// Fails with one problem for each of `fields`.
 fn refuse(fields: impl IntoIterator<Item = UnknownField>) -> Result<(), Invalid> {
-    let invalid = |field: UnknownField| match field.nearest {
-        Some(nearest) => Invalid::value(field.path, format!("is not supported; did you mean `{nearest}`?")),
-        None => Invalid::value(field.path, UNKNOWN),
-    };
+    let invalid = |field: UnknownField| Invalid::value(field.path.as_str(), field.reason());
     let all = fields.into_iter().map(invalid).reduce(|mut all, next| {
         all.details.extend(next.details);
         all
@@ -269,6 +284,15 @@ mod tests {
 
     use super::*;
     use crate::definition::App;
+
+    #[test]
+    fn other_words_are_no_misspelling() {
+        let is_misspelled = |name| {
+            UnknownField::new(&[], name, &["mem", "port", "portIndex", "intervalSeconds"]).is_misspelled()
+        };
+        assert_eq!(["interval", "portType"].map(is_misspelled), [false; 2]);
+        assert_eq!(["memory", "memMB", "portIndx", "intervalSecond"].map(is_misspelled), [true; 4]);
+    }
 
     #[test]
     fn every_unknown_field_is_named_with_its_nearest_match() {

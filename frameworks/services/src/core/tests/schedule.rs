@@ -19,6 +19,12 @@ fn a_scheduled_app_runs_once_when_due_across_failovers_and_failures() {
     world.update(json!([app]), false).unwrap();
     world.settle();
     assert!(world.services.deployments.is_empty() && world.tasks.is_empty());
+    world.update(json!([app]), false).unwrap();
+    assert_eq!(
+        world.services.all[&id("/backup")].versions.len(),
+        1,
+        "an unchanged definition is no new version"
+    );
     for (state, n_problems) in [(TaskState::TaskFailed, 1), (TaskState::TaskFinished, 0)] {
         for _ in 0..2 {
             world.restart();
