@@ -9,6 +9,8 @@ const SERIES_SECS: u64 = 60;
 pub(super) const LOOP_MIN: u32 = 3;
 /// Seconds that a replacement must stay up. In a crash loop, it must outlive its predecessor by this much.
 const STABLE_SECS: u64 = 5;
+/// A series of crashes that begins within this many seconds of a change is blamed on the change.
+const EARLY_SECS: u64 = 120;
 
 /// A series of crashes, described by the latest crash.
 #[derive(Debug, Clone)]
@@ -25,6 +27,7 @@ pub(super) struct Crashes {
     uptime_secs: u64,
     pub(super) config: Timestamp,
     has_recovered: bool,
+    began_early: bool,
 }
 
 impl Crashes {
@@ -59,6 +62,7 @@ impl ManagedService {
             uptime_secs,
             config: self.config,
             has_recovered: false,
+            began_early: series.map_or(now.secs_since(self.config) < EARLY_SECS, |it| it.began_early),
         });
     }
 
@@ -67,12 +71,21 @@ impl ManagedService {
         self.crashes.as_ref().filter(|it| !it.has_recovered && it.config == self.config)
     }
 
+    /// Returns whether the current definition has been in a crash loop since its deployment. A later crash loop is
+    /// more likely caused by something else, such as a database that is down.
+    pub(super) fn has_never_worked(&self) -> bool {
+        self.ongoing_crashes().is_some_and(|it| it.is_loop() && it.began_early)
+    }
+
     /// Marks the service as recovered once all wanted instances are healthy and have stayed up.
     pub(super) fn check_recovery(&mut self, now: Timestamp) {
         let Some(crashes) = self.crashes.as_mut().filter(|it| !it.has_recovered) else { return };
         let needed =
             STABLE_SECS + if crashes.is_loop() && !crashes.was_unhealthy { crashes.uptime_secs } else { 0 };
-        let current = self.instances.values().filter(|it| it.config == self.config);
+        // A change that fails must still be able to name the crash.
+        let is_changing = self.rollout.progress.is_some();
+        let current =
+            self.instances.values().filter(|it| it.config == self.config && (it.is_stable || !is_changing));
         crashes.has_recovered =
             current.filter(|it| it.is_healthy() && uptime_secs(it, now) >= needed).count() >= self.wanted;
     }

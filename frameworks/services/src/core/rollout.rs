@@ -141,12 +141,25 @@ impl ManagedService {
             // The version was deployed by an older release, or its deployment did not finish.
             self.rollout.healthy.insert(self.enforced);
         }
+        self.revoke_health();
         // Rollbacks and restarts need no canaries.
         let mut healthy = self.rollout.healthy.iter().filter_map(|version| self.versions.get(version));
         let is_proven = healthy.any(|it| it.has_same_config(self.service()));
         let has_canaries = self.service().extensions().update.is_some_and(|it| it.canaries > 0);
         self.rollout.gate = (has_canaries && !is_proven && self.wanted > 0).then_some(Gate::Canaries);
         (self.rollout.progress, self.crashes) = (None, None);
+    }
+
+    /// Stops counting the outgoing configuration as healthy if it merely outlasted the minimum healthy time, so that
+    /// no rollback returns to it. The only healthy configuration stays.
+    fn revoke_health(&mut self) {
+        let is_other = |version: &Timestamp| self.configs.get(version) != Some(&self.config);
+        if self.has_never_worked()
+            && !self.enforced().has_same_config(self.service())
+            && self.rollout.healthy.iter().any(is_other)
+        {
+            self.rollout.healthy.retain(is_other);
+        }
     }
 
     /// Returns whether a service with a cancelled upgrade has enough instances. It cannot settle, because scaling does

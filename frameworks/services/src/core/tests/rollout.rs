@@ -76,6 +76,41 @@ fn a_bad_version_is_rolled_back_across_failovers_and_the_old_tasks_stay() {
     }
 }
 
+/// Lets the tasks with the command `late` run for `secs`, and then crashes them.
+fn crash_after(world: &mut ServicesFixture, secs: u64) {
+    run(world, secs);
+    let mut tasks = task_ids(world);
+    tasks.retain(|it| world.tasks[it].info.command.as_ref().unwrap().value() == "late");
+    assert!(!tasks.is_empty());
+    tasks.iter().for_each(|task| world.send_status(task, TaskState::TaskFailed));
+}
+
+#[test]
+fn a_missed_deadline_names_an_earlier_crash() {
+    let mut world = running(&[web("v1", json!({}))]);
+    let policy = json!({"minHealthySeconds": 30, "deadlineSeconds": 40});
+    world.update(json!([web("late", policy)]), false).unwrap();
+    crash_after(&mut world, 20);
+    run(&mut world, 30);
+    assert!(status(&world, "/web").failure.unwrap().fault.is_some());
+}
+
+#[test]
+fn a_version_that_crashed_from_the_start_is_no_rollback_target_and_needs_canaries() {
+    for (good_secs, restored, retried) in
+        [(0, "v1", RolloutState::AwaitingPromotion), (200, "late", RolloutState::Idle)]
+    {
+        let mut world = running(&[web("v1", json!({}))]);
+        world.update(json!([web("late", json!({}))]), false).unwrap();
+        run(&mut world, good_secs);
+        (0..3).for_each(|_| crash_after(&mut world, 25));
+        deploy(&mut world, &[web("crash", json!({}))]);
+        assert_eq!(world.commands(), [restored; 2]);
+        deploy(&mut world, &[web("late", json!({"canaries": 1}))]);
+        assert_eq!(status(&world, "/web").state, retried);
+    }
+}
+
 #[test]
 fn many_crashing_instances_do_not_delay_the_rollback() {
     let mut app = web("v1", json!({}));
