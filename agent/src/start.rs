@@ -389,8 +389,10 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     }
     let in_image = flags.sandbox_directory.clone();
     let port_holder = flags.port_holder.clone();
+    let features = mesos_containerizer::isolators::features::of(&flags.isolation);
     let mut prepared = prepare(address, flags, host)?;
     prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
+    prepared.agent.features = Some(features);
     let kernel = isolators.iter().find_map(|isolator| isolator.service_backend());
     let stacks = isolators.iter().find_map(|isolator| isolator.stack_backend());
     prepared.agent.routes = Routes::new(

@@ -375,3 +375,23 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     apps.check(&["deploy", path, "--prune=/my-shop", "--yes"], 0, "/my-shop/old: removed");
     apps.check(&["apps", "remove", "/my-shop/", "--yes"], 0, "/my-shop/job: removed");
 }
+
+#[test]
+fn a_compose_command_runs_on_an_agent_without_isolation() {
+    let cluster = Local::start(&[
+        "--isolation=posix/cpu",
+        "--resources=cpus:1;mem:512;disk:2000",
+        &format!("--services_port={}", free_port()),
+    ]);
+    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let directory = tempfile::tempdir().unwrap();
+    let deploy = |target: &str, code, expected| {
+        let service = json!({"command": "cp c a/data/", "configs": ["c"], "volumes": [format!("v:{target}")], "mem_limit": "200m"});
+        let file = json!({"name": "s", "services": {"a": service}, "volumes": {"v": {}}, "configs": {"c": {"content": "x"}}});
+        std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+        apps.check(&["deploy", directory.path().to_str().unwrap()], code, expected);
+    };
+    deploy("/data", 2, "use a relative target");
+    deploy("a/data", 0, "limit is not enforced");
+    eventually(SOON, "the command succeeds", || apps.run(&["apps"]).1.contains("finished"));
+}

@@ -203,6 +203,12 @@ impl ContainerConfig {
         ProcessOptions::of(&self.command).unwrap_or_default()
     }
 
+    /// See [`mesos_discovery::PORTABLE_MOUNTS_VARIABLE`].
+    pub(crate) fn has_portable_mounts(&self) -> bool {
+        let mut variables = self.command.environment.iter().flat_map(|it| &it.variables);
+        self.id.parent.is_none() && variables.any(|it| it.name == mesos_discovery::PORTABLE_MOUNTS_VARIABLE)
+    }
+
     /// Returns the top-level container's sandbox, which contains this one and which no task can replace. Each
     /// nested sandbox is at `containers/ID` in its parent's.
     pub(crate) fn outermost_sandbox(&self) -> &Path {

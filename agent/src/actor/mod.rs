@@ -182,6 +182,8 @@ pub struct Agent {
     timers: BTreeMap<ContainerId, Vec<Timer>>,
     pub(crate) nested: Nested,
     pub(crate) routes: Routes,
+    /// `None` on a simulated host.
+    pub(crate) features: Option<mesos_discovery::AgentFeatures>,
     pub(crate) operations: Operations,
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from checkpoints. Consumed at startup.
@@ -246,6 +248,7 @@ impl Agent {
             timers: BTreeMap::new(),
             nested: Nested::default(),
             routes: Routes::new(Router::default()),
+            features: None,
             operations: Operations::default(),
             oversubscription: setup.oversubscription,
             recovered: setup.recovered,

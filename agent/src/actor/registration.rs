@@ -355,6 +355,9 @@ impl Agent {
         ctx.send(master, message);
         self.report_health(ctx);
         self.report_routes(master, ctx);
+        if let Some(features) = &self.features {
+            ctx.send(master, features.clone());
+        }
         self.send_operation_updates(ctx);
         self.retry_operations(ctx);
     }

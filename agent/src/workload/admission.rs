@@ -4,6 +4,7 @@ use mesos_api::internal::ResourceVersionUuid;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskInfo, resource};
 use mesos_auth::admission::{Needs, TEAM_LABEL};
+use mesos_discovery::OPTIONAL_LIMITS_LABEL;
 use nix::unistd::{User, geteuid};
 use tracing::warn;
 
@@ -64,6 +65,9 @@ impl Workload {
         // An infinite limit needs no enforcement.
         let limited = tasks
             .iter()
+            .filter(|task| {
+                !task.labels.iter().flat_map(|it| &it.labels).any(|it| it.key == OPTIONAL_LIMITS_LABEL)
+            })
             .flat_map(|task| &task.limits)
             .filter(|(_, it)| it.value != f64::INFINITY)
             .map(|(name, _)| name);

@@ -26,6 +26,7 @@ const AGENT_TO_MASTER: &[&str] = &[
     "mesos.internal.AgentHealthMessage",
     "mesos.internal.ClockReadingMessage",
     "mesos.internal.ReadProgramMessage",
+    "mesos.discovery.AgentFeatures",
     "mesos.discovery.RouterStatus",
     "mesos.WatchLeader",
     "mesos.LineageRefused",

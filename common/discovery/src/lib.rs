@@ -13,12 +13,16 @@
 //! changes since then, so a lost message or a restart needs no other repair.
 
 mod backend;
+mod features;
 mod messages;
 mod subnet;
 mod table;
 mod versioned;
 
 pub use backend::{Backend, RouteFailure};
+pub use features::{
+    AgentFeatures, ClusterFeatures, Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE,
+};
 pub use messages::{Refusal, RouterStatus, TableRequest, TableStatus};
 pub use subnet::{Subnet, SubnetError};
 pub use table::{Instance, Port, Protocol, PublishedPort, Service, ServiceTable, StackMember, Target};

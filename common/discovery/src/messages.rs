@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use libprocess::{Ask, DecodeError, EncodeError, Message};
 use serde::{Deserialize, Serialize};
 
-use crate::{Revision, RouteFailure, TableUpdate};
+use crate::{AgentFeatures, Revision, RouteFailure, TableUpdate};
 
 /// The master's reply to a scheduler's [`TableUpdate`].
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -81,7 +81,7 @@ macro_rules! json_messages {
     )*};
 }
 
-json_messages!(TableUpdate, TableStatus, RouterStatus, TableRequest);
+json_messages!(TableUpdate, TableStatus, RouterStatus, TableRequest, AgentFeatures);
 
 impl Ask for TableUpdate {
     type Reply = TableStatus;

@@ -16,7 +16,7 @@
 //! let text = "services: {web: {image: 'nginx:${TAG:-1}', ports: ['80:80']}}".to_owned();
 //! let project = Project::load(&[File { path: "shop/compose.yaml".into(), text }], &Options::default())?;
 //! assert_eq!(project.name(), "shop");
-//! let stack = project.translate(&Target { group: "/shop".to_owned(), secret_store: None })?;
+//! let stack = project.translate(&Target { group: "/shop".to_owned(), ..Target::default() })?;
 //! assert_eq!(stack.apps["/shop/web"]["container"]["docker"]["image"], "nginx:1");
 //! # Ok::<(), mesos_compose::Error>(())
 //! ```
@@ -30,4 +30,4 @@ mod translate;
 
 pub use diagnostic::{Diagnostic, Error};
 pub use load::{File, Options, Project, files_in};
-pub use translate::{SecretStore, Stack, Target};
+pub use translate::{SecretStore, Stack, StackNetwork, Target};

@@ -1,5 +1,6 @@
 use std::fs;
 
+use mesos_discovery::{ClusterFeatures, Feature};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -21,7 +22,7 @@ fn translate_in(directory: &TempDir, text: &str) -> Result<Stack, Error> {
     let file = File { path: directory.path().join("compose.yaml"), text: text.to_owned() };
     let store = SecretStore { prefix: "eng/s".to_owned(), fingerprint_key: "key".to_owned() };
     let project = Project::load(&[file], &Options { environment, ..Options::default() })?;
-    project.translate(&Target { group: "/s".to_owned(), secret_store: Some(store) })
+    project.translate(&Target { group: "/s".to_owned(), secret_store: Some(store), ..Target::default() })
 }
 
 fn translate(text: &str) -> Result<Stack, Error> {
@@ -260,5 +261,55 @@ fn the_reference_mentions_every_key() {
     let reference = include_str!("../../../docs/compose-reference.md");
     for key in load::schema::KEYS.iter().flat_map(|(_, keys)| keys.split(' ')) {
         assert!(reference.contains(&format!("`{key}`")), "{key}");
+    }
+}
+
+/// Translates the service `a` for one agent that lacks `missing`.
+fn without(missing: &[Feature], network: Option<StackNetwork>, keys: &str) -> Stack {
+    let text = format!("services: {{a: {{{keys}}}}}\nvolumes: {{v: }}\nsecrets: {{s: {{external: true}}}}");
+    let project =
+        Project::load(&[File { path: "s/compose.yaml".into(), text }], &Options::default()).unwrap();
+    let features =
+        ClusterFeatures { agents: 1, machines: 1, missing: missing.iter().map(|it| (*it, 1)).collect() };
+    project.translate(&Target { group: "/s".to_owned(), secret_store: None, features, network }).unwrap()
+}
+
+#[test]
+fn a_stack_keeps_its_network_when_the_agents_change() {
+    let first = without(&[Feature::Bridge], None, "command: x");
+    assert!(first.warnings[0].to_string().contains("host network"));
+    let network = StackNetwork::of(first.apps.values());
+    assert_eq!(without(&[], network, "command: x").apps, first.apps);
+    let network = StackNetwork::of(without(&[], network, "command: x, network_mode: bridge").apps.values());
+    assert_eq!(network, Some(StackNetwork::Bridge));
+    assert_eq!(without(&[Feature::Bridge], network, "command: x").unmet.len(), 1);
+}
+
+#[test]
+fn a_host_port_is_dynamic_only_if_the_program_reads_its_variable() {
+    for (keys, is_fixed) in [
+        ("command: x $$PORT0", false),
+        ("command: 'x $${PORT:-80}'", false),
+        ("command: x", true),
+        ("command: x $$PORTAL", true),
+        ("command: x $$PORT, environment: [PORT=80]", true),
+        ("command: x $$PORT, healthcheck: {test: 'curl localhost:80'}", true),
+    ] {
+        let stack = without(&[Feature::Bridge], None, &format!("{keys}, ports: ['90:80']"));
+        assert_eq!(stack.apps["/s/a"]["extensions"]["network"]["fixedPorts"][0] == 80, is_fixed, "{keys}");
+    }
+}
+
+#[test]
+fn what_no_agent_can_run_is_named() {
+    for (keys, expected) in [
+        ("image: i", "`image`"),
+        ("command: x, volumes: ['v:/data']", "`/data`"),
+        ("command: cat /run/secrets/s, secrets: [s]", "`/run/secrets`"),
+        ("command: x, ports: ['80:80'], scale: 2", "2 machines"),
+    ] {
+        let unmet = without(&[Feature::Bridge, Feature::Images, Feature::Mounts], None, keys).unmet;
+        assert!(matches!(&unmet[..], [only] if only.to_string().contains(expected)), "{unmet:?}");
+        assert_eq!(without(&[], None, keys).unmet, []);
     }
 }

@@ -5,6 +5,7 @@ mod backups;
 mod credentials;
 pub(crate) mod directory;
 mod effects;
+mod features;
 mod leading;
 mod lease;
 mod passwords;
@@ -35,7 +36,7 @@ use mesos_api::problems::ProblemReport;
 use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_auth::session::LOGIN;
-use mesos_discovery::{RouterStatus, TableUpdate};
+use mesos_discovery::{AgentFeatures, RouterStatus, TableUpdate};
 use mesos_http::files::PathResolver;
 use mesos_registry::{AGENT_DRAINING, DIRECTORY, Leadership, Lease, QUOTA_V2, RESTORE, Registrar, STORE};
 use rate_limits::RateLimits;
@@ -161,6 +162,7 @@ pub struct Master {
     program_reads: shipping::PendingReads,
     directory_edits: directory::DirectoryEdits,
     distribution: Distribution,
+    agent_features: BTreeMap<mesos_api::v1::AgentId, AgentFeatures>,
     rate_limits: RateLimits,
     n_requests: RequestId,
 }
@@ -196,6 +198,7 @@ impl Process for Master {
         ctx.install(on(Cluster::executor_exited));
         ctx.install(Self::read_program);
         ctx.install_raw(RouterStatus::name(), Self::router_status);
+        ctx.install_raw(AgentFeatures::name(), Self::agent_features);
         // Masters.
         ctx.install(Self::table_request);
         // Agents and schedulers.
@@ -234,6 +237,8 @@ impl Process for Master {
         let teams =
             RouteOptions { max_body: 8 << 10, ..both("The client's teams; POST /teams/NAME changes one.") };
         ctx.route_with("/teams", teams, Self::teams);
+        let features = shown("How many agents lack each isolation feature.").only(Method::GET);
+        ctx.route_with("/features", features, Self::features);
         let schedule = both("The maintenance schedule; POST replaces it.");
         ctx.route_with("/maintenance/schedule", schedule, Self::maintenance_schedule);
         let states = shown("Machines that are draining or down.").only(Method::GET);
@@ -448,6 +453,7 @@ impl Master {
             program_reads: shipping::PendingReads::new(),
             rate_limits: RateLimits::default(),
             distribution: Distribution::default(),
+            agent_features: BTreeMap::new(),
             n_requests: 0,
             setup,
         }

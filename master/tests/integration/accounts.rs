@@ -246,6 +246,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/master/login", 200),
         ("GET", "/master/secrets", 409),
         ("GET", "/master/store", 200),
+        ("GET", "/master/features", 200),
         ("GET", "/master/teams", 409),
         ("GET", "/master/relay/masters/none:1/flags", 404),
         ("GET", "/master/nodes/tokens", 409),

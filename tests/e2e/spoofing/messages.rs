@@ -8,7 +8,7 @@ use mesos_api::schema::{Field, Kind, Label, Schema};
 use mesos_api::v1::agent::{Call, call};
 use mesos_api::v1::{CommandInfo, ContainerId};
 use mesos_detector::{Leader, LeaderIs, RetryAfter, WatchLeader};
-use mesos_discovery::{RouterStatus, Service, TableRequest, VersionedTable};
+use mesos_discovery::{AgentFeatures, RouterStatus, Service, TableRequest, VersionedTable};
 use serde::Serialize;
 
 /// The IDs and addresses that an attacker may know.
@@ -119,6 +119,7 @@ impl KnownIds {
                     .encode(&mut out)
                     .expect("encoded");
             }
+            "mesos.discovery.AgentFeatures" => AgentFeatures::default().encode(&mut out).expect("encoded"),
             "mesos.discovery.RouterStatus" => RouterStatus::default().encode(&mut out).expect("encoded"),
             "mesos.discovery.TableRequest" => TableRequest { since: None }.encode(&mut out).expect("encoded"),
             "mesos.discovery.TableUpdate" => {

@@ -89,6 +89,8 @@ impl FilesystemLinux {
         if path.is_absolute() {
             return if has_image || path.exists() {
                 Ok(requested(path.to_owned(), None))
+            } else if config.has_portable_mounts() && path.components().all(|it| it != Component::ParentDir) {
+                Ok(Mount { needs_mirror: true, ..requested(path.to_owned(), None) })
             } else {
                 Err(VolumeError::NoMountPoint(path.to_owned()))
             };

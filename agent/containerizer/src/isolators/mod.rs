@@ -9,6 +9,7 @@ mod disk;
 mod disk_du;
 pub mod disk_xfs;
 pub mod docker_runtime;
+pub mod features;
 pub(crate) mod filesystem_linux;
 pub(crate) mod gids;
 pub mod gpu;
@@ -21,6 +22,7 @@ pub mod ports;
 mod posix_cpu;
 mod posix_mem;
 pub mod privileges;
+mod sandbox_copies;
 mod sandbox_links;
 pub mod seccomp;
 pub mod secrets;
@@ -399,6 +401,7 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
     }
     if isolators.iter().all(|isolator| isolator.name() != "filesystem/linux") {
         isolators.push(Arc::new(sandbox_links::SandboxLinks(filesystem.clone())));
+        isolators.push(Arc::new(sandbox_copies::SandboxCopies(secrets.clone())));
     }
     if let Some(range) = &flags.volume_gid_range {
         isolators.push(Arc::new(gids::Gids::new(range.clone(), filesystem)?));

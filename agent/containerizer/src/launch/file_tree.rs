@@ -16,7 +16,7 @@ pub(super) fn is_directory(tree: &FileTree) -> bool {
 }
 
 /// Creates `tree` at the new path `root`, which nobody else can reach. `owner` is a UID and a GID.
-pub(super) fn unpack(tree: &FileTree, root: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
+pub(crate) fn unpack(tree: &FileTree, root: &Path, owner: Option<(u32, u32)>) -> io::Result<()> {
     let implied = TreeEntry { data: None, mode: 0o755 };
     // A directory sorts before its contents.
     let mut entries = BTreeMap::from([(Path::new(""), &implied)]);

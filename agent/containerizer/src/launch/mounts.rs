@@ -25,6 +25,7 @@ use rustix::process::fchdir;
 
 use super::error::{LaunchError, step};
 use super::launcher::Identity;
+use super::mirror::Mirrors;
 use super::secret::{Secret, SecretFile};
 use super::{Access, FileId, LaunchPlan, Mount, Namespace, Overlay, Run, file_tree, seed};
 
@@ -60,6 +61,8 @@ enum PathError {
     MountOption(PathBuf),
     #[error("it must be a directory in the image, not a symbolic link")]
     Symlink,
+    #[error("without an image, no mount point can be created in `{0}`")]
+    Reserved(PathBuf),
 }
 
 impl From<PathError> for io::Error {
@@ -112,18 +115,27 @@ impl<'a> MountView<'a> {
     /// in its own mount namespace.
     pub(super) fn mount_all(&mut self) -> Result<(), LaunchError> {
         let plan = self.plan;
-        let root = self.mount_root().map_err(step("mount the root file system"))?;
+        let mut root = self.mount_root().map_err(step("mount the root file system"))?;
         // Before any mount, so that root copies only the image's own files, and no mount hides them.
         for each in plan.mounts.iter().filter(|it| it.is_seeded && plan.root.is_some()) {
             self.seed(each, &root)
                 .map_err(step(format!("copy the image's `{}` to its volume", each.target.display())))?;
         }
+        let mut mirrors = Mirrors::default();
         for each in &plan.mounts {
+            let is_in = |it: &Mount| {
+                it.is_requested && it.target != each.target && each.target.starts_with(&it.target)
+            };
+            if each.needs_mirror && !plan.mounts.iter().any(is_in) {
+                self.create_in_mirror(each, &mut root, &mut mirrors)
+                    .map_err(step(format!("create the mount point `{}`", each.target.display())))?;
+            }
             // A task names the sources of its fetcher, and the targets of its volumes.
             let named = if matches!(plan.run, Run::Fetch(_)) { &each.source } else { &each.target };
             self.mount(each, &root).map_err(step(format!("mount `{}`", named.display())))?;
             self.is_altered |= each.is_requested;
         }
+        mirrors.seal().map_err(step("make the parents of mount points read-only"))?;
         if let Some(path) = &plan.root {
             self.link_devices(&root).map_err(step("create symlinks in `/dev`"))?;
             self.create_target(&Mount::default(), &root, &plan.directory, true, SYMLINKS_MAX)
@@ -302,6 +314,51 @@ impl<'a> MountView<'a> {
         Ok(())
     }
 
+    /// Creates a mount point that the host lacks, without changing the host. May replace `root`.
+    fn create_in_mirror(
+        &mut self,
+        mount: &Mount,
+        root: &mut OwnedFd,
+        mirrors: &mut Mirrors,
+    ) -> io::Result<()> {
+        let is_directory = match &mount.secret {
+            Some(secret) => mount.is_tree && file_tree::is_directory(&FileTree::decode(&secret.0[..])?),
+            None => {
+                mount.overlay.is_some()
+                    || FileType::from_raw_mode(fstat(self.open_source(mount)?.0)?.st_mode).is_dir()
+            }
+        };
+        for (above, name, is_last) in steps(&mount.target) {
+            let open_as_user =
+                |path: &Path| self.user.with_permissions(|| Ok(open_below(root, path, false)?));
+            match open_as_user(&above.join(name)) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+                Ok(_) => continue,
+            }
+            let mut parent = open_as_user(&above)?;
+            if !mirrors.contains(&parent)? {
+                let path = rustix::fs::readlinkat(&self.proc, in_proc(&parent), Vec::new())?;
+                let path = Path::new(OsStr::from_bytes(path.as_bytes()));
+                let reserved = [Path::new("/proc"), Path::new("/sys"), Path::new("/dev"), &self.canonical[0]];
+                if reserved.iter().any(|it| path.starts_with(it)) {
+                    return Err(PathError::Reserved(path.to_owned()).into());
+                }
+                parent = mirrors.cover(&parent, path, self.user)?;
+                if path == Path::new("/") {
+                    // A mount over the root directory takes effect only for processes that join the namespace.
+                    fchdir(&parent)?;
+                    rustix::process::chroot(".")?;
+                    (*root, self.host_root) = (open(path)?, FileId::of(&parent)?);
+                }
+            }
+            create(&parent, name, is_directory || !is_last)?;
+            // The agent's umask must not keep the container's user out.
+            rustix::fs::chmodat(&parent, name, Mode::from_raw_mode(0o755), AtFlags::empty())?;
+        }
+        Ok(())
+    }
+
     /// Rejects a volume that would shadow a host path that the launcher uses. Without an image, the launcher
     /// keeps resolving these paths as root, for this container and its nested containers.
     fn reject_shadowing(&self, target: &OwnedFd) -> io::Result<()> {
@@ -461,7 +518,7 @@ pub(crate) fn open_path(path: &Path, untrusted: &Path) -> rustix::io::Result<Own
 }
 
 /// Returns the `/proc/self/fd` path of an open file, which stays valid if the file is renamed.
-pub(super) fn path_of(file: &OwnedFd) -> PathBuf {
+pub(crate) fn path_of(file: &OwnedFd) -> PathBuf {
     Path::new("/proc").join(in_proc(file))
 }
 
@@ -539,7 +596,7 @@ fn steps(path: &Path) -> impl Iterator<Item = (PathBuf, &Path, bool)> {
         .map(move |(n, name)| (path.iter().take(n).collect(), Path::new(name), n + 1 == n_parts))
 }
 
-fn create(directory: &OwnedFd, name: &Path, is_directory: bool) -> io::Result<()> {
+pub(super) fn create(directory: &OwnedFd, name: &Path, is_directory: bool) -> io::Result<()> {
     if is_directory {
         rustix::fs::mkdirat(directory, name, Mode::from_raw_mode(0o755))?;
     } else {
@@ -558,7 +615,7 @@ fn chown_to_owner_of(sandbox: &OwnedFd, directory: &OwnedFd, name: &Path) -> io:
 
 /// Creates the missing directories of a relative path in a sandbox, from the agent's mount namespace, and
 /// opens the last one. Never follows symlinks.
-pub(super) fn create_in_sandbox(sandbox: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
+pub(crate) fn create_in_sandbox(sandbox: &OwnedFd, path: &Path) -> io::Result<OwnedFd> {
     for (above, name, _) in steps(path) {
         let directory = open_below(sandbox, &above, true)?;
         match create(&directory, name, true) {

@@ -99,6 +99,9 @@ pub struct Mount {
     /// Whether `secret` is an encoded [`FileTree`](mesos_api::process_options::FileTree).
     #[serde(default)]
     pub(crate) is_tree: bool,
+    /// Whether `target` is missing on the host, and must be created only in the mount namespace.
+    #[serde(default)]
+    pub(crate) needs_mirror: bool,
 }
 
 /// Whose permissions are used to open the source of a bind mount.

@@ -99,6 +99,10 @@ fn plan(config: &ContainerConfig, networks: &[&NetworkInfo]) -> Result<SlirpPlan
     Ok(plan)
 }
 
+pub(crate) fn is_available() -> bool {
+    check_host().is_ok()
+}
+
 /// Checked for each container, so that the agent needs no restart after an installation.
 fn check_host() -> Result<(), NetworkError> {
     if !is_installed(PROGRAM) {

@@ -248,6 +248,10 @@ fn details(app: &Value, extensions: &Extensions) -> String {
         ("gpus", app["gpus"].as_f64().filter(|it| *it > 0.0).map(number).into_iter().collect()),
         ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),
         ("ports", extensions.network.ports.iter().map(|it| it.published.to_string()).collect()),
+        (
+            "host ports",
+            extensions.network.fixed_ports.iter().filter(|it| **it > 0).map(u16::to_string).collect(),
+        ),
         ("volumes", extensions.volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
         ("files", extensions.process.files.keys().cloned().collect()),
     ];

@@ -1,16 +1,22 @@
 //! Reads Compose files for `mesos deploy`, and decides which group and secret store their stack uses.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SetSecret, VALUE_MAX};
-use mesos_compose::{File, Options, Project, SecretStore, Stack, Target};
+use mesos_compose::{File, Options, Project, SecretStore, Stack, StackNetwork, Target};
+use mesos_discovery::ClusterFeatures;
 
 use crate::client::{Client, percent_encode};
 use crate::commands::apps::DeploymentFlags;
 use crate::error::CommandError;
 use crate::output::counted;
 use crate::tenancy;
+
+/// How often and at what interval a cluster without agents is asked again. Its first agent may be registering.
+const AGENT_RETRIES: usize = 20;
+const AGENT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct ComposeFlags {
@@ -65,7 +71,11 @@ pub(super) fn translate(
     let path = format!("{parent}/{}", project.name());
     let path = path.trim_start_matches('/');
     let secret_store = if project.has_secrets() { secret_store(&client, path)? } else { None };
-    let target = Target { group: format!("/{path}"), secret_store };
+    let (group, running) = (format!("/{path}"), super::running(&go.services()?)?);
+    let members = running.iter().filter(|(id, _)| id.rsplit_once('/').is_some_and(|(it, _)| it == group));
+    let network = StackNetwork::of(members.map(|(_, app)| app));
+    let features = features(&client, if go.change.dry_run { 0 } else { AGENT_RETRIES })?;
+    let target = Target { group, secret_store, features, network };
     let stack = project.translate(&target).map_err(invalid)?;
     for (name, value) in &stack.secrets {
         name.parse::<SecretName>().map_err(|error| CommandError::Usage(error.to_string()))?;
@@ -74,6 +84,13 @@ pub(super) fn translate(
         }
     }
     stack.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    if go.change.dry_run {
+        // A dry run also serves to check a file that is meant for another cluster.
+        stack.unmet.iter().for_each(|it| eprintln!("warning: a deployment would be refused: {it}"));
+    } else if !stack.unmet.is_empty() {
+        let lines: Vec<_> = stack.unmet.iter().map(ToString::to_string).collect();
+        return Err(CommandError::Usage(lines.join("\n")).into());
+    }
     if flags.strict && !stack.warnings.is_empty() {
         let warnings = counted(stack.warnings.len() as f64, "warning");
         return Err(
@@ -81,6 +98,21 @@ pub(super) fn translate(
         );
     }
     Ok((target.group, stack))
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn features(client: &Client, mut n_retries: usize) -> anyhow::Result<ClusterFeatures> {
+    loop {
+        match client.get_json::<ClusterFeatures>("/features") {
+            Ok(features) if features.agents == 0 && n_retries > 0 => n_retries -= 1,
+            // Older masters do not know the features of their agents.
+            Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
+                return Ok(ClusterFeatures::default());
+            }
+            result => return result,
+        }
+        std::thread::sleep(AGENT_RETRY_INTERVAL);
+    }
 }
 
 /// `path` is the stack's group, without the leading slash.

@@ -1,7 +1,9 @@
 //! Turns each service of a project into an app. `docs/compose-reference.md` describes every key.
 
+mod features;
 mod files;
 mod health;
+mod host_network;
 mod lifecycle;
 mod network;
 mod placement;
@@ -15,10 +17,12 @@ mod volumes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
+use mesos_discovery::ClusterFeatures;
 use mesos_services::apps_in;
 use mesos_services::definition::extensions::Extensions;
 use serde_json::{Value, json};
 
+pub use self::host_network::StackNetwork;
 pub use self::secrets::SecretStore;
 use crate::Project;
 use crate::diagnostic::{Diagnostic, Error, Result};
@@ -26,11 +30,16 @@ use crate::load::declaration;
 use crate::node::Node;
 
 /// Where a project is deployed.
+#[derive(Default)]
 pub struct Target {
     /// The absolute ID of the stack's group, such as `/eng/shop`.
     pub group: String,
     /// `None` if the cluster stores no secrets. They are then shipped like configs, with a warning.
     pub secret_store: Option<SecretStore>,
+    /// What the agents can do. The default assumes that they can do everything.
+    pub features: ClusterFeatures,
+    /// The network of the stack, if it is already deployed.
+    pub network: Option<StackNetwork>,
 }
 
 /// A translated project.
@@ -44,6 +53,8 @@ pub struct Stack {
     pub secrets: BTreeMap<String, Vec<u8>>,
     /// The keys that are ignored, or that work differently than under Docker.
     pub warnings: Vec<Diagnostic>,
+    /// What is valid, but cannot run on the present agents.
+    pub unmet: Vec<Diagnostic>,
 }
 
 impl Project {
@@ -70,6 +81,7 @@ impl Project {
             return Err(self.root.diagnostic(why).into());
         }
         stack.inactive.extend(inactive.iter().map(|(name, _)| target.id(name)));
+        let mut listeners = BTreeMap::new();
         for &(name, node) in &active {
             let id = target.id(name);
             if stack.apps.contains_key(&id) {
@@ -87,6 +99,8 @@ impl Project {
                 extensions: Extensions::default(),
                 volumes: Vec::new(),
                 secrets: &mut stack.secrets,
+                unmet: &mut stack.unmet,
+                listeners: &mut listeners,
             };
             match service.translate() {
                 Ok(app) => stack.apps.extend(app),
@@ -137,6 +151,9 @@ struct Service<'a> {
     /// The items of `container.volumes`.
     volumes: Vec<Value>,
     secrets: &'a mut BTreeMap<String, Vec<u8>>,
+    unmet: &'a mut Vec<Diagnostic>,
+    /// The number of the stack's instances that listen on each fixed host port.
+    listeners: &'a mut BTreeMap<u16, u64>,
 }
 
 impl<'a> Service<'a> {
@@ -151,9 +168,10 @@ impl<'a> Service<'a> {
         self.resources()?;
         self.replicas()?;
         self.placement()?;
-        self.network()?;
         self.mounts()?;
         self.configs_and_secrets()?;
+        self.network()?;
+        self.check_features();
         self.dependencies()?;
         self.restart()?;
         self.schedule()?;

@@ -18,11 +18,17 @@ impl Service<'_> {
                 "only `bridge` and `host` are supported; containers that share a network need a pod",
             )),
         })? == Some(true);
+        let is_fallback = !is_host && self.falls_back_to_host();
+        if is_fallback {
+            self.announce_fallback();
+        }
+        let is_host = is_host || is_fallback;
         self.app["networks"] = json!([{"mode": if is_host { "host" } else { "container/bridge" }}]);
         // Without the bridge there are no names, as under Docker. Such a project runs on agents that cannot isolate tasks.
         let is_on_host =
             |service: &Node| service.peek("network_mode").is_some_and(|it| it.text() == Ok("host"));
-        self.extensions.network.stack = !self.active.iter().all(|(_, service)| is_on_host(service));
+        self.extensions.network.stack =
+            !self.falls_back_to_host() && !self.active.iter().all(|(_, service)| is_on_host(service));
         if !is_host {
             self.extensions.process.hostname =
                 self.node.optional("hostname", Node::string)?.filter(|it| !it.is_empty());
@@ -33,9 +39,11 @@ impl Service<'_> {
         if self.extensions.network.stack {
             self.aliases()?;
         }
-        self.extra_hosts()?;
+        if !is_fallback {
+            self.extra_hosts()?;
+        }
         self.check_networks()?;
-        self.ports(is_host)
+        self.ports(is_host, is_fallback)
     }
 
     fn aliases(&mut self) -> Result<()> {
@@ -90,26 +98,32 @@ impl Service<'_> {
         Ok(())
     }
 
-    fn ports(&mut self, is_host: bool) -> Result<()> {
+    fn ports(&mut self, is_host: bool, is_fallback: bool) -> Result<()> {
         let (mut seen, mut definitions) = (Vec::new(), Vec::new());
+        let mut fixed_ports = Vec::new();
         for node in self.node.list("ports") {
             for port in ports::parse(node)? {
-                if is_host && port.target != 0 {
+                if is_host && !is_fallback && port.target != 0 {
                     self.warn(
                         node,
                         "ignored on the host network, as under Docker; the target 0 publishes $PORT0",
                     );
                     continue;
                 }
-                if !is_host && port.target == 0 {
+                if !is_host && port.target == 0 && self.has_image() {
                     return Err(node.diagnostic("the target 0 needs `network_mode: host`"));
                 }
                 if seen.contains(&port) {
                     continue;
                 }
                 let (port_index, loopback_only) = (seen.len(), port.loopback_only);
-                let published =
-                    port.published.map(|published| PublishedPort { published, port_index, loopback_only });
+                let fixed = if is_fallback { self.fixed_port(node, port, port_index) } else { 0 };
+                fixed_ports.push(fixed);
+                let published = port.published.filter(|it| *it != fixed).map(|published| PublishedPort {
+                    published,
+                    port_index,
+                    loopback_only,
+                });
                 self.extensions.network.ports.extend(published);
                 let mut definition =
                     json!({"protocol": port.protocol, "name": port.name.map(super::id_segment)});
@@ -121,6 +135,7 @@ impl Service<'_> {
                 seen.push(port);
             }
         }
+        self.set_fixed_ports(fixed_ports);
         if is_host {
             self.app["portDefinitions"] = definitions.into();
         } else {

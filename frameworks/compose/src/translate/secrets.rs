@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use mesos_discovery::Feature;
 use mesos_services::definition::extensions::process::SHIPPED_BYTES_MAX;
 use serde_json::json;
 
-use super::{Service, digest, files, units};
+use super::{Service, digest, features, files, units};
 use crate::diagnostic::Result;
 use crate::load::{read_at_most, unreadable};
 use crate::node::Node;
@@ -30,26 +31,30 @@ enum Secret {
 impl Service<'_> {
     pub(super) fn configs_and_secrets(&mut self) -> Result<()> {
         for grant in self.node.list("configs") {
-            let (name, target) = self.source_and_target(grant, "/")?;
+            let (name, targets) = self.source_and_targets(grant, "/")?;
             let config = self.declaration("configs", name, grant)?;
             if external_name(name, config)?.is_some() {
                 return Err(config.diagnostic(
                     "the cluster stores no external configs; use `file`, `content` or a secret",
                 ));
             }
-            self.ship_value(grant, config, target, &contents(config)?)?;
+            for target in targets {
+                self.ship_value(grant, config, target, &contents(config)?)?;
+            }
             self.warn_of_unread(config);
         }
         for grant in self.node.list("secrets") {
-            let (name, target) = self.source_and_target(grant, "/run/secrets")?;
-            match self.secret(name, grant)? {
-                Secret::Stored(source) => {
-                    self.unmount(&target);
-                    self.app["secrets"][name] = json!({"source": source});
-                    self.volumes.push(json!({"containerPath": target, "secret": name}));
-                }
-                Secret::Inline(value) => {
-                    self.ship_value(grant, self.declaration("secrets", name, grant)?, target, &value)?
+            let (name, targets) = self.source_and_targets(grant, "/run/secrets")?;
+            for target in targets {
+                match self.secret(name, grant)? {
+                    Secret::Stored(source) => {
+                        self.unmount(&target);
+                        self.app["secrets"][name] = json!({"source": source});
+                        self.volumes.push(json!({"containerPath": target, "secret": name}));
+                    }
+                    Secret::Inline(value) => {
+                        self.ship_value(grant, self.declaration("secrets", name, grant)?, target, &value)?
+                    }
                 }
             }
         }
@@ -66,12 +71,27 @@ impl Service<'_> {
         Ok(())
     }
 
-    /// A relative target is in `directory`, or without an image in the sandbox.
-    fn source_and_target<'n>(&self, grant: &'n Node, directory: &str) -> Result<(&'n str, String)> {
+    /// A relative target is in `directory`, if the agents can mount it there. Without an image, it is also in the sandbox.
+    fn source_and_targets<'n>(&self, grant: &'n Node, directory: &str) -> Result<(&'n str, Vec<String>)> {
         let name = if grant.is_map() { grant.required("source")? } else { grant }.text()?;
-        let target = grant.optional("target", Node::text)?.unwrap_or(name);
-        let directory = Path::new(if self.has_image() { directory } else { "" });
-        Ok((name, self.mount_point(grant, &directory.join(target))?))
+        let explicit = grant.optional("target", Node::text)?;
+        let target = Path::new(explicit.unwrap_or(name));
+        let absolute = self.mount_point(grant, &Path::new(directory).join(target))?;
+        if self.has_image() || target.is_absolute() {
+            return Ok((name, vec![absolute]));
+        }
+        let mut targets = vec![self.mount_point(grant, target)?];
+        // A config at `bin/start` is not meant for the agent's `/bin`.
+        if explicit.is_some() && directory == "/" {
+            return Ok((name, targets));
+        }
+        if self.target.features.lacks(Feature::Mounts) {
+            let (target, remedy) = (target.display(), features::remedy(Feature::Mounts));
+            self.warn(grant, format!("is at `./{target}`, and not at `{absolute}`; for that, {remedy}"));
+        } else {
+            targets.push(absolute);
+        }
+        Ok((name, targets))
     }
 
     fn ship_value(&mut self, grant: &Node, declared: &Node, target: String, value: &[u8]) -> Result<()> {

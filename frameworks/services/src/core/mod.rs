@@ -33,6 +33,7 @@ mod converge;
 mod crashes;
 mod dependencies;
 mod deployment;
+mod fixed_ports;
 mod global;
 mod groups;
 mod health;

@@ -6,6 +6,7 @@ use mesos_api::v1::{Offer, Resource};
 use mesos_driver::OfferRemainder;
 use uuid::Uuid;
 
+use super::fixed_ports::BusyMachines;
 use super::host_ports::HostPorts;
 use super::instance::{LocalVolume, Task, new_id};
 use super::launch::InstanceResources;
@@ -45,18 +46,18 @@ impl Services {
 }
 
 /// An instance to place.
-#[derive(Clone, Copy)]
 pub(super) struct Launch<'a> {
     pub(super) id: &'a PathId,
     pub(super) managed: &'a ManagedService,
     pub(super) version: Timestamp,
     /// Whether the agent's maintenance is due, so that only an instance that cannot move starts there.
     pub(super) is_vacating: bool,
+    pub(super) busy: &'a mut BusyMachines,
 }
 
 /// Places an instance on `offer`, or returns why it does not fit.
 pub(super) fn fit(
-    Launch { id, managed, version, is_vacating }: Launch<'_>,
+    Launch { id, managed, version, is_vacating, busy }: Launch<'_>,
     offer: &Offer,
     pool: &mut OfferRemainder,
     host_ports: &mut HostPorts,
@@ -113,8 +114,9 @@ pub(super) fn fit(
     });
     let mut left = pool.clone();
     let taken = take(&service, &mut instance, &mut left, host_ports, settings.principal.as_deref(), now)?;
-    *pool = left;
     instance.set_agent(offer, &service);
+    busy.claim(&instance)?;
+    *pool = left;
     // A `Vec` grows to a capacity of four, but most instances have one task.
     instance.tasks.shrink_to_fit();
     instance.launches += 1;
@@ -210,10 +212,12 @@ pub(super) fn take(
                 0 => host_ports.choose(pool, access, &fixed).ok_or(Mismatch::InsufficientPorts)?,
                 port => port,
             };
-            let (port, resource) =
-                pool.take_port(wanted, |it| access.allows(it)).ok_or(Mismatch::InsufficientPorts)?;
-            ports.push(port);
-            resources.push(resource);
+            match pool.take_port(wanted, |it| access.allows(it)) {
+                Some((_, resource)) => resources.push(resource),
+                None if service.extensions().network.fixed_ports.contains(&wanted) => {}
+                None => return Err(Mismatch::InsufficientPorts),
+            }
+            ports.push(wanted);
         }
         tasks.push(Task::new(needs.name, ports, needs.has_health_check, now));
     }

@@ -201,6 +201,7 @@ impl Services {
         let Some(mut candidates) = self.all.get(id).map(|it| self.candidates(it, version, plans)) else {
             return;
         };
+        let mut busy = self.busy_machines(id, version);
         let mut demand = self.volume_demand(id, version, &mut *uuid);
         let Some(managed) = self.all.get_mut(id) else { return };
         let expects_unknown_agents = self.agents.is_incomplete() && managed.may_wait();
@@ -233,7 +234,7 @@ impl Services {
                 let Some(ports) = self.agents.by_id.get_mut(agent).map(|it| &mut it.ports) else { continue };
                 let is_vacating =
                     !is_pinned && self.vacating_agents.get(agent) == Some(&VacateReason::Maintenance);
-                let launch = Launch { id, managed, version, is_vacating };
+                let launch = Launch { id, managed, version, is_vacating, busy: &mut busy };
                 let site = Site { offer: plan.offer, pool: &mut plan.pool, operations: &mut plan.operations };
                 let placed = self.named_volumes.attach(demand.as_mut(), site, &self.settings, now, |pool| {
                     fit(launch, plan.offer, pool, ports, &self.settings, now, uuid)

@@ -302,13 +302,14 @@ impl App {
     pub(crate) fn ports(&self) -> Vec<Port<'_>> {
         if self.networks.iter().all(Network::is_host) {
             let ports = self.port_definitions.iter().flatten();
-            let host = |port: u16| Some(if self.require_ports { port } else { 0 });
+            let fixed = self.extensions.network.fixed_ports.iter().copied().chain(std::iter::repeat(0));
             return ports
-                .map(|it| Port {
+                .zip(fixed)
+                .map(|(it, fixed)| Port {
                     name: it.name.as_deref(),
                     protocol: &it.protocol,
                     labels: &it.labels,
-                    host: host(it.port),
+                    host: Some(if self.require_ports { it.port } else { fixed }),
                     container: None,
                     service: it.port,
                     networks: &[],

@@ -37,6 +37,11 @@ pub(in crate::core) fn task(
     // Many programs listen on `$HOST:$PORT`, which Docker does not set, and which are addresses outside the container.
     if app.extensions.network.stack && (has_image || app.networks.iter().any(|it| !it.is_host())) {
         variables.remove("HOST");
+        if !has_image {
+            let inside: Vec<_> =
+                ports.iter().map(|it| AssignedPort { host: it.internal_port(), ..*it }).collect();
+            variables.ports(&inside);
+        }
     } else {
         variables.ports(&ports);
     }

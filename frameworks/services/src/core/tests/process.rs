@@ -45,3 +45,15 @@ fn a_setting_that_cannot_apply_is_refused_by_name() {
         assert_eq!(invalid.details[0].path, format!("/extensions/process/{field}"));
     }
 }
+
+#[test]
+fn a_machine_runs_one_instance_with_a_fixed_port_that_it_does_not_offer() {
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    let extensions = json!({"network": {"fixedPorts": [81]}});
+    let app = |id| json!({"id": id, "cmd": "x", "cpus": 0.1, "instances": 2, "extensions": extensions});
+    world.update(json!([app("/one"), app("/two")]), false).unwrap();
+    world.settle();
+    let mut agents: Vec<_> = world.tasks.values().map(|it| it.info.agent_id.as_str()).collect();
+    agents.sort_unstable();
+    assert_eq!(agents, ["a", "b"]);
+}

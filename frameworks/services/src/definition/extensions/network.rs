@@ -20,6 +20,10 @@ pub struct Addresses {
     pub extra_hosts: BTreeMap<String, IpAddr>,
     /// The ports that answer on every agent.
     pub ports: Vec<PublishedPort>,
+    /// For each of `portDefinitions`, the host port on which the program listens, or 0 for a dynamic port. Unlike with
+    /// `requirePorts`, agents need not offer it. A machine runs only one instance with that port.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub fixed_ports: Vec<u16>,
 }
 
 /// A port that answers on every agent, and reaches a ready instance.

@@ -79,7 +79,11 @@ impl Process {
 }
 
 impl ShippedMount {
-    pub(crate) fn decode(&self) -> Result<FileTree, base64::DecodeError> {
+    /// Decodes the files.
+    ///
+    /// # Errors
+    /// Fails if a file is not in Base64.
+    pub fn decode(&self) -> Result<FileTree, base64::DecodeError> {
         let mut tree = FileTree::default();
         for (path, file) in &self.entries {
             let data = file.data.as_ref().map(|it| STANDARD.decode(it)).transpose()?;

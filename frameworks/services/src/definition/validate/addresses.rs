@@ -29,6 +29,25 @@ impl Validator {
             PATH,
             "`stack` and `extraHosts` need the container type MESOS, on the network `host` or `container/bridge`",
         );
+        let (fixed, path) = (&network.fixed_ports, format!("{PATH}/fixedPorts"));
+        let are_defined = app.networks.iter().all(|it| it.is_host())
+            && !app.require_ports
+            && fixed.len() == app.ports().len();
+        self.reject_if(
+            !fixed.is_empty() && !are_defined,
+            &path,
+            "needs the host network without `requirePorts`, and a number for each of `portDefinitions`",
+        );
+        self.reject_if(
+            fixed.iter().any(|it| RESERVED_PORTS.contains(it)),
+            &path,
+            "must not have a port of SSH or Mesos",
+        );
+        self.reject_if(
+            are_defined && network.ports.iter().take(LONG_LIST_MAX).any(|it| fixed.contains(&it.published)),
+            &path,
+            "a port on which the program listens cannot also be published",
+        );
         self.host_names(aliases.iter(), "aliases");
         self.host_names(extra_hosts.keys(), "extraHosts");
     }
@@ -36,7 +55,7 @@ impl Validator {
     pub(super) fn pod_addresses(&mut self, pod: &Pod) {
         let network @ Addresses { stack, aliases, extra_hosts, .. } = &pod.extensions.network;
         self.reject_if(
-            *stack || !aliases.is_empty() || !extra_hosts.is_empty(),
+            *stack || !aliases.is_empty() || !extra_hosts.is_empty() || !network.fixed_ports.is_empty(),
             PATH,
             "a pod supports only `ports`",
         );

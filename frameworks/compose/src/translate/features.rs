@@ -1,0 +1,125 @@
+//! Compares what a service needs with what the agents can do.
+
+use std::path::Path;
+
+use mesos_discovery::{Feature, OPTIONAL_LIMITS_LABEL, PORTABLE_MOUNTS_VARIABLE};
+
+use super::{Service, StackNetwork};
+
+/// Tells how agents get a feature.
+pub(super) fn remedy(feature: Feature) -> &'static str {
+    match feature {
+        Feature::Bridge => {
+            "start agents with --isolation=auto, as root or with user namespaces, slirp4netns and /dev/net/tun"
+        }
+        Feature::CpuLimits | Feature::MemoryLimits => "start agents as root with --isolation=auto",
+        Feature::Rlimits => "start agents with --isolation=auto",
+        _ => "start agents with --isolation=auto, as root or with user namespaces",
+    }
+}
+
+impl Service<'_> {
+    pub(super) fn check_features(&mut self) {
+        for (resource, name, feature) in
+            [("cpus", "CPU", Feature::CpuLimits), ("mem", "memory", Feature::MemoryLimits)]
+        {
+            if self.app["resourceLimits"][resource].is_number() {
+                self.app["labels"][OPTIONAL_LIMITS_LABEL] = "true".into();
+                if let Some(agents) = self.agents_without(feature) {
+                    self.warn(
+                        self.node,
+                        format!("the {name} limit is not enforced on {agents}; {}", remedy(feature)),
+                    );
+                }
+            }
+        }
+        if self.has_image() {
+            self.require(Feature::Images, "`image`", "");
+        } else {
+            self.check_mounts();
+        }
+        // The missing support for images says it all.
+        let has_other_cause = self.target.features.lacks(Feature::Images)
+            && self.active.iter().any(|(_, it)| it.peek("image").is_some());
+        if self.extensions.network.stack && !has_other_cause {
+            let alternative = match self.target.network {
+                Some(StackNetwork::Bridge) if !self.has_image() => "remove the deployed stack first, or ",
+                _ => "set `network_mode: host` in all services, or ",
+            };
+            self.require(Feature::Bridge, "the stack's network", alternative);
+        }
+        if !self.extensions.process.ulimits.is_empty() {
+            self.require(Feature::Rlimits, "`ulimits`", "");
+        }
+        if !self.app["container"]["linuxInfo"]["ipcInfo"].is_null() {
+            self.require(Feature::SharedMemory, "`shm_size`", "");
+        }
+    }
+
+    /// Checks the mounts of a service without an image.
+    fn check_mounts(&mut self) {
+        let mut files: Vec<_> = self.extensions.process.files.keys().cloned().collect();
+        let mut links: Vec<_> = self.extensions.volumes.keys().cloned().collect();
+        for volume in &self.volumes {
+            let list = if volume["secret"].is_null() { &mut links } else { &mut files };
+            list.extend(volume["containerPath"].as_str().map(str::to_owned));
+        }
+        if files.is_empty() && links.is_empty() {
+            return;
+        }
+        self.app["env"][PORTABLE_MOUNTS_VARIABLE] = "1".into();
+        for target in files.iter().chain(&links) {
+            if target.starts_with('/') {
+                self.require(
+                    Feature::Mounts,
+                    &format!("the target `{target}`"),
+                    "use a relative target, or ",
+                );
+            } else if links.iter().any(|it| it != target && Path::new(target).starts_with(it)) {
+                self.require(Feature::Mounts, &format!("the target `{target}` inside a volume"), "");
+            }
+        }
+        if self.extensions.volumes.values().any(|it| it.subpath.is_some()) {
+            self.require(Feature::Mounts, "`subpath`", "");
+        }
+        let has_secrets = !self.node.list("secrets").is_empty();
+        if has_secrets && format!("{} {}", self.command_line(), self.app["env"]).contains("/run/secrets/") {
+            self.require(Feature::Mounts, "`/run/secrets`", "read the secrets in the working directory, or ");
+        }
+        let Some(agents) = self.agents_without(Feature::Mounts) else {
+            if !files.is_empty() {
+                self.require(Feature::FileMounts, "mounting files", "");
+            }
+            return;
+        };
+        let remedy = remedy(Feature::Mounts);
+        if has_secrets {
+            self.warn(
+                self.node,
+                format!("on {agents}, secrets are on disk, for all who can read the sandbox; {remedy}"),
+            );
+        }
+        if self.extensions.volumes.values().any(|it| it.read_only)
+            || self.volumes.iter().any(|it| it["mode"] == "RO")
+        {
+            self.warn(self.node, format!("on {agents}, read-only volumes are writable; {remedy}"));
+        }
+    }
+
+    fn require(&mut self, feature: Feature, what: &str, alternative: &str) {
+        let Some(agents) = self.agents_without(feature).filter(|_| self.app["instances"] != 0) else {
+            return;
+        };
+        let (problem, remedy) = (format!("{what} cannot work on {agents}"), remedy(feature));
+        if self.target.features.lacks(feature) {
+            self.unmet.push(self.node.diagnostic(format!("{problem}; {alternative}{remedy}")));
+        } else {
+            self.warn(self.node, format!("{problem}; avoid them with `deploy.placement`, or {remedy}"));
+        }
+    }
+
+    fn agents_without(&self, feature: Feature) -> Option<String> {
+        let (n, all) = (*self.target.features.missing.get(&feature)?, self.target.features.agents);
+        Some(if n == all { "this cluster's agents".to_owned() } else { format!("{n} of {all} agents") })
+    }
+}
