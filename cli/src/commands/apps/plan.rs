@@ -243,7 +243,7 @@ fn described(app: &Value) -> String {
 fn details(app: &Value, extensions: &Extensions) -> String {
     let limit = |name: &str| app["resourceLimits"][name].as_f64();
     let limits = [limit("cpus").map(|it| format!("cpus {}", number(it))), limit("mem").map(megabytes)];
-    let lists: [(&str, Vec<String>); 6] = [
+    let lists: [(&str, Vec<String>); 7] = [
         ("limits", limits.into_iter().flatten().collect()),
         ("gpus", app["gpus"].as_f64().filter(|it| *it > 0.0).map(number).into_iter().collect()),
         ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),
