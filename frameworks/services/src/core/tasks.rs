@@ -17,6 +17,12 @@ pub(super) const LAUNCH_TIMEOUT: u64 = 5 * 60;
 /// The kill retry interval, in seconds.
 const KILL_RETRY_SECS: u64 = 30;
 
+/// Returns whether a task terminated by itself or for failing its health check, and not because someone wanted it to.
+fn has_failed(status: &TaskStatus) -> bool {
+    let is_drained = status.reason() == task_status::Reason::AgentDraining;
+    !is_drained && (status.state() != TaskState::TaskKilled || status.healthy == Some(false))
+}
+
 impl Services {
     /// Handles a status update.
     pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
@@ -144,8 +150,9 @@ impl Services {
         } else if has_terminated(state) {
             if instance.tasks.iter().all(|task| task.has_terminated()) {
                 self.instance_terminated(id, instance_id, state, status, now);
-            } else if state != TaskState::TaskFinished && !instance.is_being_killed() {
-                // If one container of a pod fails, the others are killed.
+            } else if state != TaskState::TaskFinished && has_failed(status) && !instance.is_being_killed() {
+                // If one container of a pod fails, the others are killed. The executor does so too, and their
+                // TASK_KILLED can overtake the update of the container that failed.
                 self.record_failure(id, instance_id, state, status, now);
                 self.kill(instance_id, now);
             }
@@ -295,11 +302,8 @@ impl Services {
         };
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
-        // TASK_KILLED is also a failure if the agent killed the task for failing its health check.
-        let is_drained = status.reason() == task_status::Reason::AgentDraining;
-        let has_failed = !is_drained && (state != TaskState::TaskKilled || status.healthy == Some(false));
         let fields = changed(id, instance);
-        if !instance.is_being_killed() && has_failed && !self.record_exit(id, instance_id, status) {
+        if !instance.is_being_killed() && has_failed(status) && !self.record_exit(id, instance_id, status) {
             self.record_failure(id, instance_id, state, status, now);
         }
         self.event(id, "instance_changed_event", now, fields);

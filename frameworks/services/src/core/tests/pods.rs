@@ -61,3 +61,13 @@ fn a_group_of_tasks_shares_ports_and_volumes() {
     assert_eq!(volume.source.as_ref().unwrap().sandbox_path.as_ref().unwrap().path, "shared");
     assert_eq!(Resources::from_checked(&group.executor.resources).cpus().to_f64(), 0.1);
 }
+
+#[test]
+fn a_crash_is_recorded_if_the_update_of_a_killed_container_arrives_first() {
+    let mut world = ServicesFixture::new(&["a"]);
+    world.update(json!([pod("a", 1)]), false).unwrap();
+    let launched = world.offer();
+    world.send_status(&launched[0], TaskState::TaskKilled);
+    world.send_status(&launched[1], TaskState::TaskFailed);
+    assert_eq!(world.services.all[&id("/pod")].ongoing_crashes().unwrap().task_id, launched[1]);
+}
