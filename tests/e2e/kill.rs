@@ -23,7 +23,7 @@ fn a_killed_task_fails() {
     let command = unique_sleep();
     let mut execute = cluster.execute("task", &command);
     signal(wait_for_sleeper(&command), "-KILL");
-    assert_eq!(execute.wait(SOON).code(), Some(1));
+    assert_eq!(execute.wait(SOON).code(), Some(128 + 9));
     let output = execute.output();
     assert!(output.contains("TASK_FAILED"), "{output}");
     no_process_left(&command);
@@ -33,7 +33,8 @@ fn a_killed_task_fails() {
 fn a_killed_executor_fails_its_task_and_leaves_no_process() {
     let cluster = Cluster::start();
     let command = unique_sleep();
-    let mut execute = cluster.execute("executor", &command);
+    // Without `exec`, the parent would be the shell.
+    let mut execute = cluster.execute("executor", &format!("exec {command}"));
     let task = wait_for_sleeper(&command);
     let stat = std::fs::read_to_string(format!("/proc/{task}/stat")).expect("it runs");
     let parent: u32 =
@@ -96,7 +97,7 @@ fn a_restarted_master_finds_its_agents_frameworks_and_tasks() {
     assert_eq!(sleepers(&command).first().copied(), Some(task), "the task still runs");
     assert!(execute.is_running());
     signal(task, "-TERM");
-    assert_eq!(execute.wait(SOON).code(), Some(1));
+    assert_eq!(execute.wait(SOON).code(), Some(128 + 15));
     let text = execute.output();
     assert!(text.contains("TASK_FAILED"), "{text:?}");
 }

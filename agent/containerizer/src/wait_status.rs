@@ -60,7 +60,8 @@ pub fn describe(status: i32) -> String {
 /// `TaskStatus` has no field for it. The built-in executors, like Apache's, send the text of [`describe`] after the word
 /// `Command` or `Container`. Returns `None` for any other message.
 pub fn shell_status_in(message: &str) -> Option<u8> {
-    let line = message.lines().next()?.trim_end_matches(" (core dumped)");
+    // A remark in parentheses may follow.
+    let line = message.split(" (").next()?;
     let text = line.strip_prefix("Command ").or_else(|| line.strip_prefix("Container "))?;
     let exited = (0..=255).find(|code| describe(i32::from(*code) << 8) == text);
     exited
@@ -76,6 +77,7 @@ mod tests {
         for (status, expected) in [(0, 0), (255 << 8, 255), (9, 137), (6 | 0x80, 134), (60, 188)] {
             assert_eq!(shell_status_in(&format!("Command {}", describe(status))), Some(expected));
         }
+        assert_eq!(shell_status_in("Command exited with status 2 (a hint)"), Some(2));
         assert_eq!(shell_status_in("the executor exited with status 2"), None);
     }
 
