@@ -11,8 +11,8 @@ fn named(names: &str) -> Result<Isolators, IsolationError> {
 
 #[test]
 fn isolators_are_found_by_name_and_an_error_contains_the_unknown_one() {
-    // The environment secret and sandbox link isolators are always added.
-    assert_eq!(named("process").unwrap().len(), 4);
+    // The environment secret, sandbox link and sandbox copy isolators are always added.
+    assert_eq!(named("process").unwrap().len(), 5);
     assert_eq!(named("posix/mem").unwrap()[0].name(), "posix/mem");
     assert!(matches!(named("posix/cpu,posix/cpu"), Err(IsolationError::Twice(name)) if name == "posix/cpu"));
     assert!(matches!(named("gpu"), Err(IsolationError::Unknown(name)) if name == "gpu"));

@@ -69,7 +69,13 @@ impl Service<'_> {
         }
         self.app["env"][PORTABLE_MOUNTS_VARIABLE] = "1".into();
         for target in files.iter().chain(&links) {
-            if target.starts_with('/') {
+            let is_reserved =
+                ["/proc/", "/sys/", "/dev/"].iter().any(|it| target.starts_with(it)) && target != "/dev/shm";
+            if is_reserved && !self.volumes.iter().any(|it| it["hostPath"] == **target) {
+                self.unmet.push(self.node.diagnostic(format!(
+                    "the target `{target}` needs an image; choose one outside /proc, /sys and /dev"
+                )));
+            } else if target.starts_with('/') {
                 self.require(
                     Feature::Mounts,
                     &format!("the target `{target}`"),
