@@ -313,3 +313,18 @@ fn what_no_agent_can_run_is_named() {
         assert_eq!(without(&[], None, keys).unmet, []);
     }
 }
+
+#[test]
+fn a_command_without_a_restart_policy_finishes_only_as_a_short_script() {
+    for (keys, expected) in [
+        ("command: postgres -c fsync=on", json!(["always", null])),
+        ("command: -c fsync=on", json!(["always", null])),
+        ("entrypoint: psql, command: -f seed.sql", json!(["on-failure", 60])),
+        ("command: psql, restart: on-failure", json!(["on-failure", null])),
+    ] {
+        let apps =
+            translate(&format!("services: {{a: {{image: 'hub:5000/postgres:17', {keys}}}}}")).unwrap().apps;
+        let lifecycle = &apps["/s/a"]["extensions"]["lifecycle"];
+        assert_eq!(json!([lifecycle["restart"], lifecycle["finishWithinSeconds"]]), expected, "{keys}");
+    }
+}

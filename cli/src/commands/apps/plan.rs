@@ -243,9 +243,12 @@ fn described(app: &Value) -> String {
 fn details(app: &Value, extensions: &Extensions) -> String {
     let limit = |name: &str| app["resourceLimits"][name].as_f64();
     let limits = [limit("cpus").map(|it| format!("cpus {}", number(it))), limit("mem").map(megabytes)];
-    let lists: [(&str, Vec<String>); 7] = [
+    let restart =
+        extensions.lifecycle.finish_within_seconds.map(|it| format!("unless it exits with 0 within {it} s"));
+    let lists: [(&str, Vec<String>); 8] = [
         ("limits", limits.into_iter().flatten().collect()),
         ("gpus", app["gpus"].as_f64().filter(|it| *it > 0.0).map(number).into_iter().collect()),
+        ("restart", restart.into_iter().collect()),
         ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),
         ("ports", extensions.network.ports.iter().map(|it| it.published.to_string()).collect()),
         (

@@ -11,6 +11,14 @@ use crate::node::Node;
 /// The longest default deadline of an upgrade.
 const DEADLINE_SECONDS_MAX: f64 = 86_400.0;
 
+/// A command without a restart policy counts as a server once it has run for this long.
+const SCRIPT_SECONDS_MAX: u32 = 60;
+/// Programs that count as servers from the start. Files often give them a `command` only to pass options.
+const SERVERS: [&str; 7] =
+    ["mariadbd", "memcached", "mongod", "mysqld", "postgres", "redis-server", "valkey-server"];
+/// Images that pass a `command` of options to one of [`SERVERS`].
+const SERVER_IMAGES: [&str; 7] = ["mariadb", "memcached", "mongo", "mysql", "postgres", "redis", "valkey"];
+
 impl Service<'_> {
     pub(super) fn dependencies(&mut self) -> Result<()> {
         let mut dependencies = Vec::new();
@@ -66,12 +74,14 @@ impl Service<'_> {
             self.app["backoffSeconds"] = policy.optional("delay", units::whole_seconds)?.into();
         }
         let is_guessed = ["restart", "deploy"].iter().all(|key| self.node.get(key).is_none());
-        if is_guessed && restart == Restart::OnFailure && self.has_image() && self.writes_data() {
-            // A database with options looks like a setup script, which must not run over and over.
-            self.warn(
-                self.node,
-                "stays down once it exits with 0; set `restart` to `always` for a server, or to `on-failure` for a script",
-            );
+        if is_guessed && restart == Restart::OnFailure {
+            self.extensions.lifecycle.finish_within_seconds = Some(SCRIPT_SECONDS_MAX);
+            if self.has_image() && self.writes_data() {
+                let why = format!(
+                    "is restarted unless it exits with 0 within {SCRIPT_SECONDS_MAX} s; set `restart` to `always` for a server, or to `on-failure` for a script"
+                );
+                self.warn(self.node, why);
+            }
         }
         self.extensions.lifecycle.restart = restart;
         self.extensions.lifecycle.max_restarts =
@@ -101,11 +111,26 @@ impl Service<'_> {
         {
             Restart::No
         } else if is_job
-            || has(&["command", "entrypoint"]) && !has(&["ports", "expose", "healthcheck", "deploy"])
+            || has(&["command", "entrypoint"])
+                && !has(&["ports", "expose", "healthcheck", "deploy"])
+                && !self.is_known_server()
         {
             Restart::OnFailure
         } else {
             Restart::Always
+        }
+    }
+
+    fn is_known_server(&self) -> bool {
+        let is_in = |names: &[&str], path: &str| {
+            let name = path.rsplit('/').next().and_then(|it| it.split([':', '@']).next());
+            name.is_some_and(|it| names.contains(&it))
+        };
+        let Some(image) = self.app["container"]["docker"]["image"].as_str() else { return false };
+        let entrypoint = self.extensions.process.entrypoint.iter().flatten().next();
+        match entrypoint.map(String::as_str).or(self.app["args"][0].as_str()) {
+            Some(program) if !program.starts_with('-') => is_in(&SERVERS, program),
+            _ => is_in(&SERVER_IMAGES, image),
         }
     }
 

@@ -4,7 +4,7 @@ use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use serde::{Deserialize, Serialize};
 
 use super::tasks::is_lost_with_agent;
-use super::{ManagedService, Services};
+use super::{ManagedService, Services, Timestamp};
 use crate::definition::PathId;
 use crate::definition::extensions::lifecycle::Restart;
 use crate::rollout::Fault;
@@ -94,7 +94,13 @@ impl Services {
     /// Applies the restart policy to a terminated instance. Returns whether it has completed, which is no failure.
     ///
     /// Only an exit of the program counts. An instance that was killed, lost or never started is always replaced.
-    pub(super) fn record_exit(&mut self, id: &PathId, instance_id: &str, status: &TaskStatus) -> bool {
+    pub(super) fn record_exit(
+        &mut self,
+        id: &PathId,
+        instance_id: &str,
+        status: &TaskStatus,
+        now: Timestamp,
+    ) -> bool {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
         let service = managed.enforced().clone();
@@ -108,10 +114,15 @@ impl Services {
         // A server whose new version exits at once with status 0 must not lose its old instances.
         let replaces_server = !managed.exits.must_complete
             && managed.placed_instances().any(|it| it.config != managed.config && it.is_stable);
+        let started_at = instance.tasks.iter().find_map(|it| it.started_at).unwrap_or(now);
+        let is_server = !managed.exits.must_complete
+            && lifecycle
+                .finish_within_seconds
+                .is_some_and(|most| now.secs_since(started_at) > u64::from(most));
         let n_instances =
             (managed.wanted + managed.exits.completed.len() + managed.exits.failed.len()) as u64;
         let exits = &mut managed.exits;
-        let has_completed = status.state() == TaskState::TaskFinished && !replaces_server;
+        let has_completed = status.state() == TaskState::TaskFinished && !replaces_server && !is_server;
         match (lifecycle.restart, lifecycle.max_restarts) {
             _ if has_completed => exits.completed.push(instance.agent_id.clone()),
             (Restart::OnFailure, None) => return false,

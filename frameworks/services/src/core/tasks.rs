@@ -303,7 +303,10 @@ impl Services {
         // Volumes that are certainly empty must not tie the instance to an agent that cannot launch it.
         instance.is_wiped |= !instance.has_run() && has_never_started(status);
         let fields = changed(id, instance);
-        if !instance.is_being_killed() && has_failed(status) && !self.record_exit(id, instance_id, status) {
+        if !instance.is_being_killed()
+            && has_failed(status)
+            && !self.record_exit(id, instance_id, status, now)
+        {
             self.record_failure(id, instance_id, state, status, now);
         }
         self.event(id, "instance_changed_event", now, fields);

@@ -231,3 +231,16 @@ fn a_cancelled_upgrade_of_a_global_service_restores_the_agent_that_lacks_an_inst
     world.settle();
     assert_eq!(hosts(&world), "abc");
 }
+
+#[test]
+fn only_a_short_run_finishes_if_there_is_a_time_limit() {
+    for (seconds, n_tasks) in [(60, 0), (61, 1)] {
+        let mut world = cluster();
+        let lifecycle = json!({"restart": "on-failure", "finishWithinSeconds": 60});
+        world.update(json!([app("/db", 1, lifecycle)]), false).unwrap();
+        batch(&mut world, "abc");
+        world.now = world.now.after_secs(seconds);
+        exit_newest(&mut world, TaskState::TaskFinished);
+        assert_eq!(world.tasks.len(), n_tasks, "after {seconds} s");
+    }
+}

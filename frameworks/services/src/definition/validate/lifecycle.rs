@@ -14,6 +14,11 @@ impl Validator {
             "/extensions/lifecycle/maxRestarts",
             "needs the restart policy on-failure",
         );
+        self.reject_if(
+            lifecycle.finish_within_seconds.is_some() && lifecycle.restart != Restart::OnFailure,
+            "/extensions/lifecycle/finishWithinSeconds",
+            "needs the restart policy on-failure",
+        );
         let dependencies: BTreeSet<_> = app.dependencies.iter().collect();
         self.reject_if(
             lifecycle.conditions.keys().any(|id| !dependencies.contains(id)),
