@@ -35,6 +35,9 @@ pub struct RolloutStatus {
     pub healthy_versions: Vec<Timestamp>,
     /// The version that a rollback should restore.
     pub rollback_version: Option<Timestamp>,
+    /// The paths that the images of the instances declare as a `VOLUME`, and at which the service mounts nothing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ephemeral_volumes: Vec<String>,
 }
 
 /// What a rollout waits for.

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use mesos_api::process_options::ProcessOptions;
-use mesos_api::v1::CommandInfo;
+use mesos_api::v1::{CommandInfo, Label, Labels};
+use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -93,6 +94,9 @@ pub struct ImageCommand {
     stop_signal: Option<i32>,
     /// Explains a likely cause if the command fails.
     pub failure_hint: Option<String>,
+    /// The image's `Volumes` for which the container has no volume of its own.
+    #[serde(default)]
+    pub(crate) ephemeral_volumes: Vec<String>,
 }
 
 impl ImageCommand {
@@ -114,7 +118,15 @@ impl ImageCommand {
                 None
             }
         };
-        Ok(ImageCommand { entrypoint, cmd, stop_signal, failure_hint: None })
+        Ok(ImageCommand { entrypoint, cmd, stop_signal, failure_hint: None, ephemeral_volumes: Vec::new() })
+    }
+
+    /// Returns the labels that tell the framework which of the image's volumes are deleted with the task.
+    pub fn status_labels(&self) -> Option<Labels> {
+        let label =
+            |path: &String| Label { key: EPHEMERAL_VOLUME_LABEL.to_owned(), value: Some(path.clone()) };
+        let labels: Vec<_> = self.ephemeral_volumes.iter().map(label).collect();
+        (!labels.is_empty()).then_some(Labels { labels })
     }
 
     /// Returns the program to execute. As in `docker run`, the command's `arguments` replace the image's `Cmd`, and

@@ -125,17 +125,21 @@ fn failed(what: &str) -> impl FnOnce(io::Error) -> IsolatorError {
     move |source| IsolatorError { isolator: "docker/runtime", what, source }
 }
 
-/// Returns a mount for each of the image's `Volumes` for which the container has no volume of its own.
+/// Returns the image's `Volumes` for which the container has no volume of its own.
+fn ephemeral_volumes(config: &ContainerConfig, image: &Image) -> impl Iterator<Item = PathBuf> {
+    image.runtime.volumes.keys().map(|path| Path::new("/").join(path)).filter(move |target| {
+        let mut own = config.container.iter().flat_map(|it| &it.volumes);
+        target.parent().is_some() && !own.any(|it| target.starts_with(&it.container_path))
+    })
+}
+
+/// Returns a mount for each of [`ephemeral_volumes`].
 fn anonymous_volumes(config: &ContainerConfig, image: &Image, place: &Path) -> io::Result<Vec<Mount>> {
     let mut mounts = Vec::new();
-    for (n, path) in image.runtime.volumes.keys().enumerate() {
-        let target = Path::new("/").join(path);
-        let mut own = config.container.iter().flat_map(|it| &it.volumes);
-        if target.parent().is_some() && !own.any(|it| target.starts_with(&it.container_path)) {
-            let source = place.join(format!("anonymous/{n}"));
-            fs::create_dir_all(&source)?;
-            mounts.push(Mount { is_populated: true, ..Mount::bind(source, target) });
-        }
+    for (n, target) in ephemeral_volumes(config, image).enumerate() {
+        let source = place.join(format!("anonymous/{n}"));
+        fs::create_dir_all(&source)?;
+        mounts.push(Mount { is_populated: true, ..Mount::bind(source, target) });
     }
     Ok(mounts)
 }
@@ -290,6 +294,8 @@ impl Isolator for DockerRuntime {
         let program = if built_in == Some("command") {
             // The command executor receives its task's command only later.
             command.failure_hint = failure_hint(config, image);
+            command.ephemeral_volumes =
+                ephemeral_volumes(config, image).map(|it| it.display().to_string()).collect();
             let text = serde_json::to_string(&command)
                 .map_err(|error| failed("describe the image")(error.into()))?;
             environment.insert(IMAGE_VARIABLE.to_owned(), text);

@@ -68,7 +68,8 @@ impl CommandExecutor {
         let (max_completion_time, kill_reason) = (running.task.max_completion_time, running.kill_reason);
         let too_late = running.deadline.as_ref().is_some_and(|(at, _)| *at <= calls.now());
         let status = status(&running.task.task_id, TaskState::TaskRunning, None, "");
-        self.send(TaskStatus { data, ..status }, calls);
+        let labels = running::image().and_then(|it| it.status_labels());
+        self.send(TaskStatus { data, labels, ..status }, calls);
         self.start_checks(calls);
         if kill_reason.is_some() {
             // The task was killed while starting. Its grace period may already have expired.

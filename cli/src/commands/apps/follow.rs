@@ -152,6 +152,7 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
             anyhow::ensure!(has_canaries, CommandError::Conflict(text));
             print(&format!("{text}\n"));
         } else {
+            rollout::warn_of_ephemeral_volumes(app, &status);
             outcome(services, app, started, &status)?;
         }
     }

@@ -22,7 +22,7 @@ mod list;
 pub(crate) mod plan;
 pub(crate) mod policy;
 mod publish;
-mod rollout;
+pub(crate) mod rollout;
 pub(crate) mod schedule;
 mod show;
 pub(crate) mod why;

@@ -117,6 +117,14 @@ impl Plan {
         })
     }
 
+    /// Returns the IDs of the apps and pods whose instances are replaced.
+    pub(crate) fn replaced(&self) -> impl Iterator<Item = &str> {
+        self.steps
+            .iter()
+            .filter(|step| matches!(step.kind, StepKind::Change { replaces: true, .. }))
+            .map(|step| &*step.id)
+    }
+
     /// Returns the IDs of the unchanged apps and pods.
     pub(crate) fn unchanged(&self) -> impl Iterator<Item = &str> {
         self.steps.iter().filter(|step| matches!(step.kind, StepKind::Unchanged)).map(|step| &*step.id)

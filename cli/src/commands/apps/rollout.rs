@@ -12,10 +12,19 @@ pub(super) fn path_of(id: &str) -> String {
 }
 
 /// Returns `None` if the service was deleted, or if the scheduler is from a release without rollouts.
-pub(super) fn status(services: &Services, id: &str) -> anyhow::Result<Option<RolloutStatus>> {
+pub(crate) fn status(services: &Services, id: &str) -> anyhow::Result<Option<RolloutStatus>> {
     match services.get_json(&path_of(id)) {
         Err(error) if is_missing(&error) => Ok(None),
         status => status.map(Some),
+    }
+}
+
+/// Warns of the data that the app `id` loses with each instance.
+pub(crate) fn warn_of_ephemeral_volumes(id: &str, status: &RolloutStatus) {
+    for path in &status.ephemeral_volumes {
+        eprintln!(
+            "warning: {id}: its image keeps data in {path}, which is lost at each upgrade or restart; mount a volume there (it starts without that data), or a tmpfs for a cache"
+        );
     }
 }
 

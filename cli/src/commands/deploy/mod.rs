@@ -15,10 +15,10 @@ use serde_json::{Value, json};
 
 use self::compose::ComposeFlags;
 use crate::client::percent_encode;
-use crate::commands::apps::DeploymentFlags;
 use crate::commands::apps::api::{Services, id, is_pod, path_of, path_of_pod};
 use crate::commands::apps::follow::StartedChange;
 use crate::commands::apps::plan::Plan;
+use crate::commands::apps::{DeploymentFlags, rollout};
 use crate::error::CommandError;
 use crate::output::{counted, print};
 
@@ -156,6 +156,11 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     let mut plan = Plan::new(&running, wanted, &ends);
     if !groups.is_empty() {
         plan.add_groups(&groups_in(&services.get("/groups?embed=group.groups")?), groups);
+    }
+    for id in
+        plan.replaced().filter(|id| running.get(*id).is_some_and(|it| it["container"]["docker"].is_object()))
+    {
+        rollout::warn_of_ephemeral_volumes(id, &rollout::status(&services, id)?.unwrap_or_default());
     }
     confirm_plan(&plan, &flags.go)?;
     if !flags.go.change.dry_run {

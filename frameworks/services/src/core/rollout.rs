@@ -3,6 +3,7 @@
 //! `replace` decides which instances start and stop. This module only holds it back, or changes the definition.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -303,7 +304,17 @@ impl ManagedService {
             failure: self.rollout.failure.clone(),
             healthy_versions: self.rollout.healthy.iter().copied().collect(),
             rollback_version: self.rollback_version(),
+            ephemeral_volumes: self.ephemeral_volumes(),
         }
+    }
+
+    fn ephemeral_volumes(&self) -> Vec<String> {
+        let tasks = self.placed_instances().flat_map(|it| &it.tasks);
+        let mut paths: BTreeSet<_> = tasks.flat_map(|it| &it.ephemeral_volumes).collect();
+        // Whoever mounts a tmpfs or shipped files does not expect to keep the data.
+        let files = &self.enforced().extensions().process.files;
+        paths.retain(|path| !files.keys().any(|it| Path::new(path).starts_with(it)));
+        paths.into_iter().cloned().collect()
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mesos_api::pull_progress;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
+use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
 use serde_json::{Value, json};
 
 use super::instance::{Address, has_terminated, instance_of};
@@ -16,6 +17,14 @@ use crate::definition::{PathId, Unreachable};
 pub(super) const LAUNCH_TIMEOUT: u64 = 5 * 60;
 /// The kill retry interval, in seconds.
 const KILL_RETRY_SECS: u64 = 30;
+/// The most volumes of an image that are stored with a task.
+const EPHEMERAL_VOLUMES_MAX: usize = 8;
+
+/// Returns the volumes of the image that `status` reports. The paths are shortened and escaped, because they are outside input.
+fn ephemeral_volumes(status: &TaskStatus) -> Vec<String> {
+    let labels = status.labels.iter().flat_map(|it| &it.labels).filter(|it| it.key == EPHEMERAL_VOLUME_LABEL);
+    labels.take(EPHEMERAL_VOLUMES_MAX).map(|it| it.value().escape_debug().take(200).collect()).collect()
+}
 
 /// Returns whether a task terminated by itself or for failing its health check, and not because someone wanted it to.
 fn has_failed(status: &TaskStatus) -> bool {
@@ -89,6 +98,10 @@ impl Services {
             && matches!(state, TaskState::TaskFailed | TaskState::TaskKilled);
         if matches!(state, TaskState::TaskRunning | TaskState::TaskFinished) || is_reconciled_end {
             task.started_at.get_or_insert(now);
+        }
+        if task.ephemeral_volumes.is_empty() {
+            task.ephemeral_volumes = ephemeral_volumes(status);
+            self.dirty.instances.extend((!task.ephemeral_volumes.is_empty()).then(|| instance_id.clone()));
         }
         task.message = status.message().to_owned();
         let networks = status.container_status.iter().flat_map(|it| &it.network_infos);

@@ -218,3 +218,17 @@ fn scaling_does_not_resume_a_cancelled_upgrade() {
         assert!(world.services.deployments.is_empty());
     }
 }
+
+#[test]
+fn the_ephemeral_volumes_of_an_image_are_known_after_a_failover() {
+    let mut world = running(&[web("v1", json!({}))]);
+    let label = json!({"key": mesos_discovery::EPHEMERAL_VOLUME_LABEL, "value": "/db"});
+    for task in task_ids(&world) {
+        let update =
+            json!({"task_id": {"value": task}, "state": "TASK_RUNNING", "labels": {"labels": [label]}});
+        world.services.status(&serde_json::from_value(update).unwrap(), world.now);
+        world.act();
+    }
+    world.restart();
+    assert_eq!(status(&world, "/web").ephemeral_volumes, ["/db"]);
+}
