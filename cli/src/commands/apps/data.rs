@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use mesos_services::definition::extensions::volumes::name_label;
 use serde_json::Value;
 
 use super::api::is_pod;
@@ -13,6 +14,12 @@ use crate::output::megabytes;
 ///
 /// Scaled-down instances keep their volumes, so the warning also applies to an app with no instances.
 pub(crate) fn deleted_with(definition: &Value) -> Option<String> {
+    let shown = persistent_volumes(definition)?;
+    Some(format!("the data in its persistent volumes will be deleted: {shown} of each instance"))
+}
+
+/// Lists the definition's persistent volumes, e.g. `logs at /var/log (10 MB)`. `None` if it has none.
+pub(super) fn persistent_volumes(definition: &Value) -> Option<String> {
     let (volumes, name) = match is_pod(definition) {
         true => (&definition["volumes"], "name"),
         false => (&definition["container"]["volumes"], "containerPath"),
@@ -20,10 +27,13 @@ pub(crate) fn deleted_with(definition: &Value) -> Option<String> {
     let persistent = volumes.as_array()?.iter().filter(|volume| volume["persistent"].is_object());
     let shown = persistent.map(|volume| {
         let size = megabytes(volume["persistent"]["size"].as_f64().unwrap_or_default());
-        format!("{} ({size})", volume[name].as_str().unwrap_or_default())
+        let path = volume[name].as_str().unwrap_or_default();
+        match definition["labels"][name_label(path)].as_str() {
+            Some(name) => format!("{name} at {path} ({size})"),
+            None => format!("{path} ({size})"),
+        }
     });
-    let shown = shown.reduce(|all, one| format!("{all}, {one}"))?;
-    Some(format!("the data in its persistent volumes will be deleted: {shown} of each instance"))
+    shown.reduce(|all, one| format!("{all}, {one}"))
 }
 
 /// Concatenates the warnings for several definitions, each as `; ID: warning`. Empty if none has persistent

@@ -253,7 +253,8 @@ fn details(app: &Value, extensions: &Extensions) -> String {
     let limits = [limit("cpus").map(|it| format!("cpus {}", number(it))), limit("mem").map(megabytes)];
     let restart =
         extensions.lifecycle.finish_within_seconds.map(|it| format!("unless it exits with 0 within {it} s"));
-    let lists: [(&str, Vec<String>); 8] = [
+    let per_agent = data::persistent_volumes(app).filter(|_| extensions.lifecycle.global);
+    let lists: [(&str, Vec<String>); 9] = [
         ("limits", limits.into_iter().flatten().collect()),
         ("gpus", app["gpus"].as_f64().filter(|it| *it > 0.0).map(number).into_iter().collect()),
         ("restart", restart.into_iter().collect()),
@@ -264,6 +265,7 @@ fn details(app: &Value, extensions: &Extensions) -> String {
             extensions.network.fixed_ports.iter().filter(|it| **it > 0).map(u16::to_string).collect(),
         ),
         ("volumes", extensions.volumes.iter().map(|(path, it)| format!("{} at {path}", it.name)).collect()),
+        ("volumes on each agent, deleted with the service", per_agent.into_iter().collect()),
         ("files", extensions.process.files.keys().cloned().collect()),
     ];
     let lines = lists.iter().filter(|(_, items)| !items.is_empty());
@@ -382,6 +384,19 @@ mod tests {
         );
         assert!(plan.needs_confirmation());
         assert_eq!(plan.wanted().len(), 3);
+    }
+
+    #[test]
+    fn the_volumes_of_a_global_service_are_named_when_it_is_created_and_removed() {
+        let volume = json!({"containerPath": "d", "mode": "RW", "persistent": {"size": 10}});
+        let app = json!({
+            "id": "g", "cmd": "g", "container": {"type": "MESOS", "volumes": [volume]},
+            "labels": {"mesos.volume-name:d": "logs"}, "extensions": {"lifecycle": {"global": true}},
+        });
+        let apps = apps_in(app).unwrap();
+        assert!(described(&apps["/g"]).contains("deleted with the service: logs at d (10 MB)"));
+        let plan = Plan::new(&apps, BTreeMap::new(), &["/g".to_owned()].into());
+        assert!(plan.needs_confirmation() && plan.short_summary().contains("will be deleted: logs at d"));
     }
 
     #[test]

@@ -41,8 +41,8 @@ pub(crate) struct DeployFlags {
     /// Compose or JSON files, or directories of them. Use `-` for stdin.
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Remove apps in this group that are not in the files, and delete their persistent volumes. Named volumes are kept. Use `/` for
-    /// all groups.
+    /// Remove apps in this group that are not in the files, and delete their persistent volumes. Named volumes are kept, except
+    /// those of global services. Use `/` for all groups.
     #[arg(long = "prune", value_name = "GROUP")]
     prune: Option<String>,
     #[command(flatten)]

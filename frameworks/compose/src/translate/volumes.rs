@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use mesos_services::definition::extensions::volumes::{DEFAULT_SIZE, VolumeMount};
+use mesos_services::definition::extensions::volumes::{DEFAULT_SIZE, VolumeMount, name_label};
 use serde_json::json;
 
 use super::secrets::external_name;
@@ -169,7 +169,8 @@ impl Service<'_> {
     fn add_volume(&mut self, mount: Mount<'_>, name: String, size: Option<u64>) -> Result<()> {
         let Mount { node, target, read_only, no_copy, .. } = mount;
         if self.extensions.lifecycle.global {
-            self.warn(node, "each instance of a global service has its own writable volume, which is deleted with the service");
+            self.warn(node, format!("each instance of a global service has its own writable volume `{name}`, which is deleted with the service"));
+            self.app["labels"][name_label(&target)] = name.into();
             let persistent = json!({"size": size.unwrap_or(DEFAULT_SIZE)});
             self.volumes.push(json!({"containerPath": target, "mode": "RW", "persistent": persistent}));
         } else {

@@ -42,3 +42,8 @@ pub fn parse_persistence_id(id: &str) -> Option<(PathId, &str)> {
         _ => None,
     }
 }
+
+/// Returns the key of the label in which a global app records the name of its persistent volume at `target`.
+pub fn name_label(target: &str) -> String {
+    format!("mesos.volume-name:{target}")
+}
