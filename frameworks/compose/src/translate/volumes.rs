@@ -167,7 +167,7 @@ impl Service<'_> {
     }
 
     fn add_volume(&mut self, mount: Mount<'_>, name: String, size: Option<u64>) -> Result<()> {
-        let Mount { node, target, read_only, no_copy, .. } = mount;
+        let Mount { node, source, target, read_only, no_copy, .. } = mount;
         if self.extensions.lifecycle.global {
             self.warn(node, format!("each instance of a global service has its own writable volume `{name}`, which is deleted with the service"));
             self.app["labels"][name_label(&target)] = name.into();
@@ -175,7 +175,10 @@ impl Service<'_> {
             self.volumes.push(json!({"containerPath": target, "mode": "RW", "persistent": persistent}));
         } else {
             let subpath = node.optional("volume.subpath", Node::string)?;
-            self.extensions.volumes.insert(target, VolumeMount { name, size, read_only, subpath, no_copy });
+            let anonymous = source.is_empty() && !read_only;
+            self.extensions
+                .volumes
+                .insert(target, VolumeMount { name, size, read_only, subpath, no_copy, anonymous });
         }
         Ok(())
     }

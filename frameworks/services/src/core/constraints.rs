@@ -112,6 +112,18 @@ pub(super) fn matches(expression: Option<&str>, value: &str) -> Option<bool> {
     })
 }
 
+/// Returns whether `constraint` rules out an agent by its host name alone.
+pub(super) fn excludes_host(constraint: &Constraint, host: &str) -> bool {
+    let wanted = constraint.value.as_deref();
+    matches!(constraint.field_name.as_str(), "hostname" | "@hostname")
+        && match constraint.operator.as_str() {
+            "IS" => wanted.is_some_and(|it| !is_equal(it, host)),
+            "LIKE" => matches(wanted, host) == Some(false),
+            "UNLIKE" => matches(wanted, host) == Some(true),
+            _ => false,
+        }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

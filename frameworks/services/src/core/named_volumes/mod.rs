@@ -13,7 +13,7 @@ pub(super) use self::attach::Site;
 use super::instance::has_terminated;
 use super::residency::DataLoss;
 use super::volumes::{UnneededVolumes, persistence_id};
-use super::{Instance, ManagedService, Phase, Services, Timestamp};
+use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
 use crate::definition::extensions::volumes::parse_persistence_id;
 use crate::definition::{Invalid, PathId, Service};
 
@@ -116,7 +116,13 @@ impl Services {
         let mut new: BTreeMap<PathId, BTreeSet<String>> = BTreeMap::new();
         for (id, service) in services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
             let mut first = None;
-            for mount in service.extensions().volumes.values() {
+            for (target, mount) in &service.extensions().volumes {
+                if mount.anonymous && service.instances() > 1 {
+                    return refuse(format!(
+                        "the instances of {id} would share the anonymous volume at {target}; keep one instance, or name the volume `{}` to share it",
+                        mount.name
+                    ));
+                }
                 let path = path_of(&id.parent(), &mount.name);
                 let Some(volume) = self.named_volumes.0.get(&path) else {
                     new.entry(id.first(1).unwrap_or_else(PathId::root)).or_default().insert(path);
@@ -130,6 +136,11 @@ impl Services {
                     ));
                 } else if mount.size.is_some_and(|it| it > volume.size) {
                     return refuse(format!("{path} was created with {} MB, and cannot grow", volume.size));
+                } else if self.newly_excludes(id, service, &volume.host) {
+                    return refuse(format!(
+                        "the constraints of {id} exclude {}, and {path} cannot move from there; allow that agent, or mount another volume",
+                        volume.host
+                    ));
                 } else if other.agent_id != volume.agent_id {
                     return refuse(format!(
                         "{id} cannot mount volumes of two agents: {other_path} is on {}, and {path} on {}",
@@ -147,6 +158,13 @@ impl Services {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether `service` adds a constraint against `host`. Those of earlier versions pass, so no rollback is refused.
+    fn newly_excludes(&self, id: &PathId, service: &Service, host: &str) -> bool {
+        let versions = || self.all.get(id).into_iter().flat_map(|it| it.versions.values());
+        let mut excluding = service.constraints().iter().filter(|it| constraints::excludes_host(it, host));
+        excluding.any(|constraint| !versions().any(|it| it.constraints().contains(constraint)))
     }
 
     /// Notes which volumes `offer` has, and follows them to a new agent ID.

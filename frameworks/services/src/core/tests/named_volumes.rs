@@ -134,3 +134,23 @@ fn only_a_gone_agent_lets_an_app_start_without_its_data() {
     }
     assert_eq!(world.services.all[&id("/shop/db")].data_loss.as_ref().unwrap().host, "a");
 }
+
+#[test]
+fn an_anonymous_volume_is_not_shared_by_scaling() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let mut db = app("db", "1", &["x"]);
+    db["extensions"]["volumes"]["/x"]["anonymous"] = true.into();
+    deploy(&mut world, json!([db]));
+    db["instances"] = 2.into();
+    assert!(matches!(world.update(json!([db]), false), Err(ChangeError::Invalid(_))));
+}
+
+#[test]
+fn a_constraint_cannot_move_an_app_away_from_its_volume() {
+    let mut world = ServicesFixture::new(&["a", "b"]);
+    deploy(&mut world, json!([on("a", app("db", "1", &["x"]))]));
+    let moved = world.update(json!([on("b", app("db", "2", &["x"]))]), false);
+    assert!(matches!(moved, Err(ChangeError::Invalid(_))));
+    deploy(&mut world, json!([on("b", app("db", "3", &["y"]))]));
+    assert_eq!(world.commands(), ["3"]);
+}

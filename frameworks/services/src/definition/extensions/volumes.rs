@@ -21,6 +21,8 @@ pub struct VolumeMount {
     pub subpath: Option<String>,
     /// Whether an empty volume stays empty, instead of getting the image's files at the mount point.
     pub no_copy: bool,
+    /// Whether the program expects the volume to itself, which limits the app to one instance.
+    pub anonymous: bool,
 }
 
 /// Returns the `container_path` of a named volume's resource, by which a task's mounts refer to it.
