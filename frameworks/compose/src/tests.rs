@@ -328,3 +328,15 @@ fn a_command_without_a_restart_policy_finishes_only_as_a_short_script() {
         assert_eq!(json!([lifecycle["restart"], lifecycle["finishWithinSeconds"]]), expected, "{keys}");
     }
 }
+
+#[test]
+fn a_tag_before_a_comma_is_found_before_the_parser_panics() {
+    let text = |word: &str| format!("services:\n  a:\n    command: [test, {word}, -f]");
+    for word in ["!", "!x"] {
+        let error = translate(&text(word)).err().unwrap().to_string();
+        assert!(error.contains(":3: invalid YAML; quote"), "{error}");
+    }
+    for word in ["'!'", "' !, '", "hi!"] {
+        assert!(translate(&text(word)).is_ok(), "{word}");
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-use libyaml_safer::{EventData, Parser, ScalarStyle};
+use libyaml_safer::{EventData, Parser, ScalarStyle, Scanner, TokenData};
 
 use crate::diagnostic::{Diagnostic, Result};
 use crate::node::{Node, Source, Tag, Value};
@@ -17,6 +17,9 @@ const COPIED_BYTES_MAX: usize = 64 << 20;
 pub(super) fn parse(text: &str, source: &Rc<Source>) -> Result<Vec<Node>> {
     // The parser panics on a block scalar that has no final line break.
     let text = format!("{}\n", text.strip_suffix('\n').unwrap_or(text));
+    if let Some(line) = tag_before_comma(&text) {
+        return Err(Diagnostic::at(&source.path, line, "invalid YAML; quote values that start with `!`"));
+    }
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
     let mut builder = Builder { parser, source, anchors: BTreeMap::new(), copied_bytes: 0 };
@@ -25,6 +28,28 @@ pub(super) fn parse(text: &str, source: &Rc<Source>) -> Result<Vec<Node>> {
         documents.extend((!document.is_null()).then_some(document));
     }
     Ok(documents)
+}
+
+/// Returns the line of a tag that is directly followed by a comma, as in `[test, !, -f]`. The parser panics on that, so
+/// this scans a copy with a space before each comma.
+fn tag_before_comma(text: &str) -> Option<usize> {
+    if !text.split_whitespace().any(|word| word.contains('!') && word.contains(',')) {
+        return None;
+    }
+    let spaced = text.replace(',', " ,");
+    let mut scanner = Scanner::new();
+    scanner.set_input(spaced.as_bytes());
+    let mut tag_end = None;
+    for token in scanner.map_while(|it| it.ok()) {
+        match token.data {
+            TokenData::Tag { .. } => tag_end = Some(token.end_mark.index),
+            TokenData::FlowEntry if tag_end.is_some_and(|end| end + 1 == token.start_mark.index) => {
+                return Some(token.start_mark.line as usize + 1);
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 struct Builder<'a> {
@@ -38,7 +63,7 @@ impl Builder<'_> {
     /// Returns the next event within a document, and its line.
     fn event(&mut self) -> Result<(EventData, usize)> {
         loop {
-            // The parser panics on a tag that is followed by a comma, as in `[test, !, -f]`.
+            // `tag_before_comma` misses a tag that comes just before another syntax error.
             let parsed = catch_unwind(AssertUnwindSafe(|| self.parser.parse())).map_err(|_| {
                 Diagnostic::at(&self.source.path, 0, "invalid YAML; quote values that start with `!`")
             })?;
