@@ -1,5 +1,7 @@
 //! Deadlines, automatic rollbacks and canaries.
 
+use mesos_api::v1::{Label, Labels};
+
 use super::*;
 use crate::core::rollout::PromoteError;
 use crate::rollout::{FailureOutcome, FailureReason, RolloutState, RolloutStatus};
@@ -222,11 +224,16 @@ fn scaling_does_not_resume_a_cancelled_upgrade() {
 #[test]
 fn the_ephemeral_volumes_of_an_image_are_known_after_a_failover() {
     let mut world = running(&[web("v1", json!({}))]);
-    let label = json!({"key": mesos_discovery::EPHEMERAL_VOLUME_LABEL, "value": "/db"});
+    let label =
+        Label { key: mesos_discovery::EPHEMERAL_VOLUME_LABEL.to_owned(), value: Some("/db".to_owned()) };
     for task in task_ids(&world) {
-        let update =
-            json!({"task_id": {"value": task}, "state": "TASK_RUNNING", "labels": {"labels": [label]}});
-        world.services.status(&serde_json::from_value(update).unwrap(), world.now);
+        let update = TaskStatus {
+            task_id: task.as_str().into(),
+            state: TaskState::TaskRunning as i32,
+            labels: Some(Labels { labels: vec![label.clone()] }),
+            ..TaskStatus::default()
+        };
+        world.services.status(&update, world.now);
         world.act();
     }
     world.restart();
