@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read as _};
+use std::process::{Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -140,6 +141,7 @@ impl ProcessTrees {
             let (started, loggers) = (self.started(), self.loggers());
             found.retain(|pid| !started.contains_key(pid) && !loggers.contains_key(pid));
         }
+        found.retain(|pid| !awaited().contains(pid));
         // Check the session before the mark: a first process is marked before it leaves the agent's session.
         found.retain(|pid| Stat::of(*pid).is_some_and(is_orphan) && !is_marked(*pid));
         found
@@ -237,6 +239,25 @@ impl Drop for ProcessTrees {
             self.kill_and_wait(container);
         }
     }
+}
+
+/// Returns the children that [`output`] waits for.
+fn awaited() -> MutexGuard<'static, BTreeSet<u32>> {
+    static AWAITED: Mutex<BTreeSet<u32>> = Mutex::new(BTreeSet::new());
+    AWAITED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Runs a program that has its own process group. With `Command::output`, the cleanup of any container could reap it
+/// as an orphan, and its exit status would be lost.
+pub(crate) fn output(command: &mut std::process::Command) -> io::Result<Output> {
+    let mut pids = awaited();
+    let child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let pid = child.id();
+    pids.insert(pid);
+    drop(pids);
+    let output = child.wait_with_output();
+    awaited().remove(&pid);
+    output
 }
 
 /// Sleeps for [`SWEEP_PAUSE`], or until the process exits. See pidfd_open(2), which needs Linux 5.3.
@@ -570,6 +591,25 @@ mod tests {
         eventually(Duration::from_secs(10), "the grandchild is killed", || {
             Stat::of(grandchild).is_none_or(|stat| stat.state == 'Z')
         });
+    }
+
+    #[test]
+    fn an_awaited_program_is_not_an_orphan() {
+        use std::os::unix::process::CommandExt;
+
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let mut command = Command::new("/bin/sh");
+        // The loop keeps the pipes open, so the shell stays a zombie.
+        let script = "echo $$ >$0; while test -e $0; do sleep 0.05; done &";
+        command.process_group(0).args(["-c", script]).arg(file.path());
+        let waiter = std::thread::spawn(move || output(&mut command));
+        let pid = || fs::read_to_string(file.path()).unwrap().trim().parse::<u32>().ok();
+        eventually(Duration::from_secs(60), "the shell exits", || {
+            pid().and_then(Stat::of).is_some_and(|stat| stat.state == 'Z')
+        });
+        assert!(!ProcessTrees::default().orphans().contains(&pid().unwrap()));
+        drop(file);
+        assert!(waiter.join().unwrap().unwrap().status.success());
     }
 
     #[test]
