@@ -30,6 +30,7 @@ s.send(bytes(3000)); print(s.recv(99).decode())"""
 FORGE = """s = socket(type=SOCK_DGRAM); s.bind(("", %d)); s.sendto(bytes([12, 0, 0, 1, 0, 0, 0, 0, 69]) + bytes(60), to); print("sent")"""
 FROM_PORT_700 = """create_connection(to, 30, ("", 700))"""
 PEER_PORT = """s = create_server(to); print(flush=True); print(s.accept()[1][1])"""
+TO_OWN_LISTENER = """s = create_server(to, family=AF_INET6); print("refused" if socket(AF_INET6).connect_ex(to) else "connected")"""
 NOBODY = "import encodings.idna, os; os.setuid(65534)\n"
 
 
@@ -116,6 +117,11 @@ def service_addresses():
     expect("/shop/db", m2.enter, "127.0.0.1", 8002, NOBODY + TCP)
     for request, process in [(request, client(*request)) for request in closed]:
         assert answer(process) == "", request
+
+    # Another user's listener does not get the IPv6 clients of a published port.
+    if Path("/proc/net/if_inet6").exists():
+        for port, result in [(8001, "refused"), (8002, "refused"), (8009, "connected")]:
+            expect(result, m3.enter, "::1", port, NOBODY + TO_OWN_LISTENER)
 
     # An NFS server trusts the privileged ports of an agent.
     for source, machine, host in [(inside("/bridged"), stranger, HOSTS["stranger"]), (web, m3, "tool")]:

@@ -116,6 +116,9 @@ impl Ruleset {
                 "dnat ip addr . port",
                 &backends,
             );
+            // Only IPv4 is routed, so a task of any team could listen for the clients that try IPv6 first.
+            let ipv6 = if port.loopback_only { "ip6 daddr ::1" } else { "meta nfproto ipv6" };
+            self.add("input", format!("{ipv6} {protocol} dport {number} ct state new goto refuse"));
             // A packet from 127.0.0.1 cannot leave the machine without `route_localnet`, which would expose the
             // loopback services to the LAN (CVE-2020-8558). So the source is replaced outside of connection tracking.
             self.add(
