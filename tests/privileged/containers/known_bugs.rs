@@ -1,6 +1,8 @@
 //! Bugs that Apache Mesos, runc or containerd have fixed, and that this containerizer had as well.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -81,6 +83,64 @@ fn a_sandbox_path_in_an_image_leads_to_the_persistent_volume_at_that_path() {
     });
     agent.signal("-USR1");
     agent.wait(SOON);
+}
+
+/// Like CVE-2021-25741 of Kubernetes. The renamed directory stands for a foreign one that reuses the inode number.
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_subpath_that_becomes_a_symlink_during_the_fetch_is_refused() {
+    let (directory, port, services) = (shared_dir(), free_port(), free_port());
+    let directory = directory.path();
+    let _master = Daemon::start(
+        master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
+    );
+    let mut agent = Daemon::start(agent_command(port, directory).arg("--isolation=filesystem/linux"));
+    let server = TcpListener::bind("127.0.0.1:0").expect("a port");
+    server.set_nonblocking(true).expect("a socket");
+    let app = json!({ "id": "/shop/app", "cmd": "sleep 1000", "cpus": 0.1, "mem": 32,
+        "container": { "type": "MESOS" },
+        "fetch": [{ "uri": format!("http://{}/file", server.local_addr().expect("an address")) }],
+        "extensions": { "volumes": { "v": { "name": "data", "size": 10, "subpath": "sub" } } } });
+    let headers = [("Content-Type", "application/json"), ("Mesos-Extensions", "1")];
+    eventually_is(SOON, "the app is created", Some(201), || {
+        post(services, "/v2/apps", &headers, app.to_string().as_bytes()).map(|it| it.0)
+    });
+    let mut fetcher = None;
+    eventually(SOON, "the fetcher connects", || {
+        fetcher = server.accept().ok();
+        fetcher.is_some()
+    });
+    let (mut fetcher, _) = fetcher.expect("a connection");
+    assert!(BufReader::new(&fetcher).lines().any(|line| line.expect("a header").is_empty()));
+    let subpath = files_named("sub", directory.join("agent/volumes")).remove(0);
+    sh(&format!("mv '{0}' {1}/foreign; ln -s {1}/foreign '{0}'", subpath.display(), directory.display()));
+    fetcher.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nx").expect("a response");
+    eventually(SOON, "the launch fails", || {
+        let logs = files_named("stderr", directory.join("agent/slaves"));
+        logs.iter().any(|it| fs::read_to_string(it).is_ok_and(|it| it.contains("was replaced")))
+    });
+    agent.signal("-USR1");
+    agent.wait(SOON);
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_mirror_keeps_the_owners_of_symlinks_and_leaves_the_host_unchanged() {
+    with_agent("mirror", |_, framework| {
+        let directory = shared_dir();
+        let host = directory.path().display();
+        sh(&format!("ln -s /etc {host}/link; chown -h 1234 {host}/link"));
+        let script = format!("test -d {host}/new && test $(stat -c %u {host}/link) = 1234");
+        let volume = json!({ "mode": "RW", "host_path": "a", "container_path": format!("{host}/new") });
+        let environment = json!({ "variables": [{ "name": "MESOS_PORTABLE_MOUNTS", "value": "1" }] });
+        framework.launch_with("task", &script, |task| {
+            task.container = described(json!({ "volumes": [volume] }));
+            task.command.as_mut().expect("a command").environment =
+                Some(mesos_api::json::from_value(&environment).expect("an environment"));
+        });
+        framework.until("task", "TASK_FINISHED");
+        assert!(!directory.path().join("new").exists());
+    });
 }
 
 /// MESOS-5196, MESOS-7366, MESOS-8830

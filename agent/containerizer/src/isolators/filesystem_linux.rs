@@ -250,7 +250,8 @@ impl FilesystemLinux {
         let file = identify()
             .map_err(|error| VolumeError::PersistentVolume { path: source.clone(), source: error })?;
         Ok(if is_direct {
-            Mount { source, access: Access::Allowed(file), read_only, is_seeded, ..mount }
+            let source_volume = Some(volume.source.clone());
+            Mount { source, source_volume, access: Access::Allowed(file), read_only, is_seeded, ..mount }
         } else {
             mount
         })

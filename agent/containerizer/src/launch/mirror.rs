@@ -9,7 +9,9 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use rustix::fs::{Dir, FileType, Mode, OFlags, fstat, openat, readlinkat, symlinkat};
+use rustix::fs::{
+    AtFlags, Dir, FileType, Gid, Mode, OFlags, Uid, chownat, fstat, openat, readlinkat, symlinkat,
+};
 use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MoveMountFlags, OpenTreeFlags, fsconfig_create,
@@ -87,9 +89,17 @@ impl Mirrors {
 
 fn bind_entry(directory: &OwnedFd, mirror: &OwnedFd, name: &Path) -> io::Result<()> {
     let entry = openat(directory, name, OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
-    let kind = FileType::from_raw_mode(fstat(&entry)?.st_mode);
+    let stat = fstat(&entry)?;
+    let kind = FileType::from_raw_mode(stat.st_mode);
     if kind.is_symlink() {
-        return Ok(symlinkat(readlinkat(&entry, "", Vec::new())?, mirror, name)?);
+        symlinkat(readlinkat(&entry, "", Vec::new())?, mirror, name)?;
+        // `fs.protected_symlinks` would trust another user's symlink in `/tmp` if its copy belonged to root.
+        let (uid, gid) = (Uid::from_raw(stat.st_uid), Gid::from_raw(stat.st_gid));
+        return match chownat(mirror, name, Some(uid), Some(gid), AtFlags::SYMLINK_NOFOLLOW) {
+            // The user namespace of a rootless agent does not map the owner.
+            Ok(()) | Err(Errno::INVAL) => Ok(()),
+            Err(error) => Err(error.into()),
+        };
     }
     let flags = OpenTreeFlags::OPEN_TREE_CLONE
         | OpenTreeFlags::OPEN_TREE_CLOEXEC

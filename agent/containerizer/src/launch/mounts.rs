@@ -240,7 +240,12 @@ impl<'a> MountView<'a> {
         let path = &mount.source;
         match mount.access {
             Access::Allowed(expected) => {
-                let source = open_for_request(path)?;
+                // The ID alone is not enough: once a task removes the directory, any new file can get its inode number.
+                let source = match mount.source_volume.as_ref().map(|volume| open_path(path, volume)) {
+                    Some(Err(Errno::LOOP)) => return Err(PathError::Replaced(path.clone()).into()),
+                    Some(opened) => opened?,
+                    None => open_for_request(path)?,
+                };
                 if FileId::of(&source)? != expected {
                     return Err(PathError::Replaced(path.clone()).into());
                 }

@@ -70,6 +70,9 @@ pub enum Namespace {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     pub(crate) source: PathBuf,
+    /// The persistent volume that contains `source`. Tasks can modify it, so symlinks under it are not followed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) source_volume: Option<PathBuf>,
     /// The path inside the container. Missing directories are created.
     pub(crate) target: PathBuf,
     /// An ancestor of `target` that the container's user controls. Symlinks under it are not followed.
