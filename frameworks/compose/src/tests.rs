@@ -316,9 +316,10 @@ fn what_no_agent_can_run_is_named() {
 
 #[test]
 fn a_command_without_a_restart_policy_finishes_only_as_a_short_script() {
+    // The default policy, `always`, is not serialized.
     for (keys, expected) in [
-        ("command: postgres -c fsync=on", json!(["always", null])),
-        ("command: -c fsync=on", json!(["always", null])),
+        ("command: postgres -c fsync=on", json!([null, null])),
+        ("command: -c fsync=on", json!([null, null])),
         ("entrypoint: psql, command: -f seed.sql", json!(["on-failure", 60])),
         ("command: psql, restart: on-failure", json!(["on-failure", null])),
     ] {

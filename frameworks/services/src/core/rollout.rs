@@ -311,9 +311,9 @@ impl ManagedService {
     fn ephemeral_volumes(&self) -> Vec<String> {
         let tasks = self.placed_instances().flat_map(|it| &it.tasks);
         let mut paths: BTreeSet<_> = tasks.flat_map(|it| &it.ephemeral_volumes).collect();
-        // Whoever mounts a tmpfs or shipped files does not expect to keep the data.
-        let files = &self.enforced().extensions().process.files;
-        paths.retain(|path| !files.keys().any(|it| Path::new(path).starts_with(it)));
+        // The agent only considers the mounts of a container, and a persistent volume is a resource.
+        let kept = self.enforced().persistent_volumes();
+        paths.retain(|path| !kept.iter().any(|(it, _)| Path::new(path).starts_with(it)));
         paths.into_iter().cloned().collect()
     }
 }
