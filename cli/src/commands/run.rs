@@ -58,6 +58,7 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     if flags.go.change.dry_run {
         flags.go.change.confirm(&plan.text(), false)?;
     }
+    plan.warnings().for_each(|warning| eprintln!("{warning}"));
     let services = flags.go.services()?;
     let mut all = Vec::new();
     for app in plan.wanted() {

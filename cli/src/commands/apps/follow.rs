@@ -136,6 +136,14 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
             None => others.push((started, app, status)),
         }
     }
+    if !reports.is_empty() {
+        let kept = others.iter().filter(|(started, _, it)| {
+            started.version.is_some() && it.stable > 0 && it.state != RolloutState::Pending
+        });
+        reports.extend(
+            kept.map(|(_, app, it)| format!("{app}: keeps its new version; {}", rollout::progress(it))),
+        );
+    }
     anyhow::ensure!(reports.is_empty(), "{}", reports.join("\n"));
     let has_canaries = others.iter().any(|(.., it)| it.state == RolloutState::AwaitingPromotion);
     for (started, app, status) in others {
@@ -317,6 +325,11 @@ fn outcome(
         return Err(CommandError::Conflict(format!("{name}: {state}; {why}")).into());
     }
     if started.version.is_none() {
+        let is_superseded = status.state == RolloutState::Deploying && status.outdated > 0;
+        anyhow::ensure!(
+            !is_superseded,
+            CommandError::Conflict(format!("{name}: superseded by another deployment"))
+        );
         check_versions(services, &app, running.iter().filter_map(|it| it.version.as_deref()).collect())?;
     }
     let addresses = running.iter().filter_map(|task| Some(format!("{}:{}", task.host, task.ports.first()?)));

@@ -157,13 +157,23 @@ impl Plan {
         }
     }
 
+    /// Returns a warning for each app that starts instances behind a published port without a check.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.steps.iter().filter_map(|Step { id, kind }| match kind {
+            StepKind::New(new) | StepKind::Change { new, replaces: true, .. } => {
+                Some(format!("warning: {id}: {}", policy::unchecked_port(new)?))
+            }
+            _ => None,
+        })
+    }
+
     pub(crate) fn text(&self) -> String {
         let width = self.steps.iter().map(|step| step.id.len()).max().unwrap_or(0);
         let lines = self.steps.iter().map(|Step { id, kind }| match kind {
             StepKind::New(new) => format!("+ {id:width$}  {}", described(new)),
             StepKind::Remove(old) => {
                 let deleted = data::deleted_with(old).map(|it| format!("\n      {it}")).unwrap_or_default();
-                format!("- {id:width$}  removed, with {}{deleted}", instances(old))
+                format!("- {id:width$}  removed, with {}{}{deleted}", instances(old), scope(old))
             }
             StepKind::Group { fields, .. } => fields
                 .iter()
@@ -171,7 +181,7 @@ impl Plan {
             StepKind::Unchanged => format!("  {id:width$}  unchanged"),
             StepKind::Change { old, new, fields, replaces } => {
                 let what = if *replaces && wanted(old) > 0.0 {
-                    format!("replaces {}", instances(old))
+                    format!("replaces {}{}", instances(old), scope(old))
                 } else {
                     "changes".to_owned()
                 };
@@ -181,13 +191,12 @@ impl Plan {
                 format!("~ {id:width$}  {what}{}", fields.chain(warnings).collect::<String>())
             }
         });
-        lines.collect::<Vec<_>>().join("\n")
+        lines.chain(self.warnings()).collect::<Vec<_>>().join("\n")
     }
 }
 
 impl std::fmt::Display for FieldDiff {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let shown = |value: &Option<Value>| value.as_ref().map_or("–".to_owned(), short);
         // Shipped files are in Base64, and may hold passwords.
         if let Some(file) = self.path.strip_prefix("extensions.process.files.") {
             let file = file.replacen(".entries.", "/", 1);
@@ -203,12 +212,20 @@ impl std::fmt::Display for FieldDiff {
                 ),
             };
         }
-        write!(f, "{}: {} → {}", self.path, shown(&self.old), shown(&self.new))
+        let [old, new] = [&self.old, &self.new].map(|value| match value {
+            Some(Value::String(text)) => text.clone(),
+            Some(value) => value.to_string(),
+            None => "–".to_owned(),
+        });
+        // Keep the first difference in view.
+        let n_same = old.chars().zip(new.chars()).take_while(|(old, new)| old == new).count();
+        let start = if n_same < VALUE_MAX { 0 } else { n_same - VALUE_MAX / 2 };
+        write!(f, "{}: {} → {}", self.path, excerpt(&old, start), excerpt(&new, start))
     }
 }
 
-fn short(value: &Value) -> String {
-    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+fn excerpt(text: &str, start: usize) -> String {
+    let text: String = (start > 0).then_some('…').into_iter().chain(text.chars().skip(start)).collect();
     match text.char_indices().nth(VALUE_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text,
@@ -226,6 +243,10 @@ fn instances(definition: &Value) -> String {
     counted(wanted(definition), "instance")
 }
 
+fn scope(definition: &Value) -> &'static str {
+    if definition["extensions"]["lifecycle"]["global"] == true { " on every agent" } else { "" }
+}
+
 /// `3 instances of nginx:1, each with cpus 0.5 and 128 MB`
 fn described(app: &Value) -> String {
     if let Some(containers) = app["containers"].as_array() {
@@ -239,7 +260,7 @@ fn described(app: &Value) -> String {
     format!(
         "{}{image}{}, each with {}cpus {} and {}{}",
         instances(app),
-        if extensions.lifecycle.global { " on every agent" } else { "" },
+        scope(app),
         if app["resourceLimits"]["mem"] == "unlimited" { "at least " } else { "" },
         number(amount("cpus")),
         megabytes(amount("mem")),
@@ -347,6 +368,30 @@ mod tests {
     use mesos_services::apps_in;
 
     use super::*;
+
+    #[test]
+    fn the_upgrade_of_a_global_app_shows_its_scope_and_a_late_difference() {
+        let apps = |end: &str| {
+            let app = json!({"cmd": "é".repeat(99) + end, "instances": 1, "extensions": {"lifecycle": {"global": true}}});
+            BTreeMap::from([("/g".to_owned(), app)])
+        };
+        let text = Plan::new(&apps("1"), apps("2"), &BTreeSet::new()).text();
+        assert!(
+            text.contains("on every agent") && text.contains("é1 → …é") && text.ends_with("é2"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_published_port_without_a_check_gets_a_warning() {
+        for (checks, secs, warns) in [(json!([]), 5, true), (json!([{}]), 5, false), (json!([]), 20, false)] {
+            let extensions =
+                json!({"network": {"ports": [{"published": 80}]}, "update": {"minHealthySeconds": secs}});
+            let app = json!({"healthChecks": checks, "extensions": extensions});
+            let plan = Plan::new(&BTreeMap::new(), [("/web".to_owned(), app)].into(), &BTreeSet::new());
+            assert_eq!(plan.text().contains("warning: /web: no health check"), warns);
+        }
+    }
 
     #[test]
     fn a_new_app_shows_its_limits_and_gpus() {

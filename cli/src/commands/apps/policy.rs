@@ -76,6 +76,20 @@ pub(super) fn insert_default(definition: &mut Value) {
     definition["extensions"]["update"] = json!(policy);
 }
 
+/// Warns of an app whose upgrades send traffic to instances that may not listen yet.
+pub(crate) fn unchecked_port(app: &Value) -> Option<String> {
+    let has = |list: &Value| list.as_array().is_some_and(|it| !it.is_empty());
+    let default = UpdatePolicy::default().min_healthy_seconds;
+    let secs = app["extensions"]["update"]["minHealthySeconds"].as_f64().unwrap_or(default);
+    let mut containers = app["containers"].as_array().into_iter().flatten();
+    let is_checked = has(&app["healthChecks"])
+        || has(&app["readinessChecks"])
+        || containers.any(|it| it["healthCheck"].is_object());
+    (has(&app["extensions"]["network"]["ports"]) && !is_checked && secs <= default).then(|| {
+format!("no health check, so an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
+})
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
