@@ -16,6 +16,8 @@ const EARLY_SECS: u64 = 120;
 #[derive(Debug, Clone)]
 pub(super) struct Crashes {
     pub(super) count: u32,
+    /// The part of `count` since the version was recorded as healthy.
+    pub(super) n_after_upgrade: u32,
     pub(super) task_id: String,
     pub(super) host: String,
     /// The message of the status update, or the answer to the health check.
@@ -51,9 +53,15 @@ impl ManagedService {
         let uptime_secs = uptime_secs(instance, now);
         let series = self.crashes.as_ref().filter(|it| it.config == self.config && uptime_secs < SERIES_SECS);
         let check = instance.tasks.iter().find_map(|task| task.failing_checks.values().next_back());
+        // Instances that crash together count once.
+        let n_new = u32::from(series.is_none_or(|it| instance.staged_at >= it.at));
+        let is_upgrading = self.fallback_version().is_some();
+        let is_early = (is_upgrading && self.rollout.probation_since.is_some())
+            || now.secs_since(self.config) < EARLY_SECS
+            || self.was_upgraded_within(EARLY_SECS, now);
         self.crashes = Some(Crashes {
-            // Instances that crash together count once.
-            count: series.map_or(1, |it| it.count + u32::from(instance.staged_at >= it.at)),
+            count: series.map_or(0, |it| it.count) + n_new,
+            n_after_upgrade: if is_upgrading { 0 } else { series.map_or(0, |it| it.n_after_upgrade) + n_new },
             task_id: task_id.to_owned(),
             host: instance.host.clone(),
             cause: message.or(check.map(|it| it.cause.as_str())).unwrap_or_default().to_owned(),
@@ -62,7 +70,7 @@ impl ManagedService {
             uptime_secs,
             config: self.config,
             has_recovered: false,
-            began_early: series.map_or(now.secs_since(self.config) < EARLY_SECS, |it| it.began_early),
+            began_early: series.map_or(is_early, |it| it.began_early),
         });
     }
 

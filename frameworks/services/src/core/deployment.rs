@@ -174,7 +174,7 @@ impl Services {
             let Some(managed) = self.all.get_mut(&action.id) else { continue };
             let (old, wanted_before) = (managed.enforced().clone(), managed.wanted);
             if action.kind == ActionKind::Restart {
-                managed.begin_upgrade();
+                managed.begin_upgrade(now);
             }
             managed.enforced = managed.latest();
             let new = managed.enforced().clone();

@@ -47,6 +47,7 @@ pub(super) mod once;
 mod placement;
 mod pool;
 mod ports;
+mod probation;
 mod problems;
 mod publication;
 mod replace;

@@ -19,6 +19,8 @@ const RECONNECT_GRACE_SECS: u64 = 3;
 const DEPLOYMENT_GRACE_SECS: u64 = 120;
 /// Seconds for which lost data is listed.
 const DATA_LOSS_SECS: u64 = 24 * 60 * 60;
+/// Seconds for which the rollback of a finished upgrade is listed.
+const LATE_ROLLBACK_SECS: u64 = 24 * 60 * 60;
 
 impl Services {
     /// Returns whether the instance is running on an agent that the master has contact with.
@@ -56,7 +58,7 @@ impl Services {
             if causes.iter().all(Option::is_none) {
                 problems.extend(if deploying.contains(id) { it.deployment() } else { it.degraded() });
             }
-            problems.extend(causes.into_iter().flatten().chain(it.data_loss()));
+            problems.extend(causes.into_iter().flatten().chain(it.data_loss()).chain(it.late_rollback()));
         }
         problems
     }
@@ -110,10 +112,13 @@ impl Diagnosis<'_> {
         let problem = if crashes.was_unhealthy {
             self.problem(Condition::CheckFailing, "fails its health check", &format!("killed {cause}"))
         } else if crashes.is_loop() {
+            let is_kept =
+                self.managed.has_failed_probation(self.now) && self.managed.enforced().writes_volumes();
+            let note = if is_kept { "not rolled back, because it writes volumes; " } else { "" };
             self.problem(
                 Condition::Crashing,
                 "is crash-looping",
-                &format!("{} crashes, the last {cause}", crashes.count),
+                &format!("{note}{} crashes, the last {cause}", crashes.count),
             )
         } else {
             self.problem(Condition::Crashing, "has crashed", &cause)
@@ -273,6 +278,21 @@ impl Diagnosis<'_> {
         (self.n_up < self.managed.wanted).then(|| WorkloadProblem {
             grace_secs: LAUNCH_GRACE_SECS,
             ..self.problem(Condition::Degraded, "has too few instances", &self.pending_step())
+        })
+    }
+
+    /// Reports a rollback that came after the client was told of success. Current crashes take its place.
+    fn late_rollback(&self) -> Option<WorkloadProblem> {
+        let rollout = &self.managed.rollout;
+        let (at, failure) = (rollout.late_rollback_at?, rollout.failure.as_ref()?);
+        let fault = failure.fault.as_ref()?;
+        let is_recent = self.now.0.abs_diff(at.0) / 1000 < LATE_ROLLBACK_SECS;
+        let cause =
+            format!("version {} kept crashing, last on {}: {}", failure.version, fault.host, fault.message);
+        (is_recent && self.crashes().is_none()).then(|| WorkloadProblem {
+            happened_at: Some(at.0 as f64 / 1000.0),
+            task_id: Some(fault.task_id.clone()),
+            ..self.problem(Condition::Crashing, "was rolled back after its upgrade", &cause)
         })
     }
 

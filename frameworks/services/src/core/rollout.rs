@@ -47,6 +47,12 @@ pub(super) struct Rollout {
     gate: Option<Gate>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) failure: Option<Failure>,
+    /// When the upgrade to an unproven configuration began or, once it has finished, last made progress.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) probation_since: Option<Timestamp>,
+    /// When `failure` happened, if the upgrade had already finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) late_rollback_at: Option<Timestamp>,
     /// Not stored: the deadline restarts after a failover, because no instance could start in the meantime.
     #[serde(skip)]
     pub(super) progress: Option<Progress>,
@@ -88,7 +94,7 @@ impl ManagedService {
     }
 
     /// Returns the policy, or `None` for a service with Marathon's behaviour, whose deployments never fail.
-    fn supervision(&self) -> Option<UpdatePolicy> {
+    pub(super) fn supervision(&self) -> Option<UpdatePolicy> {
         self.enforced().extensions().update
     }
 
@@ -128,13 +134,14 @@ impl ManagedService {
 
     /// Forgets the failure of the previous change when a client changes the service. A pause keeps its explanation.
     pub(super) fn forget_failure(&mut self) {
+        self.rollout.late_rollback_at = None;
         if self.rollout.gate != Some(Gate::Failed) || self.latest_config() != self.config {
             (self.rollout.failure, self.rollout.progress) = (None, None);
         }
     }
 
     /// Prepares the replacement of all instances. Call this before the latest version is enforced.
-    pub(super) fn begin_upgrade(&mut self) {
+    pub(super) fn begin_upgrade(&mut self, now: Timestamp) {
         if self.counts().new > 0
             && !self.exits.must_complete
             && (self.rollout.healthy.is_empty() || self.is_settled())
@@ -146,6 +153,7 @@ impl ManagedService {
         // Rollbacks and restarts need no canaries.
         let mut healthy = self.rollout.healthy.iter().filter_map(|version| self.versions.get(version));
         let is_proven = healthy.any(|it| it.has_same_config(self.service()));
+        self.rollout.probation_since = (!is_proven).then_some(now);
         let has_canaries = self.service().extensions().update.is_some_and(|it| it.canaries > 0);
         self.rollout.gate = (has_canaries && !is_proven && self.wanted > 0).then_some(Gate::Canaries);
         (self.rollout.progress, self.crashes) = (None, None);
@@ -175,7 +183,12 @@ impl ManagedService {
         if self.is_being_deleted || !self.is_settled() {
             return false;
         }
-        self.rollout.progress = None;
+        if let Some(progress) = self.rollout.progress.take()
+            && self.rollout.probation_since.is_some()
+            && self.fallback_version().is_some()
+        {
+            self.rollout.probation_since = Some(progress.at);
+        }
         let was_held = self.rollout.gate.take().is_some();
         let had_failed = self.has_failed();
         match &mut self.rollout.failure {
@@ -227,7 +240,7 @@ impl ManagedService {
     }
 
     /// Returns the latest crash of the current configuration, or else a failing check.
-    fn fault(&self) -> Option<Fault> {
+    pub(super) fn fault(&self) -> Option<Fault> {
         if self.has_given_up() {
             return self.exits.fault.clone();
         }
@@ -407,7 +420,7 @@ impl Services {
     ///
     /// The upgrades and deletions in later steps are dropped, because they may rely on the failed version. Finished
     /// upgrades stay, because they may have migrated data.
-    fn roll_back(
+    pub(super) fn roll_back(
         &mut self,
         deployment: &str,
         mut services: BTreeMap<PathId, Option<Service>>,

@@ -396,6 +396,7 @@ impl Services {
         }
         self.expire_agents(now);
         self.run_schedules(now);
+        self.supervise_probations(now);
         self.supervise_rollouts(now);
     }
 }

@@ -256,6 +256,15 @@ impl Service {
         self.as_app().map_or_else(|| !self.persistent_volumes().is_empty(), App::stops_first)
     }
 
+    /// Returns whether instances may write to a named, persistent, external or host volume.
+    pub(crate) fn writes_volumes(&self) -> bool {
+        let mut of_app = self.as_app().into_iter().flat_map(|it| &it.container).flat_map(|it| &it.volumes);
+        !self.persistent_volumes().is_empty()
+            || self.extensions().volumes.values().any(|it| !it.read_only)
+            || of_app.any(|it| it.secret.is_none() && it.mode.as_deref() != Some("RO"))
+            || self.as_pod().is_some_and(|pod| pod.volumes.iter().any(|it| it.host.is_some()))
+    }
+
     pub(crate) fn has_named_volumes(&self) -> bool {
         !self.extensions().volumes.is_empty()
     }

@@ -113,6 +113,60 @@ fn a_version_that_crashed_from_the_start_is_no_rollback_target_and_needs_canarie
     }
 }
 
+/// Upgrades to `app`, waits for `good_secs`, and crashes the tasks with the command `late` three times.
+fn upgrade_and_crash(world: &mut ServicesFixture, app: Value, good_secs: u64) {
+    world.update(json!([app]), false).unwrap();
+    run(world, 30 + good_secs);
+    assert!(world.services.deployments.is_empty());
+    world.restart();
+    (0..3).for_each(|_| crash_after(world, 15));
+    run(world, 60);
+}
+
+#[test]
+fn a_crash_loop_soon_after_an_upgrade_is_rolled_back_and_reported_at_each_attempt() {
+    let mut world = running(&[web("v1", json!({}))]);
+    for _ in 0..2 {
+        upgrade_and_crash(&mut world, web("late", json!({})), 0);
+        world.restart();
+        run(&mut world, 200);
+        assert_eq!(world.commands(), ["v1"; 2]);
+        assert_eq!(failure(&world, "/web"), Some((FailureReason::CrashLoop, FailureOutcome::RolledBack)));
+        assert_eq!(world.services.problems(world.now)[0].summary, "was rolled back after its upgrade");
+    }
+    deploy(&mut world, &[web("v2", json!({}))]);
+    assert_eq!(world.services.problems(world.now), []);
+}
+
+#[test]
+fn a_late_rollback_is_not_followed_by_another() {
+    let mut world = running(&[web("v1", json!({}))]);
+    let mut app = web("late", json!({}));
+    deploy(&mut world, std::slice::from_ref(&app));
+    app["env"] = json!({"V": "3"});
+    upgrade_and_crash(&mut world, app, 0);
+    let restored = status(&world, "/web");
+    assert!(restored.failure.is_some());
+    (0..6).for_each(|_| crash_after(&mut world, 15));
+    assert_eq!(status(&world, "/web").version, restored.version);
+}
+
+#[test]
+fn volumes_another_policy_or_a_good_start_prevent_a_late_rollback() {
+    for (mut app, policy, good_secs) in [
+        (database("v1", 1), json!({}), 0),
+        (web("v1", Value::Null), json!({"onFailure": "pause"}), 0),
+        (web("v1", Value::Null), Value::Null, 0),
+        (web("v1", Value::Null), json!({}), 130),
+    ] {
+        app["extensions"] = json!({"update": policy});
+        let mut world = running(std::slice::from_ref(&app));
+        app["cmd"] = "late".into();
+        upgrade_and_crash(&mut world, app, good_secs);
+        assert_eq!(world.commands()[0], "late", "{policy} {good_secs}");
+    }
+}
+
 #[test]
 fn many_crashing_instances_do_not_delay_the_rollback() {
     let mut app = web("v1", json!({}));
