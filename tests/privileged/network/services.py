@@ -1,4 +1,4 @@
-"""Published ports and stacks on three machines, with a stranger in their LAN."""
+"""Published ports and stacks on three machines, with an outsider in their LAN."""
 
 import json
 import signal
@@ -7,7 +7,7 @@ from pathlib import Path
 
 from machine import TIMEOUT, Machine, until
 
-HOSTS = {"m1": "10.0.0.1", "m2": "10.0.0.2", "m3": "10.0.0.3", "stranger": "10.0.0.200"}
+HOSTS = {"m1": "10.0.0.1", "m2": "10.0.0.2", "m3": "10.0.0.3", "outsider": "10.0.0.200"}
 TRUSTED = "--trusted_networks=10.0.0.0/28"
 # Answers with its app's ID over TCP and UDP. Over TCP it first reads everything, and pads the answer to the same size.
 SERVER = """import os, socket, sys, threading
@@ -80,7 +80,7 @@ def deploy(master, *apps):
 
 
 def service_addresses():
-    m1, m2, m3, stranger = machines = [Machine(name, HOSTS) for name in HOSTS]
+    m1, m2, m3, outsider = machines = [Machine(name, HOSTS) for name in HOSTS]
     for machine in machines:
         machine.plug_in(HOSTS[machine.name])
         # The strictest common setup: Red Hat's reverse path filter and Docker's policy.
@@ -100,7 +100,7 @@ def service_addresses():
         for app_id, port in [("/shop/web", 8001), ("/bridged", 8003), ("/host", 8004)]:
             for machine in (m1, m3):
                 expect(app_id, machine.enter, "127.0.0.1", port, code)
-                for source in (stranger.enter, m1.enter, web):
+                for source in (outsider.enter, m1.enter, web):
                     expect(app_id, source, HOSTS[machine.name], port, code)
         expect("/shop/db", m3.enter, "127.0.0.1", 8002, code)
         expect("/shop/db", web, "db", 80, code)
@@ -108,11 +108,11 @@ def service_addresses():
         expect("/shop/tool", web, "tool", 80, code)
         expect("/shop/db", inside("/shop/tool"), "db", 80, code)
 
-    stranger.sh("ip route add default via 10.0.0.2")
+    outsider.sh("ip route add default via 10.0.0.2")
     bridge_ip, overlay_ip = output(db, "hostname -I").split()
     virtual_ip = output(web, "getent hosts db").split()[0]
-    closed = [(source, ip, 80) for source in (stranger.enter, blog) for ip in (bridge_ip, overlay_ip, virtual_ip)]
-    closed += [(stranger.enter, "10.0.0.2", 8002), (m1.enter, overlay_ip, 80), (m1.enter, virtual_ip, 80)]
+    closed = [(source, ip, 80) for source in (outsider.enter, blog) for ip in (bridge_ip, overlay_ip, virtual_ip)]
+    closed += [(outsider.enter, "10.0.0.2", 8002), (m1.enter, overlay_ip, 80), (m1.enter, virtual_ip, 80)]
     closed += [(m2.enter, bridge_ip, 80, NOBODY + code) for code in (TCP, UDP)]
     expect("/shop/db", m2.enter, "127.0.0.1", 8002, NOBODY + TCP)
     for request, process in [(request, client(*request)) for request in closed]:
@@ -124,14 +124,14 @@ def service_addresses():
             expect(result, m3.enter, "::1", port, NOBODY + TO_OWN_LISTENER)
 
     # An NFS server trusts the privileged ports of an agent.
-    for source, machine, host in [(inside("/bridged"), stranger, HOSTS["stranger"]), (web, m3, "tool")]:
+    for source, machine, host in [(inside("/bridged"), outsider, HOSTS["outsider"]), (web, m3, "tool")]:
         server = client(machine.enter, "", 2049, PEER_PORT)
         assert server.stdout.readline() == "\n"
         answer(client(source, host, 2049, FROM_PORT_700))
         assert int(answer(server)) >= 1024, host
 
     # The forged packet is malformed, so the receiver counts it once it has left the tunnel. Only the last sender is trusted.
-    for source, port in [(stranger.enter, 600), (web, 600), (db, 600), (m1.enter, 6000), (m1.enter, 600)]:
+    for source, port in [(outsider.enter, 600), (web, 600), (db, 600), (m1.enter, 6000), (m1.enter, 600)]:
         assert answer(client(source, "10.0.0.2", 4799, FORGE % port)) == "sent"
     decapsulated = lambda: int(output(m2.enter, "nstat -asz IpInHdrErrors").split()[2])
     until("the agent's packet arrives", decapsulated)
@@ -142,10 +142,10 @@ def service_addresses():
     for daemon in (master, *agents[:2]):
         daemon.kill()
         daemon.wait()
-    expect("/shop/web", stranger.enter, "10.0.0.2", 8001)
+    expect("/shop/web", outsider.enter, "10.0.0.2", 8001)
     m2.sh("nft flush ruleset")
     start(m2)
-    expect("/shop/web", stranger.enter, "10.0.0.2", 8001)
+    expect("/shop/web", outsider.enter, "10.0.0.2", 8001)
     assert answer(connection) == "/shop/db"
 
     agents[2].send_signal(signal.SIGUSR1)
