@@ -45,6 +45,16 @@ fn assert_refused(result: Result<Stack, Error>, expected: &str) {
 }
 
 #[test]
+fn a_relative_volume_outside_the_working_directory_gets_a_warning() {
+    for (keys, warns) in [("working_dir: /srv", true), ("", false)] {
+        let text =
+            format!("services: {{a: {{command: x, volumes: ['d:data'], {keys}}}}}\nvolumes: {{d: {{}}}}");
+        let warnings = translate(&text).unwrap().warnings;
+        assert_eq!(warnings.iter().any(|it| it.to_string().contains("$MESOS_SANDBOX/data")), warns);
+    }
+}
+
+#[test]
 fn keys_become_fields() {
     for (keys, pointer, expected) in [
         ("", "/resourceLimits", json!({"cpus": "unlimited", "mem": "unlimited"})),

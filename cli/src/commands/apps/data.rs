@@ -140,6 +140,40 @@ pub(crate) fn check_copies(
     Ok(())
 }
 
+/// Returns a host path to which the only instance of an app can write. Sockets hold no data, and do not count.
+pub(super) fn sole_writers_host_path(app: &Value) -> Option<&str> {
+    let is_single = app["instances"].as_u64().unwrap_or(1) == 1;
+    let writable = items(&app["container"]["volumes"]).filter(|it| is_single && it["mode"] == "RW");
+    writable.filter_map(|it| it["hostPath"].as_str()).find(|it| it.starts_with('/') && !it.ends_with(".sock"))
+}
+
+/// Returns a warning if nothing keeps an app on the agent whose host path it writes to.
+pub(super) fn left_behind(app: &Value) -> Option<String> {
+    let is_placed = items(&app["constraints"])
+        .any(|it| matches!(it[1].as_str(), Some("IS" | "LIKE" | "CLUSTER")))
+        || app["extensions"]["lifecycle"]["global"] == true
+        || named_mounts(app).next().is_some()
+        || persistent_volumes(app).is_some();
+    let path = sole_writers_host_path(app).filter(|_| !is_placed)?;
+    Some(format!(
+        "a replacement may start on another agent, without the data in {path}. Unless all agents share that path, use a named volume or a constraint"
+    ))
+}
+
+/// Returns a warning if a change gives a named volume its second writer. A database's lock file does not protect it,
+/// because each container has its own process IDs.
+pub(super) fn second_writer(old: &Value, new: &Value) -> Option<String> {
+    let is_scaled_out = old["instances"].as_u64()? <= 1 && new["instances"].as_u64()? > 1;
+    let may_overlap = new["upgradeStrategy"]["maximumOverCapacity"].as_f64().is_some_and(|it| it > 0.0);
+    let (_, volume) = named_mounts(new).find(|(_, it)| it["readOnly"] != true)?;
+    let name = volume["name"].as_str()?;
+    (is_scaled_out && !may_overlap).then(|| {
+        format!(
+            "all instances will write to the same files in the volume `{name}`, which corrupts a database"
+        )
+    })
+}
+
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
@@ -164,6 +198,14 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_writer_that_can_leave_its_host_path_gets_a_warning() {
+        let app = |mode: &str, constraints: Value| json!({"constraints": constraints, "container": {"volumes": [{"hostPath": "/srv", "mode": mode}]}});
+        assert!(left_behind(&app("RW", json!([]))).is_some());
+        assert!(left_behind(&app("RO", json!([]))).is_none());
+        assert!(left_behind(&app("RW", json!([["hostname", "IS", "a"]]))).is_none());
+    }
 
     #[test]
     fn moving_a_mount_gets_a_warning() {

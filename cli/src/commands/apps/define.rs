@@ -4,6 +4,7 @@ use clap::{ArgAction, Args};
 use serde_json::{Map, Value, json};
 
 use super::publish::{PublishFlag, publish, set_published};
+use super::{data, policy};
 use crate::error::CommandError;
 use crate::task_flags::TaskFlags;
 
@@ -120,6 +121,9 @@ impl DefinitionFlags {
             });
             app.insert("healthChecks".to_owned(), json!([check]));
         }
+        if !self.task.volumes.is_empty() {
+            stop_writer_first(app);
+        }
         self.task.secrets.apply_to_app(app)
     }
 
@@ -165,6 +169,20 @@ impl DefinitionFlags {
     }
 }
 
+/// Keeps two versions of a single instance from writing to one host path at the same time, as a Compose file does.
+fn stop_writer_first(app: &mut Map<String, Value>) {
+    let mut whole = Value::Object(app.clone());
+    if data::sole_writers_host_path(&whole).is_none() || data::persistent_volumes(&whole).is_some() {
+        return;
+    }
+    app.insert("upgradeStrategy".to_owned(), json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0}));
+    // If the app is scaled out later, an upgrade must not stop all its instances at once.
+    policy::insert_default(&mut whole);
+    let parallelism = &mut whole["extensions"]["update"]["parallelism"];
+    *parallelism = json!(parallelism.as_u64().unwrap_or_default().max(1));
+    app.insert("extensions".to_owned(), whole["extensions"].take());
+}
+
 /// Returns an app's `container` object, creating one for the Mesos containerizer if it is missing.
 pub(crate) fn container(app: &mut Map<String, Value>) -> anyhow::Result<&mut Map<String, Value>> {
     let container = object(app, "container")?;
@@ -200,6 +218,15 @@ mod tests {
         let flags = Line::parse_from(std::iter::once("test").chain(words.iter().copied())).flags;
         flags.apply(app.as_object_mut().unwrap()).unwrap();
         app
+    }
+
+    #[test]
+    fn the_only_writer_of_a_host_path_stops_first() {
+        let app = applied(json!({}), &["--volume=/srv:/data"]);
+        assert_eq!(app["upgradeStrategy"]["maximumOverCapacity"], 0);
+        assert_eq!(app["extensions"]["update"]["parallelism"], 1);
+        assert!(applied(json!({}), &["--volume=/srv:/data:ro"])["upgradeStrategy"].is_null());
+        assert!(applied(json!({"instances": 2}), &["--volume=/srv:/data"])["upgradeStrategy"].is_null());
     }
 
     #[test]

@@ -134,10 +134,18 @@ impl Plan {
         self.steps.iter().any(|step| step.id == id && matches!(step.kind, StepKind::New(_)))
     }
 
-    /// Returns whether the plan needs confirmation: it removes something, or updates several running apps.
+    /// Returns whether the plan needs confirmation: it removes something, updates several running apps, or gives a
+    /// volume a second writer.
     pub(crate) fn needs_confirmation(&self) -> bool {
         let n_changed = self.steps.iter().filter(|step| matches!(step.kind, StepKind::Change { .. })).count();
-        self.removals().next().is_some() || n_changed > 1
+        self.removals().next().is_some() || n_changed > 1 || self.second_writers().next().is_some()
+    }
+
+    fn second_writers(&self) -> impl Iterator<Item = (&String, String)> {
+        self.steps.iter().filter_map(|Step { id, kind }| match kind {
+            StepKind::Change { old, new, .. } => Some((id, data::second_writer(old, new)?)),
+            _ => None,
+        })
     }
 
     /// Summarizes the plan, e.g. `2 apps to update, 3 apps to remove`.
@@ -157,14 +165,16 @@ impl Plan {
         }
     }
 
-    /// Returns a warning for each app that starts instances behind a published port without a check.
+    /// Returns warnings about changes that can lose requests or data.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
-        self.steps.iter().filter_map(|Step { id, kind }| match kind {
-            StepKind::New(new) | StepKind::Change { new, replaces: true, .. } => {
-                Some(format!("warning: {id}: {}", policy::unchecked_port(new)?))
-            }
+        let started = self.steps.iter().filter_map(|Step { id, kind }| match kind {
+            StepKind::New(new) | StepKind::Change { new, replaces: true, .. } => Some((id, new)),
             _ => None,
-        })
+        });
+        let of_started = started.flat_map(|(id, new)| {
+            policy::unchecked_port(new).into_iter().chain(data::left_behind(new)).map(move |it| (id, it))
+        });
+        of_started.chain(self.second_writers()).map(|(id, warning)| format!("warning: {id}: {warning}"))
     }
 
     pub(crate) fn text(&self) -> String {
@@ -368,6 +378,21 @@ mod tests {
     use mesos_services::apps_in;
 
     use super::*;
+
+    #[test]
+    fn a_second_writer_of_a_volume_needs_confirmation() {
+        for (from, read_only, asks) in [(1, false, true), (1, true, false), (2, false, false)] {
+            let apps = |n: u32| {
+                let volumes = json!({"/data": {"name": "data", "readOnly": read_only}});
+                BTreeMap::from([(
+                    "/s/db".to_owned(),
+                    json!({"instances": n, "extensions": {"volumes": volumes}}),
+                )])
+            };
+            let plan = Plan::new(&apps(from), apps(3), &BTreeSet::new());
+            assert_eq!((plan.needs_confirmation(), plan.text().contains("warning")), (asks, asks));
+        }
+    }
 
     #[test]
     fn the_upgrade_of_a_global_app_shows_its_scope_and_a_late_difference() {

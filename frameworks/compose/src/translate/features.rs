@@ -68,6 +68,14 @@ impl Service<'_> {
             return;
         }
         self.app["env"][PORTABLE_MOUNTS_VARIABLE] = "1".into();
+        if self.extensions.process.working_dir.as_ref().is_some_and(|it| it.starts_with('/')) {
+            for target in links.iter().filter(|it| !it.starts_with('/')) {
+                self.warn(
+                    self.node,
+                    format!("the volume is at $MESOS_SANDBOX/{target}, so it does not keep what is written to `{target}` in `working_dir`"),
+                );
+            }
+        }
         for target in files.iter().chain(&links) {
             let is_reserved =
                 ["/proc/", "/sys/", "/dev/"].iter().any(|it| target.starts_with(it)) && target != "/dev/shm";
