@@ -351,3 +351,18 @@ fn a_tag_before_a_comma_is_found_before_the_parser_panics() {
         assert!(translate(&text(word)).is_ok(), "{word}");
     }
 }
+
+#[test]
+fn two_databases_never_share_a_volume() {
+    for (deploy, remedy) in
+        [("replicas: 2", "one replica"), ("update_config: {order: start-first}", "stop-first")]
+    {
+        let with = |image: &str| {
+            translate(&format!(
+                "services: {{a: {{image: {image}, volumes: ['d:/d'], deploy: {{{deploy}}}}}}}\nvolumes: {{d: {{}}}}"
+            ))
+        };
+        assert_refused(with("postgres"), remedy);
+        assert!(with("web").unwrap().warnings.iter().any(|it| it.to_string().contains(remedy)));
+    }
+}

@@ -92,7 +92,16 @@ pub(crate) fn moved_mounts(old: &Value, new: &Value) -> Vec<String> {
             "the volume `{name}` is no longer mounted at {path}. Its data is kept, but a program that still uses {path} will not find it"
         )
     };
-    mounts(old).difference(&mounts(new)).map(warning).collect()
+    let (before, after) = (mounts(old), mounts(new));
+    let mut lost: BTreeSet<_> = before.difference(&after).copied().collect();
+    let subpath = |app: &Value, path: &str| app["extensions"]["volumes"][path]["subpath"].clone();
+    for &(name, path) in before.intersection(&after) {
+        lost.extend((subpath(old, path) != subpath(new, path)).then_some((name, path)));
+        // A new mount inside a volume hides that part of it.
+        let nested = after.difference(&before).filter(|(_, inner)| Path::new(inner).starts_with(path));
+        lost.extend(nested.map(|&(_, inner)| (name, inner)));
+    }
+    lost.iter().map(warning).collect()
 }
 
 /// Rejects renaming a running app that writes to a named volume. The new app would start before the old app stops, and
@@ -109,7 +118,7 @@ pub(crate) fn check_renames(
     let dropped = running.iter().filter(|(id, _)| !wanted.contains_key(*id));
     let writers: BTreeMap<_, _> =
         dropped.flat_map(|(id, app)| written(id, app).map(move |it| (it, id))).collect();
-    for (id, app) in wanted.iter().filter(|(id, _)| !running.contains_key(*id)) {
+    for (id, app) in wanted.iter().filter(|(id, _)| running.get(*id).is_none_or(|it| it["instances"] == 0)) {
         if let Some(((_, name, _), old)) = written(id, app).find_map(|it| writers.get_key_value(&it)) {
             return Err(CommandError::Conflict(format!(
                 "{id} and {old} would both write to the volume `{name}`. To rename {old}, first run `mesos apps scale {old} 0`; to run both, deploy them together"
@@ -222,6 +231,17 @@ mod tests {
     }
 
     #[test]
+    fn hiding_a_part_of_a_volume_gets_a_warning() {
+        let app = |volumes| json!({"extensions": {"volumes": volumes}});
+        for volumes in [
+            json!({"/a": {"name": "db", "subpath": "x"}}),
+            json!({"/a": {"name": "db"}, "/a/b": {"name": "new"}}),
+        ] {
+            assert_eq!(moved_mounts(&app(json!({"/a": {"name": "db"}})), &app(volumes)).len(), 1);
+        }
+    }
+
+    #[test]
     fn a_volume_does_not_turn_into_a_writable_copy() {
         let apps = |it: Value| BTreeMap::from([("/a/db".to_owned(), json!({"extensions": it}))]);
         let running = apps(json!({"volumes": {"/data": {"name": "data"}}}));
@@ -241,6 +261,8 @@ mod tests {
         };
         let allows = |n, ids: &[&str]| check_renames(&apps(&["/a/db"], n), &apps(ids, 1)).is_ok();
         assert!(!allows(1, &["/a/pg"]));
+        let renamed = apps(&["/a/db"], 0).into_iter().chain(apps(&["/a/pg"], 1)).collect();
+        assert!(check_renames(&renamed, &apps(&["/a/db"], 1)).is_err());
         assert!(allows(0, &["/a/pg"]) && allows(1, &["/a/db", "/a/pg"]) && allows(1, &["/b/pg"]));
     }
 

@@ -331,6 +331,9 @@ fn outcome(
             CommandError::Conflict(format!("{name}: superseded by another deployment"))
         );
         check_versions(services, &app, running.iter().filter_map(|it| it.version.as_deref()).collect())?;
+        if let Some(fault) = status.fault.as_ref().filter(|_| status.has_crashed) {
+            eprintln!("warning: {name} has not recovered from a crash on {}: {}", fault.host, fault.message);
+        }
     }
     let addresses = running.iter().filter_map(|task| Some(format!("{}:{}", task.host, task.ports.first()?)));
     // In a stack, the host port behind a loopback-only port is closed.

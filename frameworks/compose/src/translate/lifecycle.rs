@@ -134,6 +134,28 @@ impl Service<'_> {
         }
     }
 
+    /// Checks whether several instances write to one volume at the same time. A database's lock file does not protect it,
+    /// because each container has its own process IDs.
+    pub(super) fn check_writers(&self) -> Result<()> {
+        let Some(volume) = self.extensions.volumes.values().find(|it| !it.read_only) else { return Ok(()) };
+        let remedy = if self.app["instances"].as_u64().is_some_and(|n| n > 1) {
+            "one replica"
+        } else if self.app["upgradeStrategy"]["maximumOverCapacity"] == 1 {
+            "`order: stop-first`"
+        } else {
+            return Ok(());
+        };
+        let name = &volume.name;
+        let text = format!(
+            "several instances would write to the volume `{name}` at once; a database needs {remedy}"
+        );
+        if self.is_known_server() {
+            return Err(self.node.diagnostic(text));
+        }
+        self.warn(self.node, text);
+        Ok(())
+    }
+
     /// `startup_seconds` is how long the health check lets an instance start.
     pub(super) fn update_policy(&mut self, startup_seconds: u32) -> Result<()> {
         let (node, mut policy) = (self.node, UpdatePolicy::default());

@@ -177,6 +177,7 @@ impl<'a> Service<'a> {
         self.schedule()?;
         let startup_seconds = self.health_check()?;
         self.update_policy(startup_seconds)?;
+        self.check_writers()?;
         self.warn_of_unread(self.node);
         self.app["container"]["volumes"] = self.volumes.into();
         self.app["extensions"] = json!(self.extensions);

@@ -158,6 +158,11 @@ impl Service<'_> {
                     declared,
                     "`external` is ignored: the volume belongs to this stack, and starts empty",
                 );
+            } else if declared.get("name").is_some() {
+                self.warn(
+                    declared,
+                    format!("the volume `{name}` belongs to this stack, and no other stack sees its data"),
+                );
             }
             let size = declared.optional("x-mesos.size", units::megabytes)?;
             self.add_volume(mount, name.to_owned(), size.map(|it| it as u64))?;
