@@ -108,7 +108,19 @@ fn many() -> Result<()> {
         let start = Instant::now();
         Connection::open(masters.leader().address)?.get("/services/v2/apps", &mut Vec::new())?;
         lists.push(ms(start) / 1e3);
-        changes.push(deploy(&masters, vec![app(&format!("/app-{n}"), 11)])?);
+        // Not until the deployment finishes, which includes the minimum healthy time.
+        let start = Instant::now();
+        request(
+            masters.leader().address,
+            "PUT",
+            "/services/v2/apps",
+            &json!([app(&format!("/app-{n}"), 11)]),
+        )?;
+        eventually("the new instance runs", || {
+            get(&masters, &format!("apps/app-{n}"))["app"]["tasksRunning"] == 11
+        })?;
+        changes.push(ms(start));
+        settle(&masters)?;
     }
     row("  memory", masters.leader().resident_bytes()? as f64 / 1e6, "MB", Target::AtMost(500.0));
     row("  GET /v2/apps", percentile(&mut lists, 0.5), "s", Target::AtMost(0.5));
