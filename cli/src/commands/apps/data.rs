@@ -121,7 +121,7 @@ pub(crate) fn check_renames(
     for (id, app) in wanted.iter().filter(|(id, _)| running.get(*id).is_none_or(|it| it["instances"] == 0)) {
         if let Some(((_, name, _), old)) = written(id, app).find_map(|it| writers.get_key_value(&it)) {
             return Err(CommandError::Conflict(format!(
-                "{id} and {old} would both write to the volume `{name}`. To rename {old}, first run `mesos apps scale {old} 0`; to run both, deploy them together"
+                "{id} and {old} would both write to the volume `{name}`. To rename {old}, first run `mesos apps scale {old} 0`. If they can safely share files, which databases cannot, deploy them together"
             )));
         }
     }

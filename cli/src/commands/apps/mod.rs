@@ -218,7 +218,9 @@ fn change(
     if old["instances"] == 0 {
         // The app may have been stopped for a rename, after which the same program uses its volumes under another ID.
         let is_same_program = |other: &Value| {
-            ["/container/docker/image", "/cmd", "/args"].iter().all(|it| other.pointer(it) == app.pointer(it))
+            ["/container/docker/image", "/cmd", "/args", "/env", "/extensions/process/entrypoint"]
+                .iter()
+                .all(|it| other.pointer(it) == app.pointer(it))
         };
         let others = services.apps()?.into_iter().filter(is_same_program).map(|it| (id(&it).to_owned(), it));
         data::check_renames(&others.collect(), &[(id(&app).to_owned(), new.clone())].into())?;
