@@ -62,7 +62,7 @@ impl Router {
     pub(crate) fn apply(&mut self, update: Option<TableUpdate>, agent: &AgentInfo) -> RouterStatus {
         let (before, had_services) = (self.replica.revision(), self.has_services());
         if agent.id.is_none() {
-            // The table is that of a former agent, which may have belonged to another cluster.
+            // A former agent stored this table, and may have belonged to another cluster.
             self.replica = VersionedTable::default();
         } else if let Some(update) = update {
             self.replica.apply(update);

@@ -42,7 +42,7 @@ pub(crate) struct DeployFlags {
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
     /// Remove apps in this group that are not in the files, and delete their persistent volumes. Named volumes are kept, except
-    /// those of global services. Use `/` for all groups.
+    /// the volumes of global services. Use `/` for all groups.
     #[arg(long = "prune", value_name = "GROUP")]
     prune: Option<String>,
     #[command(flatten)]

@@ -160,7 +160,7 @@ impl Services {
         Ok(())
     }
 
-    /// Returns whether `service` adds a constraint against `host`. Those of earlier versions pass, so no rollback is refused.
+    /// Returns whether `service` adds a constraint against `host`. Earlier constraints pass, so no rollback is refused.
     fn newly_excludes(&self, id: &PathId, service: &Service, host: &str) -> bool {
         let versions = || self.all.get(id).into_iter().flat_map(|it| it.versions.values());
         let mut excluding = service.constraints().iter().filter(|it| constraints::excludes_host(it, host));
