@@ -1,0 +1,199 @@
+//! The protocol between the queue and its workers.
+//!
+//! [`Launch`] is the `data` of a worker's task. [`ToWorker`] and [`Report`] are framework messages, which may be lost or
+//! duplicated, so both sides repeat them until they are acknowledged.
+
+use mesos_api::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{Exit, Job, JobId, NodeShare, Program, SignalTarget, State, StepRow, Usage, is_default};
+
+/// Everything that a worker needs to start.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Launch {
+    /// The job that the worker belongs to.
+    pub job: Job,
+    /// What it runs.
+    pub program: Program,
+    /// For `SLURM_CLUSTER_NAME`.
+    pub cluster_name: String,
+    /// All nodes of the gang.
+    pub nodes: Vec<NodeShare>,
+    /// This worker's place in `nodes`. Only the first worker runs the main process.
+    pub node_index: usize,
+    /// Authenticates the clients of steps, and the workers of the gang to each other.
+    pub secret: String,
+    /// How long the processes may run after the latest [`ToWorker::renews`]. `None` for a job that is never requeued.
+    pub lease_ms: Option<u64>,
+}
+
+/// One execution of a job or of an array task.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Attempt {
+    /// Numbers a worker's attempts from 1, without gaps.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sequence: u64,
+    /// The array index.
+    #[serde(skip_serializing_if = "is_default")]
+    pub index: Option<u32>,
+    /// See [`JobRow::raw_id`](crate::JobRow::raw_id).
+    #[serde(skip_serializing_if = "is_default")]
+    pub raw_id: JobId,
+    /// How many attempts came before.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restarts: u32,
+}
+
+/// A message from the queue to a worker.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ToWorker {
+    /// The latest [`Report::clock_ms`] that the queue has received. The lease counts from that time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub renews: u64,
+    /// The step servers of the gang. Sent with the first attempt, once all workers have reported.
+    #[serde(skip_serializing_if = "is_default")]
+    pub endpoints: Vec<String>,
+    /// To run in order, one at a time. The worker takes only the next sequence number.
+    #[serde(skip_serializing_if = "is_default")]
+    pub attempts: Vec<Attempt>,
+    /// The attempts whose outcomes are durable, so that the worker can forget them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stored: Vec<u64>,
+    /// Attempts to return if they have not started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub recalls: Vec<u64>,
+    /// Attempts to terminate, or to return if they have not started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub terminations: Vec<(u64, Termination)>,
+    /// Signals that the worker has not acknowledged.
+    #[serde(skip_serializing_if = "is_default")]
+    pub signals: Vec<Signal>,
+    /// The job's current limit, in every message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub time_limit_secs: Option<u64>,
+    /// The worker finishes its task and exits.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exits: bool,
+}
+
+/// Why an attempt gets SIGCONT and SIGTERM, and SIGKILL after a grace period.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Termination {
+    /// A user cancelled it.
+    #[default]
+    Cancelled,
+    /// A user requeued it.
+    Requeued,
+    /// Another worker of the gang was lost.
+    NodeFail,
+    /// The main process has ended on the first node. There is no grace period.
+    Finished,
+}
+
+/// A signal for an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Signal {
+    /// Increases for each worker, so that a signal is delivered once.
+    pub id: u64,
+    /// The attempt.
+    pub sequence: u64,
+    /// The signal's number.
+    pub signal: i32,
+    /// Which processes get it.
+    pub target: SignalTarget,
+}
+
+/// A message from a worker to the queue: at its start, after changes, and as a heartbeat.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    /// The worker's monotonic clock. Never decreases.
+    #[serde(skip_serializing_if = "is_default")]
+    pub clock_ms: u64,
+    /// The address of the step server. Set once the worker is ready to run attempts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub endpoint: Option<String>,
+    /// Why this node cannot run the job, although another node might.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unusable: Option<String>,
+    /// The highest sequence number that the worker has taken.
+    #[serde(skip_serializing_if = "is_default")]
+    pub received: u64,
+    /// The highest [`Signal::id`] that the worker has handled.
+    #[serde(skip_serializing_if = "is_default")]
+    pub last_signal: u64,
+    /// The current attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub running: Option<RunningAttempt>,
+    /// Repeated until the queue has stored them.
+    #[serde(skip_serializing_if = "is_default")]
+    pub outcomes: Vec<Outcome>,
+}
+
+/// The attempt that a worker is running.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RunningAttempt {
+    /// See [`Attempt::sequence`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub sequence: u64,
+    /// By the worker's clock.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_at: Timestamp,
+    /// Reported by the first worker of a gang.
+    #[serde(skip_serializing_if = "is_default")]
+    pub steps: Vec<StepRow>,
+}
+
+/// How an attempt ended on one node. All its processes there have exited.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outcome {
+    /// See [`Attempt::sequence`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub sequence: u64,
+    /// A terminal state, or `Pending` for an attempt that is returned without having started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub state: State,
+    /// Why it could not start, or was terminated.
+    #[serde(skip_serializing_if = "is_default")]
+    pub message: String,
+    /// By the worker's clock.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_at: Timestamp,
+    /// The run time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub elapsed_ms: u64,
+    /// How the main process ended.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exit: Exit,
+    /// On this node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub usage: Usage,
+    /// Reported by the first worker of a gang.
+    #[serde(skip_serializing_if = "is_default")]
+    pub steps: Vec<StepRow>,
+}
+
+/// What a client needs to start steps in a running attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Allocation {
+    /// The job.
+    pub job: Job,
+    /// The attempt.
+    pub attempt: Attempt,
+    /// For `SLURM_CLUSTER_NAME`.
+    pub cluster_name: String,
+    /// The nodes of the gang.
+    pub nodes: Vec<NodeShare>,
+    /// The step server of each node.
+    pub endpoints: Vec<String>,
+    /// See [`Launch::secret`].
+    pub secret: String,
+}

@@ -1,0 +1,308 @@
+//! What the queue reports.
+
+use std::collections::BTreeMap;
+
+use mesos_api::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{IndexSet, JobId, JobSpec, Owner, is_default};
+
+/// The state of a job, an array task or a step, with Slurm's names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// Waits to start.
+    #[default]
+    Pending,
+    /// Has its nodes.
+    Running,
+    /// Its processes are being terminated.
+    Completing,
+    /// Exited with status 0.
+    Completed,
+    /// Exited with another status, or could not start.
+    Failed,
+    /// Was cancelled.
+    Cancelled,
+    /// Reached its time limit.
+    Timeout,
+    /// Lost a node.
+    NodeFail,
+    /// Exceeded its memory limit.
+    OutOfMemory,
+}
+
+/// Why a job is pending, with Slurm's names where Slurm has one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    /// Not pending, or not considered yet.
+    #[default]
+    None,
+    /// First in line, and waits for resources.
+    Resources,
+    /// Other jobs come first.
+    Priority,
+    /// Waits for other jobs.
+    Dependency,
+    /// Its dependencies can no longer be satisfied.
+    DependencyNeverSatisfied,
+    /// Is held.
+    JobHeldUser,
+    /// Waits for its earliest start, or for the backoff before a retry.
+    BeginTime,
+    /// The array already runs as many tasks as it may.
+    JobArrayTaskLimit,
+    /// The nodes that could run it are down, draining or due for maintenance.
+    ReqNodeNotAvail,
+    /// Its role has reached its quota limit.
+    Quota,
+}
+
+/// A job, with the rows that a [`Query`](crate::Query) selected.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobView {
+    /// What all rows have in common.
+    pub job: Job,
+    /// A single job has one row. An array has one for each task that has started, and rows for groups of other tasks.
+    pub rows: Vec<JobRow>,
+    /// For an array, all its indices by state, whatever the query selected.
+    pub indices: BTreeMap<State, IndexSet>,
+}
+
+/// A submitted job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Job {
+    /// Assigned by the queue.
+    #[serde(skip_serializing_if = "is_default")]
+    pub id: JobId,
+    /// As submitted or last updated, with the role filled in.
+    #[serde(skip_serializing_if = "is_default")]
+    pub spec: JobSpec,
+    /// Who submitted it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub owner: Owner,
+    /// When the queue accepted it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub submitted_at: Timestamp,
+    /// The command line or the script's path, shortened for display.
+    #[serde(skip_serializing_if = "is_default")]
+    pub command: String,
+    /// The working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
+    /// Where its output goes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output: crate::Output,
+}
+
+/// The status of a single job, of one array task, or of a group of array tasks that have not started.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobRow {
+    /// Set for one array task.
+    #[serde(skip_serializing_if = "is_default")]
+    pub index: Option<u32>,
+    /// Set for a group of array tasks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub group: Option<IndexSet>,
+    /// `SLURM_JOB_ID`. Each task of an array from `sbatch` has its own; otherwise the job's ID.
+    #[serde(skip_serializing_if = "is_default")]
+    pub raw_id: JobId,
+    /// The state of the latest attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub state: State,
+    /// Why it is pending.
+    #[serde(skip_serializing_if = "is_default")]
+    pub reason: Reason,
+    /// Details of the reason or of a failure, for people.
+    #[serde(skip_serializing_if = "is_default")]
+    pub message: String,
+    /// The place among the jobs that are eligible to start, from 1.
+    #[serde(skip_serializing_if = "is_default")]
+    pub position: Option<u64>,
+    /// An estimate from the time limits of other jobs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub expected_start: Option<Timestamp>,
+    /// The start of the latest attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_at: Option<Timestamp>,
+    /// Set in terminal states.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ended_at: Option<Timestamp>,
+    /// How many times it was requeued or retried.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restarts: u32,
+    /// The nodes of the latest attempt. The main process runs on the first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nodes: Vec<NodeShare>,
+    /// How the main process ended.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exit: Exit,
+    /// Over all nodes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub usage: Usage,
+    /// The UID of the user who cancelled it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cancelled_by: Option<u32>,
+    /// In the order in which they started.
+    #[serde(skip_serializing_if = "is_default")]
+    pub steps: Vec<StepRow>,
+}
+
+/// What an attempt holds on one node.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeShare {
+    /// The agent's hostname.
+    #[serde(skip_serializing_if = "is_default")]
+    pub host: String,
+    /// The agent's ID.
+    #[serde(skip_serializing_if = "is_default")]
+    pub agent_id: String,
+    /// The Mesos task, whose sandbox has the logs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub task_id: String,
+    /// The number of ranks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tasks: u32,
+    /// For all ranks together.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpus: f64,
+    /// For all ranks together.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mem_mib: u64,
+    /// For all ranks together.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gpus: u32,
+}
+
+/// How a process ended. At most one field is not 0.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Exit {
+    /// The exit status.
+    #[serde(skip_serializing_if = "is_default")]
+    pub code: i32,
+    /// The signal that terminated it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub signal: i32,
+}
+
+/// What processes have consumed.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    /// User and system time.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpu_ms: u64,
+    /// The peak resident memory on any one node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub peak_memory_kib: u64,
+}
+
+/// A step of an attempt.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StepRow {
+    /// From 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub id: u32,
+    /// By default, the program's name.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    /// Never pending.
+    #[serde(skip_serializing_if = "is_default")]
+    pub state: State,
+    /// The step's nodes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub hosts: Vec<String>,
+    /// The number of ranks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tasks: u32,
+    /// On all nodes together.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpus: f64,
+    /// When it got its CPUs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_at: Timestamp,
+    /// Set in terminal states.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ended_at: Option<Timestamp>,
+    /// The worst exit of its ranks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub exit: Exit,
+    /// Over all ranks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub usage: Usage,
+}
+
+/// The nodes and settings of the queue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClusterView {
+    /// The cluster's name.
+    pub name: String,
+    /// By hostname.
+    pub nodes: Vec<NodeRow>,
+    /// The maximum number of tasks in an array.
+    pub array_size_max: u64,
+}
+
+/// An agent, as the queue sees it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeRow {
+    /// The agent's hostname.
+    pub host: String,
+    /// The agent's ID.
+    pub agent_id: String,
+    /// Whether it takes jobs.
+    pub state: NodeState,
+    /// Scalar resources: `cpus`, `gpus`, `mem` in MiB, and others.
+    pub total: BTreeMap<String, f64>,
+    /// What jobs and other frameworks use.
+    pub used: BTreeMap<String, f64>,
+    /// Its attributes, as `NAME:VALUE`.
+    pub features: Vec<String>,
+}
+
+/// Whether a node takes jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    /// It does.
+    #[default]
+    Up,
+    /// Deactivated, draining or unhealthy.
+    Drain,
+    /// Disconnected or unreachable.
+    Down,
+}
+
+/// A user's consumption within a role.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct UserUsage {
+    /// The role that was charged.
+    pub role: String,
+    /// See [`Owner::name`].
+    pub user: String,
+    /// Allocated CPU time, with a half-life of 7 days.
+    pub cpu_secs: f64,
+    /// Allocated GPU time, with the same half-life.
+    pub gpu_secs: f64,
+    /// Jobs and array tasks.
+    pub running: u64,
+    /// Jobs and array tasks.
+    pub pending: u64,
+}
+
+impl State {
+    /// Returns whether the job has ended.
+    pub fn is_terminal(self) -> bool {
+        !matches!(self, State::Pending | State::Running | State::Completing)
+    }
+}

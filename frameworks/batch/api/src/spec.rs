@@ -1,0 +1,285 @@
+//! What a user submits.
+
+use std::collections::BTreeMap;
+
+use mesos_api::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use crate::{IndexSet, JobRef, is_default};
+
+/// What the queue needs to schedule a job. The [`Program`] is separate, because it is large and private.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JobSpec {
+    /// Need not be unique.
+    #[serde(skip_serializing_if = "is_default")]
+    pub name: String,
+    /// The front end that submitted the job.
+    #[serde(skip_serializing_if = "is_default")]
+    pub origin: Origin,
+    /// The role that is charged for the resources. Empty selects the submitter's default role.
+    #[serde(skip_serializing_if = "is_default")]
+    pub role: String,
+    /// The resources of the job, or of each array task.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Request,
+    /// Makes the job an array.
+    #[serde(skip_serializing_if = "is_default")]
+    pub array: Option<Array>,
+    /// Conditions for the start.
+    #[serde(skip_serializing_if = "is_default")]
+    pub dependencies: Vec<Dependency>,
+    /// Whether one satisfied dependency is enough.
+    #[serde(skip_serializing_if = "is_default")]
+    pub needs_any_dependency: bool,
+    /// Whether the job is cancelled, instead of staying pending, once its dependencies cannot be satisfied.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cancels_on_failed_dependency: bool,
+    /// The limit on the run time of each attempt.
+    #[serde(skip_serializing_if = "is_default")]
+    pub time_limit_secs: Option<u64>,
+    /// How many times a failed attempt is repeated.
+    #[serde(skip_serializing_if = "is_default")]
+    pub retries: u32,
+    /// Whether the loss of a node fails the job instead of requeueing it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub no_requeue: bool,
+    /// Whether the job waits for [`Action::Release`](crate::Action::Release).
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_held: bool,
+    /// The earliest start.
+    #[serde(skip_serializing_if = "is_default")]
+    pub begin: Option<Timestamp>,
+    /// Lowers the job's priority.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nice: u32,
+    /// Only displayed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub comment: String,
+    /// Slurm's `--account`. Only displayed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub account: String,
+}
+
+/// The front end that submitted a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Origin {
+    /// `mesos submit`.
+    #[default]
+    Submit,
+    /// `sbatch`.
+    Sbatch,
+    /// `srun` or `salloc`.
+    Interactive,
+    /// A run of a job definition: `mesos jobs add`, Metronome or Chronos.
+    Scheduled,
+}
+
+/// Resources and placement. A field is `None` unless the user set it, because Slurm's environment variables depend on that.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Request {
+    /// The number of nodes. By default, as few as hold the tasks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nodes: Option<u32>,
+    /// Makes `nodes` a minimum.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nodes_max: Option<u32>,
+    /// The number of ranks. By default, one for each node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tasks: Option<u32>,
+    /// The number of ranks on each node; an upper bound if `tasks` is set too.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tasks_per_node: Option<u32>,
+    /// Defaults to 1.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cpus_per_task: Option<f64>,
+    /// Without it, the job reserves 128 MiB for each CPU, and has no memory limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory: Option<Memory>,
+    /// Defaults to none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gpus: Option<Gpus>,
+    /// Further scalar resources on each node, such as `disk` in MiB.
+    #[serde(skip_serializing_if = "is_default")]
+    pub other: BTreeMap<String, f64>,
+    /// Whether the job gets whole nodes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_exclusive: bool,
+    /// Hostnames that must be among the job's nodes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub required_nodes: Vec<String>,
+    /// Hostnames that must not be among the job's nodes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub excluded_nodes: Vec<String>,
+    /// Alternatives, of which a node must match one in full. A feature is `NAME:VALUE`, or the name or value of an agent attribute.
+    #[serde(skip_serializing_if = "is_default")]
+    pub features: Vec<Vec<String>>,
+}
+
+/// A memory request, in MiB.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Memory {
+    /// For each node. 0 requests all of its memory.
+    PerNode(u64),
+    /// For each CPU.
+    PerCpu(u64),
+}
+
+/// A GPU request.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Gpus {
+    /// For the whole job.
+    Total(u32),
+    /// For each node.
+    PerNode(u32),
+    /// For each rank, which sees only its own GPUs.
+    PerTask(u32),
+}
+
+/// The tasks of a job array.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Array {
+    /// Must not be empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub indices: IndexSet,
+    /// The maximum number of tasks that run at once.
+    #[serde(skip_serializing_if = "is_default")]
+    pub running_max: Option<u32>,
+}
+
+/// A condition for the start of a job, as in sbatch(1). A condition on an unknown job is satisfied.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dependency {
+    /// The other job has started or was cancelled.
+    After(JobRef),
+    /// The other job has completed.
+    AfterOk(JobRef),
+    /// The other job has ended without completing.
+    AfterNotOk(JobRef),
+    /// The other job has ended.
+    AfterAny(JobRef),
+    /// The other array's task with the same index has completed.
+    AfterCorr(JobRef),
+    /// All earlier jobs with this name and owner have ended.
+    Singleton,
+}
+
+/// What the workers of a job run. Only the job's owner and administrators may read it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Program {
+    /// Runs on the job's first node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub command: Command,
+    /// The submitter's environment. The queue stores equal environments once.
+    #[serde(skip_serializing_if = "is_default")]
+    pub env: BTreeMap<String, String>,
+    /// The absolute path of the working directory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory: String,
+    /// Where the job was submitted.
+    #[serde(skip_serializing_if = "is_default")]
+    pub submit_directory: String,
+    /// The submitter's hostname.
+    #[serde(skip_serializing_if = "is_default")]
+    pub submit_host: String,
+    /// A filename pattern for stdin. By default, stdin is empty.
+    #[serde(skip_serializing_if = "is_default")]
+    pub input: Option<String>,
+    /// Where stdout and stderr go.
+    #[serde(skip_serializing_if = "is_default")]
+    pub output: Output,
+    /// The submitter's umask.
+    #[serde(skip_serializing_if = "is_default")]
+    pub umask: Option<u32>,
+    /// The submitter's soft limits, by names such as `NOFILE`. `None` is unlimited.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rlimits: BTreeMap<String, Option<u64>>,
+    /// A signal before the time limit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub warning: Option<Warning>,
+    /// An OCI image to run in.
+    #[serde(skip_serializing_if = "is_default")]
+    pub image: Option<String>,
+}
+
+/// The main process of a job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Command {
+    /// No process: the job holds its nodes until its client releases them or disappears.
+    #[default]
+    Allocation,
+    /// A script that starts with `#!`.
+    Script { text: String, arguments: Vec<String> },
+    /// A program and its arguments, in which placeholders such as `{}` are replaced.
+    Argv(Vec<String>),
+}
+
+/// Where the output of a job goes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Output {
+    /// Nowhere.
+    #[default]
+    Discard,
+    /// Files named by the patterns of sbatch(1). Without `stderr`, both streams share a file.
+    Patterns { stdout: String, stderr: Option<String>, appends: bool },
+    /// `INDEX.out` and `INDEX.err` in this directory, created only if there is output. A single job has the index 1.
+    Directory(String),
+}
+
+/// A signal that announces the time limit.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Warning {
+    /// The signal's number.
+    pub signal: i32,
+    /// How long before the limit it is sent.
+    pub before_secs: u64,
+    /// Which processes get it.
+    pub target: SignalTarget,
+}
+
+/// Which processes of a job get a signal.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SignalTarget {
+    /// The ranks of all steps.
+    #[default]
+    Steps,
+    /// Only the main process.
+    Main,
+    /// The main process, its descendants, and all steps.
+    All,
+}
+
+/// Who submitted a job. The queue determines this from the authenticated request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Owner {
+    /// The account, in a cluster that authenticates.
+    #[serde(skip_serializing_if = "is_default")]
+    pub principal: Option<String>,
+    /// The Unix user that the job runs as.
+    #[serde(skip_serializing_if = "is_default")]
+    pub user: String,
+    /// The UID of that user, if the master knows it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub uid: Option<u32>,
+}
+
+impl Owner {
+    /// Returns the name under which limits and fair share are accounted.
+    pub fn name(&self) -> &str {
+        self.principal.as_deref().unwrap_or(&self.user)
+    }
+}

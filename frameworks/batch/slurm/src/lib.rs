@@ -1,0 +1,1 @@
+//! The options and output formats of Slurm's commands, as of Slurm 22.05.

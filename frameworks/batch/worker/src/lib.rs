@@ -1,0 +1,1 @@
+//! The worker: the executor that runs a batch job, and its steps, on one node.
