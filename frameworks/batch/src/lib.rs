@@ -8,4 +8,5 @@ pub mod arrays;
 pub mod execute;
 #[doc(hidden)]
 pub mod fuzzing;
+pub mod history;
 pub mod jobs;

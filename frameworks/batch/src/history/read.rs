@@ -1,0 +1,143 @@
+//! Looks up jobs and results in the history.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use mesos_api::Timestamp;
+use mesos_batch_api::{IndexSet, JobId, JobRow};
+use serde::de::DeserializeOwned;
+
+use super::{Ended, History, Kind, Part, SegmentId};
+
+/// The size of the cache of decompressed segments. A listing by job ID alternates between the logs of all owners.
+const CACHE_BYTES: usize = 8 << 20;
+
+/// Some results of a job. A page ends with a segment, so it can have a few hundred rows more than were requested.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// In the order in which they were recorded.
+    pub rows: Vec<JobRow>,
+    /// Where the next page starts.
+    pub cursor: u64,
+    /// How many results between the requested cursor and this page were evicted.
+    pub n_expired: u64,
+    /// Whether the history has no later result.
+    pub is_last: bool,
+}
+
+impl History {
+    /// Returns a job that has left the queue.
+    pub fn get(&self, id: JobId) -> Option<Arc<Ended>> {
+        self.ended(id..=id, Timestamp(0)).next()
+    }
+
+    /// Returns the ended job with the highest ID up to `id`.
+    pub fn at_or_before(&self, id: JobId) -> Option<Arc<Ended>> {
+        self.ended(0..=id, Timestamp(0)).next_back()
+    }
+
+    /// Iterates, by ID, over the jobs that left the queue at or after `since`. Each item is decoded on demand.
+    pub fn ended(
+        &self,
+        ids: RangeInclusive<JobId>,
+        since: Timestamp,
+    ) -> impl DoubleEndedIterator<Item = Arc<Ended>> {
+        let range = (!ids.is_empty()).then(|| (*ids.start(), 0)..=(*ids.end(), SegmentId::MAX));
+        (range.into_iter().flat_map(|range| self.by_job.range(range)))
+            .filter(move |(job, segment)| self.segments[segment].parts[job].closed >= Some(since.0))
+            .filter(|(job, segment)| self.parts(*job).next_back().is_some_and(|(last, _)| last == *segment))
+            .filter_map(|(job, segment)| self.read(*segment, Kind::Ended, *job, 0).pop().map(Arc::new))
+    }
+
+    /// Returns about `limit` results of a job, from the position `cursor`.
+    pub fn results(&self, id: JobId, cursor: u64, limit: usize) -> Page {
+        self.page(id, cursor, limit, |_| true)
+    }
+
+    /// Like [`results`](Self::results), but returns only the latest result of a job or array task. `only` selects array
+    /// tasks.
+    pub fn rows(&self, id: JobId, only: Option<&IndexSet>, cursor: u64, limit: usize) -> Page {
+        if self.parts(id).all(|(_, part)| part.indices.is_empty()) {
+            return self.results(id, cursor.max(self.n_results(id).saturating_sub(1)), 1);
+        }
+        let selected =
+            |indices: &IndexSet| only.map_or_else(|| indices.clone(), |only| indices.intersection(only));
+        let mut page = self.page(id, cursor, limit, |part| !selected(&part.indices).is_empty());
+        let mut superseded = IndexSet::default();
+        for (_, part) in self.parts(id).filter(|(_, part)| part.start >= page.cursor) {
+            superseded.insert_all(&part.indices);
+        }
+        page.rows.reverse();
+        page.rows.retain_mut(|row| match &mut row.group {
+            Some(group) => {
+                *group = selected(group).difference(&superseded);
+                superseded.insert_all(group);
+                !group.is_empty()
+            }
+            None => {
+                row.index.is_some_and(|it| only.is_none_or(|only| only.contains(it)) && superseded.insert(it))
+            }
+        });
+        page.rows.reverse();
+        page
+    }
+
+    fn page(&self, id: JobId, cursor: u64, limit: usize, is_wanted: impl Fn(&Part) -> bool) -> Page {
+        let mut page = Page { cursor, ..Page::default() };
+        for (segment, part) in self.parts(id).filter(|(_, part)| part.end > cursor) {
+            if page.rows.len() >= limit {
+                break;
+            }
+            if is_wanted(part) {
+                page.rows.append(&mut self.read(
+                    segment,
+                    Kind::Result,
+                    id,
+                    page.cursor.saturating_sub(part.start),
+                ));
+            }
+            page.n_expired += part.start.saturating_sub(page.cursor);
+            page.cursor = part.end;
+        }
+        page.is_last = page.cursor >= self.n_results(id);
+        page
+    }
+
+    /// Returns how many results a job has had, including evicted results.
+    pub(super) fn n_results(&self, job: JobId) -> u64 {
+        self.parts(job).next_back().map_or(0, |(_, part)| part.end)
+    }
+
+    pub(super) fn parts(&self, job: JobId) -> impl DoubleEndedIterator<Item = (SegmentId, &Part)> {
+        let segments = self.by_job.range((job, 0)..=(job, SegmentId::MAX));
+        segments.map(|(job, segment)| (*segment, &self.segments[segment].parts[job]))
+    }
+
+    /// Decodes a job's records in one segment, except the first `n_skipped`. Corrupt history must not stop the queue, so it
+    /// is only logged.
+    fn read<T: DeserializeOwned>(&self, id: SegmentId, kind: Kind, job: JobId, n_skipped: u64) -> Vec<T> {
+        let decode = || -> std::io::Result<Vec<T>> {
+            let (segment, prefix) = (&self.segments[&id], kind.prefix(job));
+            let decompressed = segment.is_compressed.then(|| self.decompressed(id)).transpose()?;
+            let lines = decompressed.as_deref().unwrap_or(&segment.text).lines();
+            let records = lines.filter_map(|line| line.strip_prefix(&prefix)).skip(n_skipped as usize);
+            Ok(records.map(serde_json::from_str).collect::<Result<_, _>>()?)
+        };
+        decode()
+            .inspect_err(|error| tracing::error!(job, segment = id, %error, "the history is corrupt"))
+            .unwrap_or_default()
+    }
+
+    fn decompressed(&self, id: SegmentId) -> std::io::Result<Arc<str>> {
+        let mut cache = self.cache.borrow_mut();
+        if let Some((_, text)) = cache.iter().rfind(|(cached, _)| *cached == id) {
+            return Ok(text.clone());
+        }
+        while cache.iter().map(|(_, text)| text.len()).sum::<usize>() > CACHE_BYTES {
+            cache.pop_front();
+        }
+        let text: Arc<str> = self.segments[&id].decompress()?.into();
+        cache.push_back((id, text.clone()));
+        Ok(text)
+    }
+}
