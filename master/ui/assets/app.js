@@ -10,13 +10,13 @@ import { Overview } from './pages/overview.js'
 
 const pages = [
   [['', 'Overview', 'problems', 'o'], ['map', 'Map', '', 'm']],
-  [['apps', 'Apps', '', 'p'], ['deployments', 'Deployments', '', 'd'], ['jobs', 'Jobs', '', '']],
+  [['apps', 'Apps', '', 'p'], ['deployments', 'Deployments', '', 'd'], ['queue', 'Queue', '', 'q'], ['jobs', 'Jobs', '', '']],
   [['agents', 'Agents', 'agents', 'a'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's']],
   [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['actors', 'Actors', '', ''], ['flags', 'Flags', '', '']],
 ]
 
 /** The detail page of each list. */
-const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job' }
+const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job', queue: 'batch-job' }
 const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login', 'sandbox'])
 /** The route's module in `pages/`, which is loaded lazily. */
 const fileOf = ([name = '', id]) => id && details[name] || (files.has(name) ? name : undefined)

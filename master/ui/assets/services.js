@@ -4,10 +4,12 @@ import { useEffect, useState } from './vendor/hooks.mjs'
 import { usePermissions } from './actions/change.js'
 import { poll } from './live.js'
 
+const prefixOf = path => path.startsWith('/queue') ? '/jobs' : path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'
+
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
   const headers = { 'Mesos-Extensions': '1', ...body && { 'Content-Type': 'application/json' } }
-  const response = await fetch(`${path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'}${path}`, { method, headers, body: body && JSON.stringify(body) })
+  const response = await fetch(`${prefixOf(path)}${path}`, { method, headers, body: body && JSON.stringify(body) })
   const text = await response.text()
   const reply = (() => { try { return JSON.parse(text) } catch { return undefined } })()
   if (response.ok) return reply
@@ -16,15 +18,15 @@ export async function request(path, method = 'GET', body) {
   throw Object.assign(new Error(none || details || reply?.message || text.trim() || response.statusText), { status: response.status })
 }
 
-/** Polls `path`, and returns `{ reply, error }`. Both are undefined before the first response, or without a path. */
-export function useService(path) {
+/** Polls `path`, and returns `{ reply, error }`. Both are undefined before the first response, or without a path. A `query` is POSTed. */
+export function useService(path, query) {
   const [state, set] = useState({})
   useEffect(() => {
     if (!path) return set({})
     let isDone = false
-    const stop = poll(() => request(path).then(reply => isDone || set({ reply }), error => isDone || set(({ reply }) => ({ reply: error.status === 404 ? undefined : reply, error }))))
+    const stop = poll(() => request(path, query ? 'POST' : 'GET', query).then(reply => isDone || set({ reply }), error => isDone || set(({ reply }) => ({ reply: error.status === 404 ? undefined : reply, error }))))
     return () => { isDone = true; stop() }
-  }, [path])
+  }, [path, JSON.stringify(query)])
   return state
 }
 

@@ -1,0 +1,27 @@
+// Actions on a job of the batch queue.
+
+import { html } from '../parts.js'
+import { isActive, stateOf } from '../queue/jobs.js'
+import { request, useCanDeploy } from '../services.js'
+import { Change } from './change.js'
+
+const refusals = { unknown: 'The job no longer exists.', forbidden: 'The job belongs to another user.', ended: 'The job has ended.', no_requeue: 'The job cannot run again.' }
+
+export function BatchJobActions({ view }) {
+  if (!useCanDeploy()) return
+  const { id, spec } = view.job
+  const state = stateOf(view)
+  const change = (button, done, effect) => {
+    const action = button.toLowerCase()
+    const run = async () => {
+      const { refused: [refusal] } = await request('/queue/control', 'POST', { filter: { jobs: [{ id }] }, action })
+      if (refusal) throw new Error(refusals[refusal[1]] ?? 'The state of the job has changed.')
+      return `Job ${id} was ${done}.`
+    }
+    return html`<${Change} key=${action} button=${button} does="${button} job" title="${button} job ${id}?" run=${run} command=${() => `mesos jobs ${action} ${id}`} describe=${() => effect} />`
+  }
+  return html`<div class="actions end">
+    ${(state === 'pending' || view.indices.pending) && (spec.is_held ? change('Release', 'released', 'It starts in its turn.') : change('Hold', 'held', 'Nothing more starts until you release it.'))}
+    ${isActive(state) ? change('Cancel', 'cancelled', 'Its processes will be terminated.') : state !== 'completed' && change('Retry', 'requeued', 'What has not completed runs again.')}
+  </div>`
+}

@@ -1,0 +1,45 @@
+// Queries of the batch queue, and what the pages derive from its jobs and rows.
+
+import { State, address, html } from '../parts.js'
+import { at, useService } from '../services.js'
+import { day, number, plural, span } from '../words.js'
+
+export const EVER = '1970-01-01T00:00:00Z'
+
+/** Polls a `Query`, if there is one. */
+export const useJobs = query => useService(query && '/queue/query', query)
+
+export const linkTo = (job, task) => address(`queue/${job.id}`, { task: task?.toString() })
+export const ownerOf = ({ owner }) => owner.principal ?? owner.user
+
+/** In the order in which a state stands for a whole array. */
+export const STATES = ['running', 'completing', 'pending', 'failed', 'timeout', 'out_of_memory', 'node_fail', 'cancelled', 'completed']
+export const isActive = state => STATES.indexOf(state) < 3
+/** The class that colors a cell or a bar. */
+export const toneOf = state => `is-${state === 'completing' ? 'running' : ['timeout', 'out_of_memory', 'node_fail'].includes(state) ? 'failed' : state}`
+export const nameOfState = state => state === 'node_fail' ? 'node failed' : state.replaceAll('_', ' ')
+export const JobState = ({ of }) => html`<${State} of=${of}>${nameOfState(of)}<//>`
+
+/** The API omits default values. */
+export const stateOfRow = row => row?.state ?? 'pending'
+export const stateOf = ({ rows, indices }) => STATES.find(state => indices[state]) ?? stateOfRow(rows[0])
+
+/** `1-3,7` → `[[1, 3], [7, 7]]` */
+export const ranges = text => text ? text.split(',').map(part => part.split('-').map(Number)).map(([first, last = first]) => [first, last]) : []
+export const size = text => ranges(text).reduce((sum, [first, last]) => sum + last - first + 1, 0)
+
+const reasons = {
+  resources: 'waits for resources', priority: 'other jobs come first', dependency: 'waits for other jobs', dependency_never_satisfied: 'its dependencies cannot be satisfied',
+  job_held_user: 'held', begin_time: 'waits for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its role is at its quota',
+}
+
+export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`].filter(Boolean).join(' · ')
+export const hostsOf = rows => [...new Set(rows.flatMap(row => row.nodes ?? []).map(node => node.host))].join(', ')
+export const exitOf = ({ exit }) => exit?.signal ? `signal ${exit.signal}` : exit?.code ? `exit status ${exit.code}` : undefined
+export const runTime = (row, now) => row?.started_at && span(at(row.ended_at ?? now) - at(row.started_at))
+
+export function requestOf({ spec: { request: { nodes, tasks, tasks_per_node, cpus_per_task = 1, gpus, is_exclusive } = {} } }) {
+  const ranks = tasks ?? (nodes ?? 1) * (tasks_per_node ?? 1)
+  const nGpus = gpus && (gpus.total ?? (gpus.per_node ? gpus.per_node * (nodes ?? 1) : gpus.per_task * ranks))
+  return [is_exclusive ? plural(nodes ?? 1, 'whole node') : nodes > 1 && `${nodes} nodes`, !is_exclusive && plural(ranks * cpus_per_task, 'CPU'), nGpus && plural(nGpus, 'GPU')].filter(Boolean).join(', ')
+}
