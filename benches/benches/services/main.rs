@@ -1,17 +1,14 @@
-//! `cargo bench -p mesos-benches --bench services [-- start | many | array | address]`: the services and jobs
-//! schedulers. Needs the release binary: run `cargo build --release` first.
+//! `cargo bench -p mesos-benches --bench services [-- start | many | address]`: the services
+//! scheduler. Needs the release binary: run `cargo build --release` first.
 //!
 //! - `start`: scales an app from 0 to 1,000 `sleep` instances on 20 real agents, then kills the leader of
 //!   three masters.
 //! - `many`: 10,000 apps with 100,000 instances on 1,000 emulated agents. Memory is measured on the leading
 //!   master, which hosts the scheduler.
-//! - `array`: wall time of `mesos submit` for 100,000 `true` array tasks on one two-core agent. Compared with
-//!   HyperQueue's `LocalCluster` from PyPI, if it can be installed.
 //! - `address`: requests lost at a published port in upgrades, a drain and an agent restart, and its throughput against
 //!   a direct connection. Needs root, iproute2 and nftables.
 
 mod address;
-mod array;
 
 use std::io;
 use std::time::Instant;
@@ -30,12 +27,7 @@ fn main() -> io::Result<()> {
     }
     daemons::run(|| {
         print_load();
-        let parts = [
-            ("start", start as fn() -> _),
-            ("many", many),
-            ("array", array::bench),
-            ("address", address::bench),
-        ];
+        let parts = [("start", start as fn() -> _), ("many", many), ("address", address::bench)];
         parts.into_iter().filter(|(name, _)| runs(name)).try_for_each(|(_, part)| part())
     })
 }
