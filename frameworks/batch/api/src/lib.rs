@@ -4,6 +4,7 @@
 //! array task. A *worker* is the executor that runs attempts on one node. A *step* is a set of processes that `srun` starts
 //! within an attempt.
 
+pub mod hostlist;
 mod ids;
 mod index_set;
 pub mod protocol;

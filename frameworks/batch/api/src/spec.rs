@@ -177,6 +177,9 @@ pub struct Program {
     /// Runs on the job's first node.
     #[serde(skip_serializing_if = "is_default")]
     pub command: Command,
+    /// Shown in place of the command, unless empty: for example, the path that a script was read from.
+    #[serde(skip_serializing_if = "is_default")]
+    pub label: String,
     /// The submitter's environment. The queue stores equal environments once.
     #[serde(skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, String>,
