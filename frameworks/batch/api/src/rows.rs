@@ -191,6 +191,14 @@ pub struct Exit {
     pub signal: i32,
 }
 
+impl Exit {
+    /// Returns the exit status as a shell reports it: the code, or 128 plus the signal.
+    pub fn status(&self) -> u8 {
+        let status = if self.signal == 0 { self.code } else { self.signal.saturating_add(128) };
+        u8::try_from(status).unwrap_or(u8::MAX)
+    }
+}
+
 /// What processes have consumed.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

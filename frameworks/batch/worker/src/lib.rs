@@ -1,1 +1,3 @@
 //! The worker: the executor that runs a batch job, and its steps, on one node.
+
+pub mod steps;

@@ -1,0 +1,353 @@
+//! The step server. It has its own thread, so that the output of ranks never delays the worker's timers.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, UNIX_EPOCH};
+
+use mesos_api::Timestamp;
+use mesos_batch_api::protocol::{Allocation, Attempt, Launch};
+use mesos_batch_api::{Exit, StepRow, Usage};
+use nix::unistd::Pid;
+use parking_lot::{Condvar, Mutex};
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, broadcast, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::{sleep, timeout};
+
+use super::connection::Connection;
+use super::ledger::Ledger;
+use super::messages::{Open, Purpose, Reply};
+use super::{Contact, StepRequest, ranks, tls};
+
+/// Past this, the oldest unauthenticated connection is closed, so that idle strangers cannot lock the job's user out.
+const HANDSHAKES_MAX: usize = 256;
+/// How long a job without a main process waits for its client, which may be waiting for an election.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(60);
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+const SIGNALS_MAX: usize = 64;
+
+/// What the server needs from its worker. Called on the server's thread.
+pub trait Host: Send + Sync + 'static {
+    /// Starts a child of the worker, and calls `on_exit` once it is reaped.
+    fn spawn(&self, command: &mut Command, on_exit: Box<dyn FnOnce(Exit, Usage) + Send>) -> io::Result<Pid>;
+
+    /// Returns all processes of the attempt on this node.
+    fn descendants(&self) -> Vec<Pid>;
+
+    /// Reports an event of the attempt with this sequence number.
+    fn notify(&self, sequence: u64, event: Event);
+}
+
+/// What the server reports to its worker.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// [`Server::rows`] has changed.
+    Changed,
+    /// The client of a job without a main process has finished, with this result.
+    Released(Exit),
+    /// The client of a job without a main process has died, or has never connected.
+    Abandoned,
+}
+
+/// A worker's handle to its step server. Dropping it stops the server.
+pub struct Server {
+    node: Arc<Node>,
+    endpoint: String,
+    _stop: oneshot::Sender<()>,
+}
+
+/// What the worker and all connections share.
+pub(super) struct Node {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) sandbox: PathBuf,
+    pub(super) gpus: Vec<String>,
+    pub(super) env: Vec<(String, String)>,
+    pub(super) signals: broadcast::Sender<i32>,
+    /// Whether the job lasts only while a client holds it here.
+    needs_holder: bool,
+    current: Mutex<Current>,
+    changed: Notify,
+    n_clients: Mutex<usize>,
+    client_left: Condvar,
+}
+
+/// The latest attempt.
+#[derive(Default)]
+struct Current {
+    allocation: Allocation,
+    is_running: bool,
+    is_held: bool,
+    /// Why the attempt was terminated.
+    notice: String,
+    ledger: Ledger,
+}
+
+impl Current {
+    fn runs(&self, sequence: u64) -> bool {
+        self.is_running && self.allocation.attempt.sequence == sequence
+    }
+}
+
+impl Server {
+    /// Listens on an ephemeral port of `ip`, and writes a [`Contact`] to the sandbox.
+    ///
+    /// `gpus` are the job's CUDA device IDs on this node. `env` overrides the environment that clients ask for.
+    pub fn start(
+        launch: &Launch,
+        ip: IpAddr,
+        sandbox: &Path,
+        gpus: Vec<String>,
+        mut env: Vec<(String, String)>,
+        host: Arc<dyn Host>,
+    ) -> io::Result<Server> {
+        let listener = std::net::TcpListener::bind((ip, 0))?;
+        listener.set_nonblocking(true)?;
+        let endpoint = listener.local_addr()?.to_string();
+        let secret = launch.secret.clone();
+        Contact { endpoint: endpoint.clone(), secret: secret.clone() }.write(sandbox)?;
+        env.push(Contact::variable(sandbox));
+        let allocation = Allocation {
+            job: launch.job.clone(),
+            cluster_name: launch.cluster_name.clone(),
+            nodes: launch.nodes.clone(),
+            secret: secret.clone(),
+            ..Default::default()
+        };
+        let node = Arc::new(Node {
+            host,
+            sandbox: sandbox.to_owned(),
+            gpus,
+            env,
+            signals: broadcast::Sender::new(SIGNALS_MAX),
+            needs_holder: launch.node_index == 0
+                && launch.program.command == mesos_batch_api::Command::Allocation,
+            current: Mutex::new(Current { allocation, ..Default::default() }),
+            changed: Notify::new(),
+            n_clients: Mutex::new(0),
+            client_left: Condvar::new(),
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        {
+            let _context = runtime.enter();
+            tokio::spawn(node.clone().accept(TcpListener::from_std(listener)?, secret));
+        }
+        if node.needs_holder {
+            runtime.spawn(node.clone().expect_holder());
+        }
+        let (_stop, stopped) = oneshot::channel();
+        std::thread::Builder::new().name("steps".to_owned()).spawn(move || runtime.block_on(stopped))?;
+        Ok(Server { node, endpoint, _stop })
+    }
+
+    /// Returns the listening address, as `IP:PORT`.
+    pub fn endpoint(&self) -> String {
+        self.endpoint.clone()
+    }
+
+    /// Returns the environment variable by which `srun` finds this server.
+    pub fn variable(&self) -> (String, String) {
+        Contact::variable(&self.node.sandbox)
+    }
+
+    /// Admits the steps of an attempt. `endpoints` are the servers of all nodes of the gang.
+    pub fn begin(&self, attempt: &Attempt, endpoints: &[String]) {
+        self.node.update(|current| {
+            current.allocation.attempt = attempt.clone();
+            endpoints.clone_into(&mut current.allocation.endpoints);
+            current.is_running = true;
+            current.notice.clear();
+        });
+    }
+
+    /// Signals the ranks on this node.
+    pub fn signal(&self, signal: i32) {
+        // Fails only if no step is running.
+        let _ = self.node.signals.send(signal);
+    }
+
+    /// Refuses further steps, and passes the notice to the clients. The worker signals the ranks itself.
+    pub fn terminate(&self, notice: &str) {
+        self.node.update(|current| (current.is_running, current.notice) = (false, notice.to_owned()));
+    }
+
+    /// Returns the latest steps of the attempt. Empty except on the job's first node.
+    pub fn rows(&self) -> Vec<StepRow> {
+        self.node.current.lock().ledger.rows().to_vec()
+    }
+
+    /// Ends the attempt, and returns its final rows.
+    pub fn end(&self) -> Vec<StepRow> {
+        self.node.update(|current| {
+            current.is_running = false;
+            std::mem::take(&mut current.ledger).into_rows(now())
+        })
+    }
+
+    /// Blocks until all clients have read their output and disconnected, for at most `timeout`.
+    pub fn flush(&self, timeout: Duration) {
+        self.node.client_left.wait_while_for(&mut self.node.n_clients.lock(), |n| *n > 0, timeout);
+    }
+}
+
+impl Node {
+    fn update<T>(&self, change: impl FnOnce(&mut Current) -> T) -> T {
+        let result = change(&mut self.current.lock());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Calls `check` now and after each update, until it returns a value.
+    async fn wait_for<T>(&self, mut check: impl FnMut(&mut Current) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(value) = check(&mut self.current.lock()) {
+                return value;
+            }
+            changed.await;
+        }
+    }
+
+    /// Waits until the attempt is terminated or ends, and returns the notice.
+    pub(super) async fn terminated(&self, sequence: u64) -> String {
+        self.wait_for(|current| (!current.runs(sequence)).then(|| current.notice.clone())).await
+    }
+
+    /// Calls `action` unless the attempt has been terminated, and delays a termination until `action` returns. The worker
+    /// therefore finds every process that `action` starts.
+    pub(super) fn if_running<T>(&self, sequence: u64, action: impl FnOnce() -> T) -> Option<T> {
+        let current = self.current.lock();
+        current.runs(sequence).then(action)
+    }
+
+    async fn expect_holder(self: Arc<Node>) {
+        let sequence = self.wait_for(|it| it.is_running.then_some(it.allocation.attempt.sequence)).await;
+        if timeout(HOLD_TIMEOUT, self.wait_for(|it| it.is_held.then_some(()))).await.is_err() {
+            self.host.notify(sequence, Event::Abandoned);
+        }
+    }
+
+    async fn accept(self: Arc<Node>, listener: TcpListener, secret: String) {
+        // Most jobs never start a step.
+        let acceptor = OnceLock::new();
+        let mut handshakes = VecDeque::<AbortHandle>::new();
+        loop {
+            let accepted = listener.accept().await;
+            handshakes.retain(|task| !task.is_finished());
+            let Ok((socket, _)) = accepted else {
+                sleep(ACCEPT_BACKOFF).await;
+                continue;
+            };
+            if handshakes.len() == HANDSHAKES_MAX
+                && let Some(oldest) = handshakes.pop_front()
+            {
+                oldest.abort();
+            }
+            let handshake = match acceptor.get_or_init(|| tls::acceptor(&secret)) {
+                Ok(tls) => Connection::accept(tls.clone(), socket),
+                Err(error) => return tracing::error!("Cannot serve steps: {error}"),
+            };
+            let node = self.clone();
+            let task = tokio::spawn(async move { handshake.await.map(|it| tokio::spawn(node.serve(it))) });
+            handshakes.push_back(task.abort_handle());
+        }
+    }
+
+    async fn serve(self: Arc<Node>, mut connection: Connection) {
+        *self.n_clients.lock() += 1;
+        if let Err(error) = self.dispatch(&mut connection).await {
+            tracing::debug!("A client of steps has disconnected: {error}");
+        }
+        *self.n_clients.lock() -= 1;
+        self.client_left.notify_all();
+    }
+
+    async fn dispatch(&self, connection: &mut Connection) -> io::Result<()> {
+        let Open { sequence, purpose } = connection.reader.receive().await?;
+        let sequence = sequence.unwrap_or_else(|| self.current.lock().allocation.attempt.sequence);
+        // A client can learn of an attempt before this worker does.
+        let begun =
+            self.wait_for(|it| (it.allocation.attempt.sequence >= sequence).then(|| it.runs(sequence)));
+        let is_running = tokio::select! {
+            biased;
+            is_running = begun => is_running,
+            () = connection.reader.closed() => return Ok(()),
+        };
+        match purpose {
+            _ if !is_running => connection.writer.send(&Reply::Ended).await,
+            Purpose::Describe => {
+                let allocation = Box::new(self.current.lock().allocation.clone());
+                connection.writer.send(&Reply::Allocation(allocation)).await
+            }
+            Purpose::Hold if self.needs_holder => self.hold(sequence, connection).await,
+            Purpose::Hold => Err(io::ErrorKind::InvalidInput.into()),
+            Purpose::Create(request) => self.create(sequence, &request, connection).await,
+            Purpose::Launch(launch) => ranks::run(self, sequence, &launch, connection).await,
+        }
+    }
+
+    async fn hold(&self, sequence: u64, connection: &mut Connection) -> io::Result<()> {
+        connection.writer.send(&Reply::Accepted).await?;
+        self.update(|current| current.is_held = true);
+        let reply = tokio::select! {
+            biased;
+            _ = self.terminated(sequence) => Reply::Ended,
+            exit = connection.reader.receive() => {
+                self.host.notify(sequence, exit.map_or(Event::Abandoned, Event::Released));
+                Reply::Accepted
+            }
+        };
+        connection.writer.send(&reply).await
+    }
+
+    async fn create(
+        &self,
+        sequence: u64,
+        request: &StepRequest,
+        connection: &mut Connection,
+    ) -> io::Result<()> {
+        let reply = self.admit(sequence, request, connection).await?;
+        let sent = connection.writer.send(&reply).await;
+        let Reply::Granted(grant) = reply else { return sent };
+        self.host.notify(sequence, Event::Changed);
+        let result = connection.reader.receive().await.ok();
+        self.update(|current| {
+            if current.allocation.attempt.sequence == sequence {
+                current.ledger.finish(grant.id, result, now());
+            }
+        });
+        self.host.notify(sequence, Event::Changed);
+        connection.writer.send(&Reply::Accepted).await
+    }
+
+    /// Waits until the step has its resources, or can never have them.
+    async fn admit(
+        &self,
+        sequence: u64,
+        request: &StepRequest,
+        connection: &mut Connection,
+    ) -> io::Result<Reply> {
+        let try_create = |current: &mut Current| {
+            if !current.runs(sequence) {
+                return Some(Reply::Ended);
+            }
+            let created = current.ledger.create(request, &current.allocation.nodes, now());
+            Some(created.transpose()?.map_or_else(Reply::Refused, Reply::Granted))
+        };
+        if let Some(reply) = try_create(&mut self.current.lock()) {
+            return Ok(reply);
+        }
+        connection.writer.send(&Reply::Waiting).await?;
+        tokio::select! {
+            reply = self.wait_for(try_create) => Ok(reply),
+            () = connection.reader.closed() => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+}
+
+fn now() -> Timestamp {
+    Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64)
+}
