@@ -11,12 +11,14 @@ pub mod protocol;
 mod requests;
 mod rows;
 mod spec;
+mod sweep;
 
 pub use ids::*;
 pub use index_set::*;
 pub use requests::*;
 pub use rows::*;
 pub use spec::*;
+pub use sweep::*;
 
 /// Keeps default values out of the JSON, which the masters store for every job.
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

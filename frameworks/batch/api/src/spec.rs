@@ -183,6 +183,9 @@ pub struct Program {
     /// The submitter's environment. The queue stores equal environments once.
     #[serde(skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, String>,
+    /// The values for the placeholders in [`Command::Argv`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub sweep: crate::Sweep,
     /// The absolute path of the working directory.
     #[serde(skip_serializing_if = "is_default")]
     pub directory: String,
