@@ -4,6 +4,8 @@
 //! array task. A *worker* is the executor that runs attempts on one node. A *step* is a set of processes that `srun` starts
 //! within an attempt.
 
+pub mod environment;
+mod filename;
 pub mod hostlist;
 mod ids;
 mod index_set;
@@ -13,6 +15,7 @@ mod rows;
 mod spec;
 mod sweep;
 
+pub use filename::*;
 pub use ids::*;
 pub use index_set::*;
 pub use requests::*;
