@@ -1,1 +1,21 @@
 //! The options and output formats of Slurm's commands, as of Slurm 22.05.
+//!
+//! This crate does no I/O: it turns command lines into requests for the batch queue, and responses into text. It follows
+//! Slurm's manual and observed behavior, and uses none of Slurm's source.
+
+mod error;
+mod getopt;
+pub mod options;
+mod time;
+mod values;
+
+pub use error::{UsageError, ValueError};
+pub use time::Clock;
+
+/// The release of Slurm whose behavior the commands follow. Tools choose their options by it.
+pub const VERSION: &str = "22.05.8";
+/// The only partition. It contains every agent.
+pub const PARTITION: &str = "main";
+
+/// Environment variables by name.
+pub type Environment = std::collections::BTreeMap<String, String>;

@@ -1,0 +1,203 @@
+//! Every option and environment variable of `sbatch`, `srun` and `salloc`.
+
+use mesos_batch_api::{Gpus, Memory, hostlist};
+
+use super::{Export, Options};
+use crate::ValueError::{self, Expected};
+use crate::getopt::{Flag, Syntax, set};
+use crate::time;
+use crate::values::{features, list, mebibytes, number, positive, warning, yes_or_no};
+
+pub(super) const SBATCH: Syntax<Options> = Syntax {
+    usage: "sbatch [OPTIONS] [SCRIPT [ARGUMENTS]]\n\nSubmits a script, by default from stdin.",
+    flags: &[BATCH, JOB, RESOURCES, FILES],
+    ..SALLOC
+};
+
+pub(super) const SRUN: Syntax<Options> = Syntax {
+    usage: "srun [OPTIONS] PROGRAM [ARGUMENTS]\n\nRuns parallel tasks as a step of the current job, or as a new job.",
+    flags: &[STEP, INTERACTIVE, JOB, RESOURCES, FILES],
+    ..SALLOC
+};
+
+pub(super) const SALLOC: Syntax<Options> = Syntax {
+    usage: "salloc [OPTIONS] [PROGRAM [ARGUMENTS]]\n\nHolds nodes while a local program runs, by default a shell.",
+    flags: &[INTERACTIVE, JOB, RESOURCES],
+    ignored: &[
+        "--cpu-bind --cpu_bind=TYPE",
+        "--get-user-env[=MODE]",
+        "--hint=HINT",
+        "--mail-type=TYPES",
+        "--mail-user=USER",
+        "--mem-bind --mem_bind=TYPE",
+        "-s --oversubscribe",
+        "-q --qos=NAME",
+        "--time-min=TIME",
+        "-v --verbose",
+        "--wait-all-nodes=0|1",
+        "--wckey=KEY",
+    ],
+    unsupported: "--acctg-freq, --batch, --bb, --bbf, --bcast, --cluster-constraint, --container, --contiguous, \
+        -S --core-spec, --cores-per-socket, --cpu-freq, --deadline, --epilog, --export-file, -B --extra-node-info, --gid, \
+        --gpu-bind, --gpu-freq, --gpus-per-socket, --gres-flags, --het-group, --json, -L --licenses, --mincpus, \
+        --multi-prog, --network, -k --no-kill, --no-shell, -F --nodefile, --ntasks-per-core, --ntasks-per-socket, \
+        -O --overcommit, --prefer, -E --preserve-env, --priority, --profile, --prolog, --propagate, --reboot, \
+        --reservation, --sockets-per-node, --spread-job, --switches, --task-epilog, --task-prolog, --test-only, \
+        --threads-per-core, --uid, --x11",
+    permutes: false,
+};
+
+#[rustfmt::skip]
+const JOB: &[Flag<Options>] = &[
+    Flag("-J --job-name=NAME", "name of the job", |o, v| set(&mut o.spec.name, v.into())),
+    Flag("-t --time=TIME", "time limit: M, M:S, H:M:S or D-H[:M[:S]]", |o, v| set(&mut o.spec.time_limit_secs, time::limit(v)?)),
+    Flag("--signal=[B:]SIGNAL[@SECS]", "signal the tasks (B: the script) before the limit", |o, v| set(&mut o.warning, Some(warning(v)?))),
+    Flag("-d --dependency=TYPE:ID", "wait for other jobs, as in afterok:12", |o, v| set(&mut o.dependency, v.into())),
+    Flag("-b --begin=TIME", "earliest start, as in now+1hour", |o, v| set(&mut o.spec.begin, Some(o.clock.parse_future(v)?))),
+    Flag("-H --hold", "wait for `scontrol release`", |o, _| set(&mut o.spec.is_held, true)),
+    Flag("--nice[=N]", "lower the priority, by default by 100", |o, v| set(&mut o.spec.nice, number(or(v, "100"))?)),
+    Flag("-D --chdir=DIR", "working directory", |o, v| set(&mut o.chdir, Some(v.into()))),
+    Flag("-p --partition=NAME", "must be `main`", |o, v| set(&mut o.partitions, v.into())),
+    Flag("-M --clusters --cluster=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
+    Flag("--role=ROLE", "Mesos role to charge", |o, v| set(&mut o.spec.role, v.into())),
+    Flag("-A --account=NAME", "a label for accounting", |o, v| set(&mut o.spec.account, v.into())),
+    Flag("--comment=TEXT", "a note", |o, v| set(&mut o.spec.comment, v.into())),
+    Flag("-Q --quiet", "print no notices", |o, _| set(&mut o.is_quiet, true)),
+];
+
+#[rustfmt::skip]
+const RESOURCES: &[Flag<Options>] = &[
+    Flag("-N --nodes=MIN[-MAX]", "number of nodes", Options::set_nodes),
+    Flag("-n --ntasks=N", "number of tasks", |o, v| set(&mut o.spec.request.tasks, Some(positive(v)?))),
+    Flag("--ntasks-per-node --tasks-per-node=N", "tasks on each node", |o, v| set(&mut o.spec.request.tasks_per_node, Some(positive(v)?))),
+    Flag("-c --cpus-per-task=N", "CPUs for each task", |o, v| set(&mut o.spec.request.cpus_per_task, Some(positive(v)?.into()))),
+    Flag("--mem=SIZE", "memory on each node, in MiB or with a unit", |o, v| o.set_memory(Memory::PerNode(mebibytes(v)?))),
+    Flag("--mem-per-cpu=SIZE", "memory for each CPU", |o, v| o.set_memory(Memory::PerCpu(mebibytes(v)?))),
+    Flag("--tmp=SIZE", "disk space on each node", |o, v| o.set_scalar("disk", mebibytes(v)?)),
+    Flag("--gres=NAME[:TYPE][:N]", "GPUs or other resources on each node", Options::set_gres),
+    Flag("-G --gpus=[TYPE:]N", "GPUs in total", |o, v| o.set_gpus(v, Gpus::Total)),
+    Flag("--gpus-per-node=[TYPE:]N", "GPUs on each node", |o, v| o.set_gpus(v, Gpus::PerNode)),
+    Flag("--gpus-per-task=[TYPE:]N", "GPUs for each task", |o, v| o.set_gpus(v, Gpus::PerTask)),
+    Flag("--ntasks-per-gpu=N", "tasks for each GPU", |o, v| set(&mut o.per_gpu.tasks, Some(positive(v)?))),
+    Flag("--cpus-per-gpu=N", "CPUs for each GPU", |o, v| set(&mut o.per_gpu.cpus, Some(positive(v)?))),
+    Flag("--mem-per-gpu=SIZE", "memory for each GPU", |o, v| set(&mut o.per_gpu.mem_mib, Some(mebibytes(v)?))),
+    Flag("--exclusive", "whole nodes; for a step, the same as --exact", |o, _| set(&mut o.spec.request.is_exclusive, true)),
+    Flag("-w --nodelist=HOSTS", "nodes to include", |o, v| set(&mut o.spec.request.required_nodes, hosts(v)?)),
+    Flag("-x --exclude=HOSTS", "nodes to avoid", |o, v| set(&mut o.spec.request.excluded_nodes, hosts(v)?)),
+    Flag("-C --constraint=FEATURES", "agent attributes, joined by & or |", |o, v| set(&mut o.spec.request.features, features(v)?)),
+    Flag("-m --distribution=block", "ranks fill node after node", |_, v| require(v.split(':').next() == Some("block"), "block")),
+];
+
+#[rustfmt::skip]
+const FILES: &[Flag<Options>] = &[
+    Flag("-i --input=PATTERN", "file for stdin", |o, v| set(&mut o.input, Some(v.into()))),
+    Flag("-o --output=PATTERN", "file for stdout, with %j %A %a %x %u %N %t", |o, v| set(&mut o.output, Some(v.into()))),
+    Flag("-e --error=PATTERN", "file for stderr", |o, v| set(&mut o.error, Some(v.into()))),
+    Flag("--open-mode=append|truncate", "how to open these files", |o, v| set(&mut o.appends, Some(appends(v)?))),
+    Flag("--export=ALL|NONE|A,B=1", "environment variables to pass on", |o, v| set(&mut o.export, Export(Some(v.into())))),
+];
+
+#[rustfmt::skip]
+const BATCH: &[Flag<Options>] = &[
+    Flag("--wrap=COMMAND", "run a shell command instead of a script", |o, v| set(&mut o.wrap, Some(v.into()))),
+    Flag("-a --array=INDICES[%N]", "job array such as 0-9, with at most N running", |o, v| set(&mut o.array, Some(v.into()))),
+    Flag("--parsable", "print only the job ID", |o, _| set(&mut o.is_parsable, true)),
+    Flag("-W --wait", "wait for the job, and exit with its code", |o, _| set(&mut o.waits, true)),
+    Flag("--requeue", "run again after the loss of a node (default)", |o, _| set(&mut o.spec.no_requeue, false)),
+    Flag("--no-requeue", "never run again", |o, _| set(&mut o.spec.no_requeue, true)),
+    Flag("--kill-on-invalid-dep=yes|no", "cancel if a dependency fails", |o, v| set(&mut o.spec.cancels_on_failed_dependency, yes_or_no(v)?)),
+];
+
+#[rustfmt::skip]
+const INTERACTIVE: &[Flag<Options>] = &[
+    Flag("-I --immediate[=SECS]", "fail unless resources are granted this soon", |o, v| set(&mut o.immediate_secs, Some(secs(or(v, "1"))?))),
+];
+
+#[rustfmt::skip]
+const STEP: &[Flag<Options>] = &[
+    Flag("--jobid=ID", "run in this job", |o, v| set(&mut o.job_id, Some(number(v)?))),
+    Flag("-r --relative=N", "start at this node of the job, from 0", |o, v| set(&mut o.relative, Some(number(v)?))),
+    Flag("--exact", "hold only the requested CPUs", |o, _| set(&mut o.is_exact, true)),
+    Flag("--whole", "hold all of the job's CPUs on the step's nodes", |o, _| set(&mut o.is_whole, true)),
+    Flag("--overlap", "share CPUs with other steps", |o, _| set(&mut o.overlaps, true)),
+    Flag("-l --label", "prefix each line with the rank", |o, _| set(&mut o.labels, true)),
+    Flag("-u --unbuffered", "forward incomplete lines", |o, _| set(&mut o.is_unbuffered, true)),
+    Flag("--pty", "give rank 0 a terminal", |o, _| set(&mut o.has_pty, true)),
+    Flag("-K --kill-on-bad-exit[=0|1]", "kill all tasks if one fails", |o, v| set(&mut o.kills_on_bad_exit, yes_or_no(v)?)),
+    Flag("-W --wait=SECS", "kill all tasks this long after one exits", |o, v| set(&mut o.wait_secs, Some(secs(v)?).filter(|it| *it > 0))),
+    Flag("--mpi=none", "there is no PMI; use mpirun", |_, v| require(v == "none", "none; use mpirun to start MPI programs")),
+];
+
+/// Follow `SBATCH_` or `SALLOC_`.
+pub(super) const JOB_VARIABLES: &[(&str, &str)] = &[
+    ("ACCOUNT", "--account"),
+    ("CONSTRAINT", "--constraint"),
+    ("EXCLUSIVE", "--exclusive"),
+    ("GPUS", "--gpus"),
+    ("GPUS_PER_NODE", "--gpus-per-node"),
+    ("GPUS_PER_TASK", "--gpus-per-task"),
+    ("GRES", "--gres"),
+    ("JOB_NAME", "--job-name"),
+    ("MEM_PER_CPU", "--mem-per-cpu"),
+    ("MEM_PER_NODE", "--mem"),
+    ("PARTITION", "--partition"),
+    ("RESERVATION", "--reservation"),
+    ("ROLE", "--role"),
+    ("SIGNAL", "--signal"),
+    ("TIMELIMIT", "--time"),
+];
+
+/// Follow `SBATCH_`.
+pub(super) const BATCH_VARIABLES: &[(&str, &str)] = &[
+    ("ARRAY_INX", "--array"),
+    ("ERROR", "--error"),
+    ("EXPORT", "--export"),
+    ("INPUT", "--input"),
+    ("NO_REQUEUE", "--no-requeue"),
+    ("OPEN_MODE", "--open-mode"),
+    ("OUTPUT", "--output"),
+    ("REQUEUE", "--requeue"),
+    ("WAIT", "--wait"),
+];
+
+/// Omits the variables that describe the enclosing job, because a step takes its defaults from the job itself.
+pub(super) const STEP_VARIABLES: &[(&str, &str)] = &[
+    ("SLURM_ACCOUNT", "--account"),
+    ("SLURM_EXACT", "--exact"),
+    ("SLURM_EXPORT_ENV", "--export"),
+    ("SLURM_KILL_BAD_EXIT", "--kill-on-bad-exit"),
+    ("SLURM_LABELIO", "--label"),
+    ("SLURM_MPI_TYPE", "--mpi"),
+    ("SLURM_OPEN_MODE", "--open-mode"),
+    ("SLURM_OVERLAP", "--overlap"),
+    ("SLURM_PARTITION", "--partition"),
+    ("SLURM_TIMELIMIT", "--time"),
+    ("SLURM_UNBUFFEREDIO", "--unbuffered"),
+    ("SRUN_CPUS_PER_TASK", "--cpus-per-task"),
+    ("SRUN_EXPORT_ENV", "--export"),
+];
+
+fn or<'a>(value: &'a str, default: &'a str) -> &'a str {
+    if value.is_empty() { default } else { value }
+}
+
+fn require(is_valid: bool, expected: &'static str) -> Result<(), ValueError> {
+    if is_valid { Ok(()) } else { Err(Expected(expected)) }
+}
+
+fn secs(text: &str) -> Result<u64, ValueError> {
+    number::<u32>(text).map(u64::from)
+}
+
+fn hosts(text: &str) -> Result<Vec<String>, ValueError> {
+    let mut seen = std::collections::BTreeSet::new();
+    Ok(hostlist::expand(text)?.into_iter().filter(|it| seen.insert(it.clone())).collect())
+}
+
+fn appends(text: &str) -> Result<bool, ValueError> {
+    match text.to_ascii_lowercase().as_str() {
+        "a" | "append" => Ok(true),
+        "t" | "truncate" => Ok(false),
+        _ => Err(Expected("append or truncate")),
+    }
+}
