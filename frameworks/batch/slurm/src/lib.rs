@@ -3,9 +3,19 @@
 //! This crate does no I/O: it turns command lines into requests for the batch queue, and responses into text. It follows
 //! Slurm's manual and observed behavior, and uses none of Slurm's source.
 
+pub mod accounts;
 mod error;
 mod getopt;
+mod layout;
+mod node;
 pub mod options;
+mod record;
+pub mod sacct;
+pub mod scancel;
+pub mod scontrol;
+pub mod sinfo;
+pub mod squeue;
+mod table;
 mod time;
 mod values;
 
@@ -19,3 +29,6 @@ pub const PARTITION: &str = "main";
 
 /// Environment variables by name.
 pub type Environment = std::collections::BTreeMap<String, String>;
+
+/// How long `squeue` and `scontrol` list a job after it has ended: Slurm's `MinJobAge`.
+const MIN_JOB_AGE_SECS: u64 = 300;

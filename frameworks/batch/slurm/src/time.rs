@@ -35,6 +35,11 @@ impl Clock {
         self.resolve(text, true)
     }
 
+    /// Returns the earliest end of a job that `squeue` and `scontrol` still list.
+    pub(crate) fn recently(&self) -> Timestamp {
+        Timestamp(self.now.0.saturating_sub(crate::MIN_JOB_AGE_SECS * 1000))
+    }
+
     /// Formats a local time: `2026-01-31T08:00:00`.
     pub(crate) fn format(&self, time: Option<Timestamp>, absent: &str) -> String {
         time.and_then(|it| self.local(it)).map_or(absent.to_owned(), |it| format!("{it:.0}"))

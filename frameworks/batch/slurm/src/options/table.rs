@@ -5,6 +5,7 @@ use mesos_batch_api::{Gpus, Memory, hostlist};
 use super::{Export, Options};
 use crate::ValueError::{self, Expected};
 use crate::getopt::{Flag, Syntax, set};
+use crate::layout::or;
 use crate::time;
 use crate::values::{features, list, mebibytes, number, positive, warning, yes_or_no};
 
@@ -55,7 +56,7 @@ const JOB: &[Flag<Options>] = &[
     Flag("-d --dependency=TYPE:ID", "wait for other jobs, as in afterok:12", |o, v| set(&mut o.dependency, v.into())),
     Flag("-b --begin=TIME", "earliest start, as in now+1hour", |o, v| set(&mut o.spec.begin, Some(o.clock.parse_future(v)?))),
     Flag("-H --hold", "wait for `scontrol release`", |o, _| set(&mut o.spec.is_held, true)),
-    Flag("--nice[=N]", "lower the priority, by default by 100", |o, v| set(&mut o.spec.nice, number(or(v, "100"))?)),
+    Flag("--nice[=N]", "lower the priority, by default by 100", |o, v| set(&mut o.spec.nice, number(&or(v, "100"))?)),
     Flag("-D --chdir=DIR", "working directory", |o, v| set(&mut o.chdir, Some(v.into()))),
     Flag("-p --partition=NAME", "must be `main`", |o, v| set(&mut o.partitions, v.into())),
     Flag("-M --clusters --cluster=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
@@ -110,7 +111,7 @@ const BATCH: &[Flag<Options>] = &[
 
 #[rustfmt::skip]
 const INTERACTIVE: &[Flag<Options>] = &[
-    Flag("-I --immediate[=SECS]", "fail unless resources are granted this soon", |o, v| set(&mut o.immediate_secs, Some(secs(or(v, "1"))?))),
+    Flag("-I --immediate[=SECS]", "fail unless resources are granted this soon", |o, v| set(&mut o.immediate_secs, Some(secs(&or(v, "1"))?))),
 ];
 
 #[rustfmt::skip]
@@ -176,10 +177,6 @@ pub(super) const STEP_VARIABLES: &[(&str, &str)] = &[
     ("SRUN_CPUS_PER_TASK", "--cpus-per-task"),
     ("SRUN_EXPORT_ENV", "--export"),
 ];
-
-fn or<'a>(value: &'a str, default: &'a str) -> &'a str {
-    if value.is_empty() { default } else { value }
-}
 
 fn require(is_valid: bool, expected: &'static str) -> Result<(), ValueError> {
     if is_valid { Ok(()) } else { Err(Expected(expected)) }

@@ -1,0 +1,269 @@
+//! `sacct`: current and past jobs, with their steps.
+
+use mesos_api::Timestamp;
+use mesos_batch_api::{Listing, Origin, Query, State, StepRow, hostlist};
+
+use crate::getopt::{Flag, Syntax, add, set};
+use crate::layout::or;
+use crate::record::{Record, Selection, exit_code, state_names};
+use crate::table::{Style, Table, name_and_width};
+use crate::time::{cpu_time, duration};
+use crate::values::{jobs, list};
+use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
+
+/// A field: its name, its default width (negative aligns left), and the function that computes it.
+#[derive(Clone, Copy)]
+struct Field(&'static str, i16, fn(&Line) -> String);
+
+const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
+
+#[rustfmt::skip]
+const FIELDS: &[Field] = &[
+    Field("Account", 10, |l| l.record.job.spec.account.clone()),
+    Field("AllocCPUS", 10, |l| l.n_cpus().to_string()),
+    Field("AllocNodes", 10, |l| l.n_nodes().to_string()),
+    Field("AllocTRES", 10, |l| l.of_job(|r| r.started_at().map(|_| r.tres()).unwrap_or_default())),
+    Field("Comment", 14, |l| l.of_job(|r| r.job.spec.comment.clone())),
+    Field("CPUTime", 10, |l| duration(l.n_cpus() * l.elapsed_secs())),
+    Field("CPUTimeRAW", 10, |l| (l.n_cpus() * l.elapsed_secs()).to_string()),
+    Field("Elapsed", 10, |l| duration(l.elapsed_secs())),
+    Field("ElapsedRaw", 10, |l| l.elapsed_secs().to_string()),
+    Field("End", 19, |l| l.time(l.ended_at())),
+    Field("ExitCode", 8, |l| l.step.map_or_else(|| l.record.exit_code(), |it| exit_code(&it.exit))),
+    Field("JobID", -12, |l| l.record.id() + l.suffix),
+    Field("JobIDRaw", -12, |l| l.record.row.raw_id.to_string() + l.suffix),
+    Field("JobName", 10, |l| l.step.map_or(&l.record.job.spec.name, |it| &it.name).clone()),
+    Field("MaxRSS", 10, |l| l.step.filter(|it| it.ended_at.is_some()).map(|it| format!("{}K", it.usage.peak_memory_kib)).unwrap_or_default()),
+    Field("NCPUS", 10, |l| l.n_cpus().to_string()),
+    Field("NNodes", 8, |l| l.n_nodes().to_string()),
+    Field("NodeList", 15, |l| l.step.map_or_else(|| or(&l.record.node_list(), "None assigned"), |it| hostlist::fold(&it.hosts))),
+    Field("NTasks", 8, |l| l.step.map(|it| it.tasks.to_string()).unwrap_or_default()),
+    Field("Partition", 10, |l| l.of_job(|_| PARTITION.into())),
+    Field("QOS", 10, |l| l.of_job(|_| "normal".into())),
+    Field("Reason", 22, |l| l.of_job(|r| format!("{:?}", r.row.reason))),
+    Field("ReqCPUS", 8, |l| l.n_cpus().to_string()),
+    Field("ReqMem", 10, |l| l.of_job(|r| r.total_memory())),
+    Field("ReqNodes", 8, |l| l.n_nodes().to_string()),
+    Field("ReqTRES", 10, |l| l.of_job(|r| r.tres())),
+    Field("Start", 19, |l| l.time(l.started_at())),
+    Field("State", 10, |l| l.state()),
+    Field("Submit", 19, |l| l.time(Some(l.step.map_or(l.record.job.submitted_at, |it| it.started_at)))),
+    Field("Timelimit", 10, |l| l.of_job(|r| r.time_limit(duration))),
+    Field("TimelimitRaw", 10, |l| l.of_job(|r| r.time_limit(|secs| secs.div_ceil(60).to_string()))),
+    Field("TotalCPU", 10, |l| cpu_time(l.step.map_or(&l.record.row.usage, |it| &it.usage).cpu_ms)),
+    Field("UID", 6, |l| l.of_job(|r| r.uid())),
+    Field("User", 9, |l| l.of_job(|r| r.job.owner.user.clone())),
+    Field("WorkDir", 20, |l| l.of_job(|r| r.job.directory.clone())),
+];
+
+#[rustfmt::skip]
+const SYNTAX: Syntax<Sacct> = Syntax {
+    usage: "sacct [OPTIONS]\n\nLists jobs and their steps: by default, your own since midnight.",
+    flags: &[&[
+        Flag("-j --jobs --job=IDS", "only these jobs or steps, however old", Sacct::add_jobs),
+        Flag("-u --user --uid=USERS", "jobs of these users", |o, v| add(&mut o.selection.filter.users, list(v)?)),
+        Flag("-a --allusers", "jobs of all users (default for root)", |o, _| set(&mut o.is_for_all_users, true)),
+        Flag("--name=NAMES", "only jobs with these names", |o, v| add(&mut o.selection.filter.names, list(v)?)),
+        Flag("-s --state=STATES", "only these states", |o, v| o.selection.set_states(v)),
+        Flag("-r --partition=NAMES", "only these partitions", |o, v| add(&mut o.selection.partitions, list(v)?)),
+        Flag("-A --accounts=NAMES", "only these accounts", |o, v| add(&mut o.selection.accounts, list(v)?)),
+        Flag("-N --nodelist=HOSTS", "only jobs on these nodes", |o, v| add(&mut o.selection.hosts, hostlist::expand(v)?)),
+        Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
+        Flag("-S --starttime=TIME", "omit jobs that ended earlier", |o, v| set(&mut o.start, Some(o.clock.parse(v)?))),
+        Flag("-E --endtime=TIME", "omit jobs that were submitted later", |o, v| set(&mut o.end, Some(o.clock.parse(v)?))),
+        Flag("-X --allocations", "omit steps", |o, _| set(&mut o.omits_steps, true)),
+        Flag("-o --format --fields=FIELDS", "fields, as in JobID,State%20", |o, v| add(&mut o.fields, fields(v)?)),
+        Flag("-b --brief", "the same as -o JobID,State,ExitCode", |o, _| add(&mut o.fields, fields("JobID,State,ExitCode")?)),
+        Flag("-e --helpformat", "list the fields", |o, _| set(&mut o.lists_fields, true)),
+        Flag("-n --noheader", "omit the header", |o, _| set(&mut o.table.omits_header, true)),
+        Flag("-P --parsable2", "separate fields by |", |o, _| set(&mut o.table.style, Style::Separated)),
+        Flag("-p --parsable", "end each field with |", |o, _| set(&mut o.table.style, Style::Terminated)),
+        Flag("--delimiter=TEXT", "use this instead of |", |o, v| set(&mut o.table.delimiter, Some(v.into()))),
+    ]],
+    ignored: &["-L --allclusters", "--local", "-v --verbose"],
+    unsupported: "-B --batch-script, -c --completion, -D --duplicates, --env-vars, -g --group, --json, -l --long, --noconvert, \
+        -q --qos, -T --truncate, --units, -W --wckeys, --yaml",
+    permutes: true,
+};
+
+/// A parsed `sacct` command.
+#[derive(Default)]
+pub struct Sacct {
+    /// `--clusters`.
+    pub clusters: Vec<String>,
+    selection: Selection,
+    /// The values of `--jobs`, each split into the job and a suffix such as `.batch`.
+    named: Vec<(String, String)>,
+    is_for_all_users: bool,
+    start: Option<Timestamp>,
+    end: Option<Timestamp>,
+    omits_steps: bool,
+    lists_fields: bool,
+    fields: Vec<Field>,
+    table: Table,
+    clock: Clock,
+}
+
+impl Sacct {
+    /// Parses the arguments after the command's name, and `SACCT_FORMAT`.
+    ///
+    /// # Errors
+    /// If an option is unknown, unsupported or invalid, or asks for help.
+    pub fn parse(args: &[String], env: &Environment, clock: Clock) -> Result<Sacct, UsageError> {
+        let mut command = Sacct { clock, ..Sacct::default() };
+        SYNTAX.parse_options(&mut command, args)?;
+        if command.lists_fields {
+            return Err(UsageError::Information(field_names("\n")));
+        }
+        if command.fields.is_empty() {
+            let format = env.get("SACCT_FORMAT").map_or(DEFAULT_FORMAT, String::as_str);
+            command.fields = fields(format).map_err(|it| UsageError::invalid("SACCT_FORMAT", format, it))?;
+        }
+        Ok(command)
+    }
+
+    /// Returns the query whose result [`Sacct::render`] takes.
+    pub fn query(&self, is_root: bool) -> Query {
+        let mut filter = self.selection.filter.clone();
+        filter.is_mine =
+            !is_root && !self.is_for_all_users && filter.users.is_empty() && filter.jobs.is_empty();
+        if filter.states.contains(&State::Running) {
+            filter.states.push(State::Completing);
+        }
+        let midnight = || filter.jobs.is_empty().then(|| self.clock.parse("today").ok())?;
+        let ended_since = Some(self.start.or_else(midnight).unwrap_or_default());
+        // The end includes its whole second. `now` is no bound, so that a slow clock on this machine hides no new job.
+        let submitted_until = self.end.map(|it| it.after_secs(1)).filter(|it| *it < self.clock.now);
+        Query { filter, ended_since, submitted_until, ..Query::default() }
+    }
+
+    /// Returns the command's output.
+    pub fn render(&self, listing: &Listing) -> String {
+        let mut text = self.table.header(self.fields.iter().map(|it| (it.0, it.1)));
+        let mut print = |line: Line| {
+            if self.is_named(&line) {
+                text += &self.table.line(self.fields.iter().map(|it| (it.2(&line), it.1)));
+            }
+        };
+        for record in Record::all(listing, self.clock).iter().filter(|it| self.selection.matches(it)) {
+            print(Line { record, step: None, suffix: "" });
+            if self.omits_steps || record.started_at().is_none() {
+                continue;
+            }
+            if let Some(step) = batch_step(record) {
+                print(Line { record, step: Some(&step), suffix: ".batch" });
+            }
+            for step in &record.row.steps {
+                print(Line { record, step: Some(step), suffix: &format!(".{}", step.id) });
+            }
+        }
+        text
+    }
+
+    fn add_jobs(&mut self, text: &str) -> Result<(), ValueError> {
+        for item in list(text)? {
+            let (job, suffix) = item.split_at(item.find('.').unwrap_or(item.len()));
+            self.selection.filter.jobs.extend(jobs(job)?);
+            self.named.push((job.to_owned(), suffix.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// Returns false if `--jobs` names only other steps of the line's job.
+    fn is_named(&self, line: &Line) -> bool {
+        let ids = [line.record.id(), line.record.job.id.to_string(), line.record.row.raw_id.to_string()];
+        let mut suffixes = self.named.iter().filter(|it| ids.contains(&it.0)).map(|it| &it.1).peekable();
+        suffixes.peek().is_none() || suffixes.any(|it| it.is_empty() || it == line.suffix)
+    }
+}
+
+fn field_names(separator: &str) -> String {
+    FIELDS.iter().map(|it| it.0).collect::<Vec<_>>().join(separator)
+}
+
+/// Parses a list of `NAME[%WIDTH]`. A name may be abbreviated.
+fn fields(text: &str) -> Result<Vec<Field>, ValueError> {
+    let field = |item: &String| {
+        let (name, width) = name_and_width(item)?;
+        let field =
+            FIELDS.iter().find(|it| it.0.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name)));
+        let field =
+            field.ok_or_else(|| ValueError::Field { name: name.to_owned(), known: field_names(" ") })?;
+        Ok(Field(field.0, width.unwrap_or(field.1), field.2))
+    };
+    list(text)?.iter().map(field).collect()
+}
+
+/// Describes the job's main process as a step. Jobs of `srun` and `salloc` have none.
+fn batch_step(record: &Record) -> Option<StepRow> {
+    let row = record.row;
+    let node = row.nodes.first().filter(|_| record.job.spec.origin != Origin::Interactive)?;
+    let mut usage = row.usage.clone();
+    usage.cpu_ms = usage.cpu_ms.saturating_sub(row.steps.iter().map(|it| it.usage.cpu_ms).sum());
+    Some(StepRow {
+        name: "batch".to_owned(),
+        state: if matches!(row.state, State::Timeout | State::NodeFail) {
+            State::Cancelled
+        } else {
+            row.state
+        },
+        hosts: vec![node.host.clone()],
+        tasks: 1,
+        cpus: node.cpus,
+        started_at: row.started_at?,
+        ended_at: row.ended_at,
+        exit: row.exit.clone(),
+        usage,
+        ..StepRow::default()
+    })
+}
+
+/// A job, or one of its steps.
+struct Line<'a> {
+    record: &'a Record<'a>,
+    step: Option<&'a StepRow>,
+    /// What follows the job's ID.
+    suffix: &'a str,
+}
+
+impl Line<'_> {
+    /// Computes a field that is blank for steps.
+    fn of_job(&self, get: fn(&Record) -> String) -> String {
+        if self.step.is_some() { String::new() } else { get(self.record) }
+    }
+
+    fn state(&self) -> String {
+        let row = self.record.row;
+        match self.step.map_or((row.state, row.cancelled_by), |it| (it.state, None)) {
+            (State::Cancelled, Some(uid)) => format!("CANCELLED by {uid}"),
+            // Slurm's accounting has no COMPLETING, and submitit would take it for a terminal state.
+            (State::Completing, _) => "RUNNING".to_owned(),
+            (state, _) => state_names(state)[0].to_owned(),
+        }
+    }
+
+    fn n_cpus(&self) -> u64 {
+        self.step.map_or(self.record.n_cpus(), |it| it.cpus.ceil() as u64)
+    }
+
+    fn n_nodes(&self) -> u64 {
+        self.step.map_or(self.record.n_nodes(), |it| it.hosts.len() as u64)
+    }
+
+    fn started_at(&self) -> Option<Timestamp> {
+        self.step.map(|it| it.started_at).or(self.record.started_at()).or(self.record.row.ended_at)
+    }
+
+    fn ended_at(&self) -> Option<Timestamp> {
+        self.step.and_then(|it| it.ended_at).or(self.record.row.ended_at)
+    }
+
+    fn elapsed_secs(&self) -> u64 {
+        self.started_at()
+            .map_or(0, |start| self.ended_at().unwrap_or(self.record.clock.now).secs_since(start))
+    }
+
+    fn time(&self, time: Option<Timestamp>) -> String {
+        self.record.clock.format(time, "Unknown")
+    }
+}

@@ -1,0 +1,75 @@
+//! `scancel`: cancels or signals jobs.
+
+use mesos_batch_api::{Action, Control, Filter, SignalTarget, State};
+use nix::sys::signal::Signal;
+
+use crate::UsageError;
+use crate::getopt::{Flag, Syntax, set};
+use crate::record::Selection;
+use crate::values::{jobs, list, signal};
+
+#[rustfmt::skip]
+const SYNTAX: Syntax<Scancel> = Syntax {
+    usage: "scancel [OPTIONS] [ID...]\n\nCancels or signals the jobs that match all filters. An ID is 12, 12_3 or 12_[4-5].",
+    flags: &[&[
+        Flag("-u --user=USER", "jobs of this user", |o, v| set(&mut o.selection.filter.users, list(v)?)),
+        Flag("--me", "your own jobs", |o, _| set(&mut o.selection.filter.is_mine, true)),
+        Flag("-n --name --jobname=NAME", "jobs with this name", |o, v| set(&mut o.selection.filter.names, vec![v.into()])),
+        Flag("-t --state=STATE", "PENDING or RUNNING jobs", |o, v| o.selection.set_states(v)),
+        Flag("-p --partition=NAME", "jobs in this partition", |o, v| set(&mut o.selection.partitions, list(v)?)),
+        Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
+        Flag("-s --signal=SIGNAL", "only send this signal, to the steps", |o, v| set(&mut o.signal, Some(signal(v)?))),
+        Flag("-b --batch", "signal the script instead", |o, _| set(&mut o.target, SignalTarget::Main)),
+        Flag("-f --full", "signal the script, its children and the steps", |o, _| set(&mut o.target, SignalTarget::All)),
+    ]],
+    ignored: &["--ctld", "-H --hurry", "-Q --quiet", "-v --verbose"],
+    unsupported: "-A --account, -i --interactive, -w --nodelist, -q --qos, -R --reservation, --sibling, --wckey",
+    permutes: true,
+};
+
+/// A parsed `scancel` command.
+#[derive(Default)]
+pub struct Scancel {
+    /// `--clusters`.
+    pub clusters: Vec<String>,
+    selection: Selection,
+    signal: Option<i32>,
+    target: SignalTarget,
+}
+
+impl Scancel {
+    /// Parses the arguments after the command's name.
+    ///
+    /// # Errors
+    /// If an option or an ID is invalid, or there is neither an ID nor a filter.
+    pub fn parse(args: &[String]) -> Result<Scancel, UsageError> {
+        let mut command = Scancel::default();
+        for id in SYNTAX.parse(&mut command, args)? {
+            if id.contains('.') {
+                return Err(UsageError::Unsupported(format!("cancelling a single step ({id})")));
+            }
+            command
+                .selection
+                .filter
+                .jobs
+                .extend(jobs(&id).map_err(|it| UsageError::invalid("job id", &id, it))?);
+        }
+        let selection = &mut command.selection;
+        if selection.can_match() && selection.filter == Filter::default() {
+            if selection.partitions.is_empty() {
+                return Err(UsageError::Incomplete("No job identification provided"));
+            }
+            selection.filter.states = vec![State::Pending, State::Running];
+        }
+        Ok(command)
+    }
+
+    /// Returns the request, or `None` if no job can match the filters.
+    pub fn control(&self) -> Option<Control> {
+        // In scancel(1), SIGKILL is the default signal, and stands for cancellation.
+        let signal =
+            self.signal.filter(|it| *it != Signal::SIGKILL as i32 || self.target != SignalTarget::Steps);
+        let action = signal.map_or(Action::Cancel, |signal| Action::Signal { signal, target: self.target });
+        self.selection.can_match().then(|| Control { filter: self.selection.filter.clone(), action })
+    }
+}

@@ -1,0 +1,190 @@
+//! `scontrol`: shows and changes jobs and nodes.
+
+pub mod show;
+
+use mesos_batch_api::{Action, Control, Filter, NodeState, Query, Update, hostlist};
+
+use crate::ValueError::{self, Expected};
+use crate::getopt::{Flag, Syntax, set};
+use crate::values::{dependencies, jobs, list, number};
+use crate::{Clock, Environment, PARTITION, UsageError, time};
+
+#[rustfmt::skip]
+const SYNTAX: Syntax<Scontrol> = Syntax {
+    usage: "scontrol [OPTIONS] COMMAND
+
+Commands:
+  show job [ID] | node [HOSTS] | partition | config
+  show hostnames [HOSTS] | hostlist HOSTS
+  hold IDS | release IDS | requeue IDS
+  update JobId=ID [JobName=] [TimeLimit=] [StartTime=] [Dependency=] [Nice=] [Comment=] [ArrayTaskThrottle=]
+  update NodeName=HOSTS State=DRAIN|DOWN|RESUME [Reason=]
+  ping",
+    flags: &[&[
+        Flag("-o --oneliner", "print each record on one line", |o, _| set(&mut o.is_one_line, true)),
+        Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
+    ]],
+    ignored: &["-a --all", "-d --details", "--local", "-Q --quiet", "-v --verbose"],
+    unsupported: "--federation, --json, -u --uid, --yaml",
+    permutes: true,
+};
+
+/// A parsed `scontrol` command.
+#[derive(Debug, Default)]
+pub struct Scontrol {
+    /// What to do.
+    pub command: Command,
+    /// `--oneliner`.
+    pub is_one_line: bool,
+    /// `--clusters`.
+    pub clusters: Vec<String>,
+}
+
+/// What `scontrol` does.
+#[derive(Debug, Default, PartialEq)]
+pub enum Command {
+    /// Checks that the queue responds.
+    #[default]
+    Ping,
+    /// Prints a text that needs no cluster.
+    Print(String),
+    /// See [`show::jobs`].
+    ShowJobs(Query),
+    /// See [`show::nodes`].
+    ShowNodes(Vec<String>),
+    /// See [`show::partition`].
+    ShowPartition,
+    /// See [`show::config`].
+    ShowConfig,
+    /// Changes jobs.
+    Control(Control),
+    /// Puts the nodes with these hostnames into a state.
+    UpdateNodes(Vec<String>, NodeState),
+}
+
+impl Scontrol {
+    /// Parses the arguments after the command's name. Keywords may be in any case.
+    ///
+    /// # Errors
+    /// If a command, an option or a setting is unsupported or invalid.
+    pub fn parse(args: &[String], env: &Environment, clock: Clock) -> Result<Scontrol, UsageError> {
+        let mut parsed = Scontrol::default();
+        let words = SYNTAX.parse(&mut parsed, args)?;
+        let (verb, rest) = words.split_first().ok_or(UsageError::Incomplete("expected a command"))?;
+        parsed.command = match verb.to_ascii_lowercase().as_str() {
+            "ping" => Command::Ping,
+            "help" | "version" => return Scontrol::parse(&[format!("--{verb}")], env, clock),
+            "show" => parse_show(rest, env, clock)?,
+            "update" => parse_update(rest, clock)?,
+            "hold" | "uhold" => control(&rest.join(","), Action::Hold)?,
+            "release" => control(&rest.join(","), Action::Release)?,
+            "requeue" => control(&rest.join(","), Action::Requeue)?,
+            _ => return Err(UsageError::Unsupported(format!("scontrol {verb}"))),
+        };
+        Ok(parsed)
+    }
+}
+
+fn filter(ids: &str) -> Result<Filter, UsageError> {
+    let jobs = jobs(&ids.to_ascii_lowercase().replace("jobid=", ""));
+    Ok(Filter { jobs: jobs.map_err(|it| UsageError::invalid("job id", ids, it))?, ..Filter::default() })
+}
+
+fn control(ids: &str, action: Action) -> Result<Command, UsageError> {
+    Ok(Command::Control(Control { filter: filter(ids)?, action }))
+}
+
+fn hosts(text: &str) -> Result<Vec<String>, UsageError> {
+    hostlist::expand(text).map_err(|it| UsageError::invalid("hostlist", text, it))
+}
+
+fn parse_show(words: &[String], env: &Environment, clock: Clock) -> Result<Command, UsageError> {
+    let text = words.join(",");
+    let (entity, name) = text.split_once([',', '=']).unwrap_or((&text, ""));
+    Ok(match entity.to_ascii_lowercase().trim_end_matches('s') {
+        "" => return Err(UsageError::Incomplete("expected what to show")),
+        "job" | "jobid" if name.is_empty() => {
+            Command::ShowJobs(Query { ended_since: Some(clock.recently()), ..Query::default() })
+        }
+        "job" | "jobid" => Command::ShowJobs(Query {
+            filter: filter(name)?,
+            ended_since: Some(Default::default()),
+            ..Query::default()
+        }),
+        "node" => Command::ShowNodes(hosts(name)?),
+        "part" | "partition" if name.is_empty() || name == PARTITION => Command::ShowPartition,
+        "part" | "partition" => return Err(UsageError::invalid("partition", name, Expected(PARTITION))),
+        "conf" | "config" => Command::ShowConfig,
+        "hostlist" => Command::Print(hostlist::fold(hosts(name)?) + "\n"),
+        "hostname" => {
+            let own = env.get("SLURM_JOB_NODELIST").or(env.get("SLURM_NODELIST")).map(String::as_str);
+            let name = Some(name).filter(|it| !it.is_empty()).or(own);
+            let hosts =
+                hosts(name.ok_or(UsageError::Incomplete("host list is empty, and this is not a job"))?)?;
+            Command::Print(hosts.into_iter().map(|it| it + "\n").collect())
+        }
+        _ => return Err(UsageError::Unsupported(format!("scontrol show {entity}"))),
+    })
+}
+
+fn parse_update(words: &[String], clock: Clock) -> Result<Command, UsageError> {
+    let (mut words, mut settings) = (words.iter(), Vec::new());
+    while let Some(word) = words.next() {
+        // `update job 12` is the same as `update job=12`.
+        let pair = word.split_once('=').or_else(|| Some((word.as_str(), words.next()?.as_str())));
+        settings.push(pair.ok_or_else(|| UsageError::UnexpectedArgument(word.clone()))?);
+    }
+    let mut take = |keys: &[&str]| {
+        let position =
+            settings.iter().position(|it| keys.iter().any(|key| key.eq_ignore_ascii_case(it.0)))?;
+        Some(settings.remove(position).1)
+    };
+    if let Some(ids) = take(&["JobId", "Job"]) {
+        let mut update = Update::default();
+        for (key, value) in settings {
+            update_job(&mut update, key, value, clock).map_err(|it| UsageError::invalid(key, value, it))?;
+        }
+        if update == Update::default() {
+            return Err(UsageError::Incomplete("No changes specified"));
+        }
+        return control(ids, Action::Update(update));
+    }
+    let (Some(names), Some(state), _) = (take(&["NodeName", "Node"]), take(&["State"]), take(&["Reason"]))
+    else {
+        return Err(UsageError::Incomplete("expected JobId=ID, or NodeName=HOSTS and State=STATE"));
+    };
+    match settings.first() {
+        Some((key, _)) => Err(UsageError::Unsupported(format!("updating a node's {key}"))),
+        None => Ok(Command::UpdateNodes(hosts(names)?, node_state(state)?)),
+    }
+}
+
+fn node_state(text: &str) -> Result<NodeState, UsageError> {
+    match text.to_ascii_uppercase().as_str() {
+        "RESUME" | "UNDRAIN" | "IDLE" => Ok(NodeState::Up),
+        "DRAIN" => Ok(NodeState::Drain),
+        "DOWN" => Ok(NodeState::Down),
+        _ => Err(UsageError::invalid("State", text, Expected("DRAIN, DOWN or RESUME"))),
+    }
+}
+
+fn update_job(update: &mut Update, key: &str, value: &str, clock: Clock) -> Result<(), ValueError> {
+    match key.to_ascii_lowercase().as_str() {
+        "jobname" | "name" => update.name = Some(value.to_owned()),
+        "comment" => update.comment = Some(value.to_owned()),
+        "timelimit" if value.starts_with(['+', '-']) => {
+            return Err(Expected("the new limit, not a difference"));
+        }
+        "timelimit" => update.time_limit_secs = Some(time::limit(value)?.unwrap_or(0)),
+        "starttime" | "eligibletime" => update.begin = Some(clock.parse_future(value)?),
+        "nice" => update.nice = Some(number(value)?),
+        "arraytaskthrottle" => update.running_max = Some(number(value)?),
+        "dependency" if value.contains('?') => return Err(Expected("conditions joined by `,`")),
+        "dependency" => update.dependencies = Some(dependencies(value)?),
+        _ => {
+            let known = "JobName Comment TimeLimit StartTime Nice ArrayTaskThrottle Dependency".to_owned();
+            return Err(ValueError::Field { name: key.to_owned(), known });
+        }
+    }
+    Ok(())
+}

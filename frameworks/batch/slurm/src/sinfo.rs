@@ -1,0 +1,152 @@
+//! `sinfo`: nodes and their states.
+
+use std::collections::BTreeMap;
+
+use mesos_batch_api::{ClusterView, NodeState, hostlist};
+
+use crate::getopt::{Flag, Syntax, set};
+use crate::layout::{Field, Layout, NO_LETTER};
+use crate::node::Node;
+use crate::record::includes_partition;
+use crate::values::list;
+use crate::{Environment, PARTITION, UsageError, ValueError};
+use Getter::{Group, Partition, Shared};
+
+enum Getter {
+    /// A property of the partition.
+    Partition(&'static str),
+    /// Nodes share a line only if they have the same value.
+    Shared(fn(&Node) -> String),
+    /// Summarizes the nodes of a line.
+    Group(fn(&[Node]) -> String),
+}
+
+#[rustfmt::skip]
+const FIELDS: &[Field<Getter>] = &[
+    Field('a', "Available", "AVAIL", Partition("up")),
+    Field('c', "CPUs", "CPUS", Shared(|n| n.total("cpus").to_string())),
+    Field('C', "CPUsState", "CPUS(A/I/O/T)", Group(|g| by_use(g, |n| (n.used("cpus"), n.total("cpus"))))),
+    Field('d', "Disk", "TMP_DISK", Shared(|n| n.total("disk").to_string())),
+    Field('D', "Nodes", "NODES", Group(|g| g.len().to_string())),
+    Field('f', "Features", "AVAIL_FEATURES", Shared(|n| n.features())),
+    Field('F', "NodeAIOT", "NODES(A/I/O/T)", Group(|g| by_use(g, |n| (n.used("cpus").min(1), 1)))),
+    Field('G', "Gres", "GRES", Shared(|n| n.gres())),
+    Field('l', "Time", "TIMELIMIT", Partition("infinite")),
+    Field('L', "DefaultTime", "DEFAULTTIME", Partition("n/a")),
+    Field('m', "Memory", "MEMORY", Shared(|n| n.total("mem").to_string())),
+    Field('n', "NodeHost", "HOSTNAMES", Shared(|n| n.host().into())),
+    Field('N', "NodeList", "NODELIST", Group(|g| hostlist::fold(g.iter().map(Node::host)))),
+    Field('o', "NodeAddr", "NODE_ADDR", Shared(|n| n.host().into())),
+    Field('p', "PriorityTier", "PRIO_TIER", Partition("1")),
+    Field('P', "Partition", "PARTITION", Group(|_| format!("{PARTITION}*"))),
+    Field('R', "PartitionName", "PARTITION", Partition(PARTITION)),
+    Field('t', "StateCompact", "STATE", Shared(|n| n.state_names()[1].into())),
+    Field('T', "StateLong", "STATE", Shared(|n| n.state_names()[0].into())),
+    Field(NO_LETTER, "AllocMem", "ALLOCMEM", Shared(|n| n.used("mem").to_string())),
+    Field(NO_LETTER, "GresUsed", "GRES_USED", Shared(|n| format!("gpu:{}", n.used("gpus")))),
+];
+
+#[rustfmt::skip]
+const SYNTAX: Syntax<Sinfo> = Syntax {
+    usage: "sinfo [OPTIONS]\n\nLists nodes. Nodes with equal values share a line.",
+    flags: &[&[
+        Flag("-p --partition=NAMES", "only these partitions", |o, v| set(&mut o.partitions, list(v)?)),
+        Flag("-n --nodes=HOSTS", "only these nodes", |o, v| set(&mut o.hosts, hostlist::expand(v)?)),
+        Flag("-t --states=STATES", "only idle, mix, alloc, drain or down nodes", |o, v| set(&mut o.states, states(v)?)),
+        Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
+        Flag("-N --Node", "a line for each node", |o, _| set(&mut o.is_by_node, true)),
+        Flag("-l --long", "show resources and features too", |o, _| set(&mut o.is_long, true)),
+        Flag("-s --summarize", "only count the nodes in each state", |o, _| set(&mut o.is_summary, true)),
+        Flag("-h --noheader", "omit the header", |o, _| set(&mut o.omits_header, true)),
+        Flag("-o --format=FORMAT", "fields by letter, as in '%N %c %G'", |o, v| set(&mut o.layout, Layout::of_letters(FIELDS, v)?)),
+        Flag("-O --Format=FIELDS", "fields by name, as in nodelist,cpus", |o, v| set(&mut o.layout, Layout::of_names(FIELDS, v)?)),
+    ]],
+    ignored: &["-a --all", "-e --exact", "--hide", "--local", "--noconvert", "-v --verbose"],
+    unsupported: "-d --dead, -i --iterate, --json, -R --list-reasons, -T --reservation, -r --responding, -S --sort, --yaml",
+    permutes: true,
+};
+
+/// A parsed `sinfo` command.
+#[derive(Default)]
+pub struct Sinfo {
+    /// `--clusters`.
+    pub clusters: Vec<String>,
+    partitions: Vec<String>,
+    hosts: Vec<String>,
+    /// Prefixes of the states' long names.
+    states: Vec<String>,
+    layout: Layout<Getter>,
+    is_by_node: bool,
+    is_long: bool,
+    is_summary: bool,
+    omits_header: bool,
+}
+
+impl Sinfo {
+    /// Parses the arguments after the command's name, and `SINFO_FORMAT`.
+    ///
+    /// # Errors
+    /// If an option is unknown, unsupported or invalid, or asks for help.
+    pub fn parse(args: &[String], env: &Environment) -> Result<Sinfo, UsageError> {
+        let mut command = Sinfo::default();
+        SYNTAX.read_environment(&mut command, env, "SINFO_", &[("FORMAT", "--format")])?;
+        SYNTAX.parse_options(&mut command, args)?;
+        let preset = match command {
+            _ if !command.layout.is_empty() => return Ok(command),
+            Sinfo { is_summary: true, .. } => "%9P %.5a %.10l %.16F %N",
+            Sinfo { is_long: true, .. } => "%#N %.6D %.9P %.11T %.4c %.8m %#G %f",
+            Sinfo { is_by_node: true, .. } => "%#N  %.6D %.9P %6t",
+            _ => "%9P %.5a %.10l %.6D %.6t %N",
+        };
+        command.layout =
+            Layout::of_letters(FIELDS, preset).map_err(|it| UsageError::invalid("--format", preset, it))?;
+        Ok(command)
+    }
+
+    /// Returns the command's output.
+    pub fn render(&self, cluster: &ClusterView) -> String {
+        let lines = if includes_partition(&self.partitions) { self.lines(cluster) } else { Vec::new() };
+        self.layout.render(&lines, !self.omits_header, |getter, nodes| match getter {
+            Partition(value) => (*value).to_owned(),
+            Shared(get) => nodes.first().map_or("n/a".to_owned(), get),
+            Group(get) => get(nodes),
+        })
+    }
+
+    fn lines<'a>(&self, cluster: &'a ClusterView) -> Vec<Vec<Node<'a>>> {
+        let nodes = Node::all(cluster).into_iter().filter(|node| {
+            (self.hosts.is_empty() || self.hosts.contains(&node.0.host))
+                && (self.states.is_empty()
+                    || self.states.iter().any(|it| node.state_names()[0].starts_with(it)))
+        });
+        if self.is_by_node {
+            return nodes.map(|it| vec![it]).collect();
+        }
+        let mut lines: BTreeMap<Vec<String>, Vec<Node>> = BTreeMap::new();
+        for node in nodes {
+            let shared = self
+                .layout
+                .fields()
+                .filter_map(|it| if let Shared(get) = it.3 { Some(get(&node)) } else { None });
+            lines.entry(shared.collect()).or_default().push(node);
+        }
+        // The partition is listed even without nodes.
+        if lines.is_empty() { vec![Vec::new()] } else { lines.into_values().collect() }
+    }
+}
+
+fn states(text: &str) -> Result<Vec<String>, ValueError> {
+    let known = ["idle", "mix", "mixed", "alloc", "allocated", "drain", "drained", "draining", "down"];
+    Some(list(&text.to_ascii_lowercase())?)
+        .filter(|states| states.iter().all(|it| known.contains(&it.as_str())))
+        .ok_or(ValueError::Expected("idle, mix, alloc, drain or down"))
+}
+
+/// Formats `allocated/idle/other/total`. `amounts` returns what is used of a node, and its total.
+fn by_use(nodes: &[Node], amounts: fn(&Node) -> (u64, u64)) -> String {
+    let used: u64 = nodes.iter().map(|it| amounts(it).0).sum();
+    let total: u64 = nodes.iter().map(|it| amounts(it).1).sum();
+    let idle: u64 =
+        nodes.iter().filter(|it| it.0.state == NodeState::Up).map(amounts).map(|it| it.1 - it.0).sum();
+    format!("{used}/{idle}/{}/{total}", total - used - idle)
+}
