@@ -7,24 +7,28 @@ use mesos_containerizer::launch::{Program, fork_server, launcher};
 use mesos_containerizer::{docker, logger, rootless, terminal};
 use mesos_executors as executors;
 
-use crate::workload::{DEFAULT_EXECUTOR_ARGUMENTS, EXECUTOR_ARGUMENTS};
+use crate::workload::{BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, EXECUTOR_ARGUMENTS};
 
 /// Runs `mesos containerizer launch` or `mesos containerizer fetch`, which execute the plan read from stdin.
 /// Returns after an error, after a fetch, or when a built-in executor exits.
-pub fn containerizer() -> ExitCode {
+///
+/// The binary passes the entry point of its batch worker, so that the agent does not depend on a framework.
+pub fn containerizer(batch_worker: Option<BuiltIn>) -> ExitCode {
     // The built-in executors are part of this binary. Calling them directly is faster than `exec`.
     launcher::main(|program| {
         let built_in: [(_, BuiltIn); 2] = [
             (EXECUTOR_ARGUMENTS, executors::command::main),
             (DEFAULT_EXECUTOR_ARGUMENTS, executors::default::main),
         ];
-        built_in.into_iter().find(|(arguments, _)| is_own(program, *arguments)).map(|(_, main)| main)
+        let batch_worker = batch_worker.map(|main| (BATCH_WORKER_ARGUMENTS, main));
+        let mut all = built_in.into_iter().chain(batch_worker);
+        all.find(|(arguments, _)| is_own(program, *arguments)).map(|(_, main)| main)
     })
 }
 
 /// Runs `mesos containerizer fork-server`, which forks a process per plan and runs `containerizer` in it.
-pub fn fork_server() -> ExitCode {
-    fork_server::main(containerizer)
+pub fn fork_server(batch_worker: Option<BuiltIn>) -> ExitCode {
+    fork_server::main(|| containerizer(batch_worker))
 }
 
 /// Runs `mesos containerizer log`, which writes a container's stdout and stderr to files in its sandbox.

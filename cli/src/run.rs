@@ -30,6 +30,7 @@ fn run(mesos: &Mesos) -> ExitCode {
         (Some("containerizer"), Some("terminal")) => return commands::internal::terminal(),
         (Some("executor"), Some("command")) => return commands::internal::command_executor(),
         (Some("executor"), Some("default")) => return commands::internal::default_executor(),
+        (Some("executor"), Some("batch")) => return mesos_batch_worker::main(),
         _ => {}
     }
     let outcome = parse().and_then(|cli| execute(cli, mesos));

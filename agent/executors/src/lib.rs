@@ -20,6 +20,9 @@ use mesos_driver::{EnvironmentError, Executor, ExecutorDriver, ExecutorEnvironme
 
 pub use self::agent_call::{AgentCall, AgentCallResponse};
 
+/// The `CommandInfo.value` that selects the batch queue's worker, which is built into the agent's binary.
+pub const BATCH_WORKER_COMMAND: &str = "mesos-batch-worker";
+
 /// Why the executor did not start.
 #[derive(Debug, thiserror::Error)]
 enum StartupError {
@@ -45,14 +48,23 @@ fn run<E: Executor>(executor: impl FnOnce(&ExecutorEnvironment) -> E) -> ExitCod
 fn run_to_completion<E: Executor>(
     executor: impl FnOnce(&ExecutorEnvironment) -> E,
 ) -> Result<(), StartupError> {
-    let mut environment = ExecutorEnvironment::read(variable)?;
+    let environment = environment()?;
     reaper::start().map_err(StartupError::Reaper)?;
-    // The executor runs on the agent's host, so it can listen on the agent's address.
-    environment.ip = environment.ip.or(Some(environment.agent.address().ip()));
-    environment.port = variable(EXECUTOR_PORT_VARIABLE).and_then(|port| port.parse().ok()).unwrap_or(0);
     ExecutorDriver::run_on_this_thread(executor(&environment), environment)?;
     process_tree::kill_descendants(std::process::id());
     Ok(())
+}
+
+/// Reads the settings that the agent has passed to a built-in executor.
+///
+/// # Errors
+/// [`EnvironmentError`] if a variable is missing or invalid.
+pub fn environment() -> Result<ExecutorEnvironment, EnvironmentError> {
+    let mut environment = ExecutorEnvironment::read(variable)?;
+    // The executor runs on the agent's host, so it can listen on the agent's address.
+    environment.ip = environment.ip.or(Some(environment.agent.address().ip()));
+    environment.port = variable(EXECUTOR_PORT_VARIABLE).and_then(|port| port.parse().ok()).unwrap_or(0);
+    Ok(environment)
 }
 
 /// Reads an environment variable. The executor shares its environment with its task, so it ignores `LIBPROCESS_PORT` and

@@ -77,7 +77,9 @@ impl Workload {
     /// Verifies a driver's token if executor authentication is enabled. Apache's drivers do not send tokens,
     /// so only the built-in executors are required to.
     fn is_authenticated(&self, executor: &Executor, token: Option<&str>) -> bool {
-        let is_ours = executor.for_command_task || executor.info.r#type() == executor_info::Type::Default;
+        let is_ours = executor.for_command_task
+            || super::launch::is_batch_worker(&executor.info)
+            || executor.info.r#type() == executor_info::Type::Default;
         match (&self.settings.key, token) {
             (None, _) => true,
             (Some(_), None) => !is_ours,

@@ -25,6 +25,7 @@ use super::{
 
 /// The arguments of the `mesos` command that start the default executor, which runs task groups.
 pub(crate) const DEFAULT_EXECUTOR_ARGUMENTS: [&str; 2] = ["executor", "default"];
+pub(crate) const BATCH_WORKER_ARGUMENTS: [&str; 2] = ["executor", "batch"];
 
 /// A request from the master to run a task.
 #[derive(Debug, Clone, PartialEq)]
@@ -221,10 +222,7 @@ impl Workload {
         let layout = &self.settings.layout;
         let path = ExecutorPath { agent: &agent_id, framework: framework_id, executor: &info.executor_id };
         let sandbox = layout.sandbox(path, &container_id);
-        let command = match info.r#type() {
-            executor_info::Type::Default => default_executor(&self.settings.flags.launcher),
-            _ => info.command.clone().unwrap_or_default(),
-        };
+        let command = command_of(info, &self.settings.flags.launcher);
         let user = Executor::user_of(info, &framework.info, self.settings.flags.switch_user);
         let token = self.settings.key.as_ref().map(|key| {
             key.of_executor(framework_id.as_str(), info.executor_id.as_str(), &container_id.value)
@@ -474,16 +472,22 @@ fn inject_allocation_info(run: &mut Launch) {
     }
 }
 
-/// Returns the command of the default executor.
-fn default_executor(launcher: &Path) -> CommandInfo {
+/// Returns whether the executor is the batch queue's worker.
+pub(super) fn is_batch_worker(info: &ExecutorInfo) -> bool {
+    info.command.as_ref().is_some_and(|it| !it.shell() && it.value() == mesos_executors::BATCH_WORKER_COMMAND)
+}
+
+/// Returns the command that starts an executor. The default executor and the batch worker are subcommands of `launcher`.
+fn command_of(info: &ExecutorInfo, launcher: &Path) -> CommandInfo {
+    let own = info.command.clone().unwrap_or_default();
+    let (arguments, rest) = match info.r#type() {
+        executor_info::Type::Default => (DEFAULT_EXECUTOR_ARGUMENTS, CommandInfo::default()),
+        _ if is_batch_worker(info) => (BATCH_WORKER_ARGUMENTS, own),
+        _ => return own,
+    };
     let launcher = launcher.display().to_string();
-    let words = std::iter::once(launcher.clone()).chain(DEFAULT_EXECUTOR_ARGUMENTS.map(str::to_owned));
-    CommandInfo {
-        shell: Some(false),
-        value: Some(launcher),
-        arguments: words.collect(),
-        ..Default::default()
-    }
+    let words = std::iter::once(launcher.clone()).chain(arguments.map(str::to_owned));
+    CommandInfo { shell: Some(false), value: Some(launcher), arguments: words.collect(), ..rest }
 }
 
 /// Converts a `TaskInfo` to a `Task` in state `TASK_STAGING`.

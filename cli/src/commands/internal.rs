@@ -6,17 +6,17 @@ use mesos_driver::Outcome;
 
 /// `mesos containerizer launch`: sets up a container and execs its executor.
 pub(crate) fn launch() -> ExitCode {
-    mesos_agent::programs::containerizer()
+    mesos_agent::programs::containerizer(Some(mesos_batch_worker::main))
 }
 
 /// `mesos containerizer fetch`: downloads the URIs of a command into its sandbox.
 pub(crate) fn fetch() -> ExitCode {
-    mesos_agent::programs::containerizer()
+    mesos_agent::programs::containerizer(None)
 }
 
 /// `mesos containerizer fork-server`: forks launchers and fetchers.
 pub(crate) fn fork_server() -> ExitCode {
-    mesos_agent::programs::fork_server()
+    mesos_agent::programs::fork_server(Some(mesos_batch_worker::main))
 }
 
 /// `mesos containerizer log`: writes a container's output to size-limited files.

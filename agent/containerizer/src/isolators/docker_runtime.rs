@@ -305,7 +305,7 @@ impl Isolator for DockerRuntime {
         };
         let (sandbox, working_dir) = (&self.filesystem.sandbox_directory, &image.runtime.working_dir);
         let is_docker = self.semantics == ImageSemantics::Docker;
-        let in_sandbox = built_in == Some("default")
+        let in_sandbox = matches!(built_in, Some("default" | "batch"))
             || working_dir.is_empty() && (!is_docker || has_volume_only_in_sandbox(config));
         let directory = if in_sandbox { sandbox.clone() } else { Path::new("/").join(working_dir) };
         // These are mounted first, so that only the image's own files are copied.

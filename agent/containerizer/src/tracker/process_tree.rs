@@ -364,7 +364,7 @@ fn children(pid: u32) -> Vec<u32> {
 }
 
 /// All descendants of `pid`, parents before children, without `pid` itself.
-pub(crate) fn descendants(pid: u32) -> Vec<u32> {
+pub fn descendants(pid: u32) -> Vec<u32> {
     let mut found = children(pid);
     let mut seen: BTreeSet<u32> = found.iter().copied().collect();
     let mut at = 0;
@@ -400,7 +400,7 @@ pub struct Stat {
 
 impl Stat {
     /// Reads a process's stat file. Returns `None` if there is no such process.
-    pub(crate) fn of(pid: u32) -> Option<Stat> {
+    pub fn of(pid: u32) -> Option<Stat> {
         Stat::parse(&read(&format!("/proc/{pid}/stat")).ok()?)
     }
 
@@ -487,16 +487,22 @@ pub fn kill_descendants(pid: u32) {
     }
 }
 
-fn kill_all(top: u32, mut stopped: BTreeSet<u32>) -> BTreeSet<u32> {
+/// Sends SIGSTOP to the descendants of `top` until no new ones appear, and returns their pids.
+pub fn stop_descendants(top: u32) -> BTreeSet<u32> {
+    let mut stopped = BTreeSet::new();
     loop {
         let new: Vec<u32> = descendants(top).into_iter().filter(|pid| stopped.insert(*pid)).collect();
         if new.is_empty() {
-            break;
+            return stopped;
         }
         for pid in new {
             signal(pid, Signal::SIGSTOP);
         }
     }
+}
+
+fn kill_all(top: u32, mut stopped: BTreeSet<u32>) -> BTreeSet<u32> {
+    stopped.extend(stop_descendants(top));
     for pid in &stopped {
         signal(*pid, Signal::SIGKILL);
     }

@@ -1,3 +1,55 @@
 //! The worker: the executor that runs a batch job, and its steps, on one node.
+//!
+//! The agent starts it inside the job's container, as the job's user. It has three threads:
+//!
+//! - The *executor* talks to the queue and enforces the lease. It never touches the job's files, which may be on a hung
+//!   filesystem.
+//! - The *runner* starts, supervises and reaps one attempt after another. A short array task involves no other thread.
+//! - The [step server](steps) serves `srun`.
+//!
+//! The executor and the runner share the state machine in `attempts.rs`, which does no I/O.
 
+mod attempts;
+mod environment;
+mod error;
+mod executor;
+mod logs;
+mod output;
+mod processes;
+mod program;
+mod runner;
+mod spawn;
 pub mod steps;
+
+use std::error::Error;
+use std::process::ExitCode;
+
+use mesos_api::error::with_causes;
+use mesos_driver::ExecutorDriver;
+
+/// Runs a worker until its task has ended. Call it in a process that an agent has launched, before starting any thread.
+pub fn main() -> ExitCode {
+    let result = run();
+    processes::kill_all();
+    result.map_or_else(
+        |error| {
+            eprintln!("{}", with_causes(&*error));
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
+}
+
+fn run() -> Result<(), Box<dyn Error>> {
+    processes::become_reaper()?;
+    ExecutorDriver::run_on_this_thread(executor::Worker::default(), mesos_executors::environment()?)?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_agent_knows_the_command_of_the_protocol() {
+        assert_eq!(mesos_executors::BATCH_WORKER_COMMAND, mesos_batch_api::protocol::WORKER_COMMAND);
+    }
+}

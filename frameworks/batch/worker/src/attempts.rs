@@ -1,0 +1,359 @@
+//! The worker's side of the protocol: which attempt runs, when it gets which signal, and what to report.
+//!
+//! This module does no I/O. Every `now` is a reading of the worker's monotonic clock.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use mesos_api::Timestamp;
+use mesos_batch_api::protocol::{Attempt, Launch, Outcome, Report, RunningAttempt, Termination, ToWorker};
+use mesos_batch_api::{Exit, SignalTarget, State, Warning};
+
+/// The time from SIGTERM to SIGKILL. Slurm's default `KillWait`.
+pub(crate) const GRACE: Duration = Duration::from_secs(30);
+/// How long after SIGKILL the worker gives up, and leaves the processes to the agent.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The other nodes of a gang reach the time limit this much later than the first. Otherwise the death of their ranks could
+/// fail the script just before it times out.
+const FOLLOWER_DELAY: Duration = Duration::from_secs(1);
+
+/// When a warning is sent whose lead time is the whole time limit or more.
+const WARNING_DELAY: Duration = Duration::from_secs(15);
+
+/// Why an attempt ends. The first cause decides its state.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Cause {
+    /// The main process has exited, or the client has released the allocation.
+    Exited(Exit),
+    /// The main process did not start, or its output cannot be written.
+    Error(String),
+    Terminated(Termination),
+    TimeLimit,
+    /// The client of an allocation has disappeared.
+    Abandoned,
+}
+
+impl Cause {
+    fn state(&self) -> State {
+        match self {
+            Cause::Exited(Exit { code: 0, signal: 0 }) | Cause::Terminated(Termination::Finished) => {
+                State::Completed
+            }
+            Cause::Exited(_) | Cause::Error(_) => State::Failed,
+            Cause::Terminated(Termination::NodeFail) => State::NodeFail,
+            Cause::Terminated(_) | Cause::Abandoned => State::Cancelled,
+            Cause::TimeLimit => State::Timeout,
+        }
+    }
+
+    fn message(&self) -> &str {
+        match self {
+            Cause::Error(message) => message,
+            Cause::Abandoned => "the client of the allocation has disconnected",
+            _ => "",
+        }
+    }
+}
+
+/// What the runner has to do to the processes of the current attempt.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Action {
+    Signal(i32, SignalTarget),
+    /// Refuse further steps, and tell the user why.
+    Announce(Cause),
+    /// Send SIGTERM and SIGCONT.
+    Terminate,
+    Kill,
+}
+
+struct Running {
+    attempt: Attempt,
+    started: Duration,
+    started_at: Timestamp,
+    /// The time without a lease, which does not count against the time limit.
+    suspended: Duration,
+    is_warned: bool,
+    ending: Option<Ending>,
+    /// When the last process exited.
+    exited: Option<Duration>,
+    actions: Vec<Action>,
+}
+
+struct Ending {
+    cause: Cause,
+    kill_at: Duration,
+}
+
+/// The attempts that the queue has sent to this worker.
+#[derive(Default)]
+pub(crate) struct Attempts {
+    is_follower: bool,
+    warning: Option<Warning>,
+    time_limit: Option<Duration>,
+    lease: Option<Duration>,
+    renewed: Duration,
+    endpoints: Vec<String>,
+    received: u64,
+    last_signal: u64,
+    waiting: VecDeque<Attempt>,
+    running: Option<Running>,
+    /// Outcomes that no report has contained yet.
+    unreported: Vec<Outcome>,
+    /// Reported outcomes that the queue has not acknowledged.
+    unstored: BTreeMap<u64, Outcome>,
+    /// Signals for attempts that have not started, by sequence number.
+    early_signals: BTreeMap<u64, Vec<Action>>,
+    is_closed: bool,
+}
+
+impl Attempts {
+    pub(crate) fn new(launch: &Launch, now: Duration) -> Attempts {
+        Attempts {
+            is_follower: launch.node_index > 0,
+            warning: launch.program.warning.clone(),
+            lease: launch.lease_ms.map(Duration::from_millis),
+            renewed: now,
+            ..Attempts::default()
+        }
+    }
+
+    /// Applies a message of the queue. Idempotent.
+    pub(crate) fn receive(&mut self, message: ToWorker, now: Duration) {
+        self.set_time_limit(message.time_limit_secs.map(Duration::from_secs), now);
+        if !message.endpoints.is_empty() {
+            self.endpoints = message.endpoints;
+        }
+        for attempt in message.attempts {
+            if attempt.sequence == self.received + 1 && !self.is_closed {
+                self.received += 1;
+                self.waiting.push_back(attempt);
+            }
+        }
+        message.stored.iter().for_each(|sequence| _ = self.unstored.remove(sequence));
+        let terminated = message.terminations.iter().map(|(sequence, _)| *sequence);
+        let recalled: BTreeSet<u64> = message.recalls.into_iter().chain(terminated).collect();
+        self.return_waiting(|attempt| recalled.contains(&attempt.sequence));
+        for signal in message.signals {
+            if signal.id > self.last_signal {
+                self.last_signal = signal.id;
+                self.signal(signal.sequence, Action::Signal(signal.signal, signal.target));
+            }
+        }
+        // Before the renewal, so that a suspended attempt is killed without running again.
+        for (sequence, termination) in message.terminations {
+            if self.runs(sequence) {
+                let grace = if termination == Termination::Finished { Duration::ZERO } else { GRACE };
+                self.end(Cause::Terminated(termination), grace, now);
+            }
+        }
+        self.renew(Duration::from_millis(message.renews).min(now), now);
+    }
+
+    fn set_time_limit(&mut self, limit: Option<Duration>, now: Duration) {
+        if std::mem::replace(&mut self.time_limit, limit) != limit
+            && self.warning_time().is_none_or(|at| at > now)
+            && let Some(running) = &mut self.running
+        {
+            running.is_warned = false;
+        }
+    }
+
+    fn signal(&mut self, sequence: u64, signal: Action) {
+        if let Some(running) = self.running.as_mut().filter(|it| it.attempt.sequence == sequence) {
+            running.actions.push(signal);
+        } else if self.waiting.iter().any(|attempt| attempt.sequence == sequence) {
+            self.early_signals.entry(sequence).or_default().push(signal);
+        }
+    }
+
+    fn return_waiting(&mut self, is_returned: impl Fn(&Attempt) -> bool) {
+        for &Attempt { sequence, .. } in self.waiting.iter().filter(|attempt| is_returned(attempt)) {
+            self.early_signals.remove(&sequence);
+            self.unreported.push(Outcome { sequence, state: State::Pending, ..Outcome::default() });
+        }
+        self.waiting.retain(|attempt| !is_returned(attempt));
+    }
+
+    fn renew(&mut self, from: Duration, now: Duration) {
+        let Some(lease) = self.lease.filter(|lease| from > self.renewed && from + *lease > now) else {
+            return;
+        };
+        if let Some(running) = &mut self.running {
+            running.suspended += now.saturating_sub(self.renewed + lease);
+        }
+        self.renewed = from;
+    }
+
+    /// Returns the time after which the queue may start the attempts elsewhere.
+    pub(crate) fn lease_expiry(&self) -> Option<Duration> {
+        self.lease.map(|lease| self.renewed + lease)
+    }
+
+    pub(crate) fn has_lease(&self, now: Duration) -> bool {
+        self.lease_expiry().is_none_or(|expiry| now < expiry)
+    }
+
+    pub(crate) fn runs(&self, sequence: u64) -> bool {
+        self.running.as_ref().is_some_and(|running| running.attempt.sequence == sequence)
+    }
+
+    pub(crate) fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    /// Makes the next attempt current. The previous attempt must be [finished](Self::finish).
+    pub(crate) fn start_next(&mut self, now: Duration, started_at: Timestamp) -> Option<Attempt> {
+        let attempt = self.has_lease(now).then(|| self.waiting.pop_front())??;
+        self.running = Some(Running {
+            attempt: attempt.clone(),
+            started: now,
+            started_at,
+            suspended: Duration::ZERO,
+            is_warned: false,
+            ending: None,
+            exited: None,
+            actions: self.early_signals.remove(&attempt.sequence).unwrap_or_default(),
+        });
+        Some(attempt)
+    }
+
+    /// Terminates the current attempt. A later call can only shorten the grace period.
+    pub(crate) fn end(&mut self, cause: Cause, grace: Duration, now: Duration) {
+        let kill_at = if self.has_lease(now) { now + grace } else { now };
+        let Some(running) = &mut self.running else { return };
+        match (&mut running.ending, cause) {
+            // A shell dies of SIGTERM at once, while its child may be writing a checkpoint.
+            (Some(_), Cause::Exited(_)) => {}
+            // The last output is written after the exit.
+            (Some(ending), cause @ Cause::Error(_)) if ending.cause.state() == State::Completed => {
+                ending.cause = cause
+            }
+            (Some(ending), _) => ending.kill_at = ending.kill_at.min(kill_at),
+            (None, cause) => {
+                running.actions.push(Action::Announce(cause.clone()));
+                running.actions.extend((kill_at > now).then_some(Action::Terminate));
+                running.ending = Some(Ending { cause, kill_at });
+            }
+        }
+    }
+
+    /// Terminates the current attempt, returns the others, and takes no more.
+    pub(crate) fn close(&mut self, grace: Duration, now: Duration) {
+        self.is_closed = true;
+        self.return_waiting(|_| true);
+        self.end(Cause::Terminated(Termination::NodeFail), grace, now);
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    fn limit_time(&self) -> Option<Duration> {
+        let running = self.running.as_ref().filter(|running| running.ending.is_none())?;
+        Some((running.started + running.suspended).saturating_add(self.time_limit?))
+    }
+
+    fn warning_time(&self) -> Option<Duration> {
+        Some(self.limit_time()?.saturating_sub(Duration::from_secs(self.warning.as_ref()?.before_secs)))
+    }
+
+    fn ending(&self) -> Option<&Ending> {
+        self.running.as_ref()?.ending.as_ref()
+    }
+
+    /// Sends the warning, or terminates the current attempt, if its time has come.
+    pub(crate) fn enforce_time_limit(&mut self, now: Duration) {
+        let Some(limit) = self.limit_time().filter(|_| self.has_lease(now)) else { return };
+        if let (Some(at), Some(warning), Some(running)) =
+            (self.warning_time(), &self.warning, &mut self.running)
+        {
+            // A warning that is due from the start would kill the program before it has installed its handler.
+            let earliest = running.started + WARNING_DELAY.min((limit - running.started) / 2);
+            let at = if at <= running.started { earliest } else { at };
+            if now >= at && !std::mem::replace(&mut running.is_warned, true) {
+                running.actions.push(Action::Signal(warning.signal, warning.target));
+            }
+        }
+        if now >= limit.saturating_add(FOLLOWER_DELAY * u32::from(self.is_follower)) {
+            self.end(Cause::TimeLimit, GRACE, now);
+        }
+    }
+
+    pub(crate) fn is_being_killed(&self, now: Duration) -> bool {
+        self.ending().is_some_and(|ending| now >= ending.kill_at)
+    }
+
+    /// Returns the actions that are due. [`Action::Kill`] repeats until the attempt is finished.
+    pub(crate) fn take_actions(&mut self, now: Duration) -> Vec<Action> {
+        self.enforce_time_limit(now);
+        let mut actions = self.running.as_mut().map(|it| std::mem::take(&mut it.actions)).unwrap_or_default();
+        actions.extend(self.is_being_killed(now).then_some(Action::Kill));
+        actions
+    }
+
+    /// Returns whether the current attempt is over once it has no processes. After the time limit, the other nodes of a gang
+    /// wait for the first, whose outcome is the job's.
+    pub(crate) fn is_ending(&self, now: Duration) -> bool {
+        self.ending()
+            .is_some_and(|it| !(self.is_follower && it.cause == Cause::TimeLimit) || now >= it.kill_at)
+    }
+
+    /// Records that the current attempt has no processes left.
+    pub(crate) fn mark_exited(&mut self, now: Duration) {
+        self.running.iter_mut().for_each(|running| running.exited = Some(now));
+    }
+
+    /// Returns whether a process has survived SIGKILL, or the runner is blocked.
+    pub(crate) fn is_stuck(&self, now: Duration) -> bool {
+        self.running.as_ref().is_some_and(|running| running.exited.is_none())
+            && self.ending().is_some_and(|ending| now >= ending.kill_at + KILL_TIMEOUT)
+    }
+
+    /// Records the outcome of the current attempt. `measured` has its exit, usage and steps.
+    pub(crate) fn finish(&mut self, measured: Outcome, now: Duration) {
+        let Some(running) = self.running.take() else { return };
+        let cause =
+            running.ending.map_or_else(|| Cause::Exited(measured.exit.clone()), |ending| ending.cause);
+        self.unreported.push(Outcome {
+            sequence: running.attempt.sequence,
+            state: cause.state(),
+            message: cause.message().to_owned(),
+            started_at: running.started_at,
+            elapsed_ms: running.exited.unwrap_or(now).saturating_sub(running.started).as_millis() as u64,
+            exit: match cause {
+                Cause::Exited(exit) => exit,
+                Cause::Error(_) => Exit { code: 1, signal: 0 },
+                _ => measured.exit,
+            },
+            ..measured
+        });
+    }
+
+    /// Returns whether the worker would run out of attempts if it delayed the report.
+    pub(crate) fn is_report_urgent(&self) -> bool {
+        self.unreported.len() > self.waiting.len()
+    }
+
+    /// Returns whether the worker waits for the queue, and so has to repeat its report.
+    pub(crate) fn awaits_queue(&self, now: Duration) -> bool {
+        self.running.is_none() || !self.unstored.is_empty() || !self.has_lease(now)
+    }
+
+    /// Returns a report with the new outcomes, or with all unacknowledged outcomes if `repeats` is set.
+    pub(crate) fn take_report(&mut self, repeats: bool, now: Duration) -> Report {
+        let new = std::mem::take(&mut self.unreported);
+        self.unstored.extend(new.iter().map(|outcome| (outcome.sequence, outcome.clone())));
+        Report {
+            clock_ms: now.as_millis() as u64,
+            received: self.received,
+            last_signal: self.last_signal,
+            running: self.running.as_ref().map(|running| RunningAttempt {
+                sequence: running.attempt.sequence,
+                started_at: running.started_at,
+                ..RunningAttempt::default()
+            }),
+            outcomes: if repeats { self.unstored.values().cloned().collect() } else { new },
+            ..Report::default()
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Combines the environments of the container, the submitter and the job.
+
+use std::collections::BTreeMap;
+
+use mesos_batch_api::environment::{
+    Variables, attempt_variables, describes_job, job_variables, node_variables, submit_variables,
+};
+use mesos_batch_api::protocol::{Attempt, Launch};
+use mesos_batch_api::{NodeShare, Origin};
+
+type Environment = BTreeMap<String, String>;
+
+/// The variables that configure the executor driver. A Mesos program in the job would read some of them as its own flags.
+const DRIVER_VARIABLES: [&str; 10] = [
+    "LIBPROCESS_IP",
+    "LIBPROCESS_PORT",
+    "MESOS_CHECKPOINT",
+    "MESOS_EXECUTOR_AUTHENTICATION_TOKEN",
+    "MESOS_EXECUTOR_PORT",
+    "MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD",
+    "MESOS_HTTP_COMMAND_EXECUTOR",
+    "MESOS_RECOVERY_TIMEOUT",
+    "MESOS_SLAVE_PID",
+    "MESOS_SUBSCRIPTION_BACKOFF_MAX",
+];
+
+/// Returns the variables that the queue, the agent and the image have set for the job.
+pub(crate) fn of_container() -> Environment {
+    let all =
+        std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+    all.filter(|(name, _)| !DRIVER_VARIABLES.contains(&name.as_str())).collect()
+}
+
+/// Returns the variables that a rank gets from its node, whatever `srun` exports.
+pub(crate) fn of_ranks(container: &Environment) -> Variables {
+    container.clone().into_iter().filter(|(name, _)| name.starts_with("MESOS_")).collect()
+}
+
+/// Returns the CUDA device IDs of the job on this node.
+pub(crate) fn gpus(node: &NodeShare) -> Vec<String> {
+    (0..node.gpus).map(|index| index.to_string()).collect()
+}
+
+/// Returns the variables that all attempts have in common.
+///
+/// The submitter's variables override the container's, except for `MESOS_*` and secrets. With an image, the container's win,
+/// because variables such as `PATH` describe its files.
+pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Environment) -> Environment {
+    let Launch { job, program, .. } = launch;
+    let mut all = program.env.clone();
+    if all.contains_key("SLURM_JOB_GPUS") {
+        // These are the devices of the job that has submitted this job.
+        all.remove("CUDA_VISIBLE_DEVICES");
+    }
+    all.retain(|name, _| !describes_job(name));
+    for (name, value) in container {
+        if program.image.is_some() || name.starts_with("MESOS_") || !all.contains_key(&name) {
+            all.insert(name, value);
+        }
+    }
+    all.extend(job_variables(job, &launch.cluster_name, &launch.nodes));
+    all.extend(submit_variables(&program.submit_directory, &program.submit_host));
+    all.extend(node_variables(job, node, &gpus(node)));
+    all.extend(
+        ["PROCID", "LOCALID", "NODEID", "GTIDS"].map(|name| (format!("SLURM_{name}"), "0".to_owned())),
+    );
+    all.entry("HOSTNAME".to_owned()).and_modify(|name| name.clone_from(&node.host));
+    all.insert("PWD".to_owned(), program.directory.clone());
+    all
+}
+
+/// Returns the variables of one attempt, which override all others.
+pub(crate) fn of_attempt(launch: &Launch, attempt: &Attempt) -> Environment {
+    let mut all = Environment::from_iter(attempt_variables(attempt));
+    if launch.job.spec.origin == Origin::Submit {
+        all.extend(launch.program.sweep.variables(attempt.index.unwrap_or(1)));
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn environment(names: &[&str], value: &str) -> Environment {
+        names.iter().map(|name| ((*name).to_owned(), value.to_owned())).collect()
+    }
+
+    #[test]
+    fn a_job_inherits_nothing_that_describes_its_parent_job() {
+        let stale = ["SLURM_NTASKS", "SLURM_ARRAY_TASK_ID", "SLURM_JOB_GPUS", "CUDA_VISIBLE_DEVICES"];
+        let mut launch = Launch::default();
+        launch.program.env = environment(&stale, "1");
+        let all = of_main_process(&launch, &NodeShare::default(), Environment::new());
+        assert!(stale.iter().all(|name| !all.contains_key(*name)), "{all:?}");
+    }
+
+    #[test]
+    fn the_path_is_the_submitters_except_in_an_image() {
+        let names = ["PATH", "MESOS_SANDBOX"];
+        for (image, path) in [(None, "submitter"), (Some("python".to_owned()), "container")] {
+            let mut launch = Launch::default();
+            (launch.program.env, launch.program.image) = (environment(&names, "submitter"), image);
+            let all = of_main_process(&launch, &NodeShare::default(), environment(&names, "container"));
+            assert_eq!(names.map(|name| all[name].as_str()), [path, "container"]);
+        }
+    }
+}

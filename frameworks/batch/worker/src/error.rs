@@ -1,0 +1,36 @@
+//! The errors that a worker shows to the job's owner.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why a worker or an attempt has failed. The text includes the cause, because it becomes the job's message.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WorkerError {
+    #[error("the task's data is not a batch job: {0}")]
+    Launch(serde_json::Error),
+    #[error("the worker is for node {0}, which the job does not have")]
+    NodeIndex(usize),
+    #[error("the script does not start with `#!` and the path of an interpreter")]
+    NoInterpreter,
+    #[error("the command is empty")]
+    NoCommand,
+    #[error("an argument or an environment variable contains a NUL byte")]
+    Nul(#[from] std::ffi::NulError),
+    #[error("cannot {action} `{}`: {cause}", path.display())]
+    File { action: &'static str, path: PathBuf, cause: io::Error },
+    #[error("cannot {action}: {cause}")]
+    System { action: &'static str, cause: io::Error },
+}
+
+impl WorkerError {
+    pub(crate) fn file(
+        action: &'static str,
+        path: impl AsRef<Path>,
+    ) -> impl FnOnce(io::Error) -> WorkerError {
+        move |cause| WorkerError::File { action, path: path.as_ref().to_owned(), cause }
+    }
+
+    pub(crate) fn system<E: Into<io::Error>>(action: &'static str) -> impl FnOnce(E) -> WorkerError {
+        move |cause| WorkerError::System { action, cause: cause.into() }
+    }
+}

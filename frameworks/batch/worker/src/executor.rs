@@ -1,0 +1,314 @@
+//! The worker's actor: exchanges messages with the queue, enforces the lease, and reports the state of its task.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker};
+use mesos_driver::{Executor, ExecutorCalls};
+
+use crate::attempts::{Cause, GRACE};
+use crate::error::WorkerError;
+use crate::runner::{self, Event, Shared, now};
+use crate::{processes, steps};
+
+/// The interval at which unanswered reports are repeated.
+const TICK: Duration = Duration::from_secs(1);
+const HEARTBEAT_MAX: Duration = Duration::from_secs(5);
+const HEARTBEATS_PER_LEASE: u32 = 5;
+/// How long changes are collected into one report.
+const REPORT_DELAY: Duration = Duration::from_millis(50);
+/// The part of the agent's shutdown grace period that is kept for the last report.
+const SHUTDOWN_MARGIN: Duration = Duration::from_secs(1);
+
+type Calls<'a> = ExecutorCalls<'a, Worker>;
+
+#[derive(Default)]
+pub(crate) struct Worker {
+    /// `None` before the launch and after the terminal status update.
+    task: Option<Task>,
+    is_agent_lost: bool,
+}
+
+struct Task {
+    id: TaskId,
+    shared: Arc<Shared>,
+    lease: Option<Duration>,
+    /// Set once the runner is ready.
+    steps: Option<Arc<steps::Server>>,
+    last_heartbeat: Duration,
+    is_report_scheduled: bool,
+    is_suspended: bool,
+    was_stuck: bool,
+    disconnected_at: Option<Duration>,
+    /// The terminal status to send when the runner has stopped.
+    closing: Option<(TaskState, &'static str)>,
+}
+
+impl Executor for Worker {
+    const NEEDS_REGISTRATION_INFO: bool = false;
+
+    fn launch_task(&mut self, calls: &mut Calls<'_>, info: TaskInfo) {
+        if let Some(task) = &self.task {
+            if task.id != info.task_id {
+                send_status(
+                    calls,
+                    info.task_id,
+                    TaskState::TaskFailed,
+                    "a batch worker runs only one task",
+                    None,
+                );
+            }
+            return;
+        }
+        match Task::start(calls, &info) {
+            Ok(task) => {
+                self.task = Some(task);
+                send_status(calls, info.task_id, TaskState::TaskRunning, "", None);
+                calls.after(TICK, Self::tick);
+            }
+            Err(error) => send_status(calls, info.task_id, TaskState::TaskFailed, &error.to_string(), None),
+        }
+    }
+
+    fn framework_message(&mut self, calls: &mut Calls<'_>, data: &[u8]) {
+        match (serde_json::from_slice(data), &mut self.task) {
+            (Ok(message), Some(task)) => task.receive(calls, message),
+            (Ok(_), None) => {}
+            (Err(error), _) => eprintln!("ignoring an invalid message from the queue: {error}"),
+        }
+    }
+
+    fn disconnected(&mut self, _: &mut Calls<'_>) {
+        self.task.iter_mut().for_each(|task| task.disconnected_at = Some(now()));
+    }
+
+    fn reregistered(&mut self, calls: &mut Calls<'_>, _: &AgentInfo) {
+        if let Some(task) = &mut self.task {
+            task.disconnected_at = None;
+            task.report(calls, true);
+        }
+    }
+
+    fn kill_task_with_policy(&mut self, calls: &mut Calls<'_>, id: &TaskId, policy: Option<KillPolicy>) {
+        let nanos = policy.and_then(|policy| u64::try_from(policy.grace_period?.nanoseconds).ok());
+        if self.task.as_ref().is_some_and(|task| task.id == *id) {
+            self.kill(calls, "the worker was killed", nanos.map_or(GRACE, Duration::from_nanos));
+        }
+    }
+
+    fn agent_lost(&mut self, _: &mut Calls<'_>) {
+        self.is_agent_lost = true;
+    }
+
+    fn shutdown(&mut self, calls: &mut Calls<'_>) {
+        if self.task.is_some() {
+            let period = calls.environment().shutdown_grace_period;
+            calls.defer_stop_connected();
+            calls.after(period, |_, calls| calls.stop());
+            self.kill(
+                calls,
+                "the agent has shut the worker down",
+                period.saturating_sub(SHUTDOWN_MARGIN).min(GRACE),
+            );
+        }
+    }
+
+    fn update_acknowledged(&mut self, calls: &mut Calls<'_>, _: &TaskStatus) {
+        if self.task.is_none() && !calls.has_unacknowledged_updates() {
+            calls.stop();
+        }
+    }
+}
+
+impl Worker {
+    fn handle(&mut self, event: Event, calls: &mut Calls<'_>) {
+        let Some(task) = &mut self.task else { return };
+        match event {
+            Event::Ready(steps) => {
+                task.steps = Some(steps);
+                task.report(calls, false);
+            }
+            Event::Changed | Event::Step(_, steps::Event::Changed) => task.report_soon(calls),
+            Event::Step(sequence, steps::Event::Released(exit)) => task.end(sequence, Cause::Exited(exit)),
+            Event::Step(sequence, steps::Event::Abandoned) => task.end(sequence, Cause::Abandoned),
+            Event::Failed(error) => self.finish(calls, TaskState::TaskFailed, &error.to_string()),
+            Event::Stopped => {
+                let (state, message) =
+                    task.closing.unwrap_or((TaskState::TaskFailed, "the worker has panicked"));
+                self.finish(calls, state, message);
+            }
+        }
+    }
+
+    fn tick(&mut self, calls: &mut Calls<'_>) {
+        let Some(task) = &mut self.task else { return };
+        task.enforce_lease();
+        if task.check_stuck() {
+            task.shared.attempts.lock().finish(Outcome::default(), now());
+            return self.finish(
+                calls,
+                TaskState::TaskKilled,
+                "the job is blocked on a file, or has survived SIGKILL",
+            );
+        }
+        if let (Some(since), Some(lease)) = (task.disconnected_at, task.lease)
+            && now() >= since + lease
+        {
+            task.close(
+                TaskState::TaskKilled,
+                "the agent was gone for longer than the job's lease",
+                Duration::ZERO,
+            );
+        }
+        task.heartbeat(calls);
+        let until_expiry = task.shared.attempts.lock().lease_expiry().and_then(|at| at.checked_sub(now()));
+        calls.after(until_expiry.map_or(TICK, |it| it.min(TICK)), Self::tick);
+    }
+
+    fn kill(&mut self, calls: &mut Calls<'_>, message: &'static str, grace: Duration) {
+        match &mut self.task {
+            Some(task) if task.steps.is_some() => task.close(TaskState::TaskKilled, message, grace),
+            _ => self.finish(calls, TaskState::TaskKilled, message),
+        }
+    }
+
+    /// Sends the terminal status. It carries the last report, because status updates are delivered reliably.
+    fn finish(&mut self, calls: &mut Calls<'_>, state: TaskState, message: &str) {
+        let Some(task) = self.task.take() else { return };
+        task.shared.attempts.lock().close(Duration::ZERO, now());
+        processes::kill_all();
+        let report = task.take_report(true);
+        send_status(calls, task.id, state, message, serde_json::to_vec(&report).ok());
+        if self.is_agent_lost {
+            calls.stop();
+        }
+    }
+}
+
+impl Task {
+    fn start(calls: &mut Calls<'_>, info: &TaskInfo) -> Result<Task, WorkerError> {
+        let launch: Launch = serde_json::from_slice(info.data()).map_err(WorkerError::Launch)?;
+        let ip = calls.context().upid().address().ip();
+        Ok(Task {
+            id: info.task_id.clone(),
+            lease: launch.lease_ms.map(Duration::from_millis),
+            shared: runner::start(launch, ip, calls.defer(Worker::handle))?,
+            steps: None,
+            last_heartbeat: now(),
+            is_report_scheduled: false,
+            is_suspended: false,
+            was_stuck: false,
+            disconnected_at: None,
+            closing: None,
+        })
+    }
+
+    fn receive(&mut self, calls: &mut Calls<'_>, message: ToWorker) {
+        let exits = message.exits;
+        let needs_reply =
+            !(message.attempts.is_empty() && message.recalls.is_empty() && message.signals.is_empty());
+        let may_return = {
+            let mut attempts = self.shared.attempts.lock();
+            let may_return = message.terminations.iter().any(|(sequence, _)| !attempts.runs(*sequence));
+            attempts.receive(message, now());
+            may_return
+        };
+        if exits {
+            self.close(TaskState::TaskFinished, "", Duration::ZERO);
+        }
+        self.enforce_lease();
+        self.shared.wake_runner();
+        if needs_reply || may_return {
+            self.report_soon(calls);
+        }
+    }
+
+    fn end(&self, sequence: u64, cause: Cause) {
+        let mut attempts = self.shared.attempts.lock();
+        if attempts.runs(sequence) {
+            attempts.end(cause, Duration::ZERO, now());
+            self.shared.wake_runner();
+        }
+    }
+
+    fn close(&mut self, state: TaskState, message: &'static str, grace: Duration) {
+        self.closing.get_or_insert((state, message));
+        self.shared.attempts.lock().close(grace, now());
+        self.shared.wake_runner();
+    }
+
+    /// Keeps the processes stopped while there is no lease. The lock keeps the runner from starting the next attempt meanwhile.
+    fn enforce_lease(&mut self) {
+        let attempts = self.shared.attempts.lock();
+        let was_suspended = std::mem::replace(&mut self.is_suspended, !attempts.has_lease(now()));
+        if self.is_suspended {
+            processes::stop_all();
+            if !was_suspended {
+                eprintln!("the lease has expired: the job is suspended until the queue responds");
+            }
+        } else if was_suspended && !attempts.is_being_killed(now()) {
+            processes::continue_all();
+            eprintln!("the lease was renewed: the job continues");
+        }
+    }
+
+    /// Returns whether the attempt was stuck at two ticks in a row. After one tick, the whole machine may have been stalled.
+    fn check_stuck(&mut self) -> bool {
+        let mut attempts = self.shared.attempts.lock();
+        attempts.enforce_time_limit(now());
+        std::mem::replace(&mut self.was_stuck, attempts.is_stuck(now())) && self.was_stuck
+    }
+
+    fn heartbeat(&mut self, calls: &mut Calls<'_>) {
+        let interval =
+            self.lease.map_or(HEARTBEAT_MAX, |lease| HEARTBEAT_MAX.min(lease / HEARTBEATS_PER_LEASE));
+        if now() >= self.last_heartbeat + interval || self.shared.attempts.lock().awaits_queue(now()) {
+            self.last_heartbeat = now();
+            self.report(calls, true);
+        }
+    }
+
+    fn report_soon(&mut self, calls: &mut Calls<'_>) {
+        if self.shared.attempts.lock().is_report_urgent() {
+            self.report(calls, false);
+        } else if !std::mem::replace(&mut self.is_report_scheduled, true) {
+            calls.after(REPORT_DELAY, |worker, calls| {
+                if let Some(task) = &mut worker.task {
+                    task.is_report_scheduled = false;
+                    task.report(calls, false);
+                }
+            });
+        }
+    }
+
+    fn report(&self, calls: &mut Calls<'_>, repeats: bool) {
+        match serde_json::to_vec(&self.take_report(repeats)) {
+            Ok(data) => calls.send_framework_message(data),
+            Err(error) => eprintln!("cannot encode a report: {error}"),
+        }
+    }
+
+    fn take_report(&self, repeats: bool) -> Report {
+        let mut report = self.shared.take_report(repeats);
+        if let Some(steps) = &self.steps {
+            report.endpoint = Some(steps.endpoint());
+            report.running.iter_mut().for_each(|running| running.steps = steps.rows());
+        }
+        report
+    }
+}
+
+fn send_status(
+    calls: &mut Calls<'_>,
+    task_id: TaskId,
+    state: TaskState,
+    message: &str,
+    data: Option<Vec<u8>>,
+) {
+    let message = (!message.is_empty()).then(|| message.to_owned());
+    let status = TaskStatus { task_id, state: state as i32, message, data, ..TaskStatus::default() };
+    if let Err(error) = calls.send_status_update(status) {
+        eprintln!("cannot send a status update: {error}");
+    }
+}

@@ -1,0 +1,188 @@
+//! Reaps and signals the processes of an attempt.
+//!
+//! The worker is a subreaper and runs one attempt at a time, so its descendants are exactly that attempt's processes, also
+//! after setsid(2) or a double fork. See PR_SET_CHILD_SUBREAPER(2const).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Command, ExitStatus};
+
+use mesos_batch_api::{Exit, Usage};
+use mesos_containerizer::tracker::process_tree::{self, Stat};
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::{Pid, SysconfVar, sysconf};
+use parking_lot::Mutex;
+
+use crate::spawn::Limits;
+
+/// See F_SETSIG(2const). The `libc` crate lacks it for glibc.
+const F_SETSIG: libc::c_int = 10;
+
+pub(crate) type OnExit = Box<dyn FnOnce(Exit, Usage) + Send>;
+
+/// Adopts orphans, and blocks SIGCHLD for signalfd(2). Later threads inherit the signal mask.
+pub(crate) fn become_reaper() -> nix::Result<()> {
+    nix::sys::prctl::set_child_subreaper(true)?;
+    SigSet::from(Signal::SIGCHLD).thread_block()
+}
+
+/// A process group that the kernel kills if the worker dies. The agent does that too, but may have been killed with it.
+///
+/// When one end of a pipe closes, the owner of the other end gets the signal for asynchronous I/O, which here is SIGKILL. Both
+/// ends are armed, because a dying process closes them in no defined order. See F_SETOWN(2const).
+pub(crate) struct ProcessGroup {
+    leader: Pid,
+    pipe: [OwnedFd; 2],
+}
+
+impl ProcessGroup {
+    /// Calls `spawn`, which returns the leader of a new process group.
+    pub(crate) fn start(spawn: impl FnOnce() -> io::Result<Pid>) -> io::Result<ProcessGroup> {
+        let (reader, writer) = io::pipe()?;
+        let group = ProcessGroup { pipe: [reader.into(), writer.into()], leader: spawn()? };
+        group.fcntl(libc::F_SETOWN, -group.leader.as_raw());
+        group.fcntl(F_SETSIG, libc::SIGKILL);
+        group.fcntl(libc::F_SETFL, libc::O_ASYNC);
+        Ok(group)
+    }
+
+    /// Ignores errors, after which only the agent cleans up.
+    fn fcntl(&self, operation: libc::c_int, value: libc::c_int) {
+        for end in &self.pipe {
+            // SAFETY: the descriptor is open, and all operations in this file take an integer.
+            unsafe { libc::fcntl(end.as_raw_fd(), operation, value) };
+        }
+    }
+
+    pub(crate) fn leader(&self) -> Pid {
+        self.leader
+    }
+
+    pub(crate) fn signal_leader(&self, signal: i32) {
+        process_tree::signal_by_number(self.leader.as_raw().cast_unsigned(), signal);
+    }
+
+    pub(crate) fn signal(&self, signal: i32) {
+        // SAFETY: killpg(3) takes no pointers. nix has no names for real-time signals.
+        unsafe { libc::killpg(self.leader.as_raw(), signal) };
+    }
+}
+
+impl Drop for ProcessGroup {
+    /// Disarms the pipe, because the rest of the group may be in its grace period.
+    fn drop(&mut self) {
+        self.fcntl(libc::F_SETFL, 0);
+    }
+}
+
+/// The worker's children.
+pub(crate) struct Children {
+    exits: SignalFd,
+    /// Locked during a spawn, so that no rank is reaped before it is listed.
+    ranks: Mutex<BTreeMap<Pid, (ProcessGroup, OnExit)>>,
+}
+
+impl Children {
+    pub(crate) fn new() -> nix::Result<Children> {
+        let exits =
+            SignalFd::with_flags(&Signal::SIGCHLD.into(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+        Ok(Children { exits, ranks: Mutex::default() })
+    }
+
+    /// Returns a signalfd that is readable after a child has exited.
+    pub(crate) fn notifier(&self) -> BorrowedFd<'_> {
+        self.exits.as_fd()
+    }
+
+    /// Starts a rank of a step. `command` has to create a process group.
+    pub(crate) fn spawn_rank(
+        &self,
+        command: &mut Command,
+        limits: Limits,
+        on_exit: OnExit,
+    ) -> io::Result<Pid> {
+        // SAFETY: the closure makes only system calls, and does not allocate.
+        unsafe {
+            command.pre_exec(move || Ok(limits.apply().and_then(|()| SigSet::empty().thread_set_mask())?))
+        };
+        let mut ranks = self.ranks.lock();
+        let group = ProcessGroup::start(|| Ok(Pid::from_raw(command.spawn()?.id().cast_signed())))?;
+        let pid = group.leader;
+        ranks.insert(pid, (group, on_exit));
+        Ok(pid)
+    }
+
+    /// Calls `reaped` for each child that has exited. Returns whether any child is left.
+    pub(crate) fn reap(&self, mut reaped: impl FnMut(Pid, &Exit, &Usage)) -> bool {
+        let mut ranks = self.ranks.lock();
+        loop {
+            let Ok(exited) = wait4() else { return false };
+            let Some((pid, exit, usage)) = exited else { return true };
+            reaped(pid, &exit, &usage);
+            if let Some((_, on_exit)) = ranks.remove(&pid) {
+                on_exit(exit, usage);
+            }
+        }
+    }
+}
+
+/// Reaps a child without blocking. Fails with `ECHILD` if there are no children.
+fn wait4() -> nix::Result<Option<(Pid, Exit, Usage)>> {
+    let mut status = 0;
+    // SAFETY: zeroes are a valid `rusage`, and the call writes only through the two pointers.
+    let (pid, used) = unsafe {
+        let mut used: libc::rusage = std::mem::zeroed();
+        (Errno::result(libc::wait4(-1, &raw mut status, libc::WNOHANG | libc::__WALL, &raw mut used))?, used)
+    };
+    let status = ExitStatus::from_raw(status);
+    let exit = Exit { code: status.code().unwrap_or(0), signal: status.signal().unwrap_or(0) };
+    let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
+    let cpu_ms = (micros(used.ru_utime) + micros(used.ru_stime)) / 1000;
+    Ok((pid != 0).then_some((
+        Pid::from_raw(pid),
+        exit,
+        Usage { cpu_ms, peak_memory_kib: used.ru_maxrss as u64 },
+    )))
+}
+
+pub(crate) fn descendants() -> Vec<Pid> {
+    process_tree::descendants(std::process::id())
+        .into_iter()
+        .map(|pid| Pid::from_raw(pid.cast_signed()))
+        .collect()
+}
+
+/// Returns the sum of the resident set sizes. `ru_maxrss` has only the largest process.
+pub(crate) fn resident_kib() -> u64 {
+    let stats = process_tree::descendants(std::process::id()).into_iter().filter_map(Stat::of);
+    let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096) as u64;
+    stats.map(|stat| stat.resident_pages).sum::<u64>() * page_bytes / 1024
+}
+
+pub(crate) fn stop_all() -> BTreeSet<u32> {
+    process_tree::stop_descendants(std::process::id())
+}
+
+/// Continues children before their parents, so that a shell with job control never sees a stopped child.
+pub(crate) fn continue_all() {
+    for pid in process_tree::descendants(std::process::id()).into_iter().rev() {
+        process_tree::signal_by_number(pid, libc::SIGCONT);
+    }
+}
+
+/// Sends SIGTERM while all processes are stopped, so that no new child misses it, and no script runs its next line.
+pub(crate) fn terminate_all() {
+    let stopped = stop_all();
+    for signal in [libc::SIGTERM, libc::SIGCONT] {
+        stopped.iter().rev().for_each(|pid| process_tree::signal_by_number(*pid, signal));
+    }
+}
+
+pub(crate) fn kill_all() {
+    process_tree::kill_descendants(std::process::id());
+}

@@ -1,0 +1,330 @@
+//! The thread that starts and supervises the attempts.
+
+use std::fs::File;
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+use libprocess::Deferred;
+use mesos_api::Timestamp;
+use mesos_batch_api::protocol::{Attempt, Launch, Outcome, Report, Termination};
+use mesos_batch_api::{Exit, SignalTarget, Usage};
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::poll::{PollFd, PollFlags, poll};
+use nix::sys::stat::{Mode, umask};
+use nix::time::ClockId;
+use nix::unistd::Pid;
+use parking_lot::Mutex;
+use rustix::event::{EventfdFlags, eventfd};
+
+use crate::attempts::{Action, Attempts, Cause};
+use crate::error::WorkerError;
+use crate::logs::Logs;
+use crate::output::Streams;
+use crate::processes::{self, Children, OnExit, ProcessGroup};
+use crate::program::MainProgram;
+use crate::spawn::Limits;
+use crate::{environment, steps};
+
+/// The resolution of time limits, and the delay of the logs in the sandbox.
+const POLL_MILLIS: u8 = 250;
+/// Resident memory is sampled at doubling intervals between these bounds.
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// How long an exiting worker waits for the clients of steps to read the last output.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Above the descriptors that shell scripts usually redirect.
+const SANDBOX_FD_MIN: i32 = 64;
+
+/// Reads the worker's monotonic clock. Unlike `Instant`, it counts a suspend of the machine, as a lease must.
+pub(crate) fn now() -> Duration {
+    ClockId::CLOCK_BOOTTIME.now().expect("Linux has CLOCK_BOOTTIME since 2.6.39").into()
+}
+
+/// What the other threads tell the executor.
+pub(crate) enum Event {
+    Ready(Arc<steps::Server>),
+    /// The runner could not be set up.
+    Failed(WorkerError),
+    /// An attempt has started or finished.
+    Changed,
+    Step(u64, steps::Event),
+    Stopped,
+}
+
+/// What the worker's threads share.
+pub(crate) struct Shared {
+    /// Never held during file I/O, or during a call to the step server.
+    pub(crate) attempts: Mutex<Attempts>,
+    children: Children,
+    limits: Limits,
+    wakeup: OwnedFd,
+    events: Deferred<Event>,
+    /// Whether an [`Event::Changed`] has been sent since the last report.
+    is_report_requested: AtomicBool,
+}
+
+impl Shared {
+    pub(crate) fn wake_runner(&self) {
+        // Fails only if the counter is full, which wakes the runner too.
+        let _ = rustix::io::write(&self.wakeup, &1_u64.to_ne_bytes());
+    }
+
+    pub(crate) fn take_report(&self, repeats: bool) -> Report {
+        self.is_report_requested.store(false, Ordering::SeqCst);
+        self.attempts.lock().take_report(repeats, now())
+    }
+
+    fn request_report(&self) {
+        if !self.is_report_requested.swap(true, Ordering::SeqCst) || self.attempts.lock().is_report_urgent() {
+            self.events.call(Event::Changed);
+        }
+    }
+
+    /// Blocks until the executor calls, a child exits, a pipe is readable, or [`POLL_MILLIS`] have passed.
+    fn wait<'a>(&'a self, pipes: impl IntoIterator<Item = BorrowedFd<'a>>) {
+        let notifiers = [self.wakeup.as_fd(), self.children.notifier()];
+        let mut polled: Vec<_> =
+            notifiers.into_iter().chain(pipes).map(|fd| PollFd::new(fd, PollFlags::POLLIN)).collect();
+        // Callers check their conditions again after any return.
+        let _ = poll(&mut polled, POLL_MILLIS);
+        for ready in polled.iter().take(notifiers.len()).filter(|fd| fd.any() == Some(true)) {
+            let _ = rustix::io::read(ready, &mut [0; size_of::<nix::libc::signalfd_siginfo>()]);
+        }
+    }
+
+    fn end(&self, cause: Cause) {
+        self.attempts.lock().end(cause, Duration::ZERO, now());
+    }
+
+    fn fail_on_error<T>(&self, result: Result<T, WorkerError>) -> Option<T> {
+        result.map_err(|error| self.end(Cause::Error(error.to_string()))).ok()
+    }
+}
+
+impl steps::Host for Shared {
+    fn spawn(&self, command: &mut std::process::Command, on_exit: OnExit) -> io::Result<Pid> {
+        if !self.attempts.lock().has_lease(now()) {
+            return Err(io::Error::other("the job is suspended until its node reaches a leading master"));
+        }
+        self.children.spawn_rank(command, self.limits.clone(), on_exit)
+    }
+
+    fn descendants(&self) -> Vec<Pid> {
+        processes::descendants()
+    }
+
+    fn notify(&self, sequence: u64, event: steps::Event) {
+        self.events.call(Event::Step(sequence, event));
+    }
+}
+
+/// Starts the runner's thread. Its last event is [`Event::Stopped`] or [`Event::Failed`].
+pub(crate) fn start(launch: Launch, ip: IpAddr, events: Deferred<Event>) -> Result<Arc<Shared>, WorkerError> {
+    let shared = Arc::new(Shared {
+        attempts: Mutex::new(Attempts::new(&launch, now())),
+        children: Children::new().map_err(WorkerError::system("create a signalfd"))?,
+        limits: Limits::new(&launch.program.rlimits),
+        wakeup: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)
+            .map_err(WorkerError::system("create an eventfd"))?,
+        events,
+        is_report_requested: AtomicBool::new(false),
+    });
+    let handle = shared.clone();
+    let run = move || {
+        let result =
+            catch_unwind(AssertUnwindSafe(|| Runner::new(launch, ip, shared.clone()).map(Runner::run)));
+        shared.events.call(result.ok().and_then(Result::err).map_or(Event::Stopped, Event::Failed));
+    };
+    std::thread::Builder::new()
+        .name("runner".to_owned())
+        .spawn(run)
+        .map_err(WorkerError::system("start a thread"))?;
+    Ok(handle)
+}
+
+/// Returns a path by which the worker and its children reach the sandbox, in which the worker starts.
+fn sandbox() -> io::Result<PathBuf> {
+    match std::env::current_dir() {
+        Ok(path) if path.exists() => Ok(path),
+        // Only root may search the sandbox's ancestors. The children inherit this descriptor.
+        _ => {
+            Ok(format!("/proc/self/fd/{}", fcntl(File::open(".")?, FcntlArg::F_DUPFD(SANDBOX_FD_MIN))?)
+                .into())
+        }
+    }
+}
+
+struct Runner {
+    launch: Launch,
+    shared: Arc<Shared>,
+    steps: Arc<steps::Server>,
+    /// `None` for an allocation, and on the other nodes of a gang.
+    program: Option<MainProgram>,
+    logs: Logs,
+}
+
+/// The processes of the current attempt.
+#[derive(Default)]
+struct Execution {
+    /// `None` once the main process is reaped.
+    main: Option<ProcessGroup>,
+    streams: Streams,
+    exit: Exit,
+    usage: Usage,
+}
+
+impl Runner {
+    fn new(launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
+        let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
+        let sandbox = sandbox().map_err(WorkerError::system("open the sandbox"))?;
+        let (gpus, container) = (environment::gpus(node), environment::of_container());
+        let steps = steps::Server::start(
+            &launch,
+            ip,
+            &sandbox,
+            gpus,
+            environment::of_ranks(&container),
+            shared.clone(),
+        );
+        let steps = Arc::new(steps.map_err(WorkerError::system("start the step server"))?);
+        let mut variables = environment::of_main_process(&launch, node, container);
+        variables.extend([steps.variable()]);
+        let program = MainProgram::new(&launch, &sandbox, variables)?;
+        if let Some(mask) = launch.program.umask {
+            umask(Mode::from_bits_truncate(mask));
+        }
+        Ok(Runner { launch, shared, steps, program, logs: Logs::new(sandbox.join("logs")) })
+    }
+
+    fn run(mut self) {
+        self.shared.events.call(Event::Ready(self.steps.clone()));
+        while let Some((attempt, endpoints)) = self.wait_for_attempt() {
+            self.shared.request_report();
+            self.steps.begin(&attempt, &endpoints);
+            let outcome = self.execute(&attempt);
+            self.shared.attempts.lock().finish(outcome, now());
+            self.shared.request_report();
+        }
+        self.steps.flush(FLUSH_TIMEOUT);
+    }
+
+    /// Returns the next attempt and the step servers of its gang, or `None` if the worker has to exit.
+    fn wait_for_attempt(&self) -> Option<(Attempt, Vec<String>)> {
+        loop {
+            let mut attempts = self.shared.attempts.lock();
+            let started_at = Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
+            match attempts.start_next(now(), started_at) {
+                Some(attempt) => return Some((attempt, attempts.endpoints().to_vec())),
+                None if attempts.is_closed() => return None,
+                None => drop(attempts),
+            }
+            self.shared.wait([]);
+        }
+    }
+
+    fn execute(&mut self, attempt: &Attempt) -> Outcome {
+        let mut execution = Execution::default();
+        if let Err(error) = self.start_main(attempt, &mut execution) {
+            execution.streams.write_notice(&error.to_string());
+            self.shared.end(Cause::Error(error.to_string()));
+            self.shared.wake_runner();
+        }
+        self.supervise(attempt, &mut execution);
+        self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
+        self.shared.attempts.lock().mark_exited(now());
+        Outcome {
+            exit: execution.exit,
+            usage: execution.usage,
+            steps: self.steps.end(),
+            ..Outcome::default()
+        }
+    }
+
+    fn start_main(&mut self, attempt: &Attempt, execution: &mut Execution) -> Result<(), WorkerError> {
+        let Some(program) = &mut self.program else { return Ok(()) };
+        let directory = &self.launch.program.directory;
+        std::env::set_current_dir(directory)
+            .map_err(WorkerError::file("enter the working directory", directory))?;
+        let stdio = execution.streams.open(&self.launch, attempt, &mut self.logs)?;
+        execution.main = Some(program.spawn(&self.launch, attempt, stdio, &self.shared.limits)?);
+        Ok(())
+    }
+
+    /// Returns when the attempt has ended, and all its processes are reaped.
+    fn supervise(&self, attempt: &Attempt, execution: &mut Execution) {
+        let started = now();
+        let mut sample_at = started + SAMPLE_INTERVAL_MIN;
+        loop {
+            self.shared.wait(execution.streams.pipes());
+            self.reap(execution);
+            let now = now();
+            let (actions, is_ending) = {
+                let mut attempts = self.shared.attempts.lock();
+                (attempts.take_actions(now), attempts.is_ending(now))
+            };
+            actions.into_iter().for_each(|action| self.perform(action, attempt, execution));
+            // After the announcement, the step server starts no more ranks.
+            if is_ending && !self.reap(execution) {
+                return;
+            }
+            self.shared.fail_on_error(execution.streams.copy());
+            if now >= sample_at {
+                sample_at = now + SAMPLE_INTERVAL_MAX.min(now - started);
+                execution.usage.peak_memory_kib =
+                    execution.usage.peak_memory_kib.max(processes::resident_kib());
+            }
+        }
+    }
+
+    /// Returns whether any process is left.
+    fn reap(&self, execution: &mut Execution) -> bool {
+        self.shared.children.reap(|pid, exit, usage| {
+            execution.usage.cpu_ms += usage.cpu_ms;
+            execution.usage.peak_memory_kib = execution.usage.peak_memory_kib.max(usage.peak_memory_kib);
+            if execution.main.take_if(|main| main.leader() == pid).is_some() {
+                execution.exit = exit.clone();
+                self.shared.end(Cause::Exited(exit.clone()));
+            }
+        })
+    }
+
+    fn perform(&self, action: Action, attempt: &Attempt, execution: &mut Execution) {
+        match action {
+            Action::Signal(signal, SignalTarget::Steps) => self.steps.signal(signal),
+            Action::Signal(signal, SignalTarget::Main) => {
+                execution.main.iter().for_each(|it| it.signal_leader(signal))
+            }
+            Action::Signal(signal, SignalTarget::All) => {
+                execution.main.iter().for_each(|main| main.signal(signal));
+                self.steps.signal(signal);
+            }
+            Action::Announce(cause) => {
+                let notice = self.notice(attempt, &cause);
+                self.steps.terminate(notice.as_deref().unwrap_or_default());
+                notice.iter().for_each(|notice| execution.streams.write_notice(notice));
+            }
+            Action::Terminate => processes::terminate_all(),
+            Action::Kill => processes::kill_all(),
+        }
+    }
+
+    /// Returns the line that Slurm writes to a terminated job's stderr. Tools search logs for it.
+    fn notice(&self, attempt: &Attempt, cause: &Cause) -> Option<String> {
+        let reason = match cause {
+            Cause::Exited(_) | Cause::Error(_) | Cause::Terminated(Termination::Finished) => return None,
+            Cause::Terminated(Termination::Cancelled) | Cause::Abandoned => "",
+            Cause::Terminated(Termination::Requeued) => " DUE TO JOB REQUEUE",
+            Cause::Terminated(Termination::NodeFail) => " DUE TO NODE FAILURE",
+            Cause::TimeLimit => " DUE TO TIME LIMIT",
+        };
+        let host = &self.launch.nodes.get(self.launch.node_index)?.host;
+        let time = jiff::Zoned::now().strftime("%Y-%m-%dT%H:%M:%S");
+        Some(format!("*** JOB {} ON {host} CANCELLED AT {time}{reason} ***", attempt.raw_id))
+    }
+}
