@@ -39,6 +39,7 @@ use crate::commands::run::RunFlags;
 use crate::commands::secrets::SecretsFlags;
 use crate::commands::service::ServiceFlags;
 use crate::commands::simulate::SimulateFlags;
+use crate::commands::slurm::SlurmFlags;
 use crate::commands::status::StatusFlags;
 use crate::commands::submit::SubmitFlags;
 use crate::commands::teams::TeamsFlags;
@@ -99,6 +100,8 @@ pub(crate) enum Command {
     SubmitExecutor,
     /// List, add, run and stop batch and cron jobs.
     Jobs(Box<JobsFlags>),
+    /// Run Slurm's commands, such as sbatch, or install links to them.
+    Slurm(SlurmFlags),
     /// List, set and remove the secrets of teams.
     Secrets(Box<SecretsFlags>),
     /// List, add and remove masters.
@@ -201,7 +204,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "masters",
         ],
     ),
-    ("Tasks", &["execute", "submit", "logs", "exec", "attach", "files", "cp"]),
+    ("Tasks", &["execute", "submit", "slurm", "logs", "exec", "attach", "files", "cp"]),
     ("Services", &["run", "apps", "deploy", "jobs", "secrets"]),
     ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
     ("Set up", &["init", "join", "nodes", "master", "agent", "service", "local", "keys"]),

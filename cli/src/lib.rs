@@ -33,6 +33,7 @@ mod prompt;
 mod run;
 mod schedulers;
 mod setup;
+mod submitter;
 mod task_flags;
 mod task_io;
 mod tenancy;

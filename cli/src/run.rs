@@ -18,6 +18,9 @@ impl Mesos {
 }
 
 fn run(mesos: &Mesos) -> ExitCode {
+    if let Some(code) = commands::slurm::run_if_invoked() {
+        return code;
+    }
     // Agents spawn these for every task, so they bypass flag parsing.
     let mut given = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     match (given.next().as_deref(), given.next().as_deref()) {
@@ -122,6 +125,7 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Submit(flags) => commands::submit::run(*flags),
         Command::SubmitExecutor => commands::internal::submit_executor(),
         Command::Jobs(flags) => commands::jobs::run(*flags),
+        Command::Slurm(flags) => commands::slurm::run(flags),
         Command::Masters(flags) => commands::masters::run(*flags),
         Command::Status(flags) => commands::status::run(flags),
         Command::Top(flags) => commands::top::run(flags),

@@ -196,13 +196,12 @@ fn describe_unknown_loss(host: &str, kept: &[&str]) -> String {
 }
 
 /// Fetches an agent's current state. `None` if it is no longer listed.
-fn now(client: &Client, agent: &Agent) -> anyhow::Result<Option<Agent>> {
+pub(super) fn current_state(client: &Client, id: &str) -> anyhow::Result<Option<Agent>> {
     #[derive(Deserialize)]
     struct Agents {
         rows: Vec<Agent>,
     }
-    let found: Agents =
-        client.get_json(&with_query("/views/agents", &[("filter", &format!("id:={}", agent.id))]))?;
+    let found: Agents = client.get_json(&with_query("/views/agents", &[("filter", &format!("id:={id}"))]))?;
     Ok(found.rows.into_iter().next())
 }
 
@@ -214,7 +213,7 @@ fn wait_for(client: &Client, mut agents: Vec<Agent>, gone: bool) -> anyhow::Resu
     while !agents.is_empty() {
         let (mut waiting, mut empty, mut left) = (Vec::new(), Vec::new(), 0.0);
         for agent in agents {
-            match now(client, &agent)? {
+            match current_state(client, &agent.id)? {
                 Some(now) if !matches!(&*now.state, "drained" | "gone") => {
                     left += now.tasks;
                     waiting.push(agent);

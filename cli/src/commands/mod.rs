@@ -39,6 +39,7 @@ mod scheduler_error;
 pub(crate) mod secrets;
 pub(crate) mod service;
 pub(crate) mod simulate;
+pub(crate) mod slurm;
 pub(crate) mod status;
 pub(crate) mod submit;
 pub(crate) mod teams;

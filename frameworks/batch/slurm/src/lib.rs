@@ -16,6 +16,8 @@ pub mod scontrol;
 pub mod sinfo;
 pub mod squeue;
 mod table;
+#[cfg(test)]
+mod tests;
 mod time;
 mod values;
 

@@ -68,7 +68,8 @@ pub fn config(cluster: &ClusterView, clock: Clock) -> String {
     let settings = [
         ("ClusterName", cluster.name.clone()),
         ("DefMemPerCPU", DEFAULT_MEM_PER_CPU.to_string()),
-        ("MaxArraySize", cluster.array_size_max.to_string()),
+        // An exclusive bound on the indices.
+        ("MaxArraySize", cluster.array_size_max.saturating_add(1).to_string()),
         ("MinJobAge", format!("{MIN_JOB_AGE_SECS} sec")),
         ("MpiDefault", "none".to_owned()),
         ("SchedulerType", "sched/backfill".to_owned()),

@@ -1,0 +1,92 @@
+//! `scontrol`.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+use mesos_api::v1::master::call;
+use mesos_batch_api::{ClusterView, NodeState, Refusal};
+use mesos_slurm::scontrol::{Command, Scontrol, show};
+
+use super::connection::{connect_to, load_jobs, master};
+use super::{clock, finish};
+use crate::client::Client;
+use crate::commands::agents::current_state;
+use crate::submitter::environment;
+
+/// How long `State=RESUME` waits for the tasks to exit that `State=DOWN` has killed.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(45);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
+    let Scontrol { command, is_one_line, clusters } = Scontrol::parse(args, &environment(), clock())?;
+    let cluster = |hosts: &[String]| cluster_with(&clusters, hosts);
+    match command {
+        Command::Print(text) => finish(&text),
+        Command::Ping => finish(&format!("Slurmctld(primary) at {} is UP\n", cluster(&[])?.name)),
+        Command::ShowJobs(query) => finish(&show::jobs(&load_jobs(&clusters, &query)?, clock(), is_one_line)),
+        Command::ShowNodes(hosts) => finish(&show::nodes(&cluster(&hosts)?, &hosts, is_one_line)),
+        Command::ShowPartition => finish(&show::partition(&cluster(&[])?, is_one_line)),
+        Command::ShowConfig => finish(&show::config(&cluster(&[])?, clock())),
+        Command::UpdateNodes(hosts, state) => update_nodes(&cluster(&hosts)?, &hosts, state),
+        Command::Control(control) => {
+            let refused = connect_to(&clusters)?.control(&control)?.refused;
+            refused.iter().for_each(|(id, refusal)| eprintln!("{} for job {id}", explain(*refusal)));
+            Ok(if refused.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+    }
+}
+
+pub(super) fn explain(refusal: Refusal) -> &'static str {
+    match refusal {
+        Refusal::Unknown => "Invalid job id specified",
+        Refusal::Forbidden => "Access/permission denied",
+        Refusal::Ended => "Job has already finished",
+        Refusal::WrongState => "Requested operation is not possible in the current state",
+        Refusal::NoRequeue => "Requested operation is presently disabled",
+    }
+}
+
+/// Fetches the cluster's nodes, and checks that `hosts` are among them.
+fn cluster_with(clusters: &[String], hosts: &[String]) -> anyhow::Result<ClusterView> {
+    let cluster = connect_to(clusters)?.cluster()?;
+    if let Some(host) = hosts.iter().find(|host| cluster.nodes.iter().all(|it| it.host != **host)) {
+        bail!("Invalid node name specified: {host}; `sinfo -N` lists the nodes");
+    }
+    Ok(cluster)
+}
+
+/// Slurm's DRAIN lets running jobs finish, which Mesos calls deactivation. Its DOWN kills them, which Mesos calls draining.
+fn update_nodes(cluster: &ClusterView, hosts: &[String], state: NodeState) -> anyhow::Result<ExitCode> {
+    let master = master()?;
+    for node in cluster.nodes.iter().filter(|it| hosts.contains(&it.host) && it.state != state) {
+        let agent_id = node.agent_id.as_str().into();
+        match state {
+            NodeState::Up => {
+                wait_while_draining(&master, &node.agent_id)?;
+                master.call(call::ReactivateAgent { agent_id })?;
+            }
+            NodeState::Drain => master.call(call::DeactivateAgent { agent_id })?,
+            NodeState::Down => {
+                master.call(call::DrainAgent {
+                    agent_id,
+                    max_grace_period: Some(Default::default()),
+                    mark_gone: None,
+                })?;
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The master refuses to reactivate an agent until its drain is complete.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn wait_while_draining(master: &Client, agent_id: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    while Instant::now() < deadline
+        && current_state(master, agent_id)?.is_some_and(|it| it.state == "draining")
+    {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Ok(())
+}

@@ -1,0 +1,83 @@
+//! How `sbatch`, `srun` and `salloc` turn their options into a job.
+
+use anyhow::ensure;
+use mesos_batch_api::{Command, Output, Program, Submitted};
+use mesos_slurm::Environment;
+use mesos_slurm::options::{Options, Tool};
+
+use super::clock;
+use super::connection::{Queue, check_clusters};
+use crate::submitter;
+pub(super) use crate::submitter::environment;
+
+/// The `PATH` of a job that does not inherit one.
+const LOGIN_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+pub(super) fn parse(tool: Tool, args: &[String]) -> anyhow::Result<Options> {
+    Ok(Options::parse(tool, args, &environment(), clock())?)
+}
+
+/// Submits the [`program`] of the options as it is.
+pub(super) fn submit(
+    queue: &Queue,
+    options: &Options,
+    default_name: &str,
+    command: Command,
+    output: Output,
+) -> anyhow::Result<Submitted> {
+    send(queue, options, default_name, program(options, command, output)?)
+}
+
+/// Applies the options to what the job inherits from this process.
+pub(super) fn program(options: &Options, command: Command, output: Output) -> anyhow::Result<Program> {
+    let mut program = Program { command, output, warning: options.warning.clone(), ..submitter::program()? };
+    if let Some(directory) = &options.chdir {
+        program.directory = submitter::path_text(&std::path::absolute(directory)?)?;
+    }
+    program.env = options.export.apply(program.env);
+    if !options.export.is_all() {
+        program.env = login_environment()?.into_iter().chain(program.env).collect();
+    }
+    // The job's steps default to these. The values of an enclosing job must not apply.
+    let open_mode = options.appends.map(|appends| if appends { "a" } else { "t" }.to_owned());
+    for (name, value) in [("SLURM_OPEN_MODE", open_mode), ("SLURM_EXPORT_ENV", options.export.0.clone())] {
+        program.env.remove(name);
+        program.env.extend(value.map(|it| (name.to_owned(), it)));
+    }
+    Ok(program)
+}
+
+/// Submits a job, and prints the queue's warnings.
+pub(super) fn send(
+    queue: &Queue,
+    options: &Options,
+    default_name: &str,
+    program: Program,
+) -> anyhow::Result<Submitted> {
+    check_clusters(queue, &options.clusters)?;
+    let mut spec = options.spec.clone();
+    if let Some(last) = spec.array.as_ref().and_then(|it| it.indices.last()) {
+        let max = queue.cluster()?.array_size_max;
+        ensure!(u64::from(last) <= max, "Invalid job array specification: the highest index is {max}");
+    }
+    if spec.name.is_empty() {
+        default_name.clone_into(&mut spec.name);
+    }
+    let submitted = queue.submit(spec, program)?;
+    submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    Ok(submitted)
+}
+
+/// Returns what login(1) sets. `PATH` starts with the directory of our links, so that the job finds `srun`.
+fn login_environment() -> anyhow::Result<Environment> {
+    let user = submitter::user()?;
+    let links = super::install::directory_on_path().map(|it| format!("{}:", it.display()));
+    let variables = [
+        ("HOME", submitter::path_text(&user.dir)?),
+        ("LOGNAME", user.name.clone()),
+        ("PATH", links.unwrap_or_default() + LOGIN_PATH),
+        ("SHELL", submitter::path_text(&user.shell)?),
+        ("USER", user.name),
+    ];
+    Ok(variables.map(|(name, value)| (name.to_owned(), value)).into())
+}

@@ -1,0 +1,60 @@
+//! What a batch job inherits from the process that submits it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::Context;
+use mesos_batch_api::Program;
+use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+use nix::sys::stat::{Mode, umask};
+use nix::unistd::{Uid, User, gethostname};
+
+const RLIMITS: [(&str, Resource); 9] = [
+    ("AS", Resource::RLIMIT_AS),
+    ("CORE", Resource::RLIMIT_CORE),
+    ("CPU", Resource::RLIMIT_CPU),
+    ("DATA", Resource::RLIMIT_DATA),
+    ("FSIZE", Resource::RLIMIT_FSIZE),
+    ("MEMLOCK", Resource::RLIMIT_MEMLOCK),
+    ("NOFILE", Resource::RLIMIT_NOFILE),
+    ("NPROC", Resource::RLIMIT_NPROC),
+    ("STACK", Resource::RLIMIT_STACK),
+];
+
+/// Returns a program with this process's environment, directory, umask and soft limits, and without a command.
+pub(crate) fn program() -> anyhow::Result<Program> {
+    let directory = path_text(&std::env::current_dir().context("could not get the working directory")?)?;
+    for (name, _) in std::env::vars_os().filter(|it| it.0.to_str().and(it.1.to_str()).is_none()) {
+        eprintln!("warning: the job does not get the variable {}, which is not UTF-8", name.display());
+    }
+    // umask(2) cannot read the mask without setting it.
+    let mask = umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    umask(mask);
+    let soft = |resource| getrlimit(resource).map(|(soft, _)| (soft != RLIM_INFINITY).then_some(soft));
+    let rlimits = RLIMITS.into_iter().map(|(name, resource)| Ok((name.to_owned(), soft(resource)?)));
+    Ok(Program {
+        env: environment(),
+        submit_directory: directory.clone(),
+        directory,
+        submit_host: gethostname()?.to_string_lossy().into_owned(),
+        umask: Some(mask.bits()),
+        rlimits: rlimits.collect::<nix::Result<_>>()?,
+        ..Program::default()
+    })
+}
+
+/// Returns the environment variables that are UTF-8.
+pub(crate) fn environment() -> BTreeMap<String, String> {
+    std::env::vars_os().filter_map(|it| Some((it.0.into_string().ok()?, it.1.into_string().ok()?))).collect()
+}
+
+/// Returns this process's entry in the user database.
+pub(crate) fn user() -> anyhow::Result<User> {
+    let uid = Uid::effective();
+    User::from_uid(uid)?.with_context(|| format!("UID {uid} is not in the user database"))
+}
+
+/// Converts a path for the queue's API, which is JSON.
+pub(crate) fn path_text(path: &Path) -> anyhow::Result<String> {
+    path.to_str().map(str::to_owned).with_context(|| format!("the path {} is not UTF-8", path.display()))
+}
