@@ -4,6 +4,7 @@ mod access;
 mod addresses;
 mod agent;
 mod apps;
+mod batch;
 mod drain;
 mod extend;
 mod failover;

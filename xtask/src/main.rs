@@ -52,6 +52,7 @@ const TASKS: &[Task] = &[
     },
     suite!("clients", "compat/clients", "Test with third-party clients of Mesos and Marathon"),
     suite!("mixed", "compat/mixed", "Test with peers that speak Apache Mesos's wire protocol"),
+    suite!("slurm", "compat/slurm", "Test Slurm's commands with submitit, Open MPI and MPICH (root)"),
     suite!("silence", "compat/silence", "Test that idle connections stay open"),
     Task {
         name: "jvm",

@@ -8,4 +8,4 @@ pub(crate) mod session;
 pub(crate) use output::{Output, StartAt, TASK_OUTPUT_FILES, read_tail};
 pub(crate) use retry::retry_during_outage;
 pub(crate) use sandbox::{Sandbox, Task};
-pub(crate) use session::{SessionOptions, exec_session};
+pub(crate) use session::{RawModeGuard, SessionOptions, exec_session};

@@ -59,7 +59,13 @@ fn send(to: &WebSocketSender, message: &ClientMessage) -> anyhow::Result<()> {
 }
 
 /// Disables raw mode on drop.
-struct RawModeGuard;
+pub(crate) struct RawModeGuard;
+
+impl RawModeGuard {
+    pub(crate) fn enable() -> std::io::Result<RawModeGuard> {
+        crossterm::terminal::enable_raw_mode().map(|()| RawModeGuard)
+    }
+}
 
 impl Drop for RawModeGuard {
     fn drop(&mut self) {
@@ -109,9 +115,8 @@ pub(crate) fn exec_session(
     let Some((to, mut from)) = opened else { bail!("{}", failures.join("; ")) };
     to.send(ask)?;
     let _raw = if options.is_terminal && std::io::stdin().is_terminal() {
-        crossterm::terminal::enable_raw_mode()?;
         forward_resizes(to.clone())?;
-        Some(RawModeGuard)
+        Some(RawModeGuard::enable()?)
     } else {
         None
     };

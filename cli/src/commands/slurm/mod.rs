@@ -4,10 +4,14 @@
 
 mod connection;
 mod install;
+mod interactive;
 mod listings;
+mod salloc;
 mod sbatch;
 mod scancel;
 mod scontrol;
+mod signals;
+mod srun;
 mod submission;
 
 use std::ffi::OsString;
@@ -28,11 +32,13 @@ type Main = fn(&[String]) -> anyhow::Result<ExitCode>;
 const COMMANDS: &[(&str, Main)] = &[
     ("sacct", listings::sacct),
     ("sacctmgr", listings::sacctmgr),
+    ("salloc", salloc::run),
     ("sbatch", sbatch::run),
     ("scancel", scancel::run),
     ("scontrol", scontrol::run),
     ("sinfo", listings::sinfo),
     ("squeue", listings::squeue),
+    ("srun", srun::run),
     ("sshare", listings::sshare),
 ];
 

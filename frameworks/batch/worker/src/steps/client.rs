@@ -91,7 +91,8 @@ pub struct Client {
 }
 
 /// Keeps a job without a main process running. Dropping it cancels the job.
-pub struct Hold(Link);
+/// It has no link once the job is revoked.
+pub struct Hold(Option<Link>);
 
 /// A step that has its resources. Dropping it cancels the step.
 pub struct Step<'a> {
@@ -116,7 +117,7 @@ impl Client {
     pub async fn hold(&self) -> Result<Hold, ClientError> {
         let mut link = self.open(0, Purpose::Hold).await?;
         link.reply().await?;
-        Ok(Hold(link))
+        Ok(Hold(Some(link)))
     }
 
     /// Creates a step. If other steps hold the resources, calls `on_wait` and waits.
@@ -147,12 +148,15 @@ impl Client {
 impl Hold {
     /// Waits until the job is terminated or its first node is lost. Cancel safe.
     pub async fn revoked(&mut self) {
-        self.0.connection.reader.closed().await;
+        if let Some(link) = &mut self.0 {
+            link.connection.reader.closed().await;
+        }
+        self.0 = None;
     }
 
     /// Ends the job with this result.
     pub async fn release(self, exit: &Exit) -> Result<(), ClientError> {
-        self.0.finish(exit).await
+        self.0.ok_or(ClientError::Ended)?.finish(exit).await
     }
 }
 

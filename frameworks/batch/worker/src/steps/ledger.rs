@@ -127,7 +127,6 @@ mod tests {
         assert_eq!(layout(|it| (it.tasks, it.tasks_per_node) = (Some(4), Some(1))), [(0, 2), (1, 2)]);
         assert_eq!(layout(|it| it.required_nodes = vec!["b".into()]), [(1, 2)]);
         assert_eq!(layout(|it| it.excluded_nodes = vec!["a".into()]), [(1, 2)]);
-        assert_eq!(layout(|it| (it.tasks, it.overcommits) = (Some(20), true)), [(0, 10), (1, 10)]);
     }
 
     #[test]

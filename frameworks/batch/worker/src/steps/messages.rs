@@ -1,6 +1,5 @@
 //! What a client and a step server send to each other.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use mesos_batch_api::protocol::Allocation;
@@ -68,9 +67,9 @@ pub struct NodeLaunch {
     /// See [`Grant::id`].
     pub step: u32,
     /// The program, which is searched for in the `PATH` of `env` and then in `directory`, and its arguments.
-    pub argv: Vec<OsString>,
+    pub argv: Vec<String>,
     /// The environment of all ranks. Later entries win.
-    pub env: Vec<(OsString, OsString)>,
+    pub env: Vec<(String, String)>,
     /// The working directory. A relative path starts in the worker's sandbox.
     pub directory: PathBuf,
     /// By default, the worker's.

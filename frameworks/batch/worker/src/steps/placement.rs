@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use mesos_batch_api::{Gpus, NodeShare};
 use serde::{Deserialize, Serialize};
 
-/// Bounds an overcommitted step.
+/// Bounds the processes that one request starts.
 const TASKS_PER_NODE_MAX: u32 = 1024;
 
 /// What a step asks for.
@@ -21,7 +21,7 @@ pub struct StepRequest {
     pub tasks: Option<u32>,
     /// Ignored if it contradicts `tasks`.
     pub tasks_per_node: Option<u32>,
-    /// Implies `is_exact`. Defaults to 1.
+    /// Defaults to 1.
     pub cpus_per_task: Option<f64>,
     /// Without it, the ranks see all of the job's GPUs, and hold none.
     pub gpus: Option<Gpus>,
@@ -33,8 +33,6 @@ pub struct StepRequest {
     pub is_exact: bool,
     /// Whether the step neither waits for resources nor holds any.
     pub overlaps: bool,
-    /// Whether ranks may share CPUs.
-    pub overcommits: bool,
 }
 
 /// What a step has on one node.
@@ -154,10 +152,6 @@ impl StepRequest {
         })
     }
 
-    fn holds_own_cpus(&self) -> bool {
-        self.is_exact || self.cpus_per_task.is_some()
-    }
-
     /// A job from `mesos submit` can have less than one CPU for each rank.
     fn task_millicpus(&self, share: &NodeShare) -> u64 {
         let of_job = millicpus(share.cpus) / u64::from(share.tasks.max(1));
@@ -166,8 +160,7 @@ impl StepRequest {
 
     fn tasks_max(&self, share: &NodeShare, free: &Free) -> u32 {
         let by_cpus = match free.millicpus / self.task_millicpus(share) {
-            _ if !self.holds_own_cpus() && free.millicpus < millicpus(share.cpus) => 0,
-            1.. if self.overcommits => TASKS_PER_NODE_MAX,
+            _ if !self.is_exact && free.millicpus < millicpus(share.cpus) => 0,
             tasks => tasks.min(TASKS_PER_NODE_MAX.into()) as u32,
         };
         let gpus = free.gpus.len() as u32;
@@ -184,11 +177,11 @@ impl StepRequest {
         let tasks = self.task_counts(&nodes)?;
         let gpus = self.gpu_counts(&nodes, &tasks)?;
         let placed = nodes.iter().zip(tasks).zip(gpus).map(|((node, tasks), gpus)| {
-            let own = (self.task_millicpus(node.share) * u64::from(tasks)).min(node.free.millicpus);
+            let own = self.task_millicpus(node.share) * u64::from(tasks);
             StepNode {
                 index: node.index,
                 tasks,
-                millicpus: if self.holds_own_cpus() { own } else { node.free.millicpus },
+                millicpus: if self.is_exact { own } else { node.free.millicpus },
                 gpus: match self.gpus {
                     Some(_) => node.free.gpus.iter().copied().take(gpus as usize).collect(),
                     None => (0..gpus).collect(),

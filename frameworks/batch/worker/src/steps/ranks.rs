@@ -267,7 +267,7 @@ impl Ranks<'_> {
     /// As in Slurm, a rank that cannot be executed exits with the `errno`.
     async fn report_failure(&self, rank: u32, error: &io::Error, outbox: &Outbox) -> io::Result<Exit> {
         let program = self.launch.argv.first().cloned().unwrap_or_default();
-        let text = format!("srun: error: task {rank}: cannot start {}: {error}\n", program.display());
+        let text = format!("srun: error: task {rank}: cannot start {program}: {error}\n");
         outbox.send((FromNode::Output(Stream::Stderr), text.into())).await.map_err(io::Error::other)?;
         Ok(Exit { code: error.raw_os_error().unwrap_or(1), signal: 0 })
     }

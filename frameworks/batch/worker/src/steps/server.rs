@@ -11,6 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Allocation, Attempt, Launch};
 use mesos_batch_api::{Exit, StepRow, Usage};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
 use parking_lot::{Condvar, Mutex};
 use tokio::net::TcpListener;
@@ -257,6 +258,7 @@ impl Node {
     }
 
     async fn serve(self: Arc<Node>, mut connection: Connection) {
+        raise_file_limit();
         *self.n_clients.lock() += 1;
         if let Err(error) = self.dispatch(&mut connection).await {
             tracing::debug!("A client of steps has disconnected: {error}");
@@ -345,6 +347,15 @@ impl Node {
             reply = self.wait_for(try_create) => Ok(reply),
             () = connection.reader.closed() => Err(io::ErrorKind::UnexpectedEof.into()),
         }
+    }
+}
+
+/// Each rank and each waiting step takes descriptors. The job's processes still get the submitter's limit.
+fn raise_file_limit() {
+    let raised = getrlimit(Resource::RLIMIT_NOFILE)
+        .and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
+    if let Err(error) = raised {
+        tracing::warn!("Cannot raise the limit on open files: {error}");
     }
 }
 

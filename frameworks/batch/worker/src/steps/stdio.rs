@@ -120,7 +120,8 @@ fn connect_terminal(command: &mut Command, size: WindowSize) -> io::Result<Ends>
 
 fn register(fd: OwnedFd) -> io::Result<End> {
     rustix::io::ioctl_fionbio(&fd, true)?;
-    AsyncFd::new(fd.into()).map(Arc::new)
+    // SAFETY: the `AsyncFd` owns the file, and the `Arc` keeps it from being replaced.
+    Ok(Arc::new(unsafe { AsyncFd::register(File::from(fd))? }))
 }
 
 pub(super) fn resize(terminal: &End, (ws_col, ws_row): WindowSize) -> io::Result<()> {

@@ -55,7 +55,9 @@ impl JobKey {
         let private = ring::sign::any_eddsa_type(&[PKCS8_PREFIX, &seed[..]].concat().into())?;
         let public = private.public_key().ok_or(InconsistentKeys::Unknown)?.into_owned();
         let pair = Arc::new(CertifiedKey::new(vec![public.to_vec().into()], private));
-        Ok(Arc::new(JobKey { pair, public, provider: Arc::new(ring::default_provider()) }))
+        #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
+        let provider = Arc::new(ring::default_provider());
+        Ok(Arc::new(JobKey { pair, public, provider }))
     }
 
     fn verify_key(&self, presented: &[u8]) -> Result<(), Error> {

@@ -1,0 +1,3 @@
+//! The batch queue.
+
+mod steps;

@@ -1,0 +1,87 @@
+//! `srun` and `salloc`.
+
+use std::process::{Command, Stdio};
+
+use mesos_testkit::{
+    Daemon, Local, SOON, binary, capture, eventually_is, program, shared_dir, sleepers, unique_sleep,
+};
+
+/// Two nodes with two CPUs each.
+struct Site {
+    cluster: Local,
+    dir: tempfile::TempDir,
+}
+
+impl Site {
+    fn start() -> Site {
+        let site =
+            Site { cluster: Local::start(&["--agents=2", "--resources=cpus:2;mem:1024"]), dir: shared_dir() };
+        site.run(&format!("{} slurm install .", binary().display()));
+        site
+    }
+
+    fn shell(&self, script: &str) -> Command {
+        let mut shell = program("sh".as_ref());
+        shell.args(["-c", &format!("PATH=$PWD:$PATH; {script}")]).current_dir(&self.dir).stdin(Stdio::null());
+        shell.env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
+        shell
+    }
+
+    /// Returns the stdout of a script that has to succeed.
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        let output = capture(&mut self.shell(script));
+        assert_eq!(output.code, Some(0), "{script}: {output:?}");
+        output.stdout
+    }
+
+    #[track_caller]
+    fn wait_for_results(&self, name: &str, rows: &str) {
+        let script = format!("sacct -nP -S now-1hour --name={name} -o State,ExitCode | sed 's/ by [0-9]*//'");
+        eventually_is(SOON, "the job has ended", rows.to_owned(), || self.run(&script));
+    }
+}
+
+#[test]
+fn srun_connects_the_streams_of_ranks_on_two_nodes() {
+    let site = Site::start();
+    let rank = "echo $(cat) $SLURM_NODEID $SLURM_LOCALID; echo e$SLURM_PROCID >&2; exit $SLURM_PROCID";
+    let script =
+        format!("echo in | srun -J io -N2 -n4 -l -e err%t sh -c '{rank}' >out; echo $?; sort out; cat err2");
+    assert_eq!(site.run(&script), "3\n0: in 0 0\n1: in 0 1\n2: in 1 0\n3: in 1 1\n2: e2\n");
+    site.wait_for_results("io", "FAILED|3:0\nFAILED|3:0\n");
+}
+
+#[test]
+fn steps_within_salloc_need_no_master() {
+    let site = Site::start();
+    let steps = "export MESOS_MASTER=127.0.0.1:1; echo ${SLURM_PROCID-none}; srun printenv SLURM_STEP_ID; \
+                 srun -N3 true || echo refused; srun -n1 ./missing";
+    assert_eq!(site.run(&format!("salloc -J two -N2 sh -c '{steps}'; echo $?")), "none\n0\n0\nrefused\n2\n");
+    site.wait_for_results("two", "FAILED|2:0\nCOMPLETED|0:0\nFAILED|2:0\n");
+}
+
+#[test]
+fn a_step_kills_the_daemons_that_it_leaves() {
+    let (site, sleep) = (Site::start(), unique_sleep());
+    let step = format!("srun sh -c \"setsid -f {sleep}; until [ -e go ]; do sleep 0.05; done\"");
+    let _salloc =
+        Daemon::start(site.shell(&format!("exec salloc -Q sh -c '{step}; cat'")).stdin(Stdio::piped()));
+    eventually_is(SOON, "the daemon runs", 1, || sleepers(&sleep).len());
+    site.run("touch go");
+    eventually_is(SOON, "the daemon is killed", 0, || sleepers(&sleep).len());
+    assert_eq!(site.run("squeue -h -o %T"), "RUNNING\n");
+}
+
+#[test]
+fn a_signal_to_srun_ends_its_ranks_and_its_job() {
+    let (site, sleep) = (Site::start(), unique_sleep());
+    for (signal, code) in [("-TERM", Some(143)), ("-KILL", None)] {
+        let mut srun = Daemon::start(&mut site.shell(&format!("exec srun -N2 {sleep}")));
+        eventually_is(SOON, "the ranks run", 2, || sleepers(&sleep).len());
+        srun.signal(signal);
+        assert_eq!(srun.wait(SOON).code(), code);
+        eventually_is(SOON, "the job has ended", String::new(), || site.run("squeue -h"));
+        eventually_is(SOON, "the ranks have exited", 0, || sleepers(&sleep).len());
+    }
+}
