@@ -9,7 +9,7 @@ use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
     ContainerId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, NetworkInfo, Resource, Task, TaskId,
-    TaskInfo, TaskState, TaskStatus,
+    TaskInfo, TaskState, TaskStatus, executor_info,
 };
 use mesos_auth::admission::{Needs, Nesting, Privilege};
 use mesos_containerizer::machine::scalar_amount;
@@ -79,6 +79,13 @@ pub(crate) struct Executor {
 }
 
 impl Executor {
+    /// Returns whether the executor is part of the agent's binary.
+    pub(super) fn is_built_in(&self) -> bool {
+        self.for_command_task
+            || self.info.r#type() == executor_info::Type::Default
+            || super::launch::is_batch_worker(&self.info)
+    }
+
     pub(crate) fn id(&self) -> &ExecutorId {
         &self.info.executor_id
     }

@@ -3,7 +3,7 @@
 use libprocess::Upid;
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState, executor_info};
+use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId, TaskId, TaskInfo, TaskState};
 use mesos_checkpoint::{ExecutorPath, Layout, Write};
 use tracing::{info, warn};
 
@@ -77,12 +77,9 @@ impl Workload {
     /// Verifies a driver's token if executor authentication is enabled. Apache's drivers do not send tokens,
     /// so only the built-in executors are required to.
     fn is_authenticated(&self, executor: &Executor, token: Option<&str>) -> bool {
-        let is_ours = executor.for_command_task
-            || super::launch::is_batch_worker(&executor.info)
-            || executor.info.r#type() == executor_info::Type::Default;
         match (&self.settings.key, token) {
             (None, _) => true,
-            (Some(_), None) => !is_ours,
+            (Some(_), None) => !executor.is_built_in(),
             (Some(key), Some(token)) => key.verify_executor_token(
                 token,
                 executor.framework_id.as_str(),

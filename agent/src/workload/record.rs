@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{ContainerId, TaskId, executor_info};
+use mesos_api::v1::{ContainerId, TaskId};
 use mesos_checkpoint::{ExecutorPath, Write};
 use mesos_containerizer::Termination;
 
@@ -64,9 +64,7 @@ impl Workload {
                 executor.launched.keys().map(key).partition(|task| undelivered.contains(task));
             tasks.extend(executor.queued.keys().map(key));
             // A custom executor may outlive its tasks.
-            let is_built_in =
-                executor.for_command_task || executor.info.r#type() == executor_info::Type::Default;
-            if !tasks.is_empty() && delivered.is_empty() && (is_built_in || !executor.was_sent) {
+            if !tasks.is_empty() && delivered.is_empty() && (executor.is_built_in() || !executor.was_sent) {
                 unneeded.push(executor.container_id.clone());
             }
             if framework.state == FrameworkState::Running {

@@ -7,7 +7,7 @@
 //! - The *runner* starts, supervises and reaps one attempt after another. A short array task involves no other thread.
 //! - The [step server](steps) serves `srun`.
 //!
-//! The executor and the runner share the state machine in `attempts.rs`, which does no I/O.
+//! The executor and the runner share the state machine in `attempts`, which does no I/O.
 
 mod attempts;
 mod environment;

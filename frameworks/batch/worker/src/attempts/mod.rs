@@ -2,6 +2,9 @@
 //!
 //! This module does no I/O. Every `now` is a reading of the worker's monotonic clock.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
