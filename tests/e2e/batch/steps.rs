@@ -1,46 +1,10 @@
 //! `srun` and `salloc`.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-use mesos_testkit::{
-    Daemon, Local, SOON, binary, capture, eventually_is, program, shared_dir, sleepers, unique_sleep,
-};
+use mesos_testkit::{Daemon, SOON, eventually_is, sleepers, unique_sleep};
 
-/// Two nodes with two CPUs each.
-struct Site {
-    cluster: Local,
-    dir: tempfile::TempDir,
-}
-
-impl Site {
-    fn start() -> Site {
-        let site =
-            Site { cluster: Local::start(&["--agents=2", "--resources=cpus:2;mem:1024"]), dir: shared_dir() };
-        site.run(&format!("{} slurm install .", binary().display()));
-        site
-    }
-
-    fn shell(&self, script: &str) -> Command {
-        let mut shell = program("sh".as_ref());
-        shell.args(["-c", &format!("PATH=$PWD:$PATH; {script}")]).current_dir(&self.dir).stdin(Stdio::null());
-        shell.env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
-        shell
-    }
-
-    /// Returns the stdout of a script that has to succeed.
-    #[track_caller]
-    fn run(&self, script: &str) -> String {
-        let output = capture(&mut self.shell(script));
-        assert_eq!(output.code, Some(0), "{script}: {output:?}");
-        output.stdout
-    }
-
-    #[track_caller]
-    fn wait_for_results(&self, name: &str, rows: &str) {
-        let script = format!("sacct -nP -S now-1hour --name={name} -o State,ExitCode | sed 's/ by [0-9]*//'");
-        eventually_is(SOON, "the job has ended", rows.to_owned(), || self.run(&script));
-    }
-}
+use super::Site;
 
 #[test]
 fn srun_connects_the_streams_of_ranks_on_two_nodes() {

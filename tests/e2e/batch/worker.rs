@@ -1,0 +1,48 @@
+//! The processes of a job on its node.
+
+use mesos_testkit::{SOON, eventually_is, sleepers, unique_sleep};
+
+use super::Site;
+
+#[test]
+fn a_script_has_the_submitters_limits_and_leaves_no_daemon() {
+    let (site, sleep) = (Site::start(), unique_sleep());
+    let job =
+        format!("umask; ulimit -n >&2; srun -i none sh -c \"ulimit -n\"; cat; setsid -f {sleep}; exit 3");
+    let script = format!(
+        "umask 027; ulimit -Sn 333; echo input >in; sbatch -QW -J a -i in -o %x.out --wrap '{job}'; echo $?"
+    );
+    assert_eq!(site.run(&script), "3\n");
+    assert_eq!(site.run("cat a.out; stat -c %a a.out"), "0027\n333\n333\ninput\n640\n");
+    assert_eq!(sleepers(&sleep).len(), 0);
+}
+
+#[test]
+fn a_job_whose_output_cannot_be_opened_does_not_run() {
+    let script = "sbatch -QW -o missing/out --wrap 'touch ran'; echo $?; [ ! -e ran ]";
+    assert_eq!(Site::start().run(script), "1\n");
+}
+
+#[test]
+fn a_child_can_write_a_checkpoint_after_its_cancelled_script_has_died() {
+    let (site, sleep) = (Site::start(), unique_sleep());
+    let child = format!("trap 'sleep 0.3; echo saved' TERM; {sleep} & wait");
+    std::fs::write(site.dir.path().join("child"), child).unwrap();
+    site.run("sbatch -J c -o out --wrap 'sh child; echo next'");
+    eventually_is(SOON, "the job runs", 1, || sleepers(&sleep).len());
+    site.run("scancel -n c");
+    site.wait_for_results("c", "CANCELLED|0:0\nCANCELLED|0:15\n");
+    let output = site.run("cat out");
+    assert!(output.contains(" CANCELLED AT ") && output.ends_with("***\nsaved\n"), "{output}");
+}
+
+#[test]
+fn a_killed_worker_leaves_no_process_and_its_job_starts_again() {
+    let (site, sleep) = (Site::start(), unique_sleep());
+    let job = format!("[ $SLURM_RESTART_COUNT ] && exit; echo $PPID >worker; setsid {sleep} & {sleep}");
+    site.run(&format!("sbatch -J k --wrap '{job}'"));
+    eventually_is(SOON, "the job runs", 2, || sleepers(&sleep).len());
+    site.run("kill -KILL $(cat worker)");
+    site.wait_for_results("k", "COMPLETED|0:0\nCOMPLETED|0:0\n");
+    assert_eq!(sleepers(&sleep).len(), 0);
+}
