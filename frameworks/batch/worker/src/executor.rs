@@ -206,20 +206,13 @@ impl Task {
 
     fn receive(&mut self, calls: &mut Calls<'_>, message: ToWorker) {
         let exits = message.exits;
-        let needs_reply =
-            !(message.attempts.is_empty() && message.recalls.is_empty() && message.signals.is_empty());
-        let may_return = {
-            let mut attempts = self.shared.attempts.lock();
-            let may_return = message.terminations.iter().any(|(sequence, _)| !attempts.runs(*sequence));
-            attempts.receive(message, now());
-            may_return
-        };
+        let needs_reply = self.shared.attempts.lock().receive(message, now());
         if exits {
             self.close(TaskState::TaskFinished, "", Duration::ZERO);
         }
         self.enforce_lease();
         self.shared.wake_runner();
-        if needs_reply || may_return {
+        if needs_reply {
             self.report_soon(calls);
         }
     }

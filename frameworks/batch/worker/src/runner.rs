@@ -15,6 +15,7 @@ use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, SignalTarget, Usage};
 use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc::SIGKILL;
 use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::stat::{Mode, umask};
 use nix::time::ClockId;
@@ -38,6 +39,8 @@ const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long an exiting worker waits for the clients of steps to read the last output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long the agent gets to react to an OOM kill.
+const OOM_DELAY: Duration = Duration::from_secs(1);
 /// Above the descriptors that shell scripts usually redirect.
 const SANDBOX_FD_MIN: i32 = 64;
 
@@ -238,11 +241,25 @@ impl Runner {
         self.supervise(attempt, &mut execution);
         self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
         self.shared.attempts.lock().mark_exited(now());
+        self.await_oom_verdict(&execution.exit);
         Outcome {
             exit: execution.exit,
             usage: execution.usage,
             steps: self.steps.end(),
             ..Outcome::default()
+        }
+    }
+
+    /// With cgroups v1, the OOM killer spares the worker, and the agent then destroys the container with the right reason. An
+    /// earlier outcome would hide that reason, and the next array task would get the blame.
+    #[expect(clippy::disallowed_methods, reason = "the runner is not an actor")]
+    fn await_oom_verdict(&self, exit: &Exit) {
+        let is_killed = exit.signal == SIGKILL || exit.code == 128 + SIGKILL;
+        if is_killed
+            && self.launch.job.spec.request.memory.is_some()
+            && !self.shared.attempts.lock().is_closed()
+        {
+            std::thread::sleep(OOM_DELAY);
         }
     }
 

@@ -120,8 +120,9 @@ impl Attempts {
         }
     }
 
-    /// Applies a message of the queue. Idempotent.
-    pub(crate) fn receive(&mut self, message: ToWorker, now: Duration) {
+    /// Applies a message of the queue. Idempotent. Returns whether there is anything new to report.
+    pub(crate) fn receive(&mut self, message: ToWorker, now: Duration) -> bool {
+        let before = (self.received, self.last_signal, self.unreported.len());
         self.set_time_limit(message.time_limit_secs.map(Duration::from_secs), now);
         if !message.endpoints.is_empty() {
             self.endpoints = message.endpoints;
@@ -150,6 +151,7 @@ impl Attempts {
             }
         }
         self.renew(Duration::from_millis(message.renews).min(now), now);
+        before != (self.received, self.last_signal, self.unreported.len())
     }
 
     fn set_time_limit(&mut self, limit: Option<Duration>, now: Duration) {

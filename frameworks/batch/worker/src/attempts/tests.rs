@@ -40,8 +40,8 @@ fn attempts_and_signals_are_taken_once_and_in_order() {
     let mut attempts = running(|_| {});
     let signals = vec![Signal { id: 1, sequence: 1, signal: 10, ..Default::default() }];
     let repeated = ToWorker { signals, ..sending(&[1, 2, 3, 5]) };
-    attempts.receive(repeated.clone(), at(1));
-    attempts.receive(repeated, at(1));
+    assert!(attempts.receive(repeated.clone(), at(1)));
+    assert!(!attempts.receive(repeated, at(1)), "a reply would start an endless exchange");
     assert_eq!(attempts.take_actions(at(1)), [USR1]);
     assert!(attempts.waiting.iter().map(|it| it.sequence).eq([2, 3]));
 }
