@@ -22,8 +22,9 @@ use crate::session::{LOGIN, Sessions, cookie_of};
 use crate::token::{InvalidToken, Key};
 use crate::{AccountToken, Accounts, Acls, Action, Managed, Permissions, extend};
 
-/// The response header that names the account that the guard refused. The audit log gets no principal for such a request.
-pub(crate) const ACCOUNT_HEADER: &str = "mesos-account";
+/// The response header that names the account that the guard refused, or that a route has authenticated itself. The audit
+/// log gets no principal for such a request.
+pub const ACCOUNT_HEADER: &str = "mesos-account";
 
 /// A daemon's HTTP authentication and authorization policy.
 #[derive(Clone, Debug, Default)]

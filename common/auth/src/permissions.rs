@@ -33,6 +33,11 @@ impl Permissions {
         Permissions::new(acls, principal)
     }
 
+    /// Returns the permissions of the principal `name` under the same ACLs, for a route that authenticates its clients itself.
+    pub fn of_principal(&self, name: Option<&str>) -> Permissions {
+        Permissions::named(self.acls.clone(), name)
+    }
+
     /// Returns the principal's name. Anonymous clients and executors have none.
     pub fn name(&self) -> Option<&str> {
         self.principal.as_ref()?.name.as_deref()
@@ -70,7 +75,8 @@ impl Permissions {
         self.acls.as_ref()?.directory()
     }
 
-    pub(crate) fn has_acls(&self) -> bool {
+    /// Returns false if the daemon has neither ACLs nor teams, so that everything is allowed by default.
+    pub fn has_acls(&self) -> bool {
         self.acls.is_some()
     }
 

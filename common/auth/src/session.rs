@@ -251,6 +251,7 @@ mod tests {
             headers,
             body: body.to_owned().into(),
             incoming: None,
+            peer_uid: None,
             peer: None,
             principal: None,
         };

@@ -14,7 +14,7 @@
 
 mod browser;
 mod network;
-mod peer_uid;
+pub(crate) mod peer_uid;
 mod peers;
 
 use std::net::{IpAddr, SocketAddr};

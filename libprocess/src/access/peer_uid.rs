@@ -29,6 +29,11 @@ pub(super) fn of(peer: SocketAddr, local: SocketAddr) -> Option<u32> {
     (owner.inode != 0 || owner.uid != 0).then_some(owner.uid)
 }
 
+/// Like [`of`], for an accepted connection.
+pub(crate) fn of_stream(stream: &tokio::net::TcpStream) -> Option<u32> {
+    of(stream.peer_addr().ok()?, stream.local_addr().ok()?)
+}
+
 /// Returns the inode of the open socket from `peer` to `local`, as shown in `/proc/PID/fd`. Runs in constant
 /// time. Returns `None` if this network namespace has no such socket, or the kernel lacks sock_diag(7).
 pub fn peer_inode(peer: SocketAddr, local: SocketAddr) -> Option<u64> {

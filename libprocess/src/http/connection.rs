@@ -15,7 +15,7 @@ use super::framing::Framing;
 use super::guard::AdmittedRequest;
 use super::request_body::BodyMemory;
 use super::response_stream::Watch;
-use crate::access::Denied;
+use crate::access::{Denied, peer_uid};
 use crate::socket::{Socket, client_ip};
 use crate::tls::CertificateSubject;
 use crate::unhandled::Unhandled;
@@ -77,6 +77,8 @@ const NEVER: u32 = u32::MAX;
 pub(crate) struct State {
     /// The client's IP address, or a loopback address if the client is on this machine.
     pub(crate) client_ip: IpAddr,
+    /// Looked up when the connection opens, because another user can get the client's port once it has closed.
+    pub(crate) peer_uid: Option<u32>,
     /// Whether the node trusts the peer of this connection.
     pub(crate) trust: Result<(), Denied>,
     /// Whether the connection is plaintext rather than TLS.
@@ -121,9 +123,11 @@ impl State {
         permit: ConnectionPermit,
     ) -> Rc<State> {
         let owner = socket.certificate().and_then(CertificateSubject::of);
+        // If the connection is already closed, it has no address and no request.
+        let client_ip = client_ip(socket.tcp()).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
         let state = Rc::new(State {
-            // If the connection is already closed, it has no address and no request.
-            client_ip: client_ip(socket.tcp()).unwrap_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+            client_ip,
+            peer_uid: client_ip.is_loopback().then(|| peer_uid::of_stream(socket.tcp())).flatten(),
             trust,
             is_plain: socket.is_plain(),
             certificate: owner.and_then(|owner| owner.name),

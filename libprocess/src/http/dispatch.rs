@@ -219,6 +219,7 @@ async fn answer_with_body(
         let (body, asked) = incoming();
         let request = Request {
             incoming: Some(body),
+            peer_uid: state.peer_uid,
             principal,
             ..request(head, target.path, target.rest, Bytes::new())
         };
@@ -233,7 +234,8 @@ async fn answer_with_body(
         _ => whole_body(state, head, payload, length, target.route.options.max_body).await?,
     };
     observation.update(|it| it.body = body.clone());
-    let request = Request { principal, ..request(head, target.path, target.rest, body) };
+    let request =
+        Request { principal, peer_uid: state.peer_uid, ..request(head, target.path, target.rest, body) };
     Ok(call(target.upid, target.name, target.route, request).await)
 }
 
@@ -275,6 +277,7 @@ pub(crate) async fn answer_simulated(
             headers,
             body,
             incoming: None,
+            peer_uid: None,
             peer: None,
             principal,
         };
@@ -318,6 +321,7 @@ fn request(head: &mut RequestHead, path: String, rest: Vec<String>, body: Bytes)
         headers: std::mem::take(&mut head.headers),
         body,
         incoming: None,
+        peer_uid: None,
         peer: head.peer_addr,
         principal: None,
     }

@@ -31,6 +31,9 @@ pub struct Request {
     pub incoming: Option<IncomingBody>,
     /// The client's address. `None` in a simulation.
     pub peer: Option<SocketAddr>,
+    /// The UID that owns the client's socket, according to the kernel. `None` unless the client is on this machine and in
+    /// this network namespace. For a proxied request, this is the proxy's UID.
+    pub peer_uid: Option<u32>,
     /// The authenticated client, if the route has a realm.
     pub principal: Option<Principal>,
 }

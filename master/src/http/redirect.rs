@@ -175,6 +175,7 @@ mod tests {
                 headers: Default::default(),
                 body: Default::default(),
                 incoming: None,
+                peer_uid: None,
                 peer: None,
                 principal: None,
             };

@@ -103,16 +103,26 @@ fn compile(directory: &Directory, principal: &str, file: &Acls) -> Acls {
                 Some(Level::Viewer) => VIEWER.to_vec(),
                 Some(Level::Member | Level::Admin) => [VIEWER, SCHEDULING, MEMBER].concat(),
             };
-            actions.into_iter().for_each(|action| grant(action, objects(action, name, team)));
+            let users = users_of(principal, team, directory);
+            actions.into_iter().for_each(|action| grant(action, objects(action, name, &users)));
         }
     }
     acls
 }
 
+/// Returns the team's Unix users that `principal` may run tasks as. A user that is named like an account is personal to that
+/// account, unless it is the team's default user.
+fn users_of(principal: &str, team: &Team, directory: &Directory) -> Vec<String> {
+    let is_allowed = |user: &&String| {
+        *user == principal || team.users.first() == Some(user) || !directory.accounts.contains_key(*user)
+    };
+    team.users.iter().filter(is_allowed).cloned().collect()
+}
+
 /// The objects of `action` that belong to a team.
-fn objects(action: Action, name: &str, team: &Team) -> Entity {
+fn objects(action: Action, name: &str, users: &[String]) -> Entity {
     match action.kind() {
-        _ if action == RunTask => Entity::UsersOf { team: name.to_owned(), users: team.users.clone() },
+        _ if action == RunTask => Entity::UsersOf { team: name.to_owned(), users: users.to_vec() },
         ObjectKind::Names => Entity::OwnedBy { team: name.to_owned() },
         ObjectKind::Roles => Entity::Some(vec![name.to_owned(), format!("{name}/%")]),
         ObjectKind::Groups => Entity::Some(vec![format!("/{name}")]),

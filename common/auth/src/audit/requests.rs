@@ -19,13 +19,15 @@ use crate::gate::ACCOUNT_HEADER;
 use crate::{AccountToken, token};
 
 /// The fields and parameters that identify an object.
-const IDENTIFIERS: &str = "account address admin agent_id container_id frameworkId framework_id hostname id ids instances \
+const IDENTIFIERS: &str = "account action address admin agent_id container_id frameworkId framework_id hostname id ids instances \
                            level master name node path privilege role slaveId task_id team user users";
 /// The fields that are searched for more identifiers.
-const CONTAINERS: &str = "apps disk groups machine_ids machines persistence pods quota_configs quota_request \
-                          reservations resources schedule volume volumes weight_infos windows";
+const CONTAINERS: &str = "apps disk filter groups jobs machine_ids machines persistence pods quota_configs quota_request \
+                          reservations resources schedule spec volume volumes weight_infos windows";
 /// Reads that hand out the whole registry, or that change something.
 const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];
+/// Reads of the batch queue, which use `POST` for their filters.
+const QUEUE_READS: [&str; 3] = ["/query", "/watch", "/attach"];
 /// A larger body is not parsed if it is invalid, anonymous or for the store. Otherwise only the limit of its route applies.
 const BODY_MAX: usize = 1 << 20;
 const IDENTIFIERS_MAX: usize = 12;
@@ -44,7 +46,7 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
     // The master records the calls of schedulers. Executors only report.
     let is_protocol =
         route.is_empty() || route.ends_with("/api/v1/scheduler") || route.ends_with("/api/v1/executor");
-    if !is_refusal && (is_read || is_protocol) {
+    if !is_refusal && (is_read || is_protocol || is_queue_read(request, route)) {
         return None;
     }
     let is_parsed = request.body.len() <= BODY_MAX
@@ -77,9 +79,9 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
             body["credential"]["certificate"].as_str().and_then(node_name)
         }
         _ if is_refusal => {
-            account(request).or_else(|| refused_account(response?)).or_else(|| claimed_account(request))
+            account(request).or_else(|| account_in_header(response?)).or_else(|| claimed_account(request))
         }
-        _ => account(request),
+        _ => account(request).or_else(|| account_in_header(response?)),
     };
     let stream = match route {
         "/master/store" => Stream::Schedulers,
@@ -115,6 +117,11 @@ fn outcome(response: &Response) -> Option<Outcome> {
         (500.., _) => Outcome::Unknown,
         _ => Outcome::Failed,
     })
+}
+
+fn is_queue_read(request: &ObservedRequest, route: &str) -> bool {
+    matches!(route, "/jobs/queue" | "/jobs/nested")
+        && request.path().strip_prefix(route).is_some_and(|rest| QUEUE_READS.contains(&rest))
 }
 
 fn is_read_call(call: &str) -> bool {
@@ -169,7 +176,7 @@ fn account(request: &ObservedRequest) -> Option<String> {
     principal.name.clone().or_else(|| Some(format!("container:{}", principal.claims.get(token::CONTAINER)?)))
 }
 
-fn refused_account(response: &Response) -> Option<String> {
+fn account_in_header(response: &Response) -> Option<String> {
     Some(response.headers.get(ACCOUNT_HEADER)?.to_str().ok()?.to_owned())
 }
 
