@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use crate::error::CommandError;
 use crate::http::{self, Response};
+use crate::queue::Queue;
 use crate::{contexts, flags, keys};
 
 /// Flags that select the cluster and the credentials.
@@ -101,6 +102,10 @@ impl Client {
     /// Returns a client with other credentials than the user's.
     pub(crate) fn with_http(masters: &Masters, http: mesos_client::HttpClient) -> anyhow::Result<Client> {
         mesos_client::Client::new(masters, http).map(Client).map_err(classify)
+    }
+
+    pub(crate) fn queue(&self) -> Queue {
+        Queue::new(self.0.clone())
     }
 
     /// Sends `body` as JSON to the leader, and returns the response body.

@@ -208,10 +208,16 @@ pub(crate) fn label(name: Option<&str>) -> String {
     }
 }
 
-/// Returns the masters of the named context, the current context, or this host, in that order.
+/// Returns the masters of the named context, the current context, the enclosing job, or this host, in that order.
 pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
     let config = Config::read()?;
-    let master = match name.or(config.context.as_deref()) {
+    let name = name.or(config.context.as_deref());
+    if name.is_none()
+        && let Some(masters) = crate::queue::enter_job_cluster()?
+    {
+        return Ok(masters);
+    }
+    let master = match name {
         Some(name) => {
             let cluster = config.find(name)?;
             cluster.install_credentials()?;

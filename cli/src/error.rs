@@ -24,6 +24,8 @@ pub(crate) enum CommandError {
     AgentUnreachable(String),
     #[error("the service scheduler does not respond: {0}")]
     SchedulerUnreachable(String),
+    #[error("the batch queue is unavailable: {0}")]
+    QueueUnavailable(String),
     #[error("{0}")]
     Starting(String),
     #[error("{0}")]
@@ -49,6 +51,7 @@ impl CommandError {
             | CommandError::NoLeader(_)
             | CommandError::AgentUnreachable(_)
             | CommandError::SchedulerUnreachable(_)
+            | CommandError::QueueUnavailable(_)
             | CommandError::Starting(_) => 5,
             CommandError::Conflict(_) | CommandError::AlreadyExists(_) => 6,
             CommandError::TimedOut(_) => 7,

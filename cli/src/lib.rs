@@ -30,6 +30,7 @@ mod problems;
 mod profiler;
 mod progress;
 mod prompt;
+mod queue;
 mod run;
 mod schedulers;
 mod setup;

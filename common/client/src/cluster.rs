@@ -17,7 +17,7 @@ const MAX_REDIRECTS: usize = 4;
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a master may be silent before the next master is asked as well.
 const HEDGE_DELAY: Duration = Duration::from_millis(500);
-const RETRY_INTERVAL: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// A cheap endpoint that only the leader serves.
 const LEADER_PROBE_PATH: &str = "/maintenance/status";
 
@@ -26,7 +26,7 @@ const LEADER_PROBE_PATH: &str = "/maintenance/status";
 pub struct Client {
     http: HttpClient,
     masters: Vec<HostPort>,
-    election_timeout: Duration,
+    pub(crate) election_timeout: Duration,
     /// The index of the master through which the leader was last reached. It is asked first.
     preferred: Arc<AtomicUsize>,
 }
@@ -135,6 +135,29 @@ impl Client {
             let (leader, _) = self.get_once("/login?leader")?;
             from_leader(&leader, self.http.send(&leader, "POST", "/login", body)?)?.into_ok_body()
         })
+    }
+
+    /// Sends a request once, to the master that answers `GET probe`. A single master is tried without the probe.
+    pub(crate) fn send_once(
+        &self,
+        probe: &str,
+        method: &str,
+        path: &str,
+        body: &str,
+    ) -> Result<Response, Error> {
+        if let [only] = &self.masters[..] {
+            match self.http.send(only, method, path, body) {
+                Ok(response) if response.status == 307 => {}
+                Err(error @ Error::Connect { .. }) => return Err(Error::Unreachable(vec![error])),
+                response => return from_leader(only, response?),
+            }
+        }
+        let (leader, _) = self.get_once(probe)?;
+        from_leader(&leader, self.http.send(&leader, method, path, body)?)
+    }
+
+    pub(crate) fn with_authorization(self, value: String) -> Client {
+        Client { http: self.http.with_authorization(value), ..self }
     }
 
     fn get_from(&self, path: &str) -> Result<(HostPort, String), Error> {

@@ -29,6 +29,7 @@ mod cluster;
 mod error;
 mod http;
 mod operator;
+pub mod queue;
 mod socket;
 mod url;
 mod websocket;

@@ -2,11 +2,11 @@
 
 use anyhow::ensure;
 use clap::{Args, FromArgMatches};
-use mesos_batch_api::protocol::Allocation;
-use mesos_batch_api::*;
+use mesos_batch_api::{Listing, Query};
 
 use crate::client::{Client, ClusterFlags};
-use crate::error::CommandError;
+use crate::queue::enter_job_cluster;
+pub(super) use crate::queue::{Queue, is_unavailable};
 
 /// What Slurm prints if its controller is down. Tools such as batchspawner keep waiting only if they find this text.
 pub(super) const NO_CONTROLLER: &str = "Unable to contact slurm controller (connect failure)";
@@ -27,8 +27,9 @@ pub(super) fn master() -> anyhow::Result<Client> {
     ClusterFlags::from_arg_matches(&command.try_get_matches_from(flags)?)?.client()
 }
 
+/// In a job, connects to that job's queue: the submitter's settings may not be valid on this node.
 pub(super) fn connect() -> anyhow::Result<Queue> {
-    master().map(Queue)
+    Ok(enter_job_cluster()?.as_ref().map_or_else(master, Client::of)?.queue())
 }
 
 /// Connects, and checks the values of `--clusters`.
@@ -56,62 +57,5 @@ pub(super) fn load_jobs(clusters: &[String], query: &Query) -> anyhow::Result<Li
             Err(LoadError::UnknownJob.into())
         }
         outcome => outcome,
-    }
-}
-
-/// Returns whether the queue gave no answer, so that nothing is known about any job.
-pub(super) fn is_unavailable(error: &anyhow::Error) -> bool {
-    matches!(
-        error.downcast_ref(),
-        Some(
-            CommandError::NoAnswer(_)
-                | CommandError::NoLeader(_)
-                | CommandError::SchedulerUnreachable(_)
-                | CommandError::Starting(_)
-        )
-    )
-}
-
-pub(super) struct Queue(Client);
-
-impl Queue {
-    fn post<T: serde::de::DeserializeOwned>(
-        &self,
-        name: &str,
-        body: &impl serde::Serialize,
-    ) -> anyhow::Result<T> {
-        self.0.parse(&self.0.request("POST", &format!("/jobs/queue/{name}"), body)?)
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "not an actor")]
-    pub(super) fn submit(&self, spec: JobSpec, program: Program) -> anyhow::Result<Submitted> {
-        let (key, client_user) = (format!("{:x}", rand::random::<u128>()), crate::submitter::user()?.name);
-        self.post("submit", &Submission { key, spec, program, client_user, ..Submission::default() })
-    }
-
-    pub(super) fn query_all(&self, query: &Query) -> anyhow::Result<Listing> {
-        let mut all: Listing = self.post("query", query)?;
-        while all.next.is_some() {
-            let page: Listing = self.post("query", &Query { from: all.next, ..query.clone() })?;
-            all.jobs.extend(page.jobs);
-            all.next = page.next;
-        }
-        Ok(all)
-    }
-
-    pub(super) fn control(&self, control: &Control) -> anyhow::Result<Controlled> {
-        self.post("control", control)
-    }
-
-    pub(super) fn watch(&self, watch: &Watch) -> anyhow::Result<Progress> {
-        self.post("watch", watch)
-    }
-
-    pub(super) fn attach(&self, job: &JobRef) -> anyhow::Result<Option<Allocation>> {
-        self.post("attach", job)
-    }
-
-    pub(super) fn cluster(&self) -> anyhow::Result<ClusterView> {
-        self.0.get_json("/jobs/queue/cluster")
     }
 }

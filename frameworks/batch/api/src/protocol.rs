@@ -29,6 +29,29 @@ pub struct Launch {
     pub secret: String,
     /// How long the processes may run after the latest [`ToWorker::renews`]. `None` for a job that is never requeued.
     pub lease_ms: Option<u64>,
+    /// For the commands in the job. `None` if the masters require a client certificate.
+    pub access: Option<QueueAccess>,
+}
+
+/// How a command in a job, such as `sbatch` or `scontrol requeue`, reaches the queue.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct QueueAccess {
+    /// `HOST:PORT,…`
+    pub masters: String,
+    /// A bearer token for [`NESTED_PATH`](crate::NESTED_PATH). It is valid until the job ends.
+    pub token: String,
+    /// The CA's certificate in PEM, if the masters use TLS.
+    pub ca: Option<String>,
+}
+
+impl QueueAccess {
+    /// The environment variable with `masters`.
+    pub const MASTERS: &str = "MESOS_JOB_MASTERS";
+    /// The environment variable with `token`.
+    pub const TOKEN: &str = "MESOS_JOB_TOKEN";
+    /// The environment variable with the path of a file that contains `ca`.
+    pub const CA_FILE: &str = "MESOS_JOB_CA_FILE";
 }
 
 /// One execution of a job or of an array task.

@@ -7,6 +7,7 @@
 //! | `POST /control` | [`Control`] | [`Controlled`] |
 //! | `POST /watch` | [`Watch`] | [`Progress`] |
 //! | `POST /attach` | [`JobRef`] | [`Allocation`](crate::protocol::Allocation), or `null` if the job is still pending after a wait |
+//! | `GET /ping` | | `null`, if this master leads |
 //! | `GET /cluster` | | [`ClusterView`](crate::ClusterView) |
 //! | `GET /usage` | | a list of [`UserUsage`](crate::UserUsage) |
 
@@ -16,6 +17,11 @@ use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::{Dependency, Job, JobId, JobRef, JobRow, JobSpec, JobView, Owner, Program, SignalTarget, State};
+
+/// The prefix of the API's paths.
+pub const QUEUE_PATH: &str = "/jobs/queue";
+/// The same API for commands in a job, which authenticate with the [job's token](crate::protocol::QueueAccess).
+pub const NESTED_PATH: &str = "/jobs/nested";
 
 /// Adds a job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -257,6 +257,8 @@ pub struct ClusterView {
     pub nodes: Vec<NodeRow>,
     /// The maximum number of tasks in an array.
     pub array_size_max: u64,
+    /// The framework that the workers belong to.
+    pub framework_id: String,
 }
 
 /// An agent, as the queue sees it.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use mesos_api::Timestamp;
+use mesos_api::schema::Described;
+use mesos_api::{Timestamp, json, v1};
 use serde::{Deserialize, Serialize};
 
 use crate::{IndexSet, JobRef, is_default};
@@ -213,6 +214,18 @@ pub struct Program {
     /// An OCI image to run in.
     #[serde(skip_serializing_if = "is_default")]
     pub image: Option<String>,
+    /// Mounted in the container on each node.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
+    pub volumes: Vec<v1::Volume>,
+    /// Variables that refer to secrets. They override `env`.
+    #[serde(skip_serializing_if = "is_default", deserialize_with = "messages")]
+    pub secret_env: Vec<v1::environment::Variable>,
+}
+
+/// Deserializes protobuf messages from Mesos's JSON mapping.
+fn messages<'de, D: serde::Deserializer<'de>, M: Described>(from: D) -> Result<Vec<M>, D::Error> {
+    let values = Vec::<serde_json::Value>::deserialize(from)?;
+    values.iter().map(|value| json::from_value_strict(value).map_err(serde::de::Error::custom)).collect()
 }
 
 /// The main process of a job.

@@ -1,12 +1,15 @@
 //! Combines the environments of the container, the submitter and the job.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use mesos_batch_api::environment::{
     Variables, attempt_variables, describes_job, job_variables, node_variables, submit_variables,
 };
-use mesos_batch_api::protocol::{Attempt, Launch};
+use mesos_batch_api::protocol::{Attempt, Launch, QueueAccess};
 use mesos_batch_api::{NodeShare, Origin};
+
+use crate::error::WorkerError;
 
 type Environment = BTreeMap<String, String>;
 
@@ -31,6 +34,20 @@ pub(crate) fn of_container() -> Environment {
     all.filter(|(name, _)| !DRIVER_VARIABLES.contains(&name.as_str())).collect()
 }
 
+/// Returns the variables with which commands reach the queue. Writes the CA's certificate to the sandbox.
+pub(crate) fn of_access(access: &QueueAccess, sandbox: &Path) -> Result<Variables, WorkerError> {
+    let mut all = vec![
+        (QueueAccess::MASTERS.to_owned(), access.masters.clone()),
+        (QueueAccess::TOKEN.to_owned(), access.token.clone()),
+    ];
+    if let Some(ca) = &access.ca {
+        let file = sandbox.join("authority.crt");
+        std::fs::write(&file, ca).map_err(WorkerError::file("write", &file))?;
+        all.push((QueueAccess::CA_FILE.to_owned(), file.display().to_string()));
+    }
+    Ok(all)
+}
+
 /// Returns the variables that a rank gets from its node, whatever `srun` exports.
 pub(crate) fn of_ranks(container: &Environment) -> Variables {
     container.clone().into_iter().filter(|(name, _)| name.starts_with("MESOS_")).collect()
@@ -52,7 +69,7 @@ pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Envi
         // These are the devices of the job that has submitted this job.
         all.remove("CUDA_VISIBLE_DEVICES");
     }
-    all.retain(|name, _| !describes_job(name));
+    all.retain(|name, _| !describes_job(name) && program.secret_env.iter().all(|it| it.name != *name));
     for (name, value) in container {
         if program.image.is_some() || name.starts_with("MESOS_") || !all.contains_key(&name) {
             all.insert(name, value);

@@ -186,7 +186,10 @@ impl Runner {
     fn new(launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
         let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
         let sandbox = sandbox().map_err(WorkerError::system("open the sandbox"))?;
-        let (gpus, container) = (environment::gpus(node), environment::of_container());
+        let (gpus, mut container) = (environment::gpus(node), environment::of_container());
+        if let Some(access) = &launch.access {
+            container.extend(environment::of_access(access, &sandbox)?);
+        }
         let steps = steps::Server::start(
             &launch,
             ip,

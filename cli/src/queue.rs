@@ -1,0 +1,112 @@
+//! The commands' connection to the batch queue.
+
+use mesos_api::error::{ErrorCode, with_causes};
+use mesos_batch_api::protocol::{Allocation, QueueAccess};
+use mesos_batch_api::{
+    ClusterView, Control, Controlled, JobRef, JobSpec, Listing, Program, Progress, Query, Submission,
+    Submitted, Watch,
+};
+use mesos_client::queue::QueueClient;
+use mesos_client::{Client, Error};
+use mesos_detector::Masters;
+
+use crate::error::CommandError;
+use crate::{flags, http, keys};
+
+/// A [`QueueClient`] whose errors map to exit codes.
+#[derive(Debug, Clone)]
+pub(crate) struct Queue(QueueClient);
+
+/// Returns the masters of the job that this process is part of, and trusts their CA.
+pub(crate) fn enter_job_cluster() -> anyhow::Result<Option<Masters>> {
+    let Ok(masters) = std::env::var(QueueAccess::MASTERS) else { return Ok(None) };
+    if let Some(ca) = std::env::var_os(QueueAccess::CA_FILE) {
+        http::use_tls(keys::anonymous_tls(ca.as_ref()))?;
+    }
+    Ok(Some(flags::masters(&masters)?))
+}
+
+/// Returns the token of the enclosing job, unless `client` is for another cluster or the user has given credentials.
+fn job_token(client: &Client) -> Option<String> {
+    let masters = std::env::var(QueueAccess::MASTERS).ok()?;
+    let is_same = client.masters().iter().all(|it| masters.split(',').any(|own| own == it.to_string()));
+    std::env::var(QueueAccess::TOKEN).ok().filter(|_| is_same && http::principal().is_none())
+}
+
+impl Queue {
+    pub(crate) fn new(client: Client) -> Queue {
+        Queue(match job_token(&client) {
+            Some(token) => QueueClient::with_job_token(client, &token),
+            None => QueueClient::new(client),
+        })
+    }
+
+    pub(crate) fn submit(&self, spec: JobSpec, program: Program) -> anyhow::Result<Submitted> {
+        self.submit_as(spec, program, None)
+    }
+
+    /// Submits a job that runs as `user`, or by default as the submitter.
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    pub(crate) fn submit_as(
+        &self,
+        spec: JobSpec,
+        program: Program,
+        user: Option<String>,
+    ) -> anyhow::Result<Submitted> {
+        let (key, client_user) = (format!("{:x}", rand::random::<u128>()), mesos_driver::user());
+        self.0.submit(&Submission { key, spec, program, client_user, user }).map_err(classify)
+    }
+
+    pub(crate) fn query(&self, query: &Query) -> anyhow::Result<Listing> {
+        self.0.query(query).map_err(classify)
+    }
+
+    pub(crate) fn query_all(&self, query: &Query) -> anyhow::Result<Listing> {
+        self.0.query_all(query).map_err(classify)
+    }
+
+    pub(crate) fn control(&self, control: &Control) -> anyhow::Result<Controlled> {
+        self.0.control(control).map_err(classify)
+    }
+
+    pub(crate) fn watch(&self, watch: &Watch) -> anyhow::Result<Progress> {
+        self.0.watch(watch).map_err(classify)
+    }
+
+    pub(crate) fn attach(&self, job: &JobRef) -> anyhow::Result<Option<Allocation>> {
+        self.0.attach(job).map_err(classify)
+    }
+
+    pub(crate) fn cluster(&self) -> anyhow::Result<ClusterView> {
+        self.0.cluster().map_err(classify)
+    }
+
+    /// See [`QueueClient::post`].
+    pub(crate) fn post<T: serde::de::DeserializeOwned>(
+        &self,
+        name: &str,
+        body: &impl serde::Serialize,
+    ) -> anyhow::Result<T> {
+        self.0.post(name, body).map_err(classify)
+    }
+}
+
+fn classify(error: Error) -> anyhow::Error {
+    match error {
+        Error::Unreachable(_) => crate::client::classify(error),
+        Error::Api { code: ErrorCode::UnknownEndpoint, .. } => {
+            anyhow::anyhow!(
+                "the leading master has no batch queue; it may be an older version, or Apache Mesos"
+            )
+        }
+        _ if mesos_client::queue::is_unavailable(&error) => {
+            CommandError::QueueUnavailable(with_causes(&error)).into()
+        }
+        _ => crate::client::classify(error),
+    }
+}
+
+/// Returns whether the queue gave no answer, so that nothing is known about any job.
+pub(crate) fn is_unavailable(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CommandError::NoAnswer(_) | CommandError::QueueUnavailable(_)))
+}

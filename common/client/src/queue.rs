@@ -1,0 +1,141 @@
+//! The client of the batch queue.
+
+use std::time::Instant;
+
+use mesos_batch_api::protocol::Allocation;
+use mesos_batch_api::{
+    Action, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Progress, QUEUE_PATH, Query,
+    Submission, Submitted, UserUsage, Watch,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::cluster::RETRY_INTERVAL;
+use crate::{Client, Error, Response};
+
+/// Sends requests to the queue on the leading master, and repeats them through a failover where that is safe.
+///
+/// Every method fails with [`Error::Api`] if the queue refuses the request: 400 if it is invalid or fits no node, 403 if it is
+/// not authorized, 404 for an unknown job, and 409 at a limit or for a job that has ended. After an error for which
+/// [`is_unavailable`] holds, nothing is known about any job.
+#[derive(Debug, Clone)]
+pub struct QueueClient {
+    client: Client,
+    prefix: &'static str,
+}
+
+/// Returns whether the queue gave no answer, and may give one later.
+pub fn is_unavailable(error: &Error) -> bool {
+    is_not_applied(error)
+        || matches!(
+            error,
+            Error::NoResponse { .. } | Error::NotHttp { .. } | Error::Api { status: 502..=504, .. }
+        )
+}
+
+fn is_not_applied(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Connect { .. } | Error::Unreachable(_) | Error::NoLeader(_) | Error::Api { status: 429, .. }
+    )
+}
+
+impl QueueClient {
+    /// Uses the credentials of `client`. Requests are retried for twice its election timeout, because a new leader also has to
+    /// load the queue.
+    pub fn new(client: Client) -> QueueClient {
+        QueueClient { client, prefix: QUEUE_PATH }
+    }
+
+    /// Acts for the owner of a running job. See [`QueueAccess`](mesos_batch_api::protocol::QueueAccess).
+    pub fn with_job_token(client: Client, token: &str) -> QueueClient {
+        QueueClient { client: client.with_authorization(format!("Bearer {token}")), prefix: NESTED_PATH }
+    }
+
+    /// Returns once the job is durable. A submission whose response is lost is repeated only if it has a key.
+    pub fn submit(&self, submission: &Submission) -> Result<Submitted, Error> {
+        self.send("POST", "submit", &mesos_api::json::to_string(submission), !submission.key.is_empty())
+    }
+
+    /// Returns one page.
+    pub fn query(&self, query: &Query) -> Result<Listing, Error> {
+        self.post("query", query)
+    }
+
+    /// Returns all pages, with one entry for each job. The pages are not one snapshot.
+    pub fn query_all(&self, query: &Query) -> Result<Listing, Error> {
+        let mut all = self.query(query)?;
+        while all.next.is_some() {
+            let page = self.query(&Query { from: all.next, ..query.clone() })?;
+            all.next = page.next;
+            for view in page.jobs {
+                match all.jobs.last_mut().filter(|last| last.job.id == view.job.id) {
+                    Some(last) => last.rows.extend(view.rows),
+                    None => all.jobs.push(view),
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Changes jobs. A signal, a requeue or a retry is not repeated if its response is lost.
+    pub fn control(&self, control: &Control) -> Result<Controlled, Error> {
+        let is_idempotent =
+            !matches!(control.action, Action::Signal { .. } | Action::Requeue | Action::Retry);
+        self.send("POST", "control", &mesos_api::json::to_string(control), is_idempotent)
+    }
+
+    /// Waits up to a few seconds for a job to change.
+    pub fn watch(&self, watch: &Watch) -> Result<Progress, Error> {
+        self.post("watch", watch)
+    }
+
+    /// Waits up to a few seconds for a job to start. Returns `None` if it is still pending.
+    pub fn attach(&self, job: &JobRef) -> Result<Option<Allocation>, Error> {
+        self.post("attach", job)
+    }
+
+    /// Returns the nodes and settings.
+    pub fn cluster(&self) -> Result<ClusterView, Error> {
+        self.send("GET", "cluster", "", true)
+    }
+
+    /// Returns the consumption of the users that the client may see.
+    pub fn usage(&self) -> Result<Vec<UserUsage>, Error> {
+        self.send("GET", "usage", "", true)
+    }
+
+    /// Sends an idempotent request to the route `name`.
+    pub fn post<T: DeserializeOwned>(&self, name: &str, body: &impl Serialize) -> Result<T, Error> {
+        self.send("POST", name, &mesos_api::json::to_string(body), true)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "not an actor")]
+    fn send<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        name: &str,
+        body: &str,
+        is_idempotent: bool,
+    ) -> Result<T, Error> {
+        let (probe, path) = (format!("{}/ping", self.prefix), format!("{}/{name}", self.prefix));
+        let mut failing_since = None;
+        loop {
+            let error =
+                match self.client.send_once(&probe, method, &path, body).and_then(Response::into_ok_body) {
+                    Ok(body) => {
+                        return serde_json::from_str(&body).map_err(|source| Error::Json { path, source });
+                    }
+                    // No master has been seen, so the address is more likely wrong than a failover in progress.
+                    Err(error @ Error::Unreachable(_)) if failing_since.is_none() => return Err(error),
+                    Err(error) => error,
+                };
+            let may_retry = if is_idempotent { is_unavailable(&error) } else { is_not_applied(&error) };
+            let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
+            if !may_retry || elapsed / 2 >= self.client.election_timeout {
+                return Err(error);
+            }
+            std::thread::sleep(RETRY_INTERVAL + elapsed / 10);
+        }
+    }
+}
