@@ -94,11 +94,9 @@ pub(crate) enum Command {
     ParticlesExecutor,
     /// Run a command as a task and stream its output.
     Execute(Box<ExecuteFlags>),
-    /// Run a command as an array job and collect the results.
+    /// Queue a command or a sweep, and collect the results.
     Submit(Box<SubmitFlags>),
-    #[command(hide = true)]
-    SubmitExecutor,
-    /// List, add, run and stop batch and cron jobs.
+    /// List and manage batch and cron jobs.
     Jobs(Box<JobsFlags>),
     /// Run Slurm's commands, such as sbatch, or install links to them.
     Slurm(SlurmFlags),

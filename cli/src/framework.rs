@@ -8,7 +8,6 @@ use std::sync::{LazyLock, Mutex};
 
 use clap::Args;
 use libprocess::Node;
-use mesos_batch::arrays::ArrayError;
 use mesos_batch::execute::ExecuteError;
 use mesos_detector::Masters;
 use mesos_driver::bind_node_with;
@@ -166,9 +165,8 @@ fn with_advice(error: anyhow::Error) -> anyhow::Error {
 
 /// The driver's message, if the master rejected one of the built-in frameworks.
 fn rejection(error: &anyhow::Error) -> Option<&str> {
-    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
-        (Some(ArrayError::Refused(message)), ..)
-        | (_, Some(ExecuteError::Refused(message)), ..)
+    match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
+        (Some(ExecuteError::Refused(message)), ..)
         | (.., Some(PiError::Run(RunError::Refused(message))), _)
         | (.., Some(ParticlesError::Run(RunError::Refused(message)))) => Some(message),
         _ => None,

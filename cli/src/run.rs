@@ -123,7 +123,6 @@ fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::ParticlesExecutor => commands::internal::particles_executor(),
         Command::Execute(flags) => commands::execute::run(*flags),
         Command::Submit(flags) => commands::submit::run(*flags),
-        Command::SubmitExecutor => commands::internal::submit_executor(),
         Command::Jobs(flags) => commands::jobs::run(*flags),
         Command::Slurm(flags) => commands::slurm::run(flags),
         Command::Masters(flags) => commands::masters::run(*flags),

@@ -1,4 +1,4 @@
-//! The `mesos jobs` and `mesos submit` commands end to end.
+//! Scheduled jobs and the common task flags, end to end.
 
 use std::process::{Command, Stdio};
 
@@ -91,55 +91,6 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
     );
     let run = &job("own")["run"];
     assert_eq!([&run["cmd"], &run["user"], &run["env"]["A"]], ["new", "nobody", "1"]);
-}
-
-#[test]
-fn killed_array_resumes_and_dependents_wait_for_it() {
-    let directory = mesos_testkit::shared_dir();
-    let path = directory.path();
-    let cluster = Local::start(&["--resources=cpus:2;mem:2048"]);
-    let submit = |words: &[&str], command_line: &str| {
-        [&["submit"], words, &["--", "sh", "-c", command_line]]
-            .concat()
-            .iter()
-            .map(|it| (*it).to_owned())
-            .collect::<Vec<_>>()
-    };
-    let run = |words: &[String]| mesos(&cluster, path, &words.iter().map(String::as_str).collect::<Vec<_>>());
-    let outcomes = || std::fs::read_to_string(path.join("a.results/results.jsonl")).unwrap_or_default();
-
-    // Array task 500 waits for a file, so the array cannot finish before it is killed.
-    let words = submit(
-        &["--name=a", "--array=1-1000"],
-        "echo {} >> ran; [ {} = 7 ] && echo seven; [ {} != 500 ] || while [ ! -e go ]; do sleep 0.01; done",
-    );
-    let mut first =
-        Daemon::start(&mut command(&cluster, path, &words.iter().map(String::as_str).collect::<Vec<_>>()));
-    eventually(SOON, "many array tasks have finished", || outcomes().lines().count() > 300);
-    first.signal("-KILL");
-    first.wait(SOON);
-    std::fs::write(path.join("go"), "").expect("written");
-    let (code, text) = run(&words);
-    assert_eq!(code, 0, "{text}");
-    assert!(text.contains("had succeeded before"), "{text}");
-    assert_eq!(get_json(cluster.port, "/views/frameworks?filter=state:disconnected")["matching"], 0);
-    assert!(text.contains("1,000 succeeded, 0 failed"), "{text}");
-    assert_eq!(std::fs::read_to_string(path.join("a.results/7.out")).expect("its output"), "seven\n");
-    let n_runs = std::fs::read_to_string(path.join("ran")).expect("written").lines().count();
-    assert!((1000..1700).contains(&n_runs), "{n_runs} array tasks ran: only interrupted ones may run twice");
-    let actual = run(&words).1;
-    assert!(actual.contains("had succeeded before; remove a.results"), "{actual:?}");
-
-    let (code, text) = run(&submit(&["--name=b", "--after=a", "--array=1-3"], "exit $(({} - 1))"));
-    assert_eq!(code, 1, "{text}");
-    assert!(text.ends_with("failed: 2 (status 1), 3 (status 2)"), "{text}");
-    let (code, text) = run(&submit(&["--name=c", "--after=b"], "true"));
-    assert_eq!((code, text.contains("only 1 of 3 array tasks of `b` have succeeded")), (6, true), "{text}");
-    let (code, text) = run(&submit(&["--name=d", "--chdir=/no/such/directory"], "true"));
-    assert_eq!((code, text.contains("no agent has the directory `/no/such/directory`")), (1, true), "{text}");
-    assert_eq!(run(&submit(&["--name=d", "--chdir=/"], "true")).0, 0);
-    let (code, text) = run(&submit(&["--name=a"], "other"));
-    assert_eq!((code, text.contains("choose another --name")), (1, true), "{text}");
 }
 
 #[test]

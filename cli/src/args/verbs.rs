@@ -42,7 +42,7 @@ const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
     (Some("frameworks"), REMOVES, "use `mesos frameworks teardown FRAMEWORK`"),
     (Some("frameworks"), STOPS, "use `mesos frameworks teardown FRAMEWORK`"),
     (Some("jobs"), REMOVES, "use `mesos jobs remove NAME`"),
-    (Some("jobs"), STOPS, "use `mesos jobs stop NAME`"),
+    (Some("jobs"), STOPS, "use `mesos jobs cancel ID`, or `mesos jobs stop NAME` for a scheduled job"),
     (Some("secrets"), &["get", "inspect", "show"], "only tasks receive the value of a secret"),
     (Some("volumes"), REMOVES, "use `mesos volumes destroy AGENT VOLUME`"),
     (None, &["log", "logs"], "use `mesos logs`"),

@@ -59,11 +59,6 @@ pub(crate) fn particles_executor() -> anyhow::Result<ExitCode> {
     Ok(exit_code(mesos_particles::executor()?))
 }
 
-/// `mesos submit-executor`: the executor of `mesos submit`.
-pub(crate) fn submit_executor() -> anyhow::Result<ExitCode> {
-    Ok(exit_code(mesos_batch::arrays::executor()?))
-}
-
 fn exit_code(outcome: Outcome) -> ExitCode {
     match outcome {
         Outcome::Stopped => ExitCode::SUCCESS,

@@ -1,4 +1,8 @@
-//! `mesos jobs`: lists, adds, runs, stops and removes jobs.
+//! `mesos jobs`: manages scheduled jobs, and in [`queued`] the jobs of the batch queue.
+
+pub(crate) mod describe;
+pub(crate) mod queued;
+pub(crate) mod session;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -14,6 +18,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use self::queued::{QUEUED, QueueCommand, QueuedRow};
+use self::session::{QueueSession, is_not_found};
 use crate::args::without_list;
 use crate::change::{ChangeFlags, counted};
 use crate::client::{Client, ClusterFlags, percent_encode};
@@ -21,7 +27,7 @@ use crate::commands::apps::schedule;
 use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http::{self, Response};
-use crate::lists::{List, OutputFlags, amount, column, find_scheduler, print_filtered};
+use crate::lists::{List, OutputFlags, amount, column, find_scheduler, print_all, print_filtered};
 use crate::output::{Rows, now, number, outln, print, span};
 use crate::problems::{Problem, conditions};
 use crate::task_flags::TaskFlags;
@@ -33,21 +39,25 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos jobs                                 list jobs and their schedules
+  mesos jobs                                 list submitted jobs and scheduled jobs
+  mesos jobs wait 12                         wait for a job of `mesos submit --detach`, and collect its results
+  mesos jobs logs -f 12_3                    follow the output of task 3 of array 12
+  mesos jobs retry 12                        run its failed tasks again
   mesos jobs show report                     show a job and its recent runs
   mesos jobs add report --cron='0 6 * * MON-FRI' --time_zone=Europe/Berlin -- ./report
   mesos jobs add backup --cron=@daily --image=postgres:18 --mem=1G --volume=/srv/backups:/out -- pg_dump -h db -f /out/db.sql
   mesos jobs add mail --after=report -- ./mail
   mesos jobs run report                      run it now; `mesos logs report` shows its output
-  mesos jobs stop report                     stop its active runs
-
-Jobs require masters started with --services, or a `mesos service`.")]
+  mesos jobs stop report                     stop its active runs")]
 pub(crate) struct JobsFlags {
     #[command(subcommand)]
     change: Option<JobsCommand>,
     /// Only list jobs whose names contain these words.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
+    /// List the whole history of submitted jobs, instead of the active jobs and the last 20 that have ended.
+    #[arg(short = 'a', long = "all", default_value_t = false, action = clap::ArgAction::Set)]
+    all: bool,
     #[command(flatten)]
     form: OutputFlags,
     #[command(flatten)]
@@ -56,13 +66,15 @@ pub(crate) struct JobsFlags {
 
 #[derive(Subcommand, Debug, Clone)]
 enum JobsCommand {
-    /// Show a job and its recent runs.
+    #[command(flatten)]
+    Queued(QueueCommand),
+    /// Show a submitted job, or a scheduled job and its recent runs.
     Show {
         name: String,
         #[command(flatten)]
         cluster: ClusterFlags,
     },
-    /// Add a job, or replace its command, resources, schedule and dependencies.
+    /// Add a scheduled job, or replace its command, resources, schedule and dependencies.
     Add(Box<AddFlags>),
     /// Run the named jobs now.
     Run {
@@ -131,6 +143,8 @@ struct JobRow {
     /// When the latest run finished.
     last: Option<f64>,
     outcome: &'static str,
+    #[serde(flatten)]
+    queued: Option<QueuedRow>,
 }
 
 static JOBS: List<JobRow> = List {
@@ -157,24 +171,8 @@ static JOBS: List<JobRow> = List {
 
 pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
-        None => {
-            if let Some(term) = flags.filter.iter().find(|word| word.contains(':')) {
-                return Err(CommandError::Usage(format!(
-                    "`{term}` is unknown; this filter only matches parts of names"
-                ))
-                .into());
-            }
-            let client = flags.cluster.client()?;
-            let jobs: Vec<Job> = JobsClient::of(&client)?.all()?;
-            let absent = on_absent_agents(&client)?;
-            let is_wanted = |job: &JobRow| {
-                without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()))
-            };
-            let apps = schedule::apps(&client)?.into_iter().filter_map(app_row);
-            let rows: Vec<_> =
-                jobs.iter().map(|job| row(job, &absent)).chain(apps).filter(is_wanted).collect();
-            print_filtered(&JOBS, &rows, &flags.filter, &flags.form)?;
-        }
+        None => list(&flags)?,
+        Some(JobsCommand::Queued(command)) => return queued::run(command),
         Some(JobsCommand::Show { name, .. }) if is_app(&name) => {
             return Err(CommandError::Usage(format!(
                 "{name} is the ID of an app; use `mesos apps show {name}`"
@@ -187,7 +185,13 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
             let why = "a job from a Compose file is an app; `mesos apps restart` stops its run, and `mesos apps remove` removes it";
             return Err(CommandError::Usage(why.to_owned()).into());
         }
-        Some(JobsCommand::Show { name, cluster }) => show(&cluster.client()?, &name)?,
+        Some(JobsCommand::Show { name, cluster }) => {
+            let client = cluster.client()?;
+            match show(&client, &name) {
+                Err(error) if is_not_found(&error) => queued::show(&QueueSession::of(&client), &name)?,
+                shown => shown?,
+            }
+        }
         Some(JobsCommand::Add(flags)) => add(&flags)?,
         Some(JobsCommand::Run { names, flags }) => {
             let client = flags.client()?;
@@ -242,6 +246,33 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn list(flags: &JobsFlags) -> anyhow::Result<()> {
+    if let Some(term) = flags.filter.iter().find(|word| word.contains(':')) {
+        let why = format!("`{term}` is unknown; this filter only matches parts of names");
+        return Err(CommandError::Usage(why).into());
+    }
+    let client = flags.cluster.client()?;
+    let jobs: Vec<Job> = JobsClient::of(&client)?.all()?;
+    let absent = on_absent_agents(&client)?;
+    let is_wanted =
+        |job: &JobRow| without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()));
+    let apps = schedule::apps(&client)?.into_iter().filter_map(app_row);
+    let mut rows: Vec<_> = jobs.iter().map(|job| row(job, &absent)).chain(apps).filter(is_wanted).collect();
+    let mut submitted = queued::rows(&QueueSession::of(&client), flags.all)?;
+    submitted.retain(is_wanted);
+    // Programs read one list, and people read a table of each kind.
+    if submitted.is_empty() || flags.form.output().is_some_and(|form| form != "wide") {
+        rows.extend(submitted);
+        return Ok(print_filtered(&JOBS, &rows, &flags.filter, &flags.form)?);
+    }
+    print_all(&QUEUED, &submitted, &flags.form);
+    if !rows.is_empty() {
+        print("\n");
+        print_all(&JOBS, &rows, &flags.form);
+    }
+    Ok(())
 }
 
 /// The API drops a removed job from the dependencies of others, which would then run without waiting for it.
@@ -457,6 +488,7 @@ fn row(job: &Job, absent: &[Problem]) -> JobRow {
         failures: past.failure_count,
         last: if good >= bad { good } else { bad },
         outcome: if good >= bad { "finished" } else { "failed" },
+        queued: None,
     }
 }
 
@@ -480,6 +512,7 @@ fn app_row(app: AppRow) -> Option<JobRow> {
         failures: status.n_failures,
         last: status.last_run_at.map(seconds),
         outcome: if status.has_last_run_failed { "failed" } else { "finished" },
+        queued: None,
     })
 }
 

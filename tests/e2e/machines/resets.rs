@@ -37,29 +37,28 @@ fn tasks_survive_a_broken_connection_but_not_ctrl_c() {
     let cluster = Cluster { port: proxy_port, master, agent: agent(proxy_port, dir.path()), dir };
     cluster.wait_for_agents(1);
     let metric = |name: &str| get_json(port, "/metrics/snapshot")[format!("master/{name}")].as_f64();
-    for words in [&["execute", "--command"][..], &["submit", "--", "sh", "-c"]] {
-        // Spare the agent's connections.
-        sockets.try_iter().for_each(drop);
-        let sleep = unique_sleep();
-        let mut client = Daemon::start(
-            mesos().args(words).arg(&sleep).env("MESOS_MASTER", cluster.address()).current_dir(&cluster.dir),
-        );
-        let task = eventually_some(SOON, "the task runs", || sleepers(&sleep).pop());
+    // Spare the agent's connections.
+    sockets.try_iter().for_each(drop);
+    let sleep = unique_sleep();
+    let mut client = Daemon::start(
+        mesos()
+            .args(["execute", "--command", &sleep])
+            .env("MESOS_MASTER", cluster.address())
+            .current_dir(&cluster.dir),
+    );
+    let task = eventually_some(SOON, "the task runs", || sleepers(&sleep).pop());
 
-        let before = metric("messages_reregister_framework");
-        for socket in sockets.try_iter().collect::<Vec<_>>() {
-            let _ = socket.shutdown(Shutdown::Both);
-        }
-        eventually(SOON, "the driver reconnects", || metric("messages_reregister_framework") > before);
-        wait_for_no_problems(&cluster.address());
-        assert_eq!((metric("frameworks_connected"), sleepers(&sleep)), (Some(1.0), vec![task]), "{words:?}");
-
-        let before = metric("messages_unregister_framework");
-        client.signal("-INT");
-        client.wait(SOON);
-        eventually(SOON, "it is torn down, not timed out", || {
-            metric("messages_unregister_framework") > before
-        });
-        eventually(SOON, "the task is killed", || sleepers(&sleep).is_empty());
+    let before = metric("messages_reregister_framework");
+    for socket in sockets.try_iter().collect::<Vec<_>>() {
+        let _ = socket.shutdown(Shutdown::Both);
     }
+    eventually(SOON, "the driver reconnects", || metric("messages_reregister_framework") > before);
+    wait_for_no_problems(&cluster.address());
+    assert_eq!((metric("frameworks_connected"), sleepers(&sleep)), (Some(1.0), vec![task]));
+
+    let before = metric("messages_unregister_framework");
+    client.signal("-INT");
+    client.wait(SOON);
+    eventually(SOON, "it is torn down, not timed out", || metric("messages_unregister_framework") > before);
+    eventually(SOON, "the task is killed", || sleepers(&sleep).is_empty());
 }

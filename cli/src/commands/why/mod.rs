@@ -12,7 +12,8 @@ use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::apps::SchedulerFlags;
 use crate::commands::apps::why::{explain, pod_state};
-use crate::commands::jobs::job_state;
+use crate::commands::jobs::session::{QueueSession, is_not_found};
+use crate::commands::jobs::{job_state, queued};
 use crate::error::CommandError;
 use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
@@ -24,13 +25,14 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
   mesos why a31                    why agent a31 is not used
   mesos why app:/web               why an app has fewer instances than it should have
   mesos why job:report             why a job failed or is overdue
+  mesos why 12                     why job 12 waits, its place in the queue and its expected start
   mesos why backup                 why that task failed; task:backup if a framework has its name
   mesos why spark -w               print the explanation whenever it changes, until Ctrl-C
   mesos why 'cpus:64;mem:1024'     whether any agent has room for such a task
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
-    /// A framework, role:NAME, app:NAME, pod:NAME, job:NAME, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
+    /// A framework, role:NAME, app:NAME, pod:NAME, job:NAME, a job ID, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
     #[arg(value_name = "SUBJECT")]
     of: String,
     /// Consider only this agent.
@@ -73,6 +75,10 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
         let state = pod_state(&flags.at.of(client.clone()), &id);
         workload::explain(&client, &Workload::Pod(id), state, flags.output.is_some())
     };
+    let explain_queued = |job: &str| {
+        let text = queued::explain(&QueueSession::of(&client), job, flags.output.is_some())?;
+        anyhow::Ok((text.clone(), text))
+    };
     // Returns the full text and a one-line summary.
     let ask = || -> anyhow::Result<(String, String)> {
         if let Some(app) = flags.of.strip_prefix("app:") {
@@ -103,7 +109,18 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
                 &Workload::Job(name.to_owned()),
                 job_state(&client, name),
                 is_json,
-            );
+            )
+            .or_else(|error| if is_not_found(&error) { explain_queued(name) } else { Err(error) });
+        }
+        // A number such as 0003 is the end of a framework's ID.
+        if flags.on.is_none()
+            && !flags.of.starts_with('0')
+            && flags.of.parse::<mesos_batch_api::JobRef>().is_ok()
+        {
+            match explain_queued(&flags.of) {
+                Err(error) if is_not_found(&error) => {}
+                explained => return explained,
+            }
         }
         if let Some(name) = flags.of.strip_prefix("pod:") {
             return explain_pod(name);

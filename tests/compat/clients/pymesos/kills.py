@@ -73,10 +73,10 @@ class Framework(Scheduler):
             one["data"] = encode_data(one.pop("command")["value"].encode())
             one["executor"] = executor(kind, command={"value": f"{sys.executable} {HERE}/kills_executor.py 2>>{WORK}/kills-executor.log"})
         if kind == "driver":
-            # A worker of `mesos submit` for the command `true`. It gets no array tasks, and waits until it is killed.
+            # A worker of the batch queue. It gets nothing to run, and waits until it is killed.
             del one["command"]
-            one["data"] = encode_data(b"\n\x04true")
-            one["executor"] = executor(name, command={"value": f"{MESOS} submit-executor"})
+            one["data"] = encode_data(b'{"nodes": [{}], "secret": "unused", "program": {"directory": "/"}}')
+            one["executor"] = executor(name, command={"value": "mesos-batch-worker", "shell": False})
         return {"type": "LAUNCH", "launch": {"task_infos": [one]}}
 
     def kill_workers(self, driver):

@@ -1,0 +1,144 @@
+//! Finds the jobs of the queue by what a user types, and waits out outages of the masters.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use mesos_api::Timestamp;
+use mesos_batch_api::{
+    Action, Control, Controlled, Filter, JobRef, JobView, Listing, Progress, Query, Submission, Submitted,
+    Watch,
+};
+
+use crate::client::Client;
+use crate::error::CommandError;
+
+/// How many of the jobs that have ended are listed by default.
+const ENDED_LISTED: usize = 20;
+/// The number of latest rows among which they are looked for.
+const ENDED_SEARCHED: usize = 500;
+/// How long `mesos submit` and `mesos jobs wait` wait for a master before they know of a job.
+pub(crate) const MASTER_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+/// A command's use of the queue.
+#[derive(Clone)]
+pub(crate) struct QueueSession {
+    pub(crate) master: Client,
+    pub(crate) api: crate::queue::Queue,
+    /// How long requests are repeated while the queue is unavailable.
+    timeout: Duration,
+}
+
+pub(crate) fn is_not_found(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(CommandError::NotFound(_)))
+}
+
+fn not_found(job: impl std::fmt::Display) -> anyhow::Error {
+    CommandError::NotFound(format!("Job '{job}' does not exist (`mesos jobs`)")).into()
+}
+
+fn with_history(filter: Filter) -> Query {
+    Query {
+        filter,
+        ended_since: Some(Timestamp(0)),
+        is_summary: true,
+        is_newest_first: true,
+        ..Query::default()
+    }
+}
+
+impl QueueSession {
+    pub(crate) fn of(master: &Client) -> QueueSession {
+        QueueSession { master: master.clone(), api: master.queue(), timeout: Duration::ZERO }
+    }
+
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> QueueSession {
+        QueueSession { timeout, ..self.clone() }
+    }
+
+    /// Repeats an idempotent request until the queue responds or the timeout passes.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    pub(crate) fn retry<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let (started, mut has_reported) = (Instant::now(), false);
+        loop {
+            match request() {
+                Err(error) if crate::queue::is_unavailable(&error) && started.elapsed() < self.timeout => {
+                    if !std::mem::replace(&mut has_reported, true) {
+                        eprintln!("waiting: {error:#}");
+                    }
+                    std::thread::sleep(RETRY_INTERVAL);
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// The submission must have a key.
+    pub(crate) fn submit(&self, submission: Submission) -> anyhow::Result<Submitted> {
+        let submission = Submission { client_user: mesos_driver::user(), ..submission };
+        self.retry(|| self.api.post("submit", &submission))
+    }
+
+    pub(crate) fn watch(&self, watch: &Watch) -> anyhow::Result<Progress> {
+        self.retry(|| self.api.watch(watch))
+    }
+
+    pub(crate) fn control(&self, jobs: Vec<JobRef>, action: Action) -> anyhow::Result<Controlled> {
+        self.api.control(&Control { filter: Filter { jobs, ..Filter::default() }, action })
+    }
+
+    fn page(&self, query: &Query) -> anyhow::Result<Listing> {
+        self.retry(|| self.api.query(query))
+    }
+
+    /// Reads pages until they have at least `n` jobs.
+    fn at_least(&self, n: usize, mut query: Query) -> anyhow::Result<Vec<JobView>> {
+        let mut jobs = Vec::new();
+        loop {
+            let page = self.page(&query)?;
+            jobs.extend(page.jobs);
+            query.from = page.next;
+            if query.from.is_none() || jobs.len() >= n {
+                return Ok(jobs);
+            }
+        }
+    }
+
+    /// Returns a job, active or ended. An array has rows for ended tasks only if `job` selects them.
+    pub(crate) fn find(&self, job: JobRef) -> anyhow::Result<Option<JobView>> {
+        let is_summary = job.indices.is_none();
+        let query = Query { is_summary, ..with_history(Filter { jobs: vec![job], ..Filter::default() }) };
+        Ok(self.at_least(1, query)?.pop())
+    }
+
+    /// Like [`find`](Self::find), but an unknown job is an error.
+    pub(crate) fn view(&self, job: JobRef) -> anyhow::Result<JobView> {
+        self.find(job.clone())?.ok_or_else(|| not_found(job))
+    }
+
+    /// Parses an ID, or finds the user's latest job with this name.
+    pub(crate) fn resolve(&self, word: &str) -> anyhow::Result<JobRef> {
+        word.parse().or_else(|_| {
+            let filter = Filter { names: vec![word.to_owned()], is_mine: true, ..Filter::default() };
+            let found = self.at_least(1, Query { limit: Some(1), ..with_history(filter) })?;
+            found.first().map(|view| view.job.id.into()).ok_or_else(|| not_found(word))
+        })
+    }
+
+    /// Returns the active jobs and the latest other jobs, or all jobs, in the order of their IDs.
+    pub(super) fn list(
+        &self,
+        has_all: bool,
+        is_listed: fn(&JobView) -> bool,
+    ) -> anyhow::Result<Vec<JobView>> {
+        let all = with_history(Filter::default());
+        let query = Query { ended_since: all.ended_since.filter(|_| has_all), ..all.clone() };
+        let listed =
+            |views: Vec<JobView>| views.into_iter().filter(is_listed).map(|view| (view.job.id, view));
+        let mut jobs: BTreeMap<_, _> = listed(self.at_least(usize::MAX, query)?).collect();
+        let latest = listed(self.page(&Query { limit: Some(ENDED_SEARCHED), ..all })?.jobs);
+        let ended: Vec<_> = latest.filter(|(id, _)| !jobs.contains_key(id)).take(ENDED_LISTED).collect();
+        jobs.extend(ended);
+        Ok(jobs.into_values().collect())
+    }
+}

@@ -1,0 +1,233 @@
+//! Follows a job until it ends, records its results, and reports the outcome.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::Context;
+use mesos_batch_api::{Action, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
+use mesos_driver::run::{ProgressCounters, ProgressObserver};
+use tokio::signal::unix::SignalKind;
+
+use super::array_tasks;
+use super::output::LiveOutput;
+use super::results::{Results, local_directory};
+use crate::commands::jobs::describe::{self, overall_state};
+use crate::commands::jobs::session::QueueSession;
+use crate::commands::signalled;
+use crate::output::{now, number, outln, span};
+use crate::progress::StderrProgress;
+
+/// Maximum number of failed array tasks listed.
+const FAILURES_SHOWN_MAX: usize = 10;
+/// How long a job may be pending before the reason is shown.
+const QUIET_SECS: f64 = 1.0;
+/// The pause between requests while many tasks remain, so that results arrive in batches.
+const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+/// A response with more results than this indicates a backlog.
+const BATCH_SIZE: usize = 200;
+
+/// Waits for a job, and returns its exit code. Records the results if the job was submitted from this machine.
+pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
+    let mut results = local_directory(job).map(|it| Results::lock(&it)).transpose()?.flatten();
+    let mut follower = Follower::new(queue, job, results.as_mut());
+    let view = follower.collect()?;
+    outln!("{}", follower.summary(&view));
+    Ok(exit_code(&view))
+}
+
+pub(super) struct Follower<'a> {
+    queue: QueueSession,
+    job: &'a Job,
+    results: Option<&'a mut Results>,
+    output: Option<LiveOutput>,
+    /// Why the failed array tasks with the lowest indices failed.
+    failures: BTreeMap<u32, String>,
+    /// The latest end of a task, in Unix milliseconds.
+    ended_ms: u64,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
+        // The job is durable, so no outage is a reason to give up.
+        let queue = queue.with_timeout(Duration::MAX);
+        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0 }
+    }
+
+    /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
+    pub(super) fn attend(mut self) -> anyhow::Result<u8> {
+        let (id, is_array) = (self.job.id, self.job.spec.array.is_some());
+        cancel_on_interrupt(self.queue.clone(), id)?;
+        if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            eprintln!("job {id}: Ctrl-C cancels it; it keeps running if this terminal closes");
+        }
+        self.output = (!is_array).then(|| LiveOutput::start(&self.queue, self.job)).transpose()?;
+        let view = self
+            .collect()
+            .with_context(|| format!("cannot follow job {id}; `mesos jobs wait {id}` tries again"))?;
+        self.output.take().map(LiveOutput::finish).transpose()?;
+        if is_array {
+            outln!("{}", self.summary(&view));
+        } else if exit_code(&view) != 0 {
+            eprintln!("{}", self.summary(&view));
+        }
+        Ok(exit_code(&view))
+    }
+
+    /// Returns once the job has ended and its results are recorded.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    pub(super) fn collect(&mut self) -> anyhow::Result<JobView> {
+        let mut display = Display::new(self.job);
+        let mut watch = Watch { id: self.job.id, ..Watch::default() };
+        loop {
+            let progress = self.queue.watch(&watch)?;
+            self.record(&progress)?;
+            display.update(&progress);
+            if progress.is_done {
+                break;
+            }
+            let n_pending = progress.counts.get(&State::Pending).copied().unwrap_or(0);
+            if progress.results.len() < BATCH_SIZE && n_pending > BATCH_SIZE as u64 {
+                std::thread::sleep(BATCH_INTERVAL);
+            }
+            (watch.cursor, watch.counts) = (progress.cursor, progress.counts);
+        }
+        drop(display);
+        let view = self.queue.view(self.job.id.into())?;
+        if let Some(results) = &mut self.results {
+            record_expired(results, &view)?;
+            results.close()?;
+        }
+        Ok(view)
+    }
+
+    fn record(&mut self, progress: &Progress) -> anyhow::Result<()> {
+        if let (Some(output), Some(row)) = (&self.output, progress.active.first().or(progress.results.last()))
+        {
+            output.update(row);
+        }
+        for row in &progress.results {
+            self.ended_ms = self.ended_ms.max(row.ended_at.unwrap_or_default().0);
+            match (row.index, row.state) {
+                (Some(index), State::Completed | State::Cancelled) => _ = self.failures.remove(&index),
+                (Some(index), _) => _ = self.failures.insert(index, describe::failure(row)),
+                (None, _) if row.group.is_some() && !row.message.is_empty() => {
+                    eprintln!("job {} {}", self.job.id, describe::status(row));
+                }
+                (None, _) => {}
+            }
+            if self.failures.len() > FAILURES_SHOWN_MAX {
+                self.failures.pop_last();
+            }
+        }
+        self.results.as_mut().map_or(Ok(()), |results| results.record(&progress.results))
+    }
+
+    /// Formats a summary line, and for an array a second line that lists failures.
+    fn summary(&self, view: &JobView) -> String {
+        let Some(array) = &self.job.spec.array else {
+            return format!(
+                "job {} {}",
+                self.job.id,
+                view.rows.first().map(describe::status).unwrap_or_default()
+            );
+        };
+        let count = |state| view.indices.get(&state).map_or(0, |it| it.len());
+        let (n, n_cancelled) = (array.indices.len(), count(State::Cancelled));
+        let n_failed = n.saturating_sub(count(State::Completed) + n_cancelled);
+        let journal = self.results.as_ref().map(|it| &it.journal);
+        let with_earlier = journal.and_then(|it| Some(it.indices()?.intersection(&it.succeeded).len()));
+        let n_succeeded = with_earlier.unwrap_or(count(State::Completed));
+        let mut text =
+            format!("{} succeeded, {} failed", number(n_succeeded as f64), number(n_failed as f64));
+        if n_cancelled > 0 {
+            text += &format!(", {} cancelled", number(n_cancelled as f64));
+        } else {
+            let took_ms = self.ended_ms.saturating_sub(self.job.submitted_at.0) as f64;
+            text += &format!(
+                "; {} in {}, {:.2} ms each",
+                array_tasks(n),
+                span(took_ms / 1000.0),
+                took_ms / n as f64
+            );
+        }
+        text.extend(self.results.iter().map(|it| format!("; see {}", it.directory.display())));
+        if !self.failures.is_empty() {
+            let named: Vec<_> = self.failures.iter().map(|(index, why)| format!("{index} ({why})")).collect();
+            text += &format!("\nfailed: {}", named.join(", "));
+            if let n_more @ 1.. = n_failed.saturating_sub(named.len() as u64) {
+                text += &format!(" and {} more", number(n_more as f64));
+            }
+        }
+        text
+    }
+}
+
+/// Records the successes whose rows the history no longer has, so that they do not run again.
+fn record_expired(results: &mut Results, view: &JobView) -> anyhow::Result<()> {
+    let Some(completed) = view.indices.get(&State::Completed) else { return Ok(()) };
+    let missing = completed.difference(&results.journal.succeeded);
+    let mut rows =
+        missing.iter().map(|it| JobRow { index: Some(it), state: State::Completed, ..JobRow::default() });
+    while let batch @ [_, ..] = &Vec::from_iter(rows.by_ref().take(BATCH_SIZE))[..] {
+        results.record(batch)?;
+    }
+    Ok(())
+}
+
+fn exit_code(view: &JobView) -> u8 {
+    match (overall_state(view), &view.job.spec.array, view.rows.first()) {
+        (State::Completed, ..) => 0,
+        (_, None, Some(row)) => row.exit.status().max(1),
+        _ => 1,
+    }
+}
+
+fn cancel_on_interrupt(queue: QueueSession, id: JobId) -> anyhow::Result<()> {
+    let cancel = move || {
+        eprintln!("cancelling job {id}; the same command runs what has not succeeded");
+        if let Err(error) = queue.retry(|| queue.control(vec![id.into()], Action::Cancel)) {
+            eprintln!("mesos: job {id} is not cancelled: {error:#}");
+        }
+    };
+    // On a thread of its own, so that a second Ctrl-C exits while no master responds.
+    signalled(vec![SignalKind::interrupt()])?.settled(move |_| _ = std::thread::spawn(cancel));
+    Ok(())
+}
+
+/// Shows an array's progress, and why a job does not start.
+struct Display {
+    id: JobId,
+    bar: Option<StderrProgress>,
+    /// When a task was last seen running, in Unix seconds.
+    active_at: f64,
+    shown: Option<Reason>,
+}
+
+impl Display {
+    fn new(job: &Job) -> Display {
+        let bar = job.spec.array.is_some().then(|| StderrProgress::new("array tasks"));
+        Display { id: job.id, bar, active_at: now(), shown: None }
+    }
+
+    fn update(&mut self, progress: &Progress) {
+        let n_running = progress.counts.get(&State::Running).map_or(0, |n| *n as usize);
+        if n_running > 0 || !progress.results.is_empty() {
+            (self.active_at, self.shown) = (now(), None);
+        } else if let Some(row) = progress.active.iter().find(|row| row.state == State::Pending)
+            && now() - self.active_at > QUIET_SECS
+            && self.shown.replace(row.reason) != Some(row.reason)
+        {
+            let text = format!("job {} {}", self.id, describe::status(row));
+            self.bar.as_mut().map_or_else(|| eprintln!("{text}"), |bar| bar.note(&text));
+        }
+        if let Some(bar) = &mut self.bar {
+            bar.changed(&ProgressCounters {
+                done: progress.counts.iter().filter(|(state, _)| state.is_terminal()).map(|(_, n)| n).sum(),
+                total: progress.counts.values().sum(),
+                executors: n_running,
+                tasks_running: n_running,
+                ..ProgressCounters::default()
+            });
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! `mesos submit`: adds a job to the batch queue, follows it, and records its results.
+
+mod flags;
+mod follow;
+mod output;
+mod results;
+mod sweep;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::bail;
+use mesos_batch_api::{Dependency, IndexSet, JobView, Output, State, Submission};
+
+pub(crate) use self::flags::SubmitFlags;
+use self::follow::Follower;
+pub(crate) use self::follow::wait;
+pub(crate) use self::output::print_output;
+use self::results::{Inputs, Journal, Receipt, Results};
+use super::jobs::describe::{overall_state, state_name};
+use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use crate::error::CommandError;
+use crate::logging;
+use crate::output::{counted, number, outln};
+
+pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
+    logging::start(&flags.logging_level, false);
+    let (mut submission, inputs) = flags.job()?;
+    submission.spec.name = name(&flags, &inputs)?;
+    let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
+    let directory = results_directory(&submission.spec.name);
+    let Some(mut results) = Results::lock(&directory)? else {
+        bail!("another process is writing results to `{}`; choose another --name", directory.display());
+    };
+    results.check(&inputs)?;
+    let indices = submission.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone());
+    let earlier = resume(&queue, &mut results, &inputs, &indices)?;
+    if earlier.is_none() && submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1) {
+        results.clear()?;
+    }
+    let rest = indices.difference(&results.journal.succeeded);
+    let all = array_tasks(indices.len());
+    if rest.is_empty() && earlier.is_none() {
+        outln!("{all} had succeeded before; remove {} to run them again", directory.display());
+        return Ok(ExitCode::SUCCESS);
+    }
+    if rest != indices {
+        eprintln!("{} of {all} had succeeded before", number((indices.len() - rest.len()) as f64));
+    }
+    let view = match earlier {
+        Some(view) => view,
+        None => {
+            if let Some(array) = &mut submission.spec.array {
+                array.indices = rest;
+            }
+            results.begin(inputs, &indices)?;
+            submit(&queue, &flags, submission, &results)?
+        }
+    };
+    if flags.detach {
+        outln!("{}", view.job.id);
+        return Ok(ExitCode::SUCCESS);
+    }
+    Follower::new(&queue, &view.job, Some(&mut results)).attend().map(ExitCode::from)
+}
+
+fn results_directory(name: &str) -> PathBuf {
+    PathBuf::from(format!("{name}.results"))
+}
+
+fn array_tasks(n: u64) -> String {
+    counted(n as f64, "array task")
+}
+
+/// Returns `--name`, or else the first of `python`, `python-2`, … that has no results of other inputs.
+fn name(flags: &SubmitFlags, inputs: &Inputs) -> anyhow::Result<String> {
+    if let Some(name) = &flags.name {
+        if name.is_empty() || name.contains('/') {
+            bail!(CommandError::Usage("--name must not be empty or contain `/`".to_owned()));
+        }
+        return Ok(name.clone());
+    }
+    let (mut name, mut n) = (flags.program_name().to_owned(), 1);
+    while Journal::read(&results_directory(&name))?.inputs().is_some_and(|it| it != inputs) {
+        n += 1;
+        name = format!("{}-{n}", flags.program_name());
+    }
+    Ok(name)
+}
+
+/// Returns the job of a receipt, unless this cluster does not know it.
+fn job_of(queue: &QueueSession, receipt: &Receipt) -> anyhow::Result<Option<JobView>> {
+    let Some(id) = receipt.id else { return Ok(None) };
+    Ok(queue.find(id.into())?.filter(|view| receipt.is_of(&view.job)))
+}
+
+/// Returns the directory's earlier job if it is active, or has succeeded unnoticed. Otherwise collects its results.
+fn resume(
+    queue: &QueueSession,
+    results: &mut Results,
+    inputs: &Inputs,
+    indices: &IndexSet,
+) -> anyhow::Result<Option<JobView>> {
+    let Some(receipt) = Receipt::read(&results.directory)? else { return Ok(None) };
+    let is_same =
+        results.journal.inputs() == Some(inputs) && results.journal.indices().as_ref() == Some(indices);
+    let Some(view) = job_of(queue, &receipt)? else {
+        match receipt.id {
+            Some(id) if !receipt.is_collected => {
+                eprintln!("warning: this cluster does not know the earlier job {id}")
+            }
+            // The unanswered submission was for other tasks, so its key must not be repeated.
+            None if !is_same => Receipt::new().write(&results.directory)?,
+            _ => {}
+        }
+        return Ok(None);
+    };
+    let (id, state) = (view.job.id, overall_state(&view));
+    let is_active = matches!(state, State::Pending | State::Running);
+    if is_same && (is_active || state == State::Completed && !receipt.is_collected) {
+        eprintln!("this command was already submitted as job {id} ({})", state_name(state));
+        return Ok(Some(view));
+    }
+    if is_active {
+        let directory = results.directory.display();
+        bail!(CommandError::Conflict(format!(
+            "job {id} still uses `{directory}`; choose another --name, or run `mesos jobs cancel {id}`"
+        )));
+    }
+    Follower::new(queue, &view.job, Some(results)).collect()?;
+    results.check(inputs)?;
+    Ok(None)
+}
+
+fn submit(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    mut submission: Submission,
+    results: &Results,
+) -> anyhow::Result<JobView> {
+    submission.spec.role = flags.tenancy.resolve(Some(&flags.cluster.masters()?))?.role;
+    for word in &flags.after {
+        submission.spec.dependencies.extend(dependency(queue, word)?);
+    }
+    submission.program.output = Output::Directory(results.directory.display().to_string());
+    let unanswered = Receipt::read(&results.directory)?.filter(|it| it.id.is_none());
+    let receipt = unanswered.unwrap_or_else(Receipt::new);
+    receipt.write(&results.directory)?;
+    submission.key.clone_from(&receipt.key);
+    let submitted = queue.submit(submission)?;
+    submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    let view = queue.view(submitted.id.into())?;
+    Receipt { id: Some(view.job.id), submitted_at: view.job.submitted_at, ..receipt }
+        .write(&results.directory)?;
+    Ok(view)
+}
+
+/// Resolves a word of `--after`, preferring results in this directory. Returns `None` if they are complete.
+fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Dependency>> {
+    let directory = results_directory(word);
+    let journal = Journal::read(&directory)?;
+    let Some(indices) = journal.indices() else {
+        let job = queue.resolve(word)?;
+        // The queue takes a dependency on an unknown job as satisfied.
+        queue.view(job.clone())?;
+        return Ok(Some(Dependency::AfterOk(job)));
+    };
+    let n_succeeded = indices.intersection(&journal.succeeded).len();
+    if n_succeeded == indices.len() {
+        return Ok(None);
+    }
+    match job_of(queue, &Receipt::read(&directory)?.unwrap_or_default())? {
+        Some(view) if matches!(overall_state(&view), State::Pending | State::Running | State::Completed) => {
+            Ok(Some(Dependency::AfterOk(view.job.id.into())))
+        }
+        _ => {
+            let (some, all) = (number(n_succeeded as f64), array_tasks(indices.len()));
+            bail!(CommandError::Conflict(format!("only {some} of {all} of `{word}` have succeeded")))
+        }
+    }
+}

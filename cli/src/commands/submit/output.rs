@@ -1,0 +1,229 @@
+//! Prints the output of a job: from its results directory if the files are there, and otherwise from the bounded copy
+//! in its worker's sandbox.
+
+use std::fs::File;
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use mesos_batch_api::{Job, JobRef, JobRow, Origin};
+
+use super::results::{local_directory, open_if_present};
+use crate::commands::jobs::describe;
+use crate::commands::jobs::session::QueueSession;
+use crate::error::{CLOSED_PIPE, CommandError};
+use crate::task_io::sandbox::{Sandbox, Task};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// `mesos jobs logs`.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: bool) -> anyhow::Result<()> {
+    let mut view = queue.view(selected.clone())?;
+    let index = selected.indices.as_ref().filter(|it| it.len() == 1).and_then(|it| it.first());
+    if let (Some(array), None) = (&view.job.spec.array, index) {
+        let (id, first) = (view.job.id, array.indices.first().unwrap_or(1));
+        bail!(CommandError::Usage(format!("job {id} is an array; name one task, such as {id}_{first}")));
+    }
+    if view.job.spec.origin == Origin::Scheduled {
+        bail!(CommandError::Usage(format!(
+            "this is a scheduled job; use `mesos logs job:{}`",
+            view.job.spec.name
+        )));
+    }
+    let mut reader = Reader::new(queue, &view.job, index.unwrap_or(1));
+    loop {
+        let row = view.rows.pop().unwrap_or_default();
+        reader.update(row.clone());
+        if row.state.is_terminal() || !follows {
+            if !reader.print_local()? && row.nodes.is_empty() {
+                eprintln!("no output: job {selected} {}", describe::status(&row));
+            }
+            return reader.print_remote();
+        }
+        reader.poll()?;
+        std::thread::sleep(POLL_INTERVAL);
+        view = queue.with_timeout(Duration::MAX).view(selected.clone())?;
+    }
+}
+
+/// Prints a single job's output on a thread, while the caller waits for the queue.
+pub(super) struct LiveOutput {
+    rows: Sender<JobRow>,
+    thread: JoinHandle<anyhow::Result<()>>,
+}
+
+impl LiveOutput {
+    pub(super) fn start(queue: &QueueSession, job: &Job) -> io::Result<LiveOutput> {
+        let (mut reader, (rows, updates)) = (Reader::new(queue, job, 1), channel());
+        let run = move || loop {
+            match updates.recv_timeout(POLL_INTERVAL) {
+                Ok(row) => reader.update(row),
+                Err(RecvTimeoutError::Timeout) => reader.poll()?,
+                Err(RecvTimeoutError::Disconnected) => return reader.print_local().map(drop),
+            }
+        };
+        Ok(LiveOutput { rows, thread: std::thread::Builder::new().name("output".to_owned()).spawn(run)? })
+    }
+
+    pub(super) fn update(&self, row: &JobRow) {
+        // If the thread has failed, `finish` reports that.
+        let _ = self.rows.send(row.clone());
+    }
+
+    /// Prints the rest of the output, which must be in the results directory by now.
+    pub(super) fn finish(self) -> anyhow::Result<()> {
+        drop(self.rows);
+        let printed = self.thread.join().map_err(|_| anyhow!("the output thread panicked"))?;
+        Ok(printed.map_err(|error| CommandError::OutputIncomplete(format!("{error:#}")))?)
+    }
+}
+
+struct Reader {
+    queue: QueueSession,
+    directory: Option<PathBuf>,
+    /// The latest attempt that has started.
+    row: JobRow,
+    sandbox: Option<Sandbox>,
+    streams: [Stream; 2],
+}
+
+impl Reader {
+    fn new(queue: &QueueSession, job: &Job, index: u32) -> Reader {
+        let streams = [("out", false), ("err", true)].map(|(suffix, is_stderr)| Stream {
+            name: format!("{index}.{suffix}"),
+            is_stderr,
+            ..Stream::default()
+        });
+        Reader {
+            queue: queue.clone(),
+            directory: local_directory(job),
+            row: JobRow::default(),
+            sandbox: None,
+            streams,
+        }
+    }
+
+    fn update(&mut self, row: JobRow) {
+        if row.nodes.is_empty() || (row.restarts, &row.nodes) == (self.row.restarts, &self.row.nodes) {
+            return;
+        }
+        (self.row, self.sandbox) = (row, None);
+        for stream in self.streams.iter_mut().filter(|it| it.file.is_none()) {
+            (stream.offset, stream.cut) = (0, Cut::default());
+        }
+    }
+
+    /// Prints new output. The sandbox may not exist yet, or its agent may be restarting.
+    fn poll(&mut self) -> anyhow::Result<()> {
+        self.print_local()?;
+        if let Err(error) = self.print_remote() {
+            tracing::debug!(%error, "cannot read the output of the job");
+        }
+        Ok(())
+    }
+
+    /// Returns whether the results directory has output.
+    fn print_local(&mut self) -> anyhow::Result<bool> {
+        if let Some(directory) = &self.directory {
+            self.streams.iter_mut().try_for_each(|stream| stream.print_local(directory))?;
+        }
+        Ok(self.is_local())
+    }
+
+    fn is_local(&self) -> bool {
+        self.streams.iter().any(|stream| stream.file.is_some())
+    }
+
+    fn print_remote(&mut self) -> anyhow::Result<()> {
+        let Some(node) = self.row.nodes.first().filter(|_| !self.is_local()) else { return Ok(()) };
+        let sandbox = match &mut self.sandbox {
+            Some(sandbox) => sandbox,
+            none => {
+                let (id, framework_id) = (&node.task_id, self.queue.api.cluster()?.framework_id);
+                let task = Task::running(id.clone(), framework_id, node.agent_id.clone(), id.clone());
+                let sandbox = task.sandbox(&self.queue.master)?;
+                if sandbox.list("")?.is_none() {
+                    bail!(CommandError::NotFound(format!("{} does not have the job's sandbox", node.host)));
+                }
+                none.insert(sandbox)
+            }
+        };
+        self.streams.iter_mut().try_for_each(|stream| stream.print_remote(sandbox))
+    }
+}
+
+#[derive(Default)]
+struct Stream {
+    name: String,
+    is_stderr: bool,
+    /// How many bytes of the attempt's output have been printed or skipped.
+    offset: u64,
+    file: Option<File>,
+    cut: Cut,
+}
+
+/// The beginning of a log, which the worker has replaced with a notice.
+#[derive(Clone, Copy, Default, PartialEq)]
+struct Cut {
+    n_removed: u64,
+    notice_len: u64,
+}
+
+impl Cut {
+    fn of(log: &[u8]) -> Option<Cut> {
+        let notice = str::from_utf8(log.split_inclusive(|byte| *byte == b'\n').next()?).ok()?;
+        let n_removed = notice.strip_prefix('[')?.strip_suffix(" bytes truncated]\n")?.parse().ok()?;
+        Some(Cut { n_removed, notice_len: notice.len() as u64 })
+    }
+}
+
+impl Stream {
+    /// Opens the file each time, which revalidates NFS caches and finds the file of a new attempt.
+    fn print_local(&mut self, directory: &Path) -> anyhow::Result<()> {
+        let Some(mut file) = open_if_present(&directory.join(&self.name))? else { return Ok(()) };
+        if let Some(mut old) = self.file.take()
+            && old.metadata().ok().map(|it| it.ino()) != Some(file.metadata()?.ino())
+        {
+            // On NFS, a removed file cannot be read.
+            let _ = self.print(&mut old);
+            self.offset = 0;
+        }
+        file.seek(SeekFrom::Start(self.offset))?;
+        self.print(&mut file)?;
+        self.file = Some(file);
+        Ok(())
+    }
+
+    fn print_remote(&mut self, sandbox: &Sandbox) -> anyhow::Result<()> {
+        let path = format!("logs/{}", self.name);
+        loop {
+            let at = (self.offset - self.cut.n_removed).saturating_add(self.cut.notice_len);
+            let Some((_, bytes)) = sandbox.read(&path, at)?.filter(|(size, _)| *size != at) else {
+                return Ok(());
+            };
+            let cut = sandbox.read(&path, 0)?.and_then(|(_, start)| Cut::of(&start)).unwrap_or_default();
+            if std::mem::replace(&mut self.cut, cut) == cut {
+                if bytes.is_empty() {
+                    return Ok(());
+                }
+                self.print(&mut &bytes[..])?;
+            } else if cut.n_removed > self.offset {
+                eprintln!("warning: {} bytes of {} are not shown", cut.n_removed - self.offset, self.name);
+                self.offset = cut.n_removed;
+            }
+        }
+    }
+
+    fn print(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        let to: &mut dyn Write = if self.is_stderr { &mut io::stderr() } else { &mut io::stdout() };
+        match io::copy(from, to).and_then(|n_bytes| to.flush().map(|()| n_bytes)) {
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(CLOSED_PIPE.into()),
+            copied => copied.map(|n_bytes| self.offset += n_bytes),
+        }
+    }
+}

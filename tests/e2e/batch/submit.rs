@@ -1,0 +1,114 @@
+//! `mesos submit`, and `mesos jobs` on the jobs of the queue.
+
+use std::process::{Command, Stdio};
+
+use mesos_testkit::{Daemon, Local, SOON, capture, eventually};
+
+/// A user's shell, in a directory that the agent shares.
+struct Shell {
+    cluster: Local,
+    directory: tempfile::TempDir,
+}
+
+impl Shell {
+    fn new() -> Shell {
+        Shell {
+            cluster: Local::start(&["--resources=cpus:2;mem:2048"]),
+            directory: mesos_testkit::shared_dir(),
+        }
+    }
+
+    /// Splits `line` at spaces. The text after ` -- ` is one argument.
+    fn command(&self, line: &str) -> Command {
+        let mut command = mesos_testkit::mesos();
+        match line.split_once(" -- ") {
+            Some((words, script)) => command.args(words.split(' ')).args(["--", script]),
+            None => command.args(line.split(' ')),
+        };
+        command.env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port)).env("DATA_SET", "small");
+        command.current_dir(&self.directory).stdin(Stdio::null());
+        command
+    }
+
+    #[track_caller]
+    fn expect(&self, line: &str, code: i32, part: &str) {
+        let (actual, text) = capture(&mut self.command(line)).into_trimmed();
+        assert!(actual == code && text.contains(part), "mesos {line}: exit code {actual}: {text}");
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.directory.path().join(name)).unwrap_or_default()
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.directory.path().join(name), text).expect("a writable directory");
+    }
+}
+
+#[test]
+fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
+    let shell = Shell::new();
+    let line = "submit --name=a --array=1-200 -- echo {} >> ran; [ {} != 7 ] || echo seven; \
+                [ {} != 200 ] || until [ -e go ]; do sleep 0.02; done";
+    let mut first = Daemon::start(&mut shell.command(line));
+    eventually(SOON, "some results are recorded", || {
+        shell.read("a.results/results.jsonl").lines().count() > 20
+    });
+    first.signal("-KILL");
+    first.wait(SOON);
+    shell.write("go", "");
+    shell.expect(line, 0, "200 succeeded, 0 failed");
+    assert_eq!(shell.read("a.results/7.out"), "seven\n");
+    assert_eq!(["ran", "a.results/results.jsonl"].map(|it| shell.read(it).lines().count()), [200, 201]);
+    shell.expect(line, 0, "had succeeded before; remove a.results");
+    shell.expect("submit --name=a -- other", 1, "choose another --name");
+
+    let flaky = "submit --name=b --after=a --array=1-3 -- [ -e fixed ] || exit $(({} - 1))";
+    shell.expect(flaky, 1, "failed: 2 (status 1), 3 (status 2)");
+    shell.expect("submit --after=b -- true", 6, "only 1 of 3 array tasks of `b` have succeeded");
+    shell.write("fixed", "");
+    shell.expect(flaky, 0, "3 succeeded, 0 failed; 2 array tasks");
+}
+
+#[test]
+fn a_detached_job_is_managed_by_its_id_or_name() {
+    let shell = Shell::new();
+    shell.expect("submit --detach --hold --name=train -- echo $DATA_SET; [ -e fixed ] || exit 42", 0, "1");
+    shell.expect("submit --detach --after=train -- touch wrong", 0, "2");
+    shell.expect("jobs", 0, "waiting for its dependencies");
+    shell.expect("why 1", 0, "Job 1 (train) is held");
+    shell.expect("jobs release train", 0, "1: released");
+    shell.expect("jobs wait 1 2", 42, "job 2 was cancelled");
+    shell.expect("jobs logs 1", 0, "small");
+    shell.write("fixed", "");
+    shell.expect("jobs retry 1", 0, "1: requeued");
+    shell.expect("jobs wait train", 0, "job 1 succeeded");
+    shell.expect("jobs show 1", 0, "peak memory");
+    shell.expect("jobs cancel 1", 6, "it has ended");
+    shell.expect("jobs cancel 99", 3, "does not exist");
+    shell.expect("submit --after=99 -- true", 3, "does not exist");
+}
+
+#[test]
+fn a_single_job_acts_like_a_local_command() {
+    let shell = Shell::new();
+    shell.expect("submit -- echo $DATA_SET; exit 42", 42, "small");
+    shell.expect("submit --chdir=/no/such/directory -- true", 1, "/no/such/directory");
+    let terminal =
+        std::fs::File::create(shell.directory.path().join("terminal")).expect("a writable directory");
+    let mut running = Daemon::start(shell.command("submit -- echo live; sleep 1000").stdout(terminal));
+    eventually(SOON, "the output appears", || shell.read("terminal") == "live\n");
+    running.signal("-INT");
+    running.wait(SOON);
+    shell.expect("why job:echo-2", 0, "was cancelled");
+}
+
+#[test]
+fn a_sweep_runs_all_combinations_of_lines_and_values() {
+    let shell = Shell::new();
+    shell.write("inputs", "plain\n\nit's $(odd)\n");
+    shell.expect("submit --lines=inputs --grid=n=7,8 --env=N={n} -- echo {#} {} $N", 0, "4 succeeded");
+    assert_eq!(shell.read("echo.results/3.out"), "3 it's $(odd) 7\n");
+    assert!(shell.read("echo.results/results.jsonl").contains(r#""values":{"line":"plain","n":"8"}"#));
+    shell.expect("submit --grid=rate=1,2 -- echo {rte}", 2, "{rate} must occur");
+}
