@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use mesos_batch_api::Refusal;
+use mesos_batch_api::{Action, Refusal};
 use mesos_slurm::scancel::Scancel;
 
 use super::connection::connect_to;
@@ -14,7 +14,7 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
     let mut code = ExitCode::SUCCESS;
     for (id, refusal) in connect_to(&command.clusters)?.control(&control)?.refused {
         let is_error = match refusal {
-            Refusal::Unknown | Refusal::Ended => false,
+            Refusal::Unknown | Refusal::Ended if control.action == Action::Cancel => false,
             // A filter by name or state may also match the jobs of other users, which the caller did not mean.
             Refusal::Forbidden => !control.filter.jobs.is_empty() || !control.filter.users.is_empty(),
             _ => !control.filter.jobs.is_empty(),

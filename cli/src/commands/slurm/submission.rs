@@ -60,6 +60,12 @@ pub(super) fn send(
         let max = queue.cluster()?.array_size_max;
         ensure!(u64::from(last) <= max, "Invalid job array specification: the highest index is {max}");
     }
+    if let Some((nodes, tasks)) =
+        spec.request.nodes.zip(spec.request.tasks).filter(|(nodes, tasks)| nodes > tasks)
+    {
+        eprintln!("warning: can't run {tasks} processes on {nodes} nodes, setting nnodes to {tasks}");
+        (spec.request.nodes, spec.request.nodes_max) = (Some(tasks), None);
+    }
     if spec.name.is_empty() {
         default_name.clone_into(&mut spec.name);
     }

@@ -148,12 +148,13 @@ pub(crate) fn or_null(value: &str) -> String {
     or(value, "(null)")
 }
 
-/// Formats a size in the largest unit that divides it: `100M`, `1G`.
+/// Formats a size in the largest unit of which it is a whole or half multiple: `100M`, `1G`, `1.50G`.
 pub(crate) fn size(mib: u64) -> String {
     match mib.trailing_zeros() {
         u64::BITS => "0".to_owned(),
         20.. => format!("{}T", mib >> 20),
         10.. => format!("{}G", mib >> 10),
+        9 if mib > 1024 => format!("{}.50G", mib >> 10),
         _ => format!("{mib}M"),
     }
 }

@@ -2,11 +2,13 @@
 
 use std::path::Path;
 
-use mesos_batch_api::{ClusterView, FilenameContext, Listing, Memory, NodeState, Origin, Output, hostlist};
+use mesos_batch_api::{
+    ClusterView, FilenameContext, Listing, Memory, NodeState, Origin, Output, State, hostlist,
+};
 
 use crate::layout::{or_null, printable};
 use crate::node::Node;
-use crate::record::{DEFAULT_MEM_PER_CPU, Record, state_names};
+use crate::record::{DEFAULT_MEM_PER_CPU, Record, exit_code, state_names};
 use crate::time::duration;
 use crate::{Clock, MIN_JOB_AGE_SECS, PARTITION, VERSION};
 
@@ -89,6 +91,9 @@ fn status(record: &Record) -> Vec<String> {
     let array = record.indices().map(|it| format!("ArrayJobId={} ArrayTaskId={it} ", job.id));
     let time = |time| record.clock.format(time, "Unknown");
     let [requeue, batch] = [!spec.no_requeue, spec.origin != Origin::Interactive].map(u8::from);
+    // Unlike sacct, this shows how a terminated script exited.
+    let is_terminated = matches!(row.state, State::Cancelled | State::Timeout);
+    let exit = if is_terminated { exit_code(&row.exit) } else { record.exit_code() };
     let [state, _] = state_names(row.state);
     let (start, end) = (record.actual_or_expected_start(), record.actual_or_expected_end());
     vec![
@@ -96,11 +101,7 @@ fn status(record: &Record) -> Vec<String> {
         format!("UserId={}({})", job.owner.user, record.uid()),
         format!("Priority={} Nice={} Account={}", record.priority(), spec.nice, or_null(&spec.account)),
         format!("JobState={state} Reason={} Dependency={}", record.reason(), record.dependency()),
-        format!(
-            "Requeue={requeue} Restarts={} BatchFlag={batch} ExitCode={}",
-            row.restarts,
-            record.exit_code()
-        ),
+        format!("Requeue={requeue} Restarts={} BatchFlag={batch} ExitCode={}", row.restarts, exit),
         format!("RunTime={} TimeLimit={}", duration(record.elapsed_secs()), record.time_limit(duration)),
         format!("SubmitTime={}", time(Some(job.submitted_at))),
         format!("StartTime={} EndTime={}", time(start), time(end)),
