@@ -1,5 +1,6 @@
 //! The batch queue.
 
+mod slurm;
 mod steps;
 mod worker;
 use std::process::{Command, Stdio};
