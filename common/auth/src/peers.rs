@@ -73,7 +73,7 @@ const TO_REVOKED: &[&str] = &[
 ];
 
 /// The processes that only masters run.
-const MASTER_PROCESSES: &[&str] = &["master", "contender", "registrar(1)"];
+const MASTER_PROCESSES: &[&str] = &["master", "contender", "registrar(1)", "shipping"];
 
 /// Returns whether a certificate's name is the name of a master.
 pub fn is_master(name: Option<&str>) -> bool {

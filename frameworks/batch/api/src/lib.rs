@@ -12,6 +12,7 @@ mod index_set;
 pub mod protocol;
 mod requests;
 mod rows;
+mod shipment;
 mod spec;
 mod sweep;
 
@@ -20,6 +21,7 @@ pub use ids::*;
 pub use index_set::*;
 pub use requests::*;
 pub use rows::*;
+pub use shipment::*;
 pub use spec::*;
 pub use sweep::*;
 

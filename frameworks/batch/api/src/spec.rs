@@ -60,6 +60,9 @@ pub struct JobSpec {
     /// Slurm's `--account`. Only displayed.
     #[serde(skip_serializing_if = "is_default")]
     pub account: String,
+    /// Without it, the job runs in [`Program::directory`] of each node.
+    #[serde(skip_serializing_if = "is_default")]
+    pub shipment: Option<crate::Shipment>,
 }
 
 /// The front end that submitted a job.

@@ -12,6 +12,14 @@ pub(crate) enum WorkerError {
     NodeIndex(usize),
     #[error("the script does not start with `#!` and the path of an interpreter")]
     NoInterpreter,
+    #[error(
+        "the node cannot write to the submitter's `{0}`, and the masters have no copy; submit with --ship=always"
+    )]
+    NotShared(String),
+    #[error("cannot copy the submitter's directory: {0}")]
+    Download(mesos_batch_shipping::ShipError),
+    #[error("cannot return the job's files, which remain in its sandbox: {0}")]
+    Upload(mesos_batch_shipping::ShipError),
     #[error("the command is empty")]
     NoCommand,
     #[error("an argument or an environment variable contains a NUL byte")]

@@ -1,10 +1,12 @@
 //! The worker's actor: exchanges messages with the queue, enforces the lease, and reports the state of its task.
 
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker};
+use mesos_batch_shipping::protocol::{Frame, Reply};
 use mesos_driver::{Executor, ExecutorCalls};
 
 use crate::attempts::{Cause, GRACE};
@@ -40,6 +42,10 @@ struct Task {
     is_report_scheduled: bool,
     is_suspended: bool,
     was_stuck: bool,
+    /// The number of the runner's unanswered request for shipped files, and where its reply goes.
+    transfer: Option<(u64, SyncSender<Reply>)>,
+    /// See [`Report::unusable`].
+    unusable: Option<String>,
     disconnected_at: Option<Duration>,
     /// The terminal status to send when the runner has stopped.
     closing: Option<(TaskState, &'static str)>,
@@ -72,6 +78,13 @@ impl Executor for Worker {
     }
 
     fn framework_message(&mut self, calls: &mut Calls<'_>, data: &[u8]) {
+        if let (Some(Frame { number, body }), Some(task)) = (Frame::decode(data), &mut self.task) {
+            if let Some((_, runner)) = task.transfer.take_if(|(expected, _)| *expected == number) {
+                // If the runner has just timed out, it repeats the request.
+                let _ = runner.try_send(body);
+            }
+            return;
+        }
         match (serde_json::from_slice(data), &mut self.task) {
             (Ok(message), Some(task)) => task.receive(calls, message),
             (Ok(_), None) => {}
@@ -132,6 +145,17 @@ impl Worker {
             Event::Changed | Event::Step(_, steps::Event::Changed) => task.report_soon(calls),
             Event::Step(sequence, steps::Event::Released(exit)) => task.end(sequence, Cause::Exited(exit)),
             Event::Step(sequence, steps::Event::Abandoned) => task.end(sequence, Cause::Abandoned),
+            Event::Transfer { number, message, reply } => {
+                // A worker that has to exit does not wait for a queue that is silent.
+                if task.transfer.take().is_none() || task.closing.is_none() {
+                    task.transfer = Some((number, reply));
+                    calls.send_framework_message(message);
+                }
+            }
+            Event::Failed(error @ WorkerError::NotShared(_)) => {
+                task.unusable = Some(error.to_string());
+                self.finish(calls, TaskState::TaskFailed, &error.to_string());
+            }
             Event::Failed(error) => self.finish(calls, TaskState::TaskFailed, &error.to_string()),
             Event::Stopped => {
                 let (state, message) =
@@ -199,6 +223,8 @@ impl Task {
             is_report_scheduled: false,
             is_suspended: false,
             was_stuck: false,
+            transfer: None,
+            unusable: None,
             disconnected_at: None,
             closing: None,
         })
@@ -284,6 +310,7 @@ impl Task {
 
     fn take_report(&self, repeats: bool) -> Report {
         let mut report = self.shared.take_report(repeats);
+        report.unusable.clone_from(&self.unusable);
         if let Some(steps) = &self.steps {
             report.endpoint = Some(steps.endpoint());
             report.running.iter_mut().for_each(|running| running.steps = steps.rows());

@@ -20,6 +20,7 @@ mod program;
 mod runner;
 mod spawn;
 pub mod steps;
+mod workspace;
 
 use std::error::Error;
 use std::process::ExitCode;

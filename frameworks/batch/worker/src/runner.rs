@@ -8,12 +8,14 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::SyncSender;
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, SignalTarget, Usage};
+use mesos_batch_shipping::protocol::Reply;
 use nix::fcntl::{FcntlArg, fcntl};
 use nix::libc::SIGKILL;
 use nix::poll::{PollFd, PollFlags, poll};
@@ -30,6 +32,7 @@ use crate::output::Streams;
 use crate::processes::{self, Children, OnExit, ProcessGroup};
 use crate::program::MainProgram;
 use crate::spawn::Limits;
+use crate::workspace::Workspace;
 use crate::{environment, steps};
 
 /// The resolution of time limits, and the delay of the logs in the sandbox.
@@ -57,6 +60,12 @@ pub(crate) enum Event {
     /// An attempt has started or finished.
     Changed,
     Step(u64, steps::Event),
+    /// A request for shipped files, to be sent to the queue.
+    Transfer {
+        number: u64,
+        message: Vec<u8>,
+        reply: SyncSender<Reply>,
+    },
     Stopped,
 }
 
@@ -170,6 +179,7 @@ struct Runner {
     /// `None` for an allocation, and on the other nodes of a gang.
     program: Option<MainProgram>,
     logs: Logs,
+    workspace: Option<Workspace>,
 }
 
 /// The processes of the current attempt.
@@ -183,9 +193,10 @@ struct Execution {
 }
 
 impl Runner {
-    fn new(launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
-        let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
+    fn new(mut launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
         let sandbox = sandbox().map_err(WorkerError::system("open the sandbox"))?;
+        let workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
+        let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
         let (gpus, mut container) = (environment::gpus(node), environment::of_container());
         if let Some(access) = &launch.access {
             container.extend(environment::of_access(access, &sandbox)?);
@@ -205,7 +216,7 @@ impl Runner {
         if let Some(mask) = launch.program.umask {
             umask(Mode::from_bits_truncate(mask));
         }
-        Ok(Runner { launch, shared, steps, program, logs: Logs::new(sandbox.join("logs")) })
+        Ok(Runner { launch, shared, steps, program, workspace, logs: Logs::new(sandbox.join("logs")) })
     }
 
     fn run(mut self) {
@@ -218,6 +229,7 @@ impl Runner {
             self.shared.request_report();
         }
         self.steps.flush(FLUSH_TIMEOUT);
+        self.workspace.into_iter().for_each(Workspace::remove);
     }
 
     /// Returns the next attempt and the step servers of its gang, or `None` if the worker has to exit.
@@ -244,6 +256,9 @@ impl Runner {
         self.supervise(attempt, &mut execution);
         self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
         self.shared.attempts.lock().mark_exited(now());
+        if let Some(workspace) = &mut self.workspace {
+            self.shared.fail_on_error(workspace.return_files(attempt.sequence, attempt.index.unwrap_or(1)));
+        }
         self.await_oom_verdict(&execution.exit);
         Outcome {
             exit: execution.exit,

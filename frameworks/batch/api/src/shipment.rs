@@ -1,0 +1,44 @@
+//! How a job gets the submitter's directory.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use crate::is_default;
+
+/// Makes a worker check that it shares the submitter's directory, and otherwise use a copy. The job's output must be
+/// an [`Output::Directory`](crate::Output::Directory), relative to the submitter's directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shipment {
+    /// Names the job's files among the files of its owner. The submitter chooses it at random.
+    pub id: u64,
+    /// When a worker uses a copy.
+    #[serde(skip_serializing_if = "is_default")]
+    pub mode: ShipMode,
+    /// The shipments of the job's dependencies, oldest first. A copy includes the files that those jobs have written.
+    #[serde(skip_serializing_if = "is_default")]
+    pub after: Vec<u64>,
+}
+
+/// When a worker uses a copy of the submitter's directory.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ShipMode {
+    /// If its node does not share the directory.
+    #[default]
+    Auto,
+    /// Even if its node shares the directory.
+    Always,
+    /// The job runs only on nodes that share the directory.
+    Never,
+    /// The job runs in a directory of the node. Only its stdout and stderr come back.
+    OutputOnly,
+}
+
+impl Shipment {
+    /// Returns the path of the file by which a worker recognizes the submitter's output directory.
+    pub fn marker(&self, output: &Path) -> PathBuf {
+        output.join(format!(".shipment-{:016x}", self.id))
+    }
+}

@@ -1,0 +1,39 @@
+//! The errors of transfers.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::protocol::StoreError;
+
+/// Why a transfer has failed. The text includes the cause, because it may become a job's message.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum ShipError {
+    #[error("cannot {action} `{}`: {cause}", path.display())]
+    File { action: &'static str, path: PathBuf, cause: io::Error },
+    #[error("the files exceed the limit of {} MiB at `{}`", limit >> 20, path.display())]
+    TooLarge { limit: u64, path: PathBuf },
+    #[error("the masters no longer have the job's files")]
+    Missing,
+    #[error("the masters sent corrupt data")]
+    Corrupt,
+    #[error("invalid archive: {0}")]
+    Archive(io::Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Transport(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl ShipError {
+    /// Adds the path to an I/O error, unless it is a `ShipError` that has passed through `Read` or `Write`.
+    pub(crate) fn file(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> ShipError {
+        move |error| {
+            error.downcast().unwrap_or_else(|cause| ShipError::File { action, path: path.to_owned(), cause })
+        }
+    }
+
+    pub(crate) fn archive(error: io::Error) -> ShipError {
+        error.downcast().unwrap_or_else(ShipError::Archive)
+    }
+}

@@ -1,0 +1,250 @@
+//! The process in every master that keeps shipments on disk. They are too large for the replicated log, whose state is in
+//! memory.
+//!
+//! The queue authenticates a request, and passes it to the [`ShipmentStore`] on its own node, which asks all masters.
+
+pub(crate) mod disk;
+mod quorum;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::{Duration, UNIX_EPOCH};
+
+use libprocess::{Address, Context, Future, Message, Pid, Process, Upid};
+use mesos_detector::{CONTENDER, HostPort, LeaderIs, WatchLeader};
+use serde::{Deserialize, Serialize};
+
+use self::disk::Disk;
+use self::quorum::Tally;
+use crate::protocol::{Reply, Request, StoreError};
+
+/// The process ID of the [`ShipmentStore`].
+pub const ID: &str = "shipping";
+/// How long the leader waits for another master.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Bounds on the requests in progress, and so on memory. Clients repeat a rejected request.
+const PENDING_MAX: usize = 64;
+const PENDING_PER_OWNER_MAX: usize = 16;
+const UNAVAILABLE: Reply = Reply::Failed(StoreError::Unavailable);
+
+/// From the queue to the store on its node.
+#[derive(Clone, Serialize, Deserialize, Message)]
+#[message(name = "mesos.shipping.Perform", reply = Performed, codec = libprocess::codec::bincode)]
+struct Perform {
+    owner: String,
+    request: Request,
+}
+
+/// From the leader's store to the store of each master.
+#[derive(Serialize, Deserialize, Message)]
+#[message(name = "mesos.shipping.Replicate", reply = Performed, codec = libprocess::codec::bincode)]
+struct Replicate(Perform);
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(name = "mesos.shipping.Performed", codec = libprocess::codec::bincode)]
+struct Performed(Reply);
+
+/// From the queue to the store on its node, which forwards it to each master.
+#[derive(Clone, Serialize, Deserialize, Message)]
+#[message(name = "mesos.shipping.Sweep", codec = libprocess::codec::bincode)]
+struct Sweep {
+    active: Vec<(String, u64)>,
+}
+
+/// Performs a request of the authenticated `owner`. Call it on the leading master's node.
+pub fn perform<P: Process>(ctx: &mut Context<P>, owner: String, request: Request) -> Future<Reply> {
+    let asked = ctx.ask(Upid::new(ID, ctx.address()), Perform { owner, request }, 2 * TIMEOUT);
+    asked.outcome().map(|reply| reply.map_or(UNAVAILABLE, |Performed(reply)| reply))
+}
+
+/// Deletes released and expired shipments on all masters. `active` has the owners and IDs of the shipments that jobs need.
+/// Call it regularly on the leading master's node.
+pub fn sweep<P: Process>(ctx: &mut Context<P>, active: Vec<(String, u64)>) {
+    ctx.send(Upid::new(ID, ctx.address()), Sweep { active });
+}
+
+/// Spawn it as [`ID`] on a master's node.
+pub struct ShipmentStore {
+    directory: Option<PathBuf>,
+    limit: u64,
+    /// On its own thread, which starts with the first request.
+    disk: Option<Pid<Disk>>,
+    n_disk_requests: usize,
+    leader: Option<Upid>,
+    /// By `host:port`. Empty if this is the only master.
+    masters: BTreeMap<String, Peer>,
+    pending: BTreeMap<u64, Pending>,
+    n_requests: u64,
+}
+
+#[derive(Default)]
+struct Peer {
+    address: Option<Address>,
+    n_unanswered: usize,
+}
+
+struct Pending {
+    owner: String,
+    client: Upid,
+    tally: Tally,
+}
+
+impl Process for Disk {}
+
+impl Process for ShipmentStore {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(Self::leader_is);
+        ctx.install(Self::coordinate);
+        ctx.install(Self::replicate);
+        ctx.install(Self::sweep);
+        ctx.send(Upid::new(CONTENDER, ctx.address()), WatchLeader {});
+    }
+}
+
+impl ShipmentStore {
+    /// Keeps up to `limit` bytes in `directory`, or else in a temporary directory. One owner may use half of the limit.
+    pub fn new(directory: Option<PathBuf>, limit: u64) -> ShipmentStore {
+        ShipmentStore {
+            directory: directory.map(|it| std::path::absolute(&it).unwrap_or(it)),
+            limit,
+            disk: None,
+            n_disk_requests: 0,
+            leader: None,
+            masters: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            n_requests: 0,
+        }
+    }
+
+    fn leader_is(&mut self, from: &Upid, message: LeaderIs, ctx: &mut Context<Self>) {
+        if !from.is_on_same_node(ctx.upid()) {
+            return;
+        }
+        self.leader = message.leader.map(|leader| leader.pid);
+        let mut known = std::mem::take(&mut self.masters);
+        if message.masters.len() > 1 {
+            self.masters
+                .extend(message.masters.iter().map(|it| (it.clone(), known.remove(it).unwrap_or_default())));
+        }
+        self.resolve(ctx);
+    }
+
+    /// Looks the masters up again. A failed lookup keeps the earlier address.
+    fn resolve(&self, ctx: &mut Context<Self>) {
+        for name in self.masters.keys().cloned() {
+            let (own, host) = (ctx.address(), name.parse::<HostPort>().ok());
+            let found = ctx.blocking(move || {
+                host?.resolve().ok()?.into_iter().min_by_key(|it| (*it != own, it.is_ipv4() != own.is_ipv4()))
+            });
+            ctx.then(found, move |store, found, _| {
+                if let (Some(peer), Ok(Some(address))) = (store.masters.get_mut(&name), found) {
+                    peer.address = Some(address);
+                }
+            });
+        }
+    }
+
+    fn is_leader(&self, sender: &Upid) -> bool {
+        sender.claimed_from().is_none()
+            && self.leader.as_ref().is_some_and(|leader| leader.is_on_same_node(sender))
+    }
+
+    fn coordinate(&mut self, from: &Upid, message: Perform, ctx: &mut Context<Self>) {
+        if !from.is_on_same_node(ctx.upid()) {
+            return;
+        }
+        let n_of_owner = self.pending.values().filter(|it| it.owner == message.owner).count();
+        if !self.is_leader(from) || self.pending.len() >= PENDING_MAX || n_of_owner >= PENDING_PER_OWNER_MAX {
+            return ctx.reply(Performed(UNAVAILABLE));
+        }
+        self.n_requests += 1;
+        let (number, tally) =
+            (self.n_requests, Tally::new(self.masters.len().max(1), &message.request.operation));
+        self.pending.insert(number, Pending { owner: message.owner.clone(), client: from.clone(), tally });
+        if self.masters.is_empty() {
+            return self.on_disk(message, ctx, move |store, reply, ctx| store.count(number, reply, ctx));
+        }
+        for (name, peer) in &mut self.masters {
+            let asked = match peer.address.filter(|_| peer.n_unanswered < PENDING_MAX) {
+                Some(address) => ctx.ask(Upid::new(ID, address), Replicate(message.clone()), TIMEOUT),
+                None => Future::ready(Performed(UNAVAILABLE)),
+            };
+            peer.n_unanswered += 1;
+            let name = name.clone();
+            ctx.then(asked, move |store, reply, ctx| {
+                store
+                    .masters
+                    .entry(name)
+                    .and_modify(|peer| peer.n_unanswered = peer.n_unanswered.saturating_sub(1));
+                store.count(number, reply.map_or(UNAVAILABLE, |Performed(reply)| reply), ctx);
+            });
+        }
+    }
+
+    fn count(&mut self, number: u64, reply: Reply, ctx: &mut Context<Self>) {
+        if let Some(combined) = self.pending.get_mut(&number).and_then(|it| it.tally.add(reply))
+            && let Some(pending) = self.pending.remove(&number)
+        {
+            ctx.send(pending.client, Performed(combined));
+        }
+    }
+
+    fn replicate(&mut self, from: &Upid, Replicate(message): Replicate, ctx: &mut Context<Self>) {
+        if !self.is_leader(from) {
+            return ctx.reply(Performed(UNAVAILABLE));
+        }
+        let leader = from.clone();
+        self.on_disk(message, ctx, move |_, reply, ctx| ctx.send(leader, Performed(reply)));
+    }
+
+    fn on_disk(
+        &mut self,
+        Perform { owner, request }: Perform,
+        ctx: &mut Context<Self>,
+        then: impl FnOnce(&mut Self, Reply, &mut Context<Self>) + Send + 'static,
+    ) {
+        let Some(disk) = self.disk(ctx).filter(|_| self.n_disk_requests < PENDING_MAX) else {
+            return then(self, UNAVAILABLE, ctx);
+        };
+        self.n_disk_requests += 1;
+        let performed =
+            ctx.dispatch(&disk, move |disk, _| disk.perform(&owner, &request).unwrap_or_else(Reply::Failed));
+        ctx.then(performed, move |store, reply, ctx| {
+            store.n_disk_requests -= 1;
+            if let Ok(Reply::Failed(StoreError::Disk(error))) = &reply {
+                tracing::warn!(error, "cannot access shipped files");
+            }
+            then(store, reply.unwrap_or(UNAVAILABLE), ctx);
+        });
+    }
+
+    fn disk(&mut self, ctx: &mut Context<Self>) -> Option<Pid<Disk>> {
+        if self.disk.is_none() {
+            let spawned =
+                ctx.spawn_dedicated(ID, "shipping-disk", Disk::new(self.directory.clone(), self.limit));
+            self.disk =
+                spawned.inspect_err(|error| tracing::warn!(%error, "cannot store shipped files")).ok();
+        }
+        self.disk.clone()
+    }
+
+    fn sweep(&mut self, from: &Upid, message: Sweep, ctx: &mut Context<Self>) {
+        if !self.is_leader(from) {
+            return;
+        }
+        if from.id() != ID && !self.masters.is_empty() {
+            for address in self.masters.values().filter_map(|peer| peer.address) {
+                ctx.send(Upid::new(ID, address), message.clone());
+            }
+            return self.resolve(ctx);
+        }
+        let Some(disk) = self.disk(ctx) else { return };
+        disk.call(move |disk, ctx| {
+            if let Err(error) =
+                disk.sweep(&message.active, UNIX_EPOCH + Duration::from_nanos(ctx.wall_time().as_nanos()))
+            {
+                tracing::warn!(%error, "cannot delete expired shipments");
+            }
+        });
+    }
+}

@@ -1,0 +1,149 @@
+//! Lists the files of a directory, finds changes, and writes archives.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+use tar::{Builder, Header};
+
+use crate::gitignore::Rules;
+use crate::{ARCHIVE_BYTES_MAX, ShipError};
+
+const TAR_BLOCK_BYTES: u64 = 512;
+/// Never shipped in either direction: a job must not install Git hooks, and Python rebuilds its cache.
+pub(crate) const NEVER_SHIPPED: [&str; 2] = [".git", "__pycache__"];
+
+/// Identifies a version of a file without reading it. All directories have the default stamp.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    inode: u64,
+    size: u64,
+    /// Seconds and nanoseconds. Unlike the mtime, a program cannot set it.
+    ctime: (i64, i64),
+}
+
+impl Stamp {
+    /// Takes the result of lstat(2).
+    pub fn of(file: &Metadata) -> Stamp {
+        if file.is_dir() {
+            return Stamp::default();
+        }
+        Stamp { inode: file.ino(), size: file.len(), ctime: (file.ctime(), file.ctime_nsec()) }
+    }
+
+    /// Returns whether this file was changed after `other`, which must be on the same filesystem.
+    pub fn is_newer_than(&self, other: &Stamp) -> bool {
+        self.ctime > other.ctime
+    }
+
+    fn archive_bytes(&self) -> u64 {
+        TAR_BLOCK_BYTES + self.size.next_multiple_of(TAR_BLOCK_BYTES)
+    }
+}
+
+/// Regular files, symlinks and directories, by relative path.
+#[derive(Debug, Default)]
+pub struct Tree(BTreeMap<PathBuf, Stamp>);
+
+impl Tree {
+    /// Lists everything below `root`.
+    ///
+    /// # Errors
+    /// `File` if a directory is unreadable.
+    pub fn all(root: &Path) -> Result<Tree, ShipError> {
+        Tree::scan(root, None, Path::new(""), u64::MAX)
+    }
+
+    /// Lists what is below the absolute path `root`, except for ignored files and the relative path `excluded`.
+    ///
+    /// # Errors
+    /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if a directory or its rules are unreadable.
+    pub fn unignored(root: &Path, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
+        Tree::scan(root, Some(Rules::above(root)?), excluded, limit)
+    }
+
+    fn scan(root: &Path, rules: Option<Rules>, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
+        let (mut tree, mut n_bytes, mut pending) = (Tree::default(), 0_u64, vec![(PathBuf::new(), rules)]);
+        while let Some((parent, rules)) = pending.pop() {
+            let directory = root.join(&parent);
+            let rules = rules.map(|rules| rules.enter(&directory)).transpose()?;
+            for entry in fs::read_dir(&directory).map_err(ShipError::file("list", &directory))? {
+                let entry = entry.map_err(ShipError::file("list", &directory))?;
+                let path = parent.join(entry.file_name());
+                let Some(file) = if_present(entry.metadata()).map_err(ShipError::file("read", &path))? else {
+                    continue;
+                };
+                if !(file.is_file() || file.is_dir() || file.is_symlink())
+                    || path == excluded
+                    || NEVER_SHIPPED.iter().any(|name| path.ends_with(name))
+                    || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
+                {
+                    continue;
+                }
+                n_bytes = n_bytes.saturating_add(Stamp::of(&file).archive_bytes());
+                if n_bytes > limit {
+                    return Err(ShipError::TooLarge { limit, path });
+                }
+                pending.extend(file.is_dir().then(|| (path.clone(), rules.clone())));
+                tree.0.insert(path, Stamp::of(&file));
+            }
+        }
+        Ok(tree)
+    }
+
+    /// Returns the entries that are new or different.
+    pub fn changed_since(&self, earlier: &Tree) -> Tree {
+        let changed = self.0.iter().filter(|(path, stamp)| earlier.0.get(*path) != Some(stamp));
+        Tree(changed.map(|(path, stamp)| (path.clone(), *stamp)).collect())
+    }
+
+    /// Returns the sorted paths. A directory precedes its entries.
+    pub fn paths(&self) -> impl ExactSizeIterator<Item = &Path> {
+        self.0.keys().map(PathBuf::as_path)
+    }
+
+    /// Returns the approximate size of the archive.
+    pub fn archive_bytes(&self) -> u64 {
+        self.0.values().map(Stamp::archive_bytes).fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn pack(&self, root: &Path, to: impl Write) -> Result<(), ShipError> {
+        if self.archive_bytes() > ARCHIVE_BYTES_MAX
+            && let Some((largest, _)) = self.0.iter().max_by_key(|(_, stamp)| stamp.size)
+        {
+            return Err(ShipError::TooLarge { limit: ARCHIVE_BYTES_MAX, path: largest.clone() });
+        }
+        let mut archive = Builder::new(to);
+        for path in self.paths() {
+            if_present(append(&mut archive, &root.join(path), path))
+                .map_err(ShipError::file("read", path))?;
+        }
+        archive.finish().map_err(ShipError::archive)
+    }
+}
+
+fn append(archive: &mut Builder<impl Write>, source: &Path, name: &Path) -> io::Result<()> {
+    let (file, mut header) = (source.symlink_metadata()?, Header::new_gnu());
+    header.set_metadata(&file);
+    if !file.is_file() {
+        // The mtime of a directory changes with its ignored entries, and would change the chunk.
+        header.set_mtime(0);
+        return match file.is_symlink() {
+            true => archive.append_link(&mut header, name, source.read_link()?),
+            false => archive.append_data(&mut header, name, io::empty()),
+        };
+    }
+    let mut content = File::open(source)?.take(file.len());
+    archive.append_data(&mut header, name, &mut content)?;
+    if content.limit() > 0 { Err(io::Error::other("it was truncated meanwhile")) } else { Ok(()) }
+}
+
+pub(crate) fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}

@@ -1,0 +1,192 @@
+//! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
+
+use std::cell::Cell;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::{Duration, UNIX_EPOCH};
+
+use libprocess::Deferred;
+use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::{Output, ShipMode, Shipment};
+use mesos_batch_shipping::protocol::{
+    Frame, INPUT, Reply, Request, StoreError, WANTED, result_name, worker_of,
+};
+use mesos_batch_shipping::{Remote, Replace, ShipError, Transport, Tree};
+use nix::time::ClockId;
+use nix::unistd::{AccessFlags, access};
+
+use crate::error::WorkerError;
+use crate::runner::{Event, now};
+
+/// How long a worker waits for a submitter who has expected the directory to be shared.
+const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// An unanswered request is repeated at doubling intervals between these bounds.
+const RESEND_MIN: Duration = Duration::from_secs(2);
+const RESEND_MAX: Duration = Duration::from_secs(16);
+
+/// A copy of the submitter's directory in the sandbox.
+pub(crate) struct Workspace {
+    link: QueueLink,
+    shipment: u64,
+    root: PathBuf,
+    output: PathBuf,
+    task_id: String,
+    started_ms: u64,
+    /// The files after the previous attempt.
+    known: Tree,
+    has_unreturned_files: bool,
+}
+
+impl Workspace {
+    /// Points the program's directories at a copy, if it needs one. Blocks during the download.
+    pub(crate) fn prepare(
+        launch: &mut Launch,
+        sandbox: &Path,
+        events: Deferred<Event>,
+    ) -> Result<Option<Workspace>, WorkerError> {
+        let Launch { job, program, nodes, node_index, .. } = launch;
+        let (Some(shipment), Output::Directory(output)) = (&job.spec.shipment, &mut program.output) else {
+            return Ok(None);
+        };
+        let original = Path::new(&program.submit_directory).join(&output);
+        if shipment.mode != ShipMode::Always && is_shared(shipment, &original) {
+            *output = original.display().to_string();
+            return Ok(None);
+        }
+        let (root, link) = (sandbox.join("work"), QueueLink { events, n_requests: Cell::new(0) });
+        DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
+        if shipment.mode != ShipMode::OutputOnly {
+            if !download(&link, shipment, job.spec.array.is_none(), &root).map_err(WorkerError::Download)? {
+                return Err(WorkerError::NotShared(program.submit_directory.clone()));
+            }
+            program.directory = root.display().to_string();
+            program.submit_directory.clone_from(&program.directory);
+        }
+        let copy = root.join(&output);
+        fs::create_dir_all(&copy).map_err(WorkerError::file("create", &copy))?;
+        *output = copy.display().to_string();
+        let known = Tree::all(&root).map_err(WorkerError::Download)?;
+        wait_for_next_timestamp();
+        Ok(Some(Workspace {
+            link,
+            shipment: shipment.id,
+            root,
+            output: copy,
+            task_id: nodes.get(*node_index).map(|node| node.task_id.clone()).unwrap_or_default(),
+            started_ms: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
+            known,
+            has_unreturned_files: false,
+        }))
+    }
+
+    /// Uploads what an attempt has written. Blocks until the masters have stored it.
+    pub(crate) fn return_files(&mut self, sequence: u64, index: u32) -> Result<(), WorkerError> {
+        if let Err(error) = self.upload(sequence) {
+            self.has_unreturned_files = true;
+            return Err(WorkerError::Upload(error));
+        }
+        for suffix in ["out", "err"] {
+            // Only keeps the scans of a large array short.
+            let _ = fs::remove_file(self.output.join(format!("{index}.{suffix}")));
+        }
+        Ok(())
+    }
+
+    fn upload(&mut self, sequence: u64) -> Result<(), ShipError> {
+        let earlier = std::mem::replace(&mut self.known, Tree::all(&self.root)?);
+        let changed = self.known.changed_since(&earlier);
+        if changed.paths().len() > 0 {
+            let record = result_name(self.started_ms, &self.task_id, sequence);
+            Remote::new(&self.link, self.shipment).upload(&record, &self.root, &changed, &drop)?;
+            wait_for_next_timestamp();
+        }
+        Ok(())
+    }
+
+    /// Deletes the copy, unless it has files that exist nowhere else.
+    pub(crate) fn remove(self) {
+        if !self.has_unreturned_files
+            && let Err(error) = fs::remove_dir_all(&self.root)
+        {
+            eprintln!("cannot remove {}: {error}", self.root.display());
+        }
+    }
+}
+
+fn is_shared(shipment: &Shipment, output: &Path) -> bool {
+    // Opening a directory revalidates what an NFS client has cached of it.
+    let _ = output.parent().map(fs::read_dir);
+    fs::read_dir(output).is_ok()
+        && shipment.marker(output).exists()
+        && access(output, AccessFlags::W_OK).is_ok()
+}
+
+/// Unpacks the input, the results of dependencies, and if the job `resumes` the results of its earlier attempts.
+/// Returns false if there is no input.
+fn download(link: &QueueLink, shipment: &Shipment, resumes: bool, root: &Path) -> Result<bool, ShipError> {
+    if shipment.mode == ShipMode::Never || !download_input(Remote::new(link, shipment.id), root)? {
+        return Ok(false);
+    }
+    for id in shipment.after.iter().chain(resumes.then_some(&shipment.id)) {
+        let remote = Remote::new(link, *id);
+        for record in remote.records()?.iter().filter(|it| worker_of(it).is_some()) {
+            remote.download(record, root, &mut Replace)?;
+        }
+    }
+    Ok(true)
+}
+
+fn download_input(remote: Remote<'_>, root: &Path) -> Result<bool, ShipError> {
+    let deadline = now() + INPUT_TIMEOUT;
+    while now() < deadline {
+        let records = remote.records()?;
+        if records.iter().any(|it| it == INPUT) {
+            return remote.download(INPUT, root, &mut Replace).map(|()| true);
+        }
+        if !records.iter().any(|it| it == WANTED) {
+            remote.mark(WANTED)?;
+        }
+        sleep(RETRY_INTERVAL);
+    }
+    Ok(false)
+}
+
+/// File times come from the coarse clock. A write in the same tick as the last scan would go unnoticed.
+fn wait_for_next_timestamp() {
+    let start = ClockId::CLOCK_REALTIME_COARSE.now();
+    while start.is_ok() && ClockId::CLOCK_REALTIME_COARSE.now() == start {
+        sleep(Duration::from_millis(1));
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the runner's thread may block")]
+fn sleep(duration: Duration) {
+    std::thread::sleep(duration);
+}
+
+/// Sends requests as framework messages, which need neither credentials nor a route from the container to the masters.
+struct QueueLink {
+    events: Deferred<Event>,
+    n_requests: Cell<u64>,
+}
+
+impl Transport for QueueLink {
+    /// Waits through any outage of the masters. Fails if the executor gives up.
+    fn call(&self, body: Request) -> Result<Reply, ShipError> {
+        let number = self.n_requests.replace(self.n_requests.get() + 1);
+        let (message, mut timeout) = (Frame { number, body }.encode(), RESEND_MIN);
+        loop {
+            let (sender, reply) = sync_channel(1);
+            self.events.call(Event::Transfer { number, message: message.clone(), reply: sender });
+            match reply.recv_timeout(timeout) {
+                Ok(Reply::Failed(StoreError::Unavailable)) => sleep(RETRY_INTERVAL),
+                Ok(reply) => return Ok(reply),
+                Err(RecvTimeoutError::Timeout) => timeout = RESEND_MAX.min(2 * timeout),
+                Err(RecvTimeoutError::Disconnected) => return Err(StoreError::Unavailable.into()),
+            }
+        }
+    }
+}
