@@ -2,14 +2,19 @@
 
 mod slurm;
 mod steps;
+mod submit;
 mod worker;
+
 use std::process::{Command, Stdio};
+
 use mesos_testkit::{Local, SOON, binary, capture, eventually_is, program, shared_dir};
+
 /// Two nodes with two CPUs each.
 struct Site {
     cluster: Local,
     dir: tempfile::TempDir,
 }
+
 impl Site {
     fn start() -> Site {
         let site =
@@ -17,12 +22,14 @@ impl Site {
         site.run(&format!("{} slurm install .", binary().display()));
         site
     }
+
     fn shell(&self, script: &str) -> Command {
         let mut shell = program("sh".as_ref());
         shell.args(["-c", &format!("PATH=$PWD:$PATH; {script}")]).current_dir(&self.dir).stdin(Stdio::null());
         shell.env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
         shell
     }
+
     /// Returns the stdout of a script that has to succeed.
     #[track_caller]
     fn run(&self, script: &str) -> String {
@@ -30,10 +37,10 @@ impl Site {
         assert_eq!(output.code, Some(0), "{script}: {output:?}");
         output.stdout
     }
+
     #[track_caller]
     fn wait_for_results(&self, name: &str, rows: &str) {
         let script = format!("sacct -nP -S now-1hour --name={name} -o State,ExitCode | sed 's/ by [0-9]*//'");
         eventually_is(SOON, "the job has ended", rows.to_owned(), || self.run(&script));
     }
 }
-mod submit;
