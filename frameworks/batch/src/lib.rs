@@ -8,3 +8,4 @@ pub mod execute;
 pub mod fuzzing;
 pub mod history;
 pub mod jobs;
+pub mod plan;

@@ -177,6 +177,9 @@ pub struct NodeShare {
     /// For all ranks together.
     #[serde(skip_serializing_if = "is_default")]
     pub gpus: u32,
+    /// The indices of the GPUs, unique among the node's jobs. An agent that isolates GPUs selects the devices itself.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gpu_ids: Vec<u32>,
 }
 
 /// How a process ended. At most one field is not 0.

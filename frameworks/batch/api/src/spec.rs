@@ -120,6 +120,9 @@ pub struct Request {
     /// Alternatives, of which a node must match one in full. A feature is `NAME:VALUE`, or the name or value of an agent attribute.
     #[serde(skip_serializing_if = "is_default")]
     pub features: Vec<Vec<String>>,
+    /// Marathon constraints that each node must satisfy: a field, an operator and its operand.
+    #[serde(skip_serializing_if = "is_default")]
+    pub constraints: Vec<(String, String, Option<String>)>,
 }
 
 /// A memory request, in MiB.

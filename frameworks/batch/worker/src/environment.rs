@@ -13,6 +13,9 @@ use crate::error::WorkerError;
 
 type Environment = BTreeMap<String, String>;
 
+/// The higher minor numbers of NVIDIA's driver are control devices.
+const GPUS_MAX: u32 = 254;
+
 /// The variables that configure the executor driver. A Mesos program in the job would read some of them as its own flags.
 const DRIVER_VARIABLES: [&str; 10] = [
     "LIBPROCESS_IP",
@@ -54,8 +57,14 @@ pub(crate) fn of_ranks(container: &Environment) -> Variables {
 }
 
 /// Returns the CUDA device IDs of the job on this node.
+///
+/// CUDA numbers the accessible devices from 0. If only the job's share is accessible, the agent isolates GPUs.
 pub(crate) fn gpus(node: &NodeShare) -> Vec<String> {
-    (0..node.gpus).map(|index| index.to_string()).collect()
+    let accessible = (0..GPUS_MAX).filter(|minor| std::fs::File::open(format!("/dev/nvidia{minor}")).is_ok());
+    if node.gpu_ids.iter().all(|id| *id < node.gpus) || accessible.count() == node.gpu_ids.len() {
+        return (0..node.gpus).map(|index| index.to_string()).collect();
+    }
+    node.gpu_ids.iter().map(u32::to_string).collect()
 }
 
 /// Returns the variables that all attempts have in common.

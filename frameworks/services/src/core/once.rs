@@ -20,7 +20,12 @@ pub fn app_may_fit(app: &App, constraints: &[Constraint], offer: &Offer, remaind
     ];
     // Amounts are rounded to thousandths.
     needs.iter().all(|(amount, left)| *amount <= left.to_f64() + 0.001)
-        && constraints::are_satisfied(constraints, offer, std::iter::empty(), None)
+        && satisfies_constraints(constraints, offer)
+}
+
+/// Returns whether the offer's agent satisfies the constraints of a task that has no other instances.
+pub fn satisfies_constraints(constraints: &[Constraint], offer: &Offer) -> bool {
+    constraints::are_satisfied(constraints, offer, std::iter::empty(), None)
 }
 
 /// Builds a task for `app` if it fits. The task's environment contains only the app's own variables.

@@ -1,0 +1,131 @@
+//! Tells why a job waits, and for how long.
+
+use std::collections::BTreeMap;
+
+use mesos_api::Timestamp;
+use mesos_api::roles::top_level;
+use mesos_batch_api::{JobId, Reason, hostlist};
+
+use super::account::{AccountId, Class};
+use super::node::Node;
+use super::pass::{Booking, Obstacle};
+use super::shares::Shares;
+use super::{Demand, Planner};
+
+/// Why a job that is eligible has not started.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Explanation {
+    /// Never [`Reason::None`].
+    pub reason: Reason,
+    /// Details for people. May be empty.
+    pub message: String,
+    /// The place in the current order of priority, from 1.
+    pub position: Option<u64>,
+    /// Known for the first jobs, if the jobs before them have time limits.
+    pub expected_start: Option<Timestamp>,
+}
+
+/// What the explanations of many jobs share. Computed at most once for each pass.
+#[derive(Debug)]
+pub(super) struct Summary {
+    /// The number of waiting jobs in accounts with a higher priority.
+    n_ahead: BTreeMap<AccountId, usize>,
+    /// By the key of the class.
+    obstacles: BTreeMap<AccountId, BTreeMap<String, (Reason, String)>>,
+}
+
+impl Planner {
+    /// Explains a job as of the last [`plan`](Planner::plan). Returns `None` if the job has no demand.
+    pub fn explain(&self, id: JobId, now: Timestamp) -> Option<Explanation> {
+        let demand = self.demands.get(&id)?;
+        let summary = self.summary.get_or_init(|| self.summarize(now));
+        let bookings = &self.outlook.bookings;
+        let booking = bookings.iter().find(|it| it.ticket.job == id);
+        let obstacle = summary.obstacles.get(&demand.class.account).and_then(|it| it.get(&demand.class.key));
+        let (reason, message) = match (booking, obstacle, bookings.first()) {
+            (None, Some(obstacle), _) => obstacle.clone(),
+            (.., Some(first)) if first.ticket.job == id => (Reason::Resources, self.describe_booking(first)),
+            _ => (Reason::Priority, String::new()),
+        };
+        let expected_start = booking.filter(|it| it.is_predictable).map(|it| it.start.max(now));
+        Some(Explanation { reason, message, position: self.position(demand, summary), expected_start })
+    }
+
+    fn position(&self, demand: &Demand, summary: &Summary) -> Option<u64> {
+        let n_ahead = |it: &Demand| {
+            let id = &it.class.account;
+            Some((summary.n_ahead.get(id)? + self.accounts.get(id)?.n_before(it.ticket)) as u64)
+        };
+        let (own, pinned) = (n_ahead(demand)?, self.pinned.and_then(|job| n_ahead(self.demands.get(&job)?)));
+        Some(if pinned == Some(own) { 1 } else { own + 1 + u64::from(pinned > Some(own)) })
+    }
+
+    fn summarize(&self, now: Timestamp) -> Summary {
+        let shares = Shares::new(self);
+        let mut accounts: Vec<_> = self.accounts.iter().filter(|(_, it)| !it.waiting.is_empty()).collect();
+        accounts.sort_by_cached_key(|(id, it)| (shares.rank(self, id, now), it.waiting.front().copied()));
+        let (mut summary, mut n_ahead) =
+            (Summary { n_ahead: BTreeMap::new(), obstacles: BTreeMap::new() }, 0);
+        for (id, account) in accounts {
+            summary.n_ahead.insert(id.clone(), n_ahead);
+            n_ahead += account.waiting.len();
+        }
+        for (class, obstacle) in &self.outlook.obstacles {
+            let described = match obstacle {
+                Obstacle::Nodes => self.describe_nodes(class, now),
+                Obstacle::Quota => {
+                    let role = top_level(&class.account.role);
+                    let limits = shares.limits(self, role);
+                    (Reason::Quota, format!("quotas leave the jobs of role {role} at most {limits}"))
+                }
+            };
+            summary.obstacles.entry(class.account.clone()).or_default().insert(class.key.clone(), described);
+        }
+        summary
+    }
+
+    fn describe_booking(&self, booking: &Booking) -> String {
+        let hosts = hostlist::fold(
+            booking.parts.iter().filter_map(|it| self.nodes.get(&it.agent_id)).map(Node::host),
+        );
+        if booking.start == self.outlook.at {
+            format!("waiting for the master to offer {hosts}")
+        } else if booking.is_predictable {
+            format!("waiting for resources on {hosts}, which are reserved for it")
+        } else {
+            format!("waiting for work without a time limit to finish on {hosts}")
+        }
+    }
+
+    fn describe_nodes(&self, class: &Class, now: Timestamp) -> (Reason, String) {
+        let (shape, role) = (&class.shape, &class.account.role);
+        let fits = |is_usable: &dyn Fn(&Node) -> bool| {
+            let nodes = self.nodes.values().filter(|it| shape.admits(it) && is_usable(it));
+            shape
+                .divide(nodes.filter_map(|it| shape.largest_part(0, it, &it.usable(role), role)).collect())
+                .is_some()
+        };
+        let is_available = |node: &Node| node.is_available(&shape.period(now));
+        let (reason, message) = if self.nodes.is_empty() {
+            (Reason::ReqNodeNotAvail, "the cluster has no agents")
+        } else if let Err(error) = self.check_fit(shape, role) {
+            return (Reason::ReqNodeNotAvail, error.to_string());
+        } else if !fits(&is_available) {
+            (
+                Reason::ReqNodeNotAvail,
+                "nodes that it needs are down, draining, or due for maintenance within its time limit",
+            )
+        } else if !fits(&|it| is_available(it) && !self.offers.is_withheld(it.id(), role, now)) {
+            (
+                Reason::Resources,
+                "nodes that it needs are free, but the master does not offer them to its role",
+            )
+        } else {
+            (
+                Reason::Resources,
+                "it does not fit beside services and other long-running tasks, so later jobs go ahead",
+            )
+        };
+        (reason, message.to_owned())
+    }
+}

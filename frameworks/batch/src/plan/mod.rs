@@ -1,0 +1,358 @@
+//! Decides which waiting jobs start, and where. See `docs/batch-scheduling.md`.
+//!
+//! The queue tells the [`Planner`] how many *slots* each eligible job wants, and when slots start and end. A slot is one
+//! gang of workers: a single job has one, and an array has one for each task that runs at the same time. The scheduler
+//! supplies offers and the master's [`Capacity`]. The planner does no I/O and reads no clock.
+
+mod account;
+mod check;
+mod explain;
+pub mod model;
+mod node;
+mod offers;
+mod pass;
+mod profile;
+mod shape;
+mod shares;
+mod slots;
+mod timeline;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use account::{Account, AccountId, Class, Ticket};
+pub use check::Infeasible;
+pub use explain::Explanation;
+use mesos_api::Timestamp;
+use mesos_api::clock::ClockStep;
+use mesos_api::resources::Name;
+use mesos_api::v1::{Offer, OfferId};
+use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, UserUsage};
+pub use mesos_capacity::{Capacity, CapacityRequest};
+use mesos_capacity::{RoleCapacity, amounts};
+use mesos_services::host::{Entry, LoadError};
+use node::Node;
+use offers::OfferPool;
+use pass::{Booking, Outlook, Pass};
+use slots::Slot;
+
+/// The prefix of the store keys. The JSON of an [`AccountId`] is in the value.
+const KEY: &str = "usage/";
+const AVOID_SECS: u64 = 60;
+
+/// The nodes on which one slot of a job starts now.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Placement {
+    /// Its demand has been reduced by one slot.
+    pub job: JobId,
+    /// In the order of their hostnames, without task IDs.
+    pub nodes: Vec<NodeShare>,
+    /// One for each node.
+    pub grants: Vec<Grant>,
+}
+
+/// The offered resources for one node of a [`Placement`].
+#[derive(Clone, Debug, PartialEq)]
+pub struct Grant {
+    /// All grants with the same IDs must be launched by one `ACCEPT`.
+    pub offer_ids: Vec<OfferId>,
+    /// A copy of the first offer, with exactly the granted resources.
+    pub offer: Offer,
+}
+
+#[derive(Debug)]
+struct Demand {
+    ticket: Ticket,
+    class: Arc<Class>,
+    /// At least 1.
+    n_slots: u64,
+}
+
+/// The scheduling policy of the batch queue. Only the users' past usage is persistent.
+#[derive(Debug, Default)]
+pub struct Planner {
+    /// By agent ID.
+    nodes: BTreeMap<String, Node>,
+    roles: BTreeMap<String, RoleCapacity>,
+    offers: OfferPool,
+    accounts: BTreeMap<AccountId, Account>,
+    dirty: BTreeSet<AccountId>,
+    demands: BTreeMap<JobId, Demand>,
+    slots: BTreeMap<u64, Slot>,
+    slots_by_agent: BTreeMap<String, BTreeSet<u64>>,
+    /// Since when each job avoids an agent.
+    avoided: BTreeMap<JobId, BTreeMap<String, Timestamp>>,
+    /// The first waiting job, if a slot on its nodes has ended since the last pass.
+    has_freed_for: Option<JobId>,
+    /// A job for which resources are already idle. It stays first until it starts, however the shares change.
+    pinned: Option<JobId>,
+    outlook: Outlook,
+    summary: OnceLock<explain::Summary>,
+    /// Whether anything has changed since the last pass.
+    is_stale: bool,
+    /// Whether more than offers has changed. Reviving in response to offers alone would be a busy loop.
+    may_revive: bool,
+    wants_revive: bool,
+}
+
+impl Planner {
+    /// Removes the planner's entries from `entries`, and restores the usage.
+    ///
+    /// # Errors
+    /// [`LoadError::Corrupt`] if an entry cannot be parsed.
+    pub fn load(entries: &mut BTreeMap<String, String>) -> Result<Planner, LoadError> {
+        let mut planner = Planner::default();
+        let keys: Vec<String> = entries.keys().filter(|key| key.starts_with(KEY)).cloned().collect();
+        for (key, value) in keys.iter().filter_map(|key| entries.remove_entry(key)) {
+            let (id, usage) =
+                serde_json::from_str(&value).map_err(|source| LoadError::Corrupt { key, source })?;
+            planner.accounts.entry(id).or_default().usage = usage;
+        }
+        Ok(planner)
+    }
+
+    /// Returns the entries that have changed since the last call.
+    pub fn take_dirty(&mut self) -> Vec<Entry> {
+        let entry = |id: AccountId| {
+            let value = self.accounts.get(&id).and_then(|it| serde_json::to_string(&(&id, it.usage)).ok());
+            // No component of a role starts with a dash.
+            (format!("{KEY}{}/-{}", id.role, id.user), value)
+        };
+        std::mem::take(&mut self.dirty).into_iter().map(entry).collect()
+    }
+
+    /// Shifts the recorded times after the wall clock was set.
+    pub fn clock_stepped(&mut self, step: ClockStep) {
+        self.slots.values_mut().for_each(|slot| step.apply(&mut slot.since));
+        self.accounts.values_mut().for_each(|account| step.apply(&mut account.usage.at));
+        self.avoided.values_mut().flat_map(BTreeMap::values_mut).for_each(|since| step.apply(since));
+        self.dirty.extend(self.accounts.keys().cloned());
+        self.note_change();
+    }
+
+    /// Sets how many more slots a job could use now. 0 removes the job from the line.
+    pub fn set_demand(&mut self, job: &Job, n_slots: u64, _now: Timestamp) {
+        if n_slots == 0 {
+            if self.remove_demand(job.id) {
+                self.note_change();
+            }
+            return;
+        }
+        let (ticket, account) = (Ticket::of(job), AccountId::of(job));
+        let key = serde_json::to_string(&(&job.spec.request, job.spec.time_limit_secs)).unwrap_or_default();
+        if let Some(known) = self.demands.get_mut(&job.id)
+            && (known.ticket, &known.class.key, &known.class.account) == (ticket, &key, &account)
+        {
+            let visible = |n: u64| n.min(pass::STARTS_MAX as u64);
+            if visible(std::mem::replace(&mut known.n_slots, n_slots)) != visible(n_slots) {
+                self.note_change();
+            }
+            return;
+        }
+        self.remove_demand(job.id);
+        let class = self.accounts.entry(account).or_default().enqueue(job, key);
+        self.demands.insert(job.id, Demand { ticket, class, n_slots });
+        self.note_change();
+    }
+
+    fn remove_demand(&mut self, job: JobId) -> bool {
+        let Some(Demand { ticket, class, .. }) = self.demands.remove(&job) else { return false };
+        self.pinned.take_if(|pinned| *pinned == job);
+        if let Some(account) = self.accounts.get_mut(&class.account) {
+            account.dequeue(ticket, &class);
+        }
+        true
+    }
+
+    fn note_change(&mut self) {
+        (self.is_stale, self.may_revive) = (true, true);
+    }
+
+    /// Makes a job prefer other agents for a minute.
+    pub fn avoid(&mut self, job: JobId, agent_id: &str) {
+        self.avoided.entry(job).or_default().insert(agent_id.to_owned(), self.outlook.at);
+    }
+
+    /// Returns the slots that start now. The caller must report each as [`started`](Planner::started) before the next
+    /// call. Does nothing if nothing has changed and the last pass is less than a second old.
+    pub fn plan(&mut self, now: Timestamp) -> Vec<Placement> {
+        if now.0 / 1000 != self.outlook.at.0 / 1000 {
+            self.expire(now);
+            self.note_change();
+        }
+        if !std::mem::take(&mut self.is_stale) {
+            return Vec::new();
+        }
+        let (starts, outlook) = if self.demands.is_empty() {
+            (Vec::new(), Outlook { at: now, ..Outlook::default() })
+        } else {
+            Pass::run(self, now)
+        };
+        let mut placements = Vec::new();
+        for start in starts {
+            placements.extend(self.place(&start, &placements));
+        }
+        let first = outlook.bookings.first();
+        let has_freed_for = self.has_freed_for.take();
+        let is_pinned = |it: &&Booking| {
+            self.pinned == Some(it.ticket.job) || (has_freed_for == Some(it.ticket.job) && it.start > now)
+        };
+        self.pinned = first.filter(is_pinned).map(|it| it.ticket.job);
+        let due: Vec<&Booking> = outlook.bookings.iter().filter(|it| it.start == now).collect();
+        let has_quotas = self.roles.values().any(|it| !it.limits.is_empty() || !it.guarantees.is_empty());
+        self.offers.settle(&due, has_quotas, now);
+        let may_revive = std::mem::take(&mut self.may_revive) || !placements.is_empty();
+        self.wants_revive |= may_revive && (!due.is_empty() || outlook.is_truncated);
+        (self.outlook, self.summary) = (outlook, OnceLock::new());
+        placements
+    }
+
+    /// Takes a slot's resources from the offers. `earlier` are the other placements of this pass.
+    fn place(&mut self, start: &Booking, earlier: &[Placement]) -> Option<Placement> {
+        let job = start.ticket.job;
+        let mut placement = Placement { job, nodes: Vec::new(), grants: Vec::new() };
+        let was_first = self.outlook.bookings.first().is_some_and(|it| it.ticket.job == job);
+        for part in &start.parts {
+            let grant = self.offers.grant(&part.agent_id, &start.class.account.role, &part.resources)?;
+            let gpus = shape::whole(part.resources.get(&Name::GPUS));
+            placement.nodes.push(NodeShare {
+                host: grant.offer.hostname.clone(),
+                agent_id: part.agent_id.clone(),
+                tasks: part.tasks,
+                cpus: part.resources.get(&Name::CPUS).to_f64(),
+                mem_mib: part.resources.get(&Name::MEM).thousandths() / 1000,
+                gpus,
+                gpu_ids: self.free_gpus(&part.agent_id, earlier).take(gpus as usize).collect(),
+                ..NodeShare::default()
+            });
+            placement.grants.push(grant);
+            if was_first && let Some(node) = self.nodes.get_mut(&part.agent_id) {
+                node.claim_fulfilled();
+            }
+        }
+        self.pinned.take_if(|pinned| *pinned == job);
+        self.has_freed_for.take_if(|first| *first == job);
+        match self.demands.get_mut(&job) {
+            Some(demand) if demand.n_slots > 1 => demand.n_slots -= 1,
+            _ => _ = self.remove_demand(job),
+        }
+        Some(placement)
+    }
+
+    fn free_gpus(&self, agent_id: &str, placements: &[Placement]) -> impl Iterator<Item = u32> {
+        (0..).filter(move |id| {
+            let mut starting =
+                placements.iter().flat_map(|it| &it.nodes).filter(|it| it.agent_id == agent_id);
+            !starting.any(|it| it.gpu_ids.contains(id))
+                && !self.slots_on(agent_id).any(|(_, it)| it.gpu_ids.contains(id))
+        })
+    }
+
+    fn expire(&mut self, now: Timestamp) {
+        self.avoided.retain(|_, agents| {
+            agents.retain(|_, since| now.secs_since(*since) < AVOID_SECS);
+            !agents.is_empty()
+        });
+        self.accounts.retain(|id, account| {
+            let is_negligible = account.is_negligible(now);
+            self.dirty.extend(is_negligible.then(|| id.clone()));
+            !is_negligible
+        });
+    }
+
+    /// Pools offers. The next [`plan`](Planner::plan) uses, holds or declines each.
+    pub fn add_offers(&mut self, offers: Vec<Offer>, _now: Timestamp) {
+        for offer in offers {
+            let id = offer.agent_id.to_string();
+            let used = self.used_on(&id);
+            let node = self.nodes.entry(id.clone()).or_default();
+            node.observe(&offer);
+            self.offers.add(offer);
+            if !node.is_reported {
+                let seen = profile::sum(self.offers.quantities(&id).values()) + &used;
+                node.total += &(seen - &node.total);
+            }
+            self.is_stale = true;
+        }
+    }
+
+    /// Forgets an offer that the master has rescinded.
+    pub fn rescind(&mut self, id: &OfferId) {
+        self.offers.rescind(id);
+        self.is_stale = true;
+    }
+
+    /// Forgets all offers, which do not outlive a connection to the master.
+    pub fn clear_offers(&mut self) {
+        self.offers = OfferPool::default();
+        self.note_change();
+    }
+
+    /// Returns the offers to decline, each with the duration of its filter.
+    pub fn take_declines(&mut self) -> Vec<(OfferId, Duration)> {
+        std::mem::take(&mut self.offers.declines)
+    }
+
+    /// Returns whether to revive the [wanted roles](Planner::wanted_roles), because a job only lacks offers.
+    pub fn take_revive(&mut self) -> bool {
+        std::mem::take(&mut self.wants_revive)
+    }
+
+    /// Returns the roles in which jobs wait. Offers to other roles should be suppressed.
+    pub fn wanted_roles(&self) -> BTreeSet<&str> {
+        self.accounts
+            .iter()
+            .filter(|(_, it)| !it.waiting.is_empty())
+            .map(|(id, _)| id.role.as_str())
+            .collect()
+    }
+
+    /// Returns the request to send to the master every second. It claims the nodes of the first waiting job.
+    pub fn capacity_request(&self) -> CapacityRequest {
+        let parts = self.outlook.bookings.first().into_iter().flat_map(|it| &it.parts);
+        let claimed = parts
+            .filter(|it| self.nodes.get(&it.agent_id).is_some_and(|it| it.is_claimable(self.outlook.at)));
+        CapacityRequest {
+            claim: claimed.map(|it| (it.agent_id.clone(), amounts(&it.resources))).collect(),
+            offer_caps: self.offers.caps.clone(),
+        }
+    }
+
+    /// Applies the master's response to a [`capacity_request`](Planner::capacity_request).
+    pub fn set_capacity(&mut self, capacity: Capacity, now: Timestamp) {
+        let claim = self.capacity_request().claim;
+        self.nodes.retain(|id, _| capacity.agents.contains_key(id));
+        for (id, agent) in capacity.agents {
+            self.nodes.entry(id.clone()).or_default().update(&id, agent, claim.contains_key(&id), now);
+        }
+        self.roles = capacity.roles;
+        self.note_change();
+    }
+
+    fn sorted_nodes(&self) -> Vec<&Node> {
+        let mut nodes: Vec<&Node> = self.nodes.values().collect();
+        nodes.sort_by_cached_key(|node| Node::sort_key(node));
+        nodes
+    }
+
+    /// Returns the agents in the order of their hostnames.
+    pub fn nodes(&self) -> Vec<NodeRow> {
+        self.sorted_nodes().into_iter().map(|node| node.row(&self.used_on(node.id()))).collect()
+    }
+
+    /// Returns the decayed usage by role and user, without the numbers of jobs.
+    pub fn usage(&self, now: Timestamp) -> Vec<UserUsage> {
+        let row = |(id, account): (&AccountId, &Account)| {
+            let (AccountId { role, user }, usage) = (id.clone(), account.usage_at(now));
+            UserUsage {
+                role,
+                user,
+                cpu_secs: usage.cpu_secs,
+                gpu_secs: usage.gpu_secs,
+                ..UserUsage::default()
+            }
+        };
+        self.accounts.iter().map(row).collect()
+    }
+}

@@ -1,0 +1,167 @@
+//! What the planner knows about an agent.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use mesos_api::Timestamp;
+use mesos_api::attributes::{self, AttributesDisplay};
+use mesos_api::resources::Quantities;
+use mesos_api::v1::domain_info::FaultDomain;
+use mesos_api::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
+use mesos_api::v1::{DomainInfo, Offer};
+use mesos_batch_api::{NodeRow, NodeState};
+use mesos_capacity::{AgentCapacity, Availability, amounts, quantities};
+
+use super::profile::sum;
+
+pub(super) const NEVER: Timestamp = Timestamp(u64::MAX / 2);
+/// How long a claim waits for any task of another framework to terminate. After that, the tasks count as services.
+const CLAIM_TIMEOUT_SECS: u64 = 300;
+/// How long they count as services, unless their usage changes.
+const CLAIM_BACKOFF_SECS: u64 = 3600;
+/// How long other frameworks have to take freed resources when it is their turn.
+const TURN_SECS: u64 = 2;
+
+#[derive(Debug, Default)]
+pub(super) struct Node {
+    /// An offer without resources: the agent's ID, hostname, attributes and domain.
+    pub(super) description: Offer,
+    /// False while the agent is known only from offers, so that `total` is a lower bound.
+    pub(super) is_reported: bool,
+    pub(super) state: NodeState,
+    pub(super) maintenance: Option<Range<Timestamp>>,
+    pub(super) total: Quantities,
+    services: Quantities,
+    others: Quantities,
+    reserved: BTreeMap<String, Quantities>,
+    is_contested: bool,
+    /// Since when the node has been claimed while `others` has not changed.
+    stalled_since: Option<Timestamp>,
+    /// Until when it is the turn of other frameworks.
+    unclaimable_until: Timestamp,
+}
+
+/// Returns whether `role` is `ancestor` or one of its descendants.
+pub(super) fn is_within(role: &str, ancestor: &str) -> bool {
+    role.strip_prefix(ancestor).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+impl Node {
+    pub(super) fn id(&self) -> &str {
+        self.description.agent_id.as_str()
+    }
+
+    pub(super) fn host(&self) -> &str {
+        &self.description.hostname
+    }
+
+    /// Sorts `n2` before `n10`.
+    pub(super) fn sort_key(&self) -> (&str, usize, &str) {
+        (self.host().trim_end_matches(|it: char| it.is_ascii_digit()), self.host().len(), self.host())
+    }
+
+    pub(super) fn update(&mut self, id: &str, agent: AgentCapacity, is_claimed: bool, now: Timestamp) {
+        let domain = |(region, zone)| FaultDomain {
+            region: RegionInfo { name: region },
+            zone: ZoneInfo { name: zone },
+        };
+        self.description = Offer {
+            agent_id: id.into(),
+            hostname: agent.host,
+            attributes: attributes::parse(&agent.attributes).unwrap_or_default(),
+            domain: agent.domain.map(|it| DomainInfo { fault_domain: Some(domain(it)) }),
+            ..Offer::default()
+        };
+        self.state = match agent.availability {
+            Availability::Active => NodeState::Up,
+            Availability::Inactive => NodeState::Drain,
+            Availability::Down => NodeState::Down,
+        };
+        let others = quantities(&agent.others);
+        self.stalled_since = match self.stalled_since {
+            Some(since) if others != self.others || now.secs_since(since) > CLAIM_BACKOFF_SECS => None,
+            Some(since) if is_claimed || self.has_stalled(now) => Some(since),
+            _ => is_claimed.then_some(now),
+        };
+        self.maintenance = agent.maintenance.map(|(start, end)| start..end.unwrap_or(NEVER));
+        (self.total, self.services, self.others) =
+            (quantities(&agent.total), quantities(&agent.services), others);
+        self.reserved = agent.reserved.into_iter().map(|(role, it)| (role, quantities(&it))).collect();
+        (self.is_reported, self.is_contested) = (true, agent.is_contested);
+    }
+
+    /// Applies an offer, which is newer than the master's last report.
+    pub(super) fn observe(&mut self, offer: &Offer) {
+        let ms = |nanos: i64| u64::try_from(nanos / 1_000_000).unwrap_or(0);
+        self.maintenance = offer.unavailability.map(|it| {
+            let start = ms(it.start.nanoseconds);
+            Timestamp(start)..it.duration.map_or(NEVER, |it| Timestamp(start + ms(it.nanoseconds)))
+        });
+        self.state = NodeState::Up;
+        if !self.is_reported {
+            self.description = Offer { resources: Vec::new(), ..offer.clone() };
+        }
+    }
+
+    fn has_stalled(&self, now: Timestamp) -> bool {
+        self.stalled_since.is_some_and(|since| now.secs_since(since) >= CLAIM_TIMEOUT_SECS)
+    }
+
+    /// Returns what other frameworks use permanently, and what they are expected to release.
+    pub(super) fn foreign_usage(&self, now: Timestamp) -> (Quantities, Quantities) {
+        if self.has_stalled(now) {
+            (sum([&self.services, &self.others]), Quantities::new())
+        } else {
+            (self.services.clone(), self.others.clone())
+        }
+    }
+
+    /// Gives other frameworks a turn if they had to wait, so that a series of claims cannot starve them.
+    pub(super) fn claim_fulfilled(&mut self) {
+        if std::mem::take(&mut self.is_contested) {
+            self.unclaimable_until = NEVER;
+        }
+    }
+
+    pub(super) fn slot_ended(&mut self, now: Timestamp) {
+        self.unclaimable_until = self.unclaimable_until.min(now.after_secs(TURN_SECS));
+    }
+
+    pub(super) fn is_claimable(&self, now: Timestamp) -> bool {
+        self.unclaimable_until <= now
+    }
+
+    /// Returns the reservations that `role` cannot use, by role.
+    pub(super) fn reserved_for_others(&self, role: &str) -> impl Iterator<Item = (&String, &Quantities)> {
+        self.reserved.iter().filter(move |(owner, _)| !is_within(role, owner))
+    }
+
+    /// Returns the most that `role` could get.
+    pub(super) fn usable(&self, role: &str) -> Quantities {
+        self.reserved_for_others(role).fold(self.total.clone(), |left, (_, reserved)| left - reserved)
+    }
+
+    pub(super) fn is_available(&self, period: &Range<Timestamp>) -> bool {
+        self.state == NodeState::Up
+            && self.maintenance.as_ref().is_none_or(|it| it.end <= period.start || period.end <= it.start)
+    }
+
+    fn features(&self) -> impl Iterator<Item = String> {
+        self.description.attributes.chunks(1).map(|it| AttributesDisplay(it).to_string())
+    }
+
+    pub(super) fn has_feature(&self, wanted: &str) -> bool {
+        self.features().any(|it| it == wanted || it.splitn(2, ':').any(|half| half == wanted))
+    }
+
+    pub(super) fn row(&self, used_by_jobs: &Quantities) -> NodeRow {
+        NodeRow {
+            host: self.host().to_owned(),
+            agent_id: self.id().to_owned(),
+            state: self.state,
+            total: amounts(&self.total),
+            used: amounts(&sum([used_by_jobs, &self.services, &self.others])),
+            features: self.features().collect(),
+        }
+    }
+}

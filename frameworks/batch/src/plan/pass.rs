@@ -1,0 +1,255 @@
+//! One scheduling pass: conservative backfilling (Mu'alem and Feitelson, IEEE TPDS 12(6), 2001) to a bounded depth.
+//!
+//! The pass visits the waiting jobs by priority. Each job starts now, or books the earliest period in which it fits. A
+//! later job sees only what is left, so by the time limits it delays no job that has a booking.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use mesos_api::Timestamp;
+use mesos_api::resources::{Limits, Quantities};
+use mesos_api::roles::top_level;
+use mesos_batch_api::JobId;
+
+use super::account::{AccountId, Class, Ticket};
+use super::node::is_within;
+use super::profile::{Profile, sum};
+use super::shape::{Part, UNLIMITED_SECS};
+use super::shares::Shares;
+use super::timeline::{Source, Timeline};
+use super::{Demand, Planner};
+
+/// The most slots that a pass starts or awaits offers for. Their launch causes the next pass.
+pub(super) const STARTS_MAX: usize = 256;
+const RESERVATIONS_MAX: usize = 32;
+const RESERVATIONS_PER_CLASS_MAX: usize = 8;
+const CLASSES_PER_ACCOUNT_MAX: usize = 200;
+/// A reservation costs time in proportion to nodes plus slots, so large clusters get fewer reservations.
+const RESERVATION_BUDGET: usize = 20_000;
+
+/// The nodes and the time at which one slot of a job is planned to start.
+#[derive(Debug)]
+pub(super) struct Booking {
+    pub(super) ticket: Ticket,
+    pub(super) class: Arc<Class>,
+    pub(super) start: Timestamp,
+    /// Whether `start` follows from time limits.
+    pub(super) is_predictable: bool,
+    pub(super) parts: Vec<BookedPart>,
+}
+
+#[derive(Debug)]
+pub(super) struct BookedPart {
+    pub(super) agent_id: String,
+    pub(super) tasks: u32,
+    pub(super) resources: Quantities,
+    /// What this and earlier bookings leave of the node.
+    pub(super) spare: Quantities,
+}
+
+/// Why the jobs of a class cannot book nodes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Obstacle {
+    Quota,
+    /// They would not fit even after all jobs have ended.
+    Nodes,
+}
+
+/// The result of a pass for the jobs that keep waiting.
+#[derive(Debug, Default)]
+pub(super) struct Outlook {
+    pub(super) at: Timestamp,
+    /// By priority. A booking that starts `at` the time of the pass only waits for offers.
+    pub(super) bookings: Vec<Booking>,
+    pub(super) obstacles: Vec<(Arc<Class>, Obstacle)>,
+    /// Whether more jobs may be able to start.
+    pub(super) is_truncated: bool,
+}
+
+pub(super) struct Pass<'a> {
+    planner: &'a Planner,
+    now: Timestamp,
+    timeline: Timeline<'a>,
+    shares: Shares,
+    /// By top-level role.
+    quotas: BTreeMap<&'a str, (Limits, Profile)>,
+    /// The next job of each class that may still fit.
+    cursors: BTreeMap<&'a AccountId, BTreeSet<Ticket>>,
+    n_planned: BTreeMap<JobId, u64>,
+    /// The class of each booking in the future.
+    reserved: Vec<&'a Arc<Class>>,
+    n_immediate: usize,
+    starts: Vec<Booking>,
+    outlook: Outlook,
+}
+
+impl<'a> Pass<'a> {
+    /// Returns the slots that start on the current offers, and the plan for the other jobs.
+    pub(super) fn run(planner: &'a Planner, now: Timestamp) -> (Vec<Booking>, Outlook) {
+        let waiting = planner.accounts.iter().filter(|(_, it)| !it.heads.is_empty());
+        let mut pass = Pass {
+            planner,
+            now,
+            timeline: Timeline::new(planner, now),
+            shares: Shares::new(planner),
+            quotas: BTreeMap::new(),
+            cursors: waiting
+                .map(|(id, it)| (id, it.heads.iter().take(CLASSES_PER_ACCOUNT_MAX).copied().collect()))
+                .collect(),
+            n_planned: BTreeMap::new(),
+            reserved: Vec::new(),
+            n_immediate: 0,
+            starts: Vec::new(),
+            outlook: Outlook { at: now, ..Outlook::default() },
+        };
+        if let Some(demand) = planner.pinned.and_then(|job| planner.demands.get(&job)) {
+            pass.plan_slot(demand);
+        }
+        while pass.n_immediate < STARTS_MAX && pass.plan_next() {}
+        pass.outlook.is_truncated = pass.n_immediate >= STARTS_MAX;
+        (pass.starts, pass.outlook)
+    }
+
+    /// Visits jobs by priority until one slot is planned, which changes the priorities. Returns false at the end.
+    fn plan_next(&mut self) -> bool {
+        let entry = |(id, tickets): (&&'a AccountId, &BTreeSet<Ticket>)| {
+            Some((*tickets.first()?, *id))
+                .map(|(first, id)| (self.shares.rank(self.planner, id, self.now), first, id))
+        };
+        let mut order: Vec<_> = self.cursors.iter().filter_map(entry).collect();
+        order.sort_unstable();
+        order.into_iter().any(|(.., id)| self.plan_next_of(id))
+    }
+
+    fn plan_next_of(&mut self, id: &'a AccountId) -> bool {
+        while let Some(ticket) = self.cursors.get_mut(id).and_then(BTreeSet::pop_first) {
+            let demand = &self.planner.demands[&ticket.job];
+            let is_done = |pass: &Self| pass.n_planned.get(&ticket.job) == Some(&demand.n_slots);
+            if is_done(self) || self.plan_slot(demand) {
+                let next = if is_done(self) {
+                    self.planner.accounts[id].next_in_class(ticket, &demand.class)
+                } else {
+                    Some(ticket)
+                };
+                self.cursors.entry(id).or_default().extend(next);
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Starts or books one slot. Returns false if the rest of the class can be skipped.
+    fn plan_slot(&mut self, demand: &'a Demand) -> bool {
+        let class = &demand.class;
+        let Some((source, parts)) = self.place_now(demand).or_else(|| self.place_later(demand)) else {
+            return false;
+        };
+        let start = if let Source::FreeAt(time) = source { time } else { self.now };
+        let needs: Vec<_> = parts.iter().map(|part| class.shape.needs(part, &class.account.role)).collect();
+        let total = sum(&needs);
+        if !self.take_quota(class, start, &total) {
+            self.outlook.obstacles.push((Arc::clone(class), Obstacle::Quota));
+            return false;
+        }
+        self.shares.charge(&class.account, &total);
+        *self.n_planned.entry(demand.ticket.job).or_default() += 1;
+        if start == self.now {
+            self.n_immediate += 1;
+        } else {
+            self.reserved.push(class);
+        }
+        let is_predictable = start.secs_since(self.now) < UNLIMITED_SECS / 2
+            && parts
+                .iter()
+                .zip(&needs)
+                .all(|(part, needs)| self.timeline.lanes[part.index].certain.contains(needs));
+        let parts = parts
+            .iter()
+            .zip(needs)
+            .map(|(part, needs)| self.book(class, source, start, part, needs))
+            .collect();
+        let list = if source == Source::Offered { &mut self.starts } else { &mut self.outlook.bookings };
+        list.push(Booking { ticket: demand.ticket, class: Arc::clone(class), start, is_predictable, parts });
+        true
+    }
+
+    /// Uses the offers at hand, unless better nodes are free and only have to be offered.
+    fn place_now(&self, demand: &Demand) -> Option<(Source, Vec<Part<'a>>)> {
+        let (job, class, timeline) = (demand.ticket.job, &*demand.class, &self.timeline);
+        let place = |source| Some((source, timeline.place(job, class, source, 0..timeline.lanes.len())?));
+        let penalty = |it: &(Source, Vec<Part<'_>>)| {
+            it.1.iter().map(|part| timeline.penalty(job, class, part.node)).max()
+        };
+        match place(Source::Offered) {
+            Some(offered) if penalty(&offered) == Some(0) => Some(offered),
+            offered => offered.into_iter().chain(place(Source::FreeAt(self.now))).min_by_key(penalty),
+        }
+    }
+
+    fn place_later(&mut self, demand: &Demand) -> Option<(Source, Vec<Part<'a>>)> {
+        if !self.may_reserve(&demand.class) {
+            return None;
+        }
+        let found = self.timeline.earliest(demand.ticket.job, &demand.class);
+        if found.is_none() {
+            self.outlook.obstacles.push((Arc::clone(&demand.class), Obstacle::Nodes));
+        }
+        found.map(|(time, parts)| (Source::FreeAt(time), parts))
+    }
+
+    fn may_reserve(&self, class: &Arc<Class>) -> bool {
+        let size = self.timeline.lanes.len() + self.planner.slots.len();
+        self.reserved.len() < (RESERVATION_BUDGET / size.max(1)).clamp(2, RESERVATIONS_MAX)
+            && self.reserved.iter().filter(|it| Arc::ptr_eq(it, class)).count() < RESERVATIONS_PER_CLASS_MAX
+    }
+
+    /// Returns whether the role's quota lets a slot begin at `start`. Otherwise books the quota for the earliest later
+    /// time, so that the role's small jobs cannot starve its large jobs.
+    fn take_quota(&mut self, class: &'a Class, start: Timestamp, needs: &Quantities) -> bool {
+        let top = top_level(&class.account.role);
+        let (limits, profile) = self.quotas.entry(top).or_insert_with(|| {
+            let limits = self.shares.limits(self.planner, top);
+            let slots = self
+                .planner
+                .slots
+                .values()
+                .filter(|it| !limits.is_empty() && is_within(&it.account.role, top));
+            let in_use = slots.map(|it| (it.expected_end(self.now), &it.total)).collect();
+            let profile = Profile::new(&limits.iter().collect(), in_use, self.now);
+            (limits, profile)
+        });
+        let limited: Quantities = needs.iter().filter(|(name, _)| limits.get(name).is_some()).collect();
+        if limited.is_empty() {
+            return true;
+        }
+        let period = std::iter::once(start)
+            .chain(profile.times().filter(|time| *time > start))
+            .map(|time| class.shape.period(time))
+            .find(|period| profile.free(period).contains(&limited));
+        period.inspect(|period| profile.take(period, &limited)).is_some_and(|period| period.start == start)
+    }
+
+    fn book(
+        &mut self,
+        class: &Class,
+        source: Source,
+        start: Timestamp,
+        part: &Part<'_>,
+        resources: Quantities,
+    ) -> BookedPart {
+        let (lane, period) = (&mut self.timeline.lanes[part.index], class.shape.period(start));
+        lane.profile.take(&period, &resources);
+        match lane.offered.get_mut(class.account.role.as_str()) {
+            Some(offered) if source == Source::Offered => *offered -= &resources,
+            // A launch would return the rest of the offer, which this job has to hold until it has all its nodes.
+            Some(offered) if start == self.now => *offered = Quantities::new(),
+            _ => {}
+        }
+        BookedPart {
+            agent_id: part.node.id().to_owned(),
+            tasks: part.tasks,
+            resources,
+            spare: lane.profile.free(&period),
+        }
+    }
+}

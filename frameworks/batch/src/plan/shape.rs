@@ -1,0 +1,205 @@
+//! Divides a job's request among nodes.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use mesos_api::Timestamp;
+use mesos_api::resources::{Name, Quantities, Scalar};
+use mesos_batch_api::{Gpus, JobSpec, Memory, Request};
+use mesos_services::definition::Constraint;
+
+use super::node::Node;
+
+/// The run time that is assumed without a time limit: ten years.
+pub(super) const UNLIMITED_SECS: u64 = 10 * 365 * 86_400;
+const DEFAULT_MIB_PER_CPU: u64 = 128;
+/// The least memory that Mesos gives a container.
+const DEFAULT_MIB_MIN: u64 = 32;
+
+/// A request with its defaults filled in, and a time limit. Jobs of one shape fit in the same places.
+#[derive(Debug)]
+pub(super) struct Shape {
+    pub(super) request: Request,
+    pub(super) nodes_min: u32,
+    pub(super) nodes_max: u32,
+    /// The fewest ranks that a node of the job has.
+    pub(super) node_tasks_min: u32,
+    node_tasks_max: u32,
+    secs: u64,
+    millicpus_per_task: u64,
+    other: Quantities,
+    required: BTreeSet<String>,
+    excluded: BTreeSet<String>,
+    constraints: Vec<Constraint>,
+}
+
+/// Ranks and GPUs on one node: either the most that fit, or a job's part.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Part<'a> {
+    /// The node's position in the order of hostnames.
+    pub(super) index: usize,
+    pub(super) node: &'a Node,
+    pub(super) tasks: u32,
+    /// Only for [`Gpus::Total`], and otherwise 0.
+    pub(super) gpus: u32,
+}
+
+pub(super) fn run_secs(spec: &JobSpec) -> u64 {
+    spec.time_limit_secs.unwrap_or(UNLIMITED_SECS).clamp(1, UNLIMITED_SECS)
+}
+
+pub(super) fn whole(amount: Scalar) -> u32 {
+    u32::try_from(amount.thousandths() / 1000).unwrap_or(u32::MAX)
+}
+
+impl Shape {
+    pub(super) fn new(spec: &JobSpec) -> Shape {
+        let request = spec.request.clone();
+        let required: BTreeSet<String> = request.required_nodes.iter().cloned().collect();
+        let node_tasks_max = request.tasks_per_node.or(request.tasks).unwrap_or(1).max(1);
+        let for_tasks = request.tasks.unwrap_or(1).div_ceil(node_tasks_max);
+        let gpus = if let Some(Gpus::Total(n @ 1..)) = request.gpus { Some(n) } else { None };
+        let bounds = [request.nodes_max.or(request.nodes), request.tasks, gpus];
+        let constraint = |(field_name, operator, value)| Constraint { field_name, operator, value };
+        Shape {
+            nodes_min: request.nodes.unwrap_or(1).max(required.len() as u32).max(for_tasks).max(1),
+            nodes_max: bounds.into_iter().flatten().min().unwrap_or(u32::MAX),
+            node_tasks_min: if request.tasks.is_some() { 1 } else { node_tasks_max },
+            node_tasks_max,
+            secs: run_secs(spec),
+            millicpus_per_task: ((request.cpus_per_task.unwrap_or(1.0) * 1000.0).round() as u64).max(1),
+            other: mesos_capacity::quantities(&request.other),
+            required,
+            excluded: request.excluded_nodes.iter().cloned().collect(),
+            constraints: request.constraints.iter().cloned().map(constraint).collect(),
+            request,
+        }
+    }
+
+    /// Returns the period that a job occupies at most.
+    pub(super) fn period(&self, start: Timestamp) -> Range<Timestamp> {
+        start..start.after_secs(self.secs)
+    }
+
+    /// Returns the ranks and GPUs that the nodes must have in total, where the request states a total.
+    pub(super) fn totals(&self) -> (u32, u32) {
+        let gpus = if let Some(Gpus::Total(n)) = self.request.gpus { n } else { 0 };
+        (self.request.tasks.unwrap_or(0), gpus)
+    }
+
+    pub(super) fn uses_gpus(&self) -> bool {
+        matches!(self.request.gpus, Some(Gpus::Total(1..) | Gpus::PerNode(1..) | Gpus::PerTask(1..)))
+    }
+
+    /// Returns whether the node's name and attributes suit the job.
+    pub(super) fn admits(&self, node: &Node) -> bool {
+        let features = &self.request.features;
+        !self.excluded.contains(node.host())
+            && (self.required.len() < self.nodes_max as usize || self.required.contains(node.host()))
+            && (features.is_empty() || features.iter().any(|all| all.iter().all(|it| node.has_feature(it))))
+            && mesos_services::satisfies_constraints(&self.constraints, &node.description)
+    }
+
+    /// Returns the resources of a part.
+    pub(super) fn needs(&self, part: &Part<'_>, role: &str) -> Quantities {
+        let all = |name: Name| part.node.usable(role).get(&name).thousandths();
+        let mut cpus = self.millicpus_per_task.saturating_mul(part.tasks.into());
+        let mut gpus = 1000_u64.saturating_mul(match self.request.gpus {
+            Some(Gpus::PerNode(n)) => n.into(),
+            Some(Gpus::PerTask(n)) => u64::from(n) * u64::from(part.tasks),
+            Some(Gpus::Total(_)) | None => part.gpus.into(),
+        });
+        let mib = match self.request.memory {
+            Some(Memory::PerNode(0) | Memory::PerCpu(0)) => (all(Name::MEM) / 1000).max(1),
+            Some(Memory::PerNode(mib)) => mib,
+            Some(Memory::PerCpu(mib)) => mib.saturating_mul(cpus).div_ceil(1000),
+            None if self.request.is_exclusive => (all(Name::MEM) / 1000).max(1),
+            None => DEFAULT_MIB_PER_CPU.saturating_mul(cpus).div_ceil(1000).max(DEFAULT_MIB_MIN),
+        };
+        if self.request.is_exclusive {
+            (cpus, gpus) = (cpus.max(all(Name::CPUS)), gpus.max(all(Name::GPUS)));
+        }
+        let mut needs = self.other.clone();
+        for (name, amount) in [(Name::CPUS, cpus), (Name::GPUS, gpus), (Name::MEM, mib.saturating_mul(1000))]
+        {
+            needs.set(name, Scalar::from_thousandths(amount));
+        }
+        needs
+    }
+
+    /// Returns the smallest part that a node of the job can have.
+    pub(super) fn smallest_part<'a>(&self, index: usize, node: &'a Node) -> Part<'a> {
+        Part { index, node, tasks: self.node_tasks_min, gpus: self.totals().1.min(1) }
+    }
+
+    /// Returns the largest part that fits in `free`.
+    pub(super) fn largest_part<'a>(
+        &self,
+        index: usize,
+        node: &'a Node,
+        free: &Quantities,
+        role: &str,
+    ) -> Option<Part<'a>> {
+        let smallest = self.smallest_part(index, node);
+        let fits = |tasks| free.contains(&self.needs(&Part { tasks, ..smallest }, role));
+        let by_cpus = free.get(&Name::CPUS).thousandths() / self.millicpus_per_task;
+        let (mut low, mut high) = (smallest.tasks, by_cpus.min(self.node_tasks_max.into()) as u32);
+        if high < low || !fits(low) {
+            return None;
+        }
+        while low < high {
+            let middle = high - (high - low) / 2;
+            (low, high) = if fits(middle) { (middle, high) } else { (low, middle - 1) };
+        }
+        Some(Part { tasks: low, gpus: whole(free.get(&Name::GPUS)).min(self.totals().1), ..smallest })
+    }
+
+    /// Selects the job's nodes from the largest parts, which are in order of preference, and divides the job evenly.
+    pub(super) fn divide<'a>(&self, mut candidates: Vec<Part<'a>>) -> Option<Vec<Part<'a>>> {
+        let (tasks, gpus) = self.totals();
+        let mut required = Vec::new();
+        for host in &self.required {
+            required.push(candidates.remove(candidates.iter().position(|it| it.node.host() == host)?));
+        }
+        // Nodes that hold an even part are equally good. If there are too few of them, only size counts.
+        let mut parts = [(self.nodes_min, self.nodes_min), (1, 1), (u32::MAX, 1)].into_iter().find_map(
+            |(gpu_divisor, task_divisor)| {
+                let enough = (gpus.div_ceil(gpu_divisor.max(1)), tasks.div_ceil(task_divisor.max(1)));
+                candidates.sort_by_key(|it| Reverse((it.gpus.min(enough.0), it.tasks.min(enough.1))));
+                self.shortest_prefix(required.iter().chain(&candidates).copied())
+            },
+        )?;
+        parts.sort_by_key(|it| it.index);
+        if tasks > 0 {
+            level(parts.iter_mut().map(|it| &mut it.tasks).collect(), tasks);
+        }
+        level(parts.iter_mut().map(|it| &mut it.gpus).collect(), gpus);
+        Some(parts)
+    }
+
+    /// Takes candidates until they hold the job. A job with a range of nodes takes as many as it may.
+    fn shortest_prefix<'a>(&self, candidates: impl Iterator<Item = Part<'a>>) -> Option<Vec<Part<'a>>> {
+        let (mut missing, mut parts, mut is_enough) = (self.totals(), Vec::new(), false);
+        for part in candidates.take(self.nodes_max as usize) {
+            missing = (missing.0.saturating_sub(part.tasks), missing.1.saturating_sub(part.gpus));
+            parts.push(part);
+            is_enough = missing == (0, 0) && parts.len() >= self.nodes_min as usize;
+            if is_enough && self.request.nodes_max.is_none() {
+                break;
+            }
+        }
+        is_enough.then_some(parts)
+    }
+}
+
+/// Lowers the counts until they add up to `total`, and leaves them as equal as possible.
+fn level(mut counts: Vec<&mut u32>, mut total: u32) {
+    // Among equal counts, the first get the remainder.
+    counts.reverse();
+    counts.sort_by_key(|count| **count);
+    for (n_left, count) in (1..=counts.len() as u32).rev().zip(counts) {
+        *count = (*count).min(total / n_left);
+        total -= *count;
+    }
+}

@@ -1,0 +1,134 @@
+//! Tracks the slots that hold resources, and charges their accounts.
+
+use std::collections::BTreeMap;
+
+use mesos_api::Timestamp;
+use mesos_api::resources::{Name, Quantities, Scalar};
+use mesos_batch_api::{Job, NodeShare};
+
+use super::Planner;
+use super::account::{AccountId, Ticket};
+use super::pass::Booking;
+use super::profile::sum;
+use super::shape::run_secs;
+use super::shares::Shares;
+
+/// One gang of workers.
+#[derive(Debug)]
+pub(super) struct Slot {
+    pub(super) account: AccountId,
+    pub(super) since: Timestamp,
+    pub(super) total: Quantities,
+    ticket: Ticket,
+    secs: u64,
+    /// By agent ID.
+    parts: BTreeMap<String, SlotPart>,
+}
+
+#[derive(Debug)]
+pub(super) struct SlotPart {
+    pub(super) resources: Quantities,
+    pub(super) gpu_ids: Vec<u32>,
+}
+
+impl Slot {
+    /// A slot that is past its time limit is about to end.
+    pub(super) fn expected_end(&self, now: Timestamp) -> Timestamp {
+        self.since.after_secs(self.secs).max(Timestamp(now.0 + 1))
+    }
+
+    /// Returns whether a booking counts on resources that another task in this slot would still hold.
+    fn would_delay(&self, booking: &Booking, planned_at: Timestamp, now: Timestamp) -> bool {
+        let mut parts = booking.parts.iter();
+        booking.start > planned_at
+            && booking.start <= now.after_secs(self.secs)
+            && parts
+                .any(|it| self.parts.get(&it.agent_id).is_some_and(|own| !it.spare.contains(&own.resources)))
+    }
+}
+
+impl Planner {
+    /// Records or updates a slot that holds `nodes`. It is expected to end one time limit after `since`.
+    pub fn started(&mut self, slot: u64, job: &Job, nodes: &[NodeShare], since: Timestamp) {
+        let (ticket, secs) = (Ticket::of(job), run_secs(&job.spec));
+        if let Some(known) = self.slots.get_mut(&slot) {
+            // The tasks of an array advance `since` too often to plan each time.
+            self.is_stale |= known.secs != secs;
+            (known.ticket, known.secs, known.since) = (ticket, secs, since);
+            return;
+        }
+        let mut parts = BTreeMap::new();
+        for node in nodes {
+            let mut resources = mesos_capacity::quantities(&job.spec.request.other);
+            resources.set(Name::CPUS, Scalar::from_f64(node.cpus).unwrap_or_default());
+            resources.set(Name::MEM, Scalar::from_units(node.mem_mib));
+            resources.set(Name::GPUS, Scalar::from_units(node.gpus.into()));
+            parts.insert(node.agent_id.clone(), SlotPart { resources, gpu_ids: node.gpu_ids.clone() });
+            self.slots_by_agent.entry(node.agent_id.clone()).or_default().insert(slot);
+        }
+        let (account, total) = (AccountId::of(job), sum(parts.values().map(|it| &it.resources)));
+        *self.charge_until(&account, since) += &total;
+        self.slots.insert(slot, Slot { account, since, total, ticket, secs, parts });
+    }
+
+    /// Records that a slot has released its nodes. Idempotent.
+    pub fn ended(&mut self, slot: u64, now: Timestamp) {
+        let Some(ended) = self.slots.remove(&slot) else { return };
+        *self.charge_until(&ended.account, now) -= &ended.total;
+        for agent_id in ended.parts.keys() {
+            if self.slots_by_agent.get_mut(agent_id).is_some_and(|all| all.remove(&slot) && all.is_empty()) {
+                self.slots_by_agent.remove(agent_id);
+            }
+            if let Some(node) = self.nodes.get_mut(agent_id) {
+                node.slot_ended(now);
+            }
+        }
+        let first = self.outlook.bookings.first();
+        self.has_freed_for = first
+            .filter(|it| it.parts.iter().any(|part| ended.parts.contains_key(&part.agent_id)))
+            .map(|it| it.ticket.job)
+            .or(self.has_freed_for);
+        self.note_change();
+    }
+
+    /// Returns whether a slot may run another task of its array: its nodes stay available, and it delays no job with a
+    /// higher priority.
+    pub fn may_continue(&self, slot: u64, now: Timestamp) -> bool {
+        let Some(slot) = self.slots.get(&slot) else { return false };
+        let period = now..now.after_secs(slot.secs);
+        if slot.parts.keys().filter_map(|id| self.nodes.get(id)).any(|node| !node.is_available(&period)) {
+            return false;
+        }
+        let others = self.outlook.bookings.iter().filter(|it| it.ticket.job != slot.ticket.job);
+        let mut delayed = others.filter(|it| slot.would_delay(it, self.outlook.at, now)).peekable();
+        if delayed.peek().is_none() {
+            return true;
+        }
+        let mut shares = Shares::new(self);
+        shares.refund(&slot.account, &slot.total);
+        let own = (shares.rank(self, &slot.account, now), slot.ticket);
+        delayed.all(|it| {
+            self.pinned != Some(it.ticket.job) && own < (shares.rank(self, &it.class.account, now), it.ticket)
+        })
+    }
+
+    pub(super) fn slots_on(&self, agent_id: &str) -> impl Iterator<Item = (&Slot, &SlotPart)> {
+        let slots =
+            self.slots_by_agent.get(agent_id).into_iter().flatten().filter_map(|id| self.slots.get(id));
+        slots.filter_map(move |slot| Some((slot, slot.parts.get(agent_id)?)))
+    }
+
+    pub(super) fn used_on(&self, agent_id: &str) -> Quantities {
+        sum(self.slots_on(agent_id).map(|(_, part)| &part.resources))
+    }
+
+    /// Brings an account's usage up to date, and returns its running resources for the caller to change.
+    fn charge_until(&mut self, id: &AccountId, now: Timestamp) -> &mut Quantities {
+        let account = self.accounts.entry(id.clone()).or_default();
+        if now > account.usage.at {
+            account.usage = account.usage_at(now);
+            self.dirty.insert(id.clone());
+        }
+        &mut account.running
+    }
+}
