@@ -26,8 +26,8 @@ const CONTAINERS: &str = "apps disk filter groups jobs machine_ids machines pers
                           reservations resources schedule spec volume volumes weight_infos windows";
 /// Reads that hand out the whole registry, or that change something.
 const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];
-/// Reads of the batch queue, which use `POST` for their filters.
-const QUEUE_READS: [&str; 3] = ["/query", "/watch", "/attach"];
+/// Reads of the batch queue, which use `POST` for their filters, and the transfers of shipped files, which take one request per chunk.
+const QUEUE_READS: [&str; 4] = ["/query", "/watch", "/attach", "/files"];
 /// A larger body is not parsed if it is invalid, anonymous or for the store. Otherwise only the limit of its route applies.
 const BODY_MAX: usize = 1 << 20;
 const IDENTIFIERS_MAX: usize = 12;
