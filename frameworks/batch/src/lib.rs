@@ -9,3 +9,4 @@ pub mod fuzzing;
 pub mod history;
 pub mod jobs;
 pub mod plan;
+pub mod queue;

@@ -117,7 +117,14 @@ impl IndexSet {
     /// Returns the indices that are in both sets.
     #[must_use]
     pub fn intersection(&self, other: &IndexSet) -> IndexSet {
-        self.difference(&self.difference(other))
+        let (few, many) = if self.ranges.len() <= other.ranges.len() { (self, other) } else { (other, self) };
+        let mut common = IndexSet::default();
+        for (first, last) in &few.ranges {
+            for (start, end) in many.ranges.range(..=last).rev().take_while(|(_, end)| *end >= first) {
+                common.insert_range(*start.max(first)..=*end.min(last));
+            }
+        }
+        common
     }
 
     fn insert_range(&mut self, range: RangeInclusive<u32>) {
@@ -259,6 +266,7 @@ mod tests {
                     model.retain(|index| !range.contains(index));
                 }
                 prop_assert!(set.iter().eq(model.iter().copied()));
+                prop_assert!(set.intersection(&(9..=25).into()).iter().eq(model.range(9..=25).copied()));
                 prop_assert_eq!(set.len(), model.len() as u64);
                 prop_assert_eq!(set.rank(20), model.range(..20).count() as u64);
                 prop_assert_eq!(&set.to_string().parse::<IndexSet>().unwrap(), &set);

@@ -1,0 +1,421 @@
+//! Follows attempts through reports and status updates, and decides what becomes of their tasks.
+//!
+//! An attempt is *settled* once every worker of its slot has an outcome for it. The queue makes up the outcomes of a
+//! worker that has terminated, or whose lease has expired.
+
+use mesos_api::Timestamp;
+use mesos_api::v1::task_status::Reason;
+use mesos_api::v1::{TaskState, TaskStatus};
+use mesos_batch_api::protocol::{Outcome, Report};
+use mesos_batch_api::{Exit, JobId, JobRow, State, Usage};
+
+use super::record::Record;
+use super::slot::{Slot, SlotId, Stop};
+use super::tasks::one;
+use super::{Effect, Queue, validate};
+
+/// A task is not requeued after its worker has crashed this many times. It probably kills its parent.
+const CRASHES_MAX: u32 = 3;
+/// A job fails after its workers have failed to start this many times in a row.
+const FAILED_LAUNCHES_MAX: u32 = 3;
+/// The backoff before a retry doubles from 1 s up to this.
+const RETRY_BACKOFF_MAX_SECS: u64 = 60;
+
+/// Why a worker did not become ready.
+#[derive(Clone, Copy, PartialEq)]
+enum LaunchFailure {
+    /// The job is not at fault: for example, the offer was rescinded.
+    Transient,
+    /// Either the job or the node is at fault: for example, the image could not be pulled.
+    Failed,
+    /// The job cannot run on this node.
+    Unusable,
+    /// The master refused the task.
+    Invalid,
+}
+
+impl Queue {
+    /// Handles a worker's report. The caller vouches for the sender's IDs, but not for the content.
+    pub fn report(&mut self, task_id: &str, agent_id: &str, report: Report, now: Timestamp) {
+        match self.live_worker(task_id, Some(agent_id)) {
+            Some((id, n)) => {
+                self.accept_report(id, n, report, now);
+                self.release(id, now);
+            }
+            None => self.kill_orphan(task_id, agent_id),
+        }
+    }
+
+    /// Handles a status update, and kills the task if it is alive although the queue has no use for it.
+    pub fn status(&mut self, status: &TaskStatus, now: Timestamp) {
+        use TaskState::*;
+        let (task_id, agent_id) = (status.task_id.as_str(), status.agent_id.as_ref().map(|id| id.as_str()));
+        let is_alive = matches!(status.state(), TaskStaging | TaskStarting | TaskRunning | TaskKilling);
+        let Some((id, n)) = self.live_worker(task_id, agent_id) else {
+            // The master would answer the kill of any other task with the same update, in an endless loop.
+            return agent_id
+                .filter(|_| is_alive)
+                .into_iter()
+                .for_each(|agent_id| self.kill_orphan(task_id, agent_id));
+        };
+        // These updates come from the master, and do not prove that the processes have exited.
+        let is_unreachable =
+            matches!(status.state(), TaskUnreachable | TaskUnknown | TaskLost | TaskGoneByOperator)
+                || (!is_alive && status.reason() == Reason::AgentRemoved);
+        if !is_alive && !is_unreachable {
+            return self.terminated(id, n, status, now);
+        }
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        slot.workers[n].is_unreachable = is_unreachable;
+        if is_alive && slot.is_plain && slot.is_terminating() && status.reason() == Reason::Reconciliation {
+            // A kill is lost if it is sent while the scheduler is disconnected.
+            self.effects.push(slot.workers[n].kill());
+        }
+        self.expire_leases(id, now);
+    }
+
+    fn live_worker(&self, task_id: &str, agent_id: Option<&str>) -> Option<(SlotId, usize)> {
+        let (id, n) = *self.workers.get(task_id)?;
+        let worker = self.slots.get(&id)?.workers.get(n)?;
+        (!worker.is_gone && agent_id.is_none_or(|it| it == worker.node.agent_id)).then_some((id, n))
+    }
+
+    fn kill_orphan(&mut self, task_id: &str, agent_id: &str) {
+        if self.live_worker(task_id, None).is_none() {
+            self.effects.push(Effect::Kill { task_id: task_id.to_owned(), agent_id: agent_id.to_owned() });
+        }
+    }
+
+    fn accept_report(&mut self, id: SlotId, n: usize, mut report: Report, now: Timestamp) {
+        let Some(slot) = self.slots.get_mut(&id).filter(|slot| !slot.is_plain) else { return };
+        validate::trim_report(&mut report);
+        let (mut outcomes, unusable) = (std::mem::take(&mut report.outcomes), report.unusable.take());
+        let worker = &mut slot.workers[n];
+        (worker.renewed_at, worker.needs_message) = (now, true);
+        worker.unacknowledged.extend(outcomes.iter().map(|outcome| outcome.sequence));
+        if worker.report.as_ref().is_none_or(|old| old.endpoint != report.endpoint) {
+            self.changed.insert(slot.job);
+        }
+        if worker.report.as_ref().is_none_or(|old| old.clock_ms <= report.clock_ms) {
+            worker.report = Some(report);
+        }
+        let delivered = slot.live_workers().map(|it| it.report.as_ref().map_or(0, |it| it.last_signal)).min();
+        slot.signals.retain(|signal| Some(signal.id) > delivered);
+        self.stale_slots.insert(id);
+        match unusable {
+            Some(message) if !slot.is_released => {
+                self.launch_failed(id, n, LaunchFailure::Unusable, &message, now)
+            }
+            // A new leader does not know that the attempt was never sent.
+            Some(_) => self.effects.push(slot.workers[n].kill()),
+            None => {
+                outcomes
+                    .retain(|it| slot.is_released && (it.state.is_terminal() || it.state == State::Pending));
+                outcomes.into_iter().for_each(|outcome| self.accept_outcome(id, n, outcome, now));
+            }
+        }
+    }
+
+    /// Passes the start barrier once all workers are ready.
+    fn release(&mut self, id: SlotId, now: Timestamp) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        if slot.is_released || slot.attempts.is_empty() || slot.endpoints().is_none() {
+            return;
+        }
+        let Some(record) = self.jobs.get_mut(&slot.job) else { return };
+        (slot.is_released, slot.busy_since) = (true, now);
+        slot.notify();
+        record.backoff.n_failed_launches = 0;
+        self.dirty.slots.extend(record.stores_release().then_some(id));
+        self.stale.insert(slot.job);
+        self.announce_slot(id, now);
+    }
+
+    fn terminated(&mut self, id: SlotId, n: usize, status: &TaskStatus, now: Timestamp) {
+        if let Ok(mut last_report) = serde_json::from_slice::<Report>(status.data())
+            && let Some(slot) = self.slots.get(&id)
+        {
+            // A worker that is shutting down takes no further attempts.
+            let unreceived = slot
+                .attempts
+                .keys()
+                .filter(|it| **it > last_report.received && status.state() == TaskState::TaskKilled);
+            last_report
+                .outcomes
+                .extend(unreceived.map(|&sequence| Outcome { sequence, ..Outcome::default() }));
+            self.accept_report(id, n, last_report, now);
+        }
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let (state, code, signal) = match (status.state(), status.reason()) {
+            (_, Reason::ContainerLimitationMemory) => (State::OutOfMemory, 0, nix::libc::SIGKILL),
+            (_, Reason::ContainerLimitation | Reason::ContainerLimitationDisk) => {
+                (State::Failed, 0, nix::libc::SIGKILL)
+            }
+            (TaskState::TaskFinished, _) if slot.is_plain => (State::Completed, 0, 0),
+            (TaskState::TaskFailed | TaskState::TaskError, _) if slot.is_plain => (State::Failed, 1, 0),
+            _ => (State::NodeFail, 0, 0),
+        };
+        let failure = match status.state() {
+            TaskState::TaskError => LaunchFailure::Invalid,
+            TaskState::TaskFailed => LaunchFailure::Failed,
+            _ => LaunchFailure::Transient,
+        };
+        slot.has_crashed |= failure != LaunchFailure::Transient;
+        let message =
+            if status.message().is_empty() { status.state().as_str_name() } else { status.message() };
+        let message = validate::shorten(message, validate::TEXT_MAX);
+        self.worker_gone(
+            id,
+            n,
+            Outcome { state, message, exit: Exit { code, signal }, ..Outcome::default() },
+            failure,
+            now,
+        );
+    }
+
+    pub(super) fn expire_leases(&mut self, id: SlotId, now: Timestamp) {
+        while let Some(slot) = self.slots.get(&id)
+            && let Some(n) = slot.expired_worker(now)
+        {
+            let message = format!("the agent on {} is unreachable", slot.workers[n].node.host);
+            let outcome = Outcome { state: State::NodeFail, message, ..Outcome::default() };
+            self.worker_gone(id, n, outcome, LaunchFailure::Transient, now);
+        }
+    }
+
+    /// Gives `outcome` to the attempt that the worker was running, and returns its other attempts.
+    fn worker_gone(
+        &mut self,
+        id: SlotId,
+        n: usize,
+        mut outcome: Outcome,
+        failure: LaunchFailure,
+        now: Timestamp,
+    ) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        (slot.workers[n].is_gone, slot.is_reusable) = (true, false);
+        self.stale_slots.insert(id);
+        let Some(&first) = slot.attempts.keys().next() else { return };
+        self.dirty.slots.insert(id);
+        if !slot.is_released {
+            return self.launch_failed(id, n, failure, &outcome.message, now);
+        }
+        if slot.has_crashed
+            && slot.attempts.len() > 1
+            && let Some(record) = self.jobs.get_mut(&slot.job)
+        {
+            // Reports lag behind tiny tasks, so any of them may be at fault.
+            record.backoff.last_suspect =
+                record.backoff.last_suspect.max(slot.attempts.values().max().copied());
+            (outcome.state, slot.has_crashed) = (State::NodeFail, false);
+        }
+        (outcome.sequence, outcome.started_at) = (first, slot.busy_since);
+        outcome.elapsed_ms = now.0.saturating_sub(slot.busy_since.0);
+        outcome.steps = slot.running(first).map(|running| running.steps.clone()).unwrap_or_default();
+        for step in outcome.steps.iter_mut().filter(|step| !step.state.is_terminal()) {
+            (step.state, step.ended_at) = (outcome.state, Some(now));
+        }
+        let unstarted =
+            slot.attempts.keys().skip(1).map(|&sequence| Outcome { sequence, ..Outcome::default() });
+        for outcome in std::iter::once(outcome).chain(unstarted).collect::<Vec<_>>() {
+            self.accept_outcome(id, n, outcome, now);
+        }
+    }
+
+    /// Returns the task of a slot that has not passed the start barrier, and decides how the job continues.
+    fn launch_failed(&mut self, id: SlotId, n: usize, failure: LaunchFailure, cause: &str, now: Timestamp) {
+        let Some(slot) = self.slots.get(&id).filter(|slot| !slot.attempts.is_empty()) else { return };
+        let (job, host) = (slot.job, slot.workers[n].node.host.clone());
+        self.settle(id, slot.last_sequence, now);
+        let message = format!("cannot start on {host}: {cause}");
+        if self.back_off_launches(job, host, failure, now) {
+            self.jobs
+                .get_mut(&job)
+                .into_iter()
+                .for_each(|record| record.backoff.message.clone_from(&message));
+        } else {
+            self.fail_pending(job, &message, now);
+        }
+    }
+
+    /// Returns false if another launch is pointless.
+    fn back_off_launches(
+        &mut self,
+        job: JobId,
+        host: String,
+        failure: LaunchFailure,
+        now: Timestamp,
+    ) -> bool {
+        let Some(record) = self.jobs.get_mut(&job) else { return false };
+        let runs_elsewhere =
+            record.slots.iter().filter_map(|id| self.slots.get(id)).any(|slot| slot.is_released);
+        if failure != LaunchFailure::Transient {
+            record.backoff.avoided.insert(host);
+        }
+        let has_alternative = self.planner.check(&record.job_to_place().spec).is_ok();
+        let backoff = &mut record.backoff;
+        if !has_alternative {
+            backoff.avoided.clear();
+        }
+        if failure == LaunchFailure::Unusable && has_alternative {
+            return true;
+        }
+        // The workers of an array fail together, which counts once.
+        if backoff.launch_at.replace(now.after_secs(1)).is_none() && failure != LaunchFailure::Transient {
+            backoff.n_failed_launches += 1;
+        }
+        match failure {
+            LaunchFailure::Transient => true,
+            LaunchFailure::Failed => runs_elsewhere || backoff.n_failed_launches < FAILED_LAUNCHES_MAX,
+            LaunchFailure::Unusable | LaunchFailure::Invalid => runs_elsewhere,
+        }
+    }
+
+    /// Takes attempts from a slot's workers.
+    pub(super) fn stop(&mut self, id: SlotId, sequences: &[u64], stop: Stop, now: Timestamp) {
+        for &sequence in sequences {
+            let Some(slot) = self.slots.get_mut(&id) else { return };
+            if slot.stop(sequence, stop, now) {
+                self.stale.insert(slot.job);
+                if !slot.is_released {
+                    self.settle(id, sequence, now);
+                }
+                self.touch_slot(id);
+            }
+        }
+    }
+
+    fn accept_outcome(&mut self, id: SlotId, n: usize, outcome: Outcome, now: Timestamp) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let (sequence, state) = (outcome.sequence, outcome.state);
+        if !slot.attempts.contains_key(&sequence) || slot.workers[n].outcomes.contains_key(&sequence) {
+            return;
+        }
+        slot.workers[n].outcomes.insert(sequence, outcome);
+        if slot.workers.iter().all(|worker| worker.outcomes.contains_key(&sequence)) {
+            return self.settle(id, sequence, now);
+        }
+        if !slot.is_terminating() {
+            let stop = if n == 0 && state != State::NodeFail { Stop::Finished } else { Stop::NodeFail(n) };
+            self.stop(id, &[sequence], stop, now);
+        }
+        self.touch_slot(id);
+    }
+
+    /// Takes an attempt that runs nowhere from its slot, and ends or requeues its task.
+    fn settle(&mut self, id: SlotId, sequence: u64, now: Timestamp) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        let Some(record) = self.jobs.get_mut(&slot.job) else { return };
+        let Some((index, stop, outcome)) = take_attempt(slot, sequence, now) else { return };
+        let mut row = result_row(record.row(index), slot, outcome, now);
+        if let Some(Stop::Cancelled(uid)) = stop
+            && matches!(row.state, State::Pending | State::Cancelled | State::NodeFail)
+        {
+            (row.state, row.cancelled_by) = (State::Cancelled, uid);
+        }
+        if row.state == State::Pending {
+            record.tasks.pending.insert(index);
+        } else if grant_restart(record, index, row.state, stop, slot.has_crashed, now) {
+            record.tasks.restarts.increment(&one(index));
+            record.tasks.pending.insert(index);
+            record.backoff.message = row.message;
+        } else {
+            record.tasks.end(&one(index), row.state);
+            self.history.record(&record.job, row);
+        }
+        let job = slot.job;
+        self.touch_tasks(job, &one(index));
+        self.touch_slot(id);
+    }
+}
+
+/// Returns the attempt's index, why it was stopped, and its outcome over all nodes.
+fn take_attempt(slot: &mut Slot, sequence: u64, now: Timestamp) -> Option<(u32, Option<Stop>, Outcome)> {
+    if slot.attempts.keys().next() == Some(&sequence) {
+        slot.busy_since = now;
+    }
+    let (index, stop) = (slot.attempts.remove(&sequence)?, slot.stops.remove(&sequence));
+    slot.signals.retain(|signal| signal.sequence != sequence);
+    if !slot.is_terminating() && !slot.is_condemned {
+        slot.kill_at = None;
+    }
+    let outcomes = slot.workers.iter_mut().map(|it| it.outcomes.remove(&sequence).unwrap_or_default());
+    let outcome = merge(outcomes.collect(), stop);
+    match outcome.state {
+        State::Pending if stop.is_some() && slot.is_released => {}
+        // The worker is shutting down, or never became ready.
+        State::Pending | State::NodeFail => slot.is_reusable = false,
+        _ => slot.observe_run_time(outcome.elapsed_ms),
+    }
+    Some((index, stop, outcome))
+}
+
+/// The main process decides the result, unless another node failed first.
+fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>) -> Outcome {
+    let usage = Usage {
+        cpu_ms: outcomes.iter().fold(0, |sum, it| it.usage.cpu_ms.saturating_add(sum)),
+        peak_memory_kib: outcomes.iter().map(|it| it.usage.peak_memory_kib).max().unwrap_or(0),
+    };
+    let cause = match stop {
+        Some(Stop::NodeFail(n)) => outcomes.get(n),
+        // The main process can notice the loss of a node before the queue does.
+        _ => outcomes.iter().find(|it| matches!(it.state, State::NodeFail | State::OutOfMemory)),
+    };
+    // For example, a node could not return its files.
+    let cause = cause.or_else(|| outcomes.iter().find(|it| it.state == State::Failed));
+    let cause = cause.map(|it| (it.state, it.message.clone()));
+    let mut main = Outcome { usage, ..outcomes.into_iter().next().unwrap_or_default() };
+    if let Some((state, message)) = cause
+        && matches!(
+            (main.state, state),
+            (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed)
+        )
+    {
+        let is_fault_of_job = matches!(state, State::OutOfMemory | State::Failed | State::Timeout);
+        (main.state, main.message) = (if is_fault_of_job { state } else { State::NodeFail }, message);
+    }
+    main
+}
+
+fn result_row(row: JobRow, slot: &Slot, outcome: Outcome, now: Timestamp) -> JobRow {
+    if outcome.state == State::Pending {
+        return JobRow { ended_at: Some(now), ..row };
+    }
+    let Outcome { state, message, exit, usage, steps, started_at, elapsed_ms, .. } = outcome;
+    // The worker's clock may be wrong, but the run time is not.
+    let ended_at =
+        started_at.0.saturating_add(elapsed_ms).max(slot.launched_at.0.saturating_add(elapsed_ms)).min(now.0);
+    let (started_at, ended_at) =
+        (Some(Timestamp(ended_at.saturating_sub(elapsed_ms))), Some(Timestamp(ended_at)));
+    JobRow { state, message, exit, usage, steps, started_at, ended_at, nodes: slot.nodes(), ..row }
+}
+
+/// Returns whether a task runs again after an attempt that ended in `state`, and charges that to the task's budgets.
+fn grant_restart(
+    record: &mut Record,
+    index: u32,
+    state: State,
+    stop: Option<Stop>,
+    has_crashed: bool,
+    now: Timestamp,
+) -> bool {
+    let Record { job, tasks, backoff, .. } = record;
+    match (stop, state) {
+        (Some(Stop::Requeued), _) => true,
+        (Some(Stop::Cancelled(_)), _) | (_, State::Completed | State::Cancelled) => false,
+        (_, State::NodeFail) if job.spec.no_requeue => false,
+        (_, State::NodeFail) if !has_crashed => true,
+        (_, State::NodeFail) => {
+            tasks.crashes.increment(&one(index));
+            tasks.crashes.get(index) < CRASHES_MAX
+        }
+        _ if tasks.failures.get(index) >= job.spec.retries => false,
+        _ => {
+            let secs = 2_u64.saturating_pow(tasks.failures.get(index)).min(RETRY_BACKOFF_MAX_SECS);
+            tasks.failures.increment(&one(index));
+            backoff.retry_at.get_or_insert(now.after_secs(secs));
+            backoff.retrying.insert(index);
+            true
+        }
+    }
+}

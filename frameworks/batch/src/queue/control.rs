@@ -1,0 +1,249 @@
+//! The changes that users make to jobs.
+
+use mesos_api::Timestamp;
+use mesos_batch_api::protocol::Signal;
+use mesos_batch_api::{
+    Action, Control, Controlled, Filter, IndexSet, JobId, JobSpec, Refusal, SignalTarget, State, Update,
+};
+
+use super::dependencies::Change;
+use super::record::Backoff;
+use super::slot::{SlotId, Stop};
+use super::submit::stored_size;
+use super::tasks::{SINGLE, one, union};
+use super::{Caller, InvalidRequest, Queue, QueueError, validate};
+
+/// The maximum number of undelivered signals for one slot.
+const SIGNALS_MAX: usize = 64;
+
+/// Returns whether an action applies to a task in this state.
+fn applies(action: &Action, state: State) -> bool {
+    match action {
+        Action::Hold | Action::Release | Action::Cancel | Action::Update(_) => !state.is_terminal(),
+        Action::Signal { .. } => matches!(state, State::Running | State::Completing),
+        Action::Requeue => state != State::Pending,
+        Action::Retry => state.is_terminal() && state != State::Completed,
+    }
+}
+
+fn updated(spec: &JobSpec, update: &Update) -> JobSpec {
+    let (mut spec, update) = (spec.clone(), update.clone());
+    spec.name = update.name.unwrap_or(spec.name);
+    spec.comment = update.comment.unwrap_or(spec.comment);
+    spec.time_limit_secs = update.time_limit_secs.or(spec.time_limit_secs).filter(|secs| *secs > 0);
+    spec.begin = update.begin.or(spec.begin);
+    spec.nice = update.nice.unwrap_or(spec.nice);
+    spec.dependencies = update.dependencies.unwrap_or(spec.dependencies);
+    if let Some(array) = &mut spec.array {
+        array.running_max = update.running_max.or(array.running_max).filter(|max| *max > 0);
+    }
+    spec
+}
+
+impl Queue {
+    /// Applies an action to the selected jobs. Ended jobs are selected only by ID.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError::Invalid`] or [`QueueError::Limit`].
+    pub fn control(
+        &mut self,
+        control: &Control,
+        caller: &Caller<'_>,
+        now: Timestamp,
+    ) -> Result<Controlled, QueueError> {
+        if control.filter == Filter::default() {
+            return Err(InvalidRequest::EmptyFilter.into());
+        }
+        let mut result = Controlled::default();
+        let targets = self.targets(control, caller, &mut result.refused);
+        self.check_action(&control.action, targets.iter().map(|(id, _)| *id))?;
+        for (id, indices) in targets {
+            match &control.action {
+                Action::Hold => self.hold(id, &indices, now),
+                Action::Release => {
+                    self.jobs.get_mut(&id).into_iter().for_each(|it| it.tasks.held.remove_all(&indices))
+                }
+                Action::Cancel => self.cancel(id, &indices, caller.uid, now),
+                Action::Signal { signal, target } => self.signal(id, &indices, *signal, *target),
+                Action::Requeue | Action::Retry => self.requeue(id, &indices, now),
+                Action::Update(update) => self.update(id, update, now),
+            }
+            self.touch(id);
+            result.changed.push(id);
+        }
+        self.propagate(now);
+        Ok(result)
+    }
+
+    /// Cancels the job of a [plain task](Self::submit_task).
+    pub fn cancel_task(&mut self, task_id: &str, now: Timestamp) {
+        if let Some(id) = self.job_of_task(task_id) {
+            self.cancel(id, &one(SINGLE), None, now);
+            self.propagate(now);
+        }
+    }
+
+    /// Returns the tasks that the action applies to.
+    fn targets(
+        &self,
+        Control { filter, action }: &Control,
+        caller: &Caller<'_>,
+        refused: &mut Vec<(JobId, Refusal)>,
+    ) -> Vec<(JobId, IndexSet)> {
+        let (mut selection, unknown) = self.select(&filter.jobs, caller);
+        refused.extend(unknown.iter().map(|job| (job.id, Refusal::Unknown)));
+        if filter.jobs.is_empty() {
+            selection.extend(self.jobs.keys().map(|id| (*id, None)));
+        }
+        let restarts = matches!(action, Action::Requeue | Action::Retry);
+        let mut targets = Vec::new();
+        for (id, only) in selection {
+            let Some(found) = self.find(id).filter(|found| found.matches(filter, caller)) else { continue };
+            let (selected, mut by_state) = (found.selected(only.as_ref()), self.indices(&found));
+            by_state.retain(|state, set| {
+                *set = set.intersection(&selected);
+                !set.is_empty() && (filter.states.is_empty() || filter.states.contains(state))
+            });
+            let indices =
+                union(by_state.iter().filter(|(state, _)| applies(action, **state)).map(|(_, set)| set));
+            if by_state.is_empty() {
+                continue;
+            } else if !(caller.may_change)(found.job()) {
+                refused.push((id, Refusal::Forbidden));
+            } else if restarts
+                && (found.job().spec.no_requeue || !self.has_program(id))
+                && !indices.is_empty()
+            {
+                refused.push((id, Refusal::NoRequeue));
+            } else if !restarts && by_state.keys().all(|state| state.is_terminal()) {
+                refused.push((id, Refusal::Ended));
+            } else if indices.is_empty() || self.is_unsupported(id, action, only.is_some()) {
+                refused.push((id, Refusal::WrongState));
+            } else {
+                targets.push((id, indices));
+            }
+        }
+        targets
+    }
+
+    fn is_unsupported(&self, id: JobId, action: &Action, selects_tasks: bool) -> bool {
+        self.jobs.get(&id).is_some_and(|record| match action {
+            Action::Signal { .. } => {
+                self.slots_of(record).any(|it| it.is_plain || it.signals.len() >= SIGNALS_MAX)
+            }
+            // All tasks of an array share their settings, and a scheduled run has the settings of its definition.
+            Action::Update(update) => {
+                selects_tasks
+                    || record.payload.program().is_none()
+                    || (update.running_max.is_some() && record.job.spec.array.is_none())
+            }
+            _ => false,
+        })
+    }
+
+    /// Checks the action for all jobs before any job changes.
+    fn check_action(&self, action: &Action, ids: impl Iterator<Item = JobId>) -> Result<(), QueueError> {
+        let (mut n_jobs, mut n_bytes) = (0, 0);
+        for found in ids.filter_map(|id| self.find(id)) {
+            let job = found.job();
+            match action {
+                Action::Signal { signal, .. } => validate::signal(*signal)?,
+                Action::Update(update) => {
+                    validate::settings(&updated(&job.spec, update))?;
+                    if update.dependencies.as_ref().is_some_and(|it| self.is_cyclic(job.id, it)) {
+                        return Err(InvalidRequest::DependencyCycle(job.id).into());
+                    }
+                    n_bytes += serde_json::to_string(update).map_err(InvalidRequest::from)?.len();
+                    self.check_limits(&job.owner, 0, n_bytes)?;
+                }
+                Action::Requeue | Action::Retry if !self.jobs.contains_key(&job.id) => {
+                    (n_jobs, n_bytes) = (n_jobs + 1, n_bytes + stored_size(job));
+                    self.check_limits(&job.owner, n_jobs, n_bytes)?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the sequence numbers of a job's attempts that match, for each of its slots.
+    fn attempts_of(&self, id: JobId, matches: impl Fn(u32, State) -> bool) -> Vec<(SlotId, Vec<u64>)> {
+        let slots = self.jobs.get(&id).into_iter().flat_map(|record| &record.slots);
+        let sequences = |id| {
+            let attempts = self.slots.get(id).into_iter().flat_map(|slot| slot.states());
+            attempts
+                .filter(|(_, index, state)| matches(*index, *state))
+                .map(|(sequence, ..)| sequence)
+                .collect()
+        };
+        slots.map(|id| (*id, sequences(id))).collect()
+    }
+
+    fn stop_attempts(&mut self, id: JobId, stop: Stop, now: Timestamp, matches: impl Fn(u32, State) -> bool) {
+        for (slot, sequences) in self.attempts_of(id, matches) {
+            self.stop(slot, &sequences, stop, now);
+        }
+    }
+
+    /// As in Slurm, the hold of a running task takes effect if the task is requeued.
+    fn hold(&mut self, id: JobId, indices: &IndexSet, now: Timestamp) {
+        self.jobs.get_mut(&id).into_iter().for_each(|record| record.tasks.held.insert_all(indices));
+        self.stop_attempts(id, Stop::Recalled, now, |index, state| {
+            state == State::Pending && indices.contains(index)
+        });
+    }
+
+    fn cancel(&mut self, id: JobId, indices: &IndexSet, uid: Option<u32>, now: Timestamp) {
+        self.stop_attempts(id, Stop::Cancelled(uid), now, |index, _| indices.contains(index));
+        self.end_pending(id, indices, now, |row| (row.state, row.cancelled_by) = (State::Cancelled, uid));
+    }
+
+    fn signal(&mut self, id: JobId, indices: &IndexSet, signal: i32, target: SignalTarget) {
+        for (id, sequences) in self.attempts_of(id, |index, _| indices.contains(index)) {
+            if let (Some(slot), Some(&sequence)) = (self.slots.get_mut(&id), sequences.first()) {
+                slot.last_signal += 1;
+                slot.signals.push(Signal { id: slot.last_signal, sequence, signal, target });
+                slot.notify();
+                self.touch_slot(id);
+            }
+        }
+    }
+
+    fn requeue(&mut self, id: JobId, indices: &IndexSet, now: Timestamp) {
+        if !self.jobs.contains_key(&id) {
+            self.reopen(id);
+        }
+        let Some(record) = self.jobs.get_mut(&id) else { return };
+        record.tasks.revive(&indices.intersection(&union(record.tasks.ended.values())));
+        record.backoff = Backoff::default();
+        self.stop_attempts(id, Stop::Requeued, now, |index, _| indices.contains(index));
+        self.wake_dependents(id, Change::Membership);
+    }
+
+    fn update(&mut self, id: JobId, update: &Update, now: Timestamp) {
+        let Some(mut record) = self.jobs.remove(&id) else { return };
+        self.dependencies.remove(&record);
+        let old = record.job.clone();
+        record.job.spec = updated(&old.spec, update);
+        if update.dependencies.is_some() {
+            record.conditions = self.conditions(&record.job);
+        }
+        let old_size = std::mem::replace(&mut record.n_bytes, stored_size(&record.job));
+        let footprint = self.footprints.entry(old.owner.name().to_owned()).or_default();
+        footprint.n_bytes = footprint.n_bytes + record.n_bytes - old_size;
+        self.dependencies.insert(&record);
+        let (new, slots) = (record.job.clone(), record.slots.clone());
+        self.jobs.insert(id, record);
+        self.wake_singleton(&old);
+        self.wake_singleton(&new);
+        for slot in slots {
+            self.slots.get_mut(&slot).into_iter().for_each(|slot| slot.notify());
+            self.stale_slots.insert(slot);
+            self.announce_slot(slot, now);
+        }
+        if update.begin.is_some() || update.dependencies.is_some() {
+            self.stop_attempts(id, Stop::Recalled, now, |_, state| state == State::Pending);
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Why the queue refuses a request.
+
+use mesos_batch_api::{JobId, State};
+
+use crate::plan::Infeasible;
+
+/// Why the queue refused a request. Nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum QueueError {
+    #[error(transparent)]
+    Invalid(#[from] InvalidRequest),
+    #[error(transparent)]
+    Infeasible(#[from] Infeasible),
+    #[error(transparent)]
+    Limit(#[from] LimitError),
+    #[error("there is no job {0}")]
+    Unknown(JobId),
+    #[error("job {0} belongs to another user")]
+    Forbidden(JobId),
+    #[error("job {id} has ended ({state:?}){}{message}", if message.is_empty() { "" } else { ": " })]
+    Ended { id: JobId, state: State, message: String },
+}
+
+/// What is wrong with a request, whatever the state of the cluster.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum InvalidRequest {
+    #[error("{what} is {value}; expected {min} to {max}")]
+    OutOfRange { what: &'static str, value: f64, min: f64, max: f64 },
+    #[error("{0} must not contain control characters")]
+    ControlCharacter(&'static str),
+    #[error("an interactive job cannot be an array")]
+    InteractiveArray,
+    #[error("only the scheduler submits scheduled runs; use `mesos jobs add`")]
+    ScheduledOrigin,
+    #[error("no job is selected; give an ID, a user, a name, a role or a state")]
+    EmptyFilter,
+    #[error("job {0} would depend on itself")]
+    DependencyCycle(JobId),
+    #[error("job {0} is a scheduled run, which has no steps")]
+    NoSteps(JobId),
+    #[error("job {0} is an array; select one task, as in {0}_1")]
+    NotOneTask(JobId),
+    #[error("the job cannot be encoded: {0}")]
+    Encoding(#[from] serde_json::Error),
+}
+
+/// A user has too much in the queue.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)] // The messages document the variants.
+pub enum LimitError {
+    #[error("{user} has reached the limit of {max} jobs in the queue; wait, cancel jobs, or use a job array")]
+    Jobs { user: String, max: usize },
+    #[error(
+        "the jobs of {user}, with their scripts and environments, would exceed the limit of {max_mib} MiB; wait, cancel \
+         jobs, or use a job array"
+    )]
+    Bytes { user: String, max_mib: usize },
+}

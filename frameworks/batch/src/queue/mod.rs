@@ -1,0 +1,211 @@
+//! The batch queue: a state machine without I/O.
+//!
+//! The caller passes in requests, status updates, reports of workers and the time. After each event, it calls
+//! [`Queue::schedule`], stores [`Queue::take_dirty`] as one change, and only then applies [`Queue::take_effects`] and
+//! responds to clients.
+//!
+//! A job consists of *tasks*: the indices of an array, or a single task. A *slot* is a gang of workers, one on each node,
+//! that runs attempts of one job. Every task is either pending, assigned to exactly one slot, or ended. A task leaves its
+//! slot only when it is known not to run on any of the slot's nodes, so it never runs twice at once.
+
+mod attempts;
+mod control;
+mod dependencies;
+mod error;
+mod programs;
+mod query;
+mod record;
+mod schedule;
+mod slot;
+mod store;
+mod submit;
+mod tasks;
+mod validate;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use mesos_api::Timestamp;
+use mesos_api::clock::ClockStep;
+use mesos_batch_api::protocol::{Launch, ToWorker};
+use mesos_batch_api::{IndexSet, Job, JobId, Program};
+
+use self::dependencies::DependencyIndex;
+pub use self::error::{InvalidRequest, LimitError, QueueError};
+use self::programs::Programs;
+use self::record::Record;
+use self::slot::{Slot, SlotId};
+use self::store::{Counters, Dirty};
+use self::submit::Footprint;
+pub use self::validate::ARRAY_SIZE_MAX;
+use crate::history::History;
+use crate::plan::{Placement, Planner};
+
+/// The task ID of a worker is `batch.JOB.SLOT.NODE`.
+const WORKER_PREFIX: &str = "batch.";
+
+/// Who sent a request.
+#[derive(Clone, Copy)]
+pub struct Caller<'a> {
+    /// See [`Owner::name`](mesos_batch_api::Owner::name).
+    pub name: &'a str,
+    /// Recorded for the jobs that the caller cancels.
+    pub uid: Option<u32>,
+    /// Other jobs appear not to exist.
+    pub may_view: &'a dyn Fn(&Job) -> bool,
+    /// Whether the caller may control a job and start steps in it.
+    pub may_change: &'a dyn Fn(&Job) -> bool,
+}
+
+/// What to do once all earlier changes are stored.
+#[derive(Debug)]
+#[allow(missing_docs)] // Each variant describes its fields.
+pub enum Effect {
+    /// Launches a task on each node of the placement. The caller sets [`Launch::node_index`].
+    Launch { placement: Placement, launch: Box<Launch> },
+    /// Sends a framework message to a worker.
+    Send { task_id: String, agent_id: String, message: ToWorker },
+    /// Kills a task.
+    Kill { task_id: String, agent_id: String },
+}
+
+/// See the [module](self).
+#[derive(Default)]
+pub struct Queue {
+    /// Decides which job starts where. The caller feeds it with offers and agents.
+    pub planner: Planner,
+    history: History,
+    programs: Programs,
+    jobs: BTreeMap<JobId, Box<Record>>,
+    slots: BTreeMap<SlotId, Slot>,
+    counters: Counters,
+    cluster_name: String,
+    agent_timeout: Duration,
+
+    /// The slot and the node index of each Mesos task.
+    workers: BTreeMap<String, (SlotId, usize)>,
+    /// The jobs that run as plain Mesos tasks, by task ID.
+    plain_tasks: BTreeMap<String, JobId>,
+    /// By owner and idempotency key.
+    keys: BTreeMap<(String, String), JobId>,
+    /// The keys of ended jobs, oldest first.
+    ended_keys: VecDeque<(String, String)>,
+    /// By owner.
+    footprints: BTreeMap<String, Footprint>,
+    /// The number of jobs in each role.
+    roles: BTreeMap<String, usize>,
+    dependencies: DependencyIndex,
+    /// When to look at a job again. See [`Record::wake_at`].
+    timers: BTreeSet<(Timestamp, JobId)>,
+
+    /// The jobs whose changes have not reached the planner and their dependents.
+    stale: BTreeSet<JobId>,
+    /// The slots that may need more attempts, or have messages to send.
+    stale_slots: BTreeSet<SlotId>,
+    dirty: Dirty,
+    changed: BTreeSet<JobId>,
+    effects: Vec<Effect>,
+}
+
+/// Returns whether a Mesos task is a worker, as opposed to a [plain task](Queue::submit_task).
+pub fn is_worker(task_id: &str) -> bool {
+    parse_worker_id(task_id).is_some()
+}
+
+fn parse_worker_id(task_id: &str) -> Option<(JobId, SlotId)> {
+    let numbers = task_id.strip_prefix(WORKER_PREFIX)?.split('.').map(|it| it.parse().ok());
+    match numbers.collect::<Option<Vec<u64>>>()?[..] {
+        [job, slot, _node] => Some((job, slot)),
+        _ => None,
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl Queue {
+    /// Sets what later workers are launched with. Their lease follows the master's timeout for agents.
+    pub fn configure(&mut self, cluster_name: &str, agent_timeout: Duration) {
+        cluster_name.clone_into(&mut self.cluster_name);
+        self.agent_timeout = agent_timeout;
+    }
+
+    /// Moves leases and timeouts along with the wall clock. The earliest start of a job is a date, and stays.
+    pub fn clock_stepped(&mut self, step: ClockStep) {
+        self.planner.clock_stepped(step);
+        self.slots.values_mut().for_each(|slot| slot.clock_stepped(step));
+        for (_, id) in &self.timers {
+            self.jobs.get_mut(id).into_iter().for_each(|record| record.clock_stepped(step));
+            self.stale.insert(*id);
+        }
+    }
+
+    /// Returns the effects since the last call, in order.
+    pub fn take_effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    /// Returns the jobs for which [`watch`](Self::watch) or [`attach`](Self::attach) may have news since the last call.
+    pub fn take_changed(&mut self) -> BTreeSet<JobId> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Iterates over the task and agent IDs to reconcile.
+    pub fn tasks(&self) -> impl Iterator<Item = (&str, &str)> {
+        let workers = self.slots.values().flat_map(Slot::live_workers);
+        workers.map(|worker| (&*worker.node.task_id, &*worker.node.agent_id))
+    }
+
+    /// Returns the roles of the jobs that have not ended.
+    pub fn roles(&self) -> BTreeSet<&str> {
+        self.roles.keys().map(String::as_str).collect()
+    }
+
+    /// Returns whether all jobs have ended and all workers have exited.
+    pub fn is_empty(&self) -> bool {
+        self.jobs.is_empty() && self.slots.is_empty()
+    }
+
+    /// Returns a job that has not ended.
+    pub fn job(&self, id: JobId) -> Option<&Job> {
+        self.jobs.get(&id).map(|record| &record.job)
+    }
+
+    /// Returns the job of a [plain task](Self::submit_task), unless it has ended.
+    pub fn job_of_task(&self, task_id: &str) -> Option<JobId> {
+        self.plain_tasks.get(task_id).copied()
+    }
+
+    /// Decodes the program of a job that has not ended, or that can still be retried.
+    pub fn program(&self, id: JobId) -> Option<Program> {
+        self.programs.read(self.program_ref(id)?)
+    }
+
+    /// Returns whether the queue has the [program](Self::program) of a job.
+    pub fn has_program(&self, id: JobId) -> bool {
+        self.program_ref(id).is_some()
+    }
+
+    fn program_ref(&self, id: JobId) -> Option<&programs::ProgramRef> {
+        self.jobs.get(&id).map_or_else(|| self.programs.retained(id), |record| record.payload.program())
+    }
+
+    /// Notes a change to the stored part of a job.
+    fn touch(&mut self, id: JobId) {
+        self.dirty.jobs.insert(id);
+        self.stale.insert(id);
+    }
+
+    /// Like [`touch`](Self::touch), if only these tasks have changed.
+    fn touch_tasks(&mut self, id: JobId, indices: &IndexSet) {
+        self.dirty.tasks.entry(id).or_default().insert_all(indices);
+        self.stale.insert(id);
+    }
+
+    /// Notes a change to the stored part of a slot.
+    fn touch_slot(&mut self, id: SlotId) {
+        self.dirty.slots.insert(id);
+        self.stale_slots.insert(id);
+    }
+}

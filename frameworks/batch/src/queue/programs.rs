@@ -1,0 +1,203 @@
+//! The programs of jobs, stored by content hash and decoded only for a launch.
+//!
+//! A program is split in two blobs: the command, which often differs between a user's jobs, and the rest with the
+//! environment, which rarely does. Blobs are not shared between owners, so each counts against one owner's limit.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use mesos_api::Timestamp;
+use mesos_batch_api::{JobId, Program};
+use mesos_services::host::{Entry, LoadError};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+
+use super::store::{entry, take_numbered, take_prefixed};
+use super::tasks::Counts;
+
+const BLOB_KEY: &str = "queue/blob/";
+const RETAINED_KEY: &str = "queue/retained/";
+/// How many ended jobs of one owner can be retried, and how much memory they may hold.
+const RETAINED_MAX: usize = 2000;
+const RETAINED_BYTES_MAX: usize = 32 << 20;
+
+/// The hashes of a program's blobs.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ProgramRef([String; 2]);
+
+/// A program that is ready to be stored.
+pub(super) struct EncodedProgram {
+    pub(super) reference: ProgramRef,
+    texts: [String; 2],
+}
+
+impl EncodedProgram {
+    pub(super) fn new(owner: &str, mut program: Program) -> serde_json::Result<EncodedProgram> {
+        let command = (take(&mut program.command), take(&mut program.label), take(&mut program.output));
+        let texts = [serde_json::to_string(&command)?, serde_json::to_string(&program)?];
+        let hashes = texts.each_ref().map(|text| {
+            let hash = Sha256::new().chain_update(owner).chain_update([0]).chain_update(text).finalize();
+            BASE64_URL_SAFE_NO_PAD.encode(&hash[..24])
+        });
+        Ok(EncodedProgram { reference: ProgramRef(hashes), texts })
+    }
+
+    pub(super) fn n_bytes(&self) -> usize {
+        self.texts.iter().map(String::len).sum()
+    }
+}
+
+/// What is needed, besides the history, to run an ended job again.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Retained {
+    pub(super) owner: String,
+    pub(super) program: ProgramRef,
+    pub(super) restarts: Counts,
+    pub(super) expires_at: Timestamp,
+}
+
+/// The blobs that some jobs refer to.
+#[derive(Default)]
+struct References {
+    counts: BTreeMap<String, usize>,
+    n_bytes: usize,
+}
+
+impl References {
+    fn add(&mut self, program: &ProgramRef, blobs: &BTreeMap<String, String>) {
+        for hash in &program.0 {
+            *self.counts.entry(hash.clone()).or_insert_with(|| {
+                self.n_bytes += blobs.get(hash).map_or(0, String::len);
+                0
+            }) += 1;
+        }
+    }
+
+    fn remove(&mut self, program: &ProgramRef, blobs: &BTreeMap<String, String>) {
+        for hash in &program.0 {
+            if let Some(count @ 2..) = self.counts.get_mut(hash) {
+                *count -= 1;
+            } else if self.counts.remove(hash).is_some() {
+                self.n_bytes -= blobs.get(hash).map_or(0, String::len);
+            }
+        }
+    }
+}
+
+/// The programs of one owner.
+#[derive(Default)]
+struct Account {
+    active: References,
+    retained: References,
+    expiries: BTreeSet<(Timestamp, JobId)>,
+}
+
+#[derive(Default)]
+pub(super) struct Programs {
+    /// JSON, by hash.
+    blobs: BTreeMap<String, String>,
+    accounts: BTreeMap<String, Account>,
+    retained: BTreeMap<JobId, Retained>,
+    dirty_blobs: BTreeSet<String>,
+    dirty_retained: BTreeSet<JobId>,
+}
+
+impl Programs {
+    /// The caller then [acquires](Self::acquire) the programs of the jobs that have not ended.
+    pub(super) fn load(entries: &mut BTreeMap<String, String>) -> Result<Programs, LoadError> {
+        let mut programs =
+            Programs { blobs: take_prefixed(entries, BLOB_KEY).collect(), ..Programs::default() };
+        for loaded in take_numbered(entries, RETAINED_KEY) {
+            let (id, retained, _) = loaded?;
+            programs.insert_retained(id, retained);
+        }
+        Ok(programs)
+    }
+
+    pub(super) fn take_dirty(&mut self) -> Vec<Entry> {
+        let blobs = take(&mut self.dirty_blobs).into_iter();
+        let retained = take(&mut self.dirty_retained).into_iter();
+        (blobs.map(|hash| (format!("{BLOB_KEY}{hash}"), self.blobs.get(&hash).cloned())))
+            .chain(retained.filter_map(|id| entry(format!("{RETAINED_KEY}{id}"), self.retained.get(&id))))
+            .collect()
+    }
+
+    /// Returns the size of the programs of an owner's jobs that have not ended.
+    pub(super) fn n_bytes(&self, owner: &str) -> usize {
+        self.accounts.get(owner).map_or(0, |account| account.active.n_bytes)
+    }
+
+    /// The caller must [acquire](Self::acquire) the program.
+    pub(super) fn insert(&mut self, program: EncodedProgram) {
+        for (hash, text) in program.reference.0.into_iter().zip(program.texts) {
+            if self.blobs.insert(hash.clone(), text).is_none() {
+                self.dirty_blobs.insert(hash);
+            }
+        }
+    }
+
+    /// Adds the reference of a job that has not ended.
+    pub(super) fn acquire(&mut self, owner: &str, program: &ProgramRef) {
+        self.accounts.entry(owner.to_owned()).or_default().active.add(program, &self.blobs);
+    }
+
+    pub(super) fn read(&self, ProgramRef([command, rest]): &ProgramRef) -> Option<Program> {
+        let mut program: Program = serde_json::from_str(self.blobs.get(rest)?).ok()?;
+        (program.command, program.label, program.output) =
+            serde_json::from_str(self.blobs.get(command)?).ok()?;
+        Some(program)
+    }
+
+    pub(super) fn retained(&self, id: JobId) -> Option<&ProgramRef> {
+        self.retained.get(&id).map(|retained| &retained.program)
+    }
+
+    /// Keeps the program of a job that has ended, in place of the job's reference.
+    pub(super) fn retain(&mut self, id: JobId, retained: Retained, now: Timestamp) {
+        let owner = retained.owner.clone();
+        self.accounts.entry(owner.clone()).or_default().active.remove(&retained.program, &self.blobs);
+        self.insert_retained(id, retained);
+        self.dirty_retained.insert(id);
+        self.evict(&owner, now);
+    }
+
+    /// Takes the program of an ended job. Its blobs stay, so that the caller can [acquire](Self::acquire) it.
+    pub(super) fn take_retained(&mut self, id: JobId) -> Option<Retained> {
+        let retained = self.retained.remove(&id)?;
+        let account = self.accounts.get_mut(&retained.owner)?;
+        account.retained.remove(&retained.program, &self.blobs);
+        account.expiries.remove(&(retained.expires_at, id));
+        self.dirty_retained.insert(id);
+        Some(retained)
+    }
+
+    pub(super) fn expire(&mut self, now: Timestamp) {
+        let owners: Vec<String> = self.accounts.keys().cloned().collect();
+        owners.iter().for_each(|owner| self.evict(owner, now));
+        self.accounts.retain(|_, account| !account.active.counts.is_empty() || !account.expiries.is_empty());
+    }
+
+    fn insert_retained(&mut self, id: JobId, retained: Retained) {
+        let account = self.accounts.entry(retained.owner.clone()).or_default();
+        account.retained.add(&retained.program, &self.blobs);
+        account.expiries.insert((retained.expires_at, id));
+        self.retained.insert(id, retained);
+    }
+
+    fn evict(&mut self, owner: &str, now: Timestamp) {
+        while let Some(Account { retained, expiries, .. }) = self.accounts.get(owner)
+            && let Some(&(expires_at, id)) = expiries.first()
+            && (expires_at <= now || expiries.len() > RETAINED_MAX || retained.n_bytes > RETAINED_BYTES_MAX)
+            && let Some(evicted) = self.take_retained(id)
+        {
+            let Account { active, retained, .. } = &self.accounts[owner];
+            for hash in evicted.program.0 {
+                if !active.counts.contains_key(&hash) && !retained.counts.contains_key(&hash) {
+                    self.blobs.remove(&hash);
+                    self.dirty_blobs.insert(hash);
+                }
+            }
+        }
+    }
+}

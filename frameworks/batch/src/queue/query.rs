@@ -1,0 +1,402 @@
+//! Answers questions about jobs, from the queue and its history together.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use mesos_api::Timestamp;
+use mesos_batch_api::protocol::Allocation;
+use mesos_batch_api::{
+    Cursor, Filter, IndexSet, Job, JobId, JobRef, JobRow, JobView, Listing, Progress, Query, Reason, State,
+    UserUsage, Watch,
+};
+
+use super::record::Record;
+use super::slot::{self, Slot};
+use super::tasks::{self, SINGLE, one};
+use super::{Caller, InvalidRequest, Queue, QueueError};
+use crate::history::Ended;
+
+/// These bound the time that one request takes from other users.
+const PAGE_ROWS_MAX: usize = 2000;
+const PAGE_JOBS_MAX: usize = 5000;
+/// The length of [`Progress::active`].
+const ACTIVE_ROWS_MAX: usize = 32;
+
+/// Jobs, each with the selected array tasks or `None` for all.
+type Selection = BTreeMap<JobId, Option<IndexSet>>;
+
+/// A job in the queue or in the history.
+pub(super) enum Found<'a> {
+    Active(&'a Record),
+    Ended(Arc<Ended>),
+}
+
+impl Found<'_> {
+    pub(super) fn job(&self) -> &Job {
+        match self {
+            Found::Active(record) => &record.job,
+            Found::Ended(ended) => &ended.job,
+        }
+    }
+
+    /// Returns the tasks that have ended.
+    pub(super) fn ended(&self) -> Cow<'_, BTreeMap<State, IndexSet>> {
+        match self {
+            Found::Active(record) => Cow::Borrowed(&record.tasks.ended),
+            Found::Ended(ended) if ended.job.spec.array.is_some() => Cow::Borrowed(&ended.indices),
+            Found::Ended(ended) => Cow::Owned([(ended.state, one(SINGLE))].into()),
+        }
+    }
+
+    pub(super) fn selected(&self, only: Option<&IndexSet>) -> IndexSet {
+        only.cloned().unwrap_or_else(|| tasks::all_of(self.job()))
+    }
+
+    /// Ignores the filter's IDs and states.
+    pub(super) fn matches(&self, filter: &Filter, caller: &Caller<'_>) -> bool {
+        let job = self.job();
+        filter.matches_job(job)
+            && (!filter.is_mine || job.owner.name() == caller.name)
+            && (caller.may_view)(job)
+    }
+}
+
+fn directed<T>(mut items: impl DoubleEndedIterator<Item = T>, is_reversed: bool) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || if is_reversed { items.next_back() } else { items.next() })
+}
+
+impl Queue {
+    pub(super) fn find(&self, id: JobId) -> Option<Found<'_>> {
+        self.jobs
+            .get(&id)
+            .map(|record| Found::Active(record))
+            .or_else(|| self.history.get(id).map(Found::Ended))
+    }
+
+    /// Returns the job, and a reference that has its own ID and only indices that exist.
+    pub(super) fn resolve(&self, JobRef { id, indices }: &JobRef) -> Option<(Found<'_>, JobRef)> {
+        let (found, indices) = match (self.find(*id), indices) {
+            (Some(found), None) => (found, None),
+            (found, Some(indices)) => {
+                let indices = found.as_ref()?.job().spec.array.as_ref()?.indices.intersection(indices);
+                (found.filter(|_| !indices.is_empty())?, Some(indices))
+            }
+            (None, None) => {
+                let active = self.jobs.range(..id).next_back().map(|(_, record)| Found::Active(record));
+                let nearest = active.into_iter().chain(self.history.at_or_before(*id).map(Found::Ended));
+                let found = nearest.max_by_key(|found| found.job().id)?;
+                let index = tasks::index_of_raw_id(found.job(), *id)?;
+                (found, Some(one(index)))
+            }
+        };
+        let id = found.job().id;
+        Some((found, JobRef { id, indices }))
+    }
+
+    fn resolve_visible(&self, job: &JobRef, caller: &Caller<'_>) -> Result<(Found<'_>, JobRef), QueueError> {
+        self.resolve(job)
+            .filter(|(found, _)| (caller.may_view)(found.job()))
+            .ok_or(QueueError::Unknown(job.id))
+    }
+
+    /// Also returns the references that are unknown to the caller.
+    pub(super) fn select(&self, jobs: &[JobRef], caller: &Caller<'_>) -> (Selection, Vec<JobRef>) {
+        let (mut selection, mut unknown) = (Selection::new(), Vec::new());
+        for job in jobs {
+            match self.resolve_visible(job, caller) {
+                Err(_) => unknown.push(job.clone()),
+                Ok((_, JobRef { id, indices: None })) => _ = selection.insert(id, None),
+                Ok((_, JobRef { id, indices: Some(indices) })) => {
+                    let selected = selection.entry(id).or_insert_with(|| Some(IndexSet::default()));
+                    selected.iter_mut().for_each(|selected| selected.insert_all(&indices));
+                }
+            }
+        }
+        (selection, unknown)
+    }
+
+    /// Returns all tasks of a job by state.
+    pub(super) fn indices(&self, found: &Found<'_>) -> BTreeMap<State, IndexSet> {
+        let mut by_state = self.active_indices(found);
+        by_state.extend(found.ended().into_owned());
+        by_state
+    }
+
+    fn active_indices(&self, found: &Found<'_>) -> BTreeMap<State, IndexSet> {
+        let Found::Active(record) = found else { return BTreeMap::new() };
+        let mut by_state = BTreeMap::from([(State::Pending, record.tasks.pending.clone())]);
+        for (_, index, state) in self.slots_of(record).flat_map(Slot::states) {
+            by_state.entry(state).or_default().insert(index);
+        }
+        by_state.retain(|_, set| !set.is_empty());
+        by_state
+    }
+
+    /// Returns a page of the jobs that the caller may view.
+    pub fn query(&self, query: &Query, caller: &Caller<'_>, now: Timestamp) -> Listing {
+        let (selection, unknown) = self.select(&query.filter.jobs, caller);
+        let ids = match &query.from {
+            Some(from) if query.is_newest_first => 0..=from.job,
+            from => from.as_ref().map_or(0, |from| from.job)..=JobId::MAX,
+        };
+        let named = directed(selection.range(ids.clone()), query.is_newest_first)
+            .filter_map(|(id, _)| self.find(*id));
+        let all = query.filter.jobs.is_empty().then(|| self.scan(ids, query));
+        let mut listing = Listing { unknown, now, ..Listing::default() };
+        let mut room = query.limit.unwrap_or(PAGE_ROWS_MAX).clamp(1, PAGE_ROWS_MAX);
+        for (n, found) in named.chain(all.into_iter().flatten()).enumerate() {
+            let job = found.job();
+            if room == 0 || n == PAGE_JOBS_MAX {
+                listing.next = Some(Cursor { job: job.id, result: 0 });
+            } else if found.matches(&query.filter, caller)
+                && query.submitted_until.is_none_or(|it| job.submitted_at <= it)
+            {
+                let only = selection.get(&job.id).and_then(Option::as_ref);
+                let (rows, next) = self.rows(&found, only, query, room, now);
+                (room, listing.next) = (room.saturating_sub(rows.len()), next);
+                listing.jobs.extend(self.view(&found, rows, query));
+            }
+            if listing.next.is_some() {
+                break;
+            }
+        }
+        listing
+    }
+
+    /// Merges the queue and the history by ID.
+    fn scan(&self, ids: RangeInclusive<JobId>, query: &Query) -> impl Iterator<Item = Found<'_>> {
+        let is_reversed = query.is_newest_first;
+        let mut active = directed(self.jobs.range(ids.clone()), is_reversed).peekable();
+        let ended = query.ended_since.map(|since| directed(self.history.ended(ids, since), is_reversed));
+        let mut ended = ended.into_iter().flatten().peekable();
+        std::iter::from_fn(move || {
+            let next =
+                active.next_if(|(id, _)| ended.peek().is_none_or(|it| (**id < it.job.id) != is_reversed));
+            next.map(|(_, record)| Found::Active(record)).or_else(|| ended.next().map(Found::Ended))
+        })
+    }
+
+    /// Returns `None` if nothing of the job matches the query.
+    fn view(&self, found: &Found<'_>, mut rows: Vec<JobRow>, query: &Query) -> Option<JobView> {
+        let is_wanted = |state: &State| query.filter.states.is_empty() || query.filter.states.contains(state);
+        let is_recent = |at| query.ended_since.is_some_and(|since| at >= since);
+        rows.retain(|row| is_wanted(&row.state) && row.ended_at.is_none_or(is_recent));
+        let is_array = found.job().spec.array.is_some();
+        let has_omitted_rows = is_array
+            && query.is_summary
+            && found.ended().keys().any(is_wanted)
+            && match found {
+                Found::Active(_) => query.ended_since.is_some(),
+                Found::Ended(ended) => is_recent(ended.ended_at),
+            };
+        (!rows.is_empty() || has_omitted_rows).then(|| {
+            let indices = if is_array { self.indices(found) } else { BTreeMap::new() };
+            JobView { job: found.job().clone(), rows, indices }
+        })
+    }
+
+    /// Returns about `limit` rows of a job, and where they continue. The active rows come last, so that a task that ends
+    /// between two pages is listed once.
+    fn rows(
+        &self,
+        found: &Found<'_>,
+        only: Option<&IndexSet>,
+        query: &Query,
+        limit: usize,
+        now: Timestamp,
+    ) -> (Vec<JobRow>, Option<Cursor>) {
+        let (job, mut rows) = (found.job(), Vec::new());
+        if query.ended_since.is_some()
+            && !(query.is_summary && job.spec.array.is_some())
+            && !found.ended().is_empty()
+        {
+            let ended = found.selected(only).difference(&tasks::union(self.active_indices(found).values()));
+            let cursor = query.from.as_ref().filter(|from| from.job == job.id).map_or(0, |from| from.result);
+            let page = self.history.rows(job.id, Some(&ended), cursor, limit);
+            rows = page.rows;
+            if !page.is_last {
+                return (rows, Some(Cursor { job: job.id, result: page.cursor }));
+            }
+        }
+        if let Found::Active(record) = found {
+            rows.extend(self.active_rows(record, &found.selected(only), now));
+        }
+        (rows, None)
+    }
+
+    /// Iterates over the pending rows, and then over the running rows.
+    fn active_rows(
+        &self,
+        record: &Record,
+        selected: &IndexSet,
+        now: Timestamp,
+    ) -> impl Iterator<Item = JobRow> {
+        let (mut pending, mut running) = (selected.intersection(&record.tasks.pending), BTreeMap::new());
+        for slot in record.slots.iter().filter_map(|id| self.slots.get(id)) {
+            for (sequence, index, state) in slot.states().filter(|(_, index, _)| selected.contains(*index)) {
+                match state {
+                    State::Pending => _ = pending.insert(index),
+                    _ => _ = running.insert(index, (slot, sequence, state)),
+                }
+            }
+        }
+        let running = running.into_iter().map(|(index, (slot, sequence, state))| JobRow {
+            state,
+            started_at: Some(slot.busy_since),
+            nodes: slot.nodes(),
+            steps: slot.running(sequence).map(|it| it.steps.clone()).unwrap_or_default(),
+            message: (slot.live_workers().find(|worker| worker.is_unreachable))
+                .map(|it| format!("{} is unreachable; waiting for its lease to expire", it.node.host))
+                .unwrap_or_default(),
+            ..record.row(index)
+        });
+        self.pending_rows(record, pending, now).into_iter().chain(running)
+    }
+
+    /// Groups pending tasks by their reason.
+    fn pending_rows(&self, record: &Record, mut rest: IndexSet, now: Timestamp) -> Vec<JobRow> {
+        let Record { job: Job { spec, .. }, tasks, conditions, backoff, .. } = record;
+        let mut rows = Vec::new();
+        for (reason, indices) in [
+            (Reason::JobHeldUser, &tasks.held),
+            (Reason::DependencyNeverSatisfied, &conditions.failed(spec, &rest)),
+            (Reason::Dependency, &rest.difference(&conditions.satisfied(spec, &rest))),
+            (Reason::BeginTime, &backoff.retrying),
+        ] {
+            let indices = rest.intersection(indices);
+            if indices.is_empty() {
+                continue;
+            }
+            rest.remove_all(&indices);
+            let (message, expected_start) = match reason {
+                Reason::JobHeldUser => (String::new(), None),
+                Reason::BeginTime => (backoff.message.clone(), backoff.retry_at),
+                _ => (conditions.describe(), None),
+            };
+            rows.push(JobRow { reason, message, expected_start, ..record.group_row(indices) });
+        }
+        rows.extend((!rest.is_empty()).then(|| self.waiting_row(record, rest, now)));
+        rows
+    }
+
+    /// Explains tasks that wait for a reason which applies to the whole job.
+    fn waiting_row(&self, record: &Record, indices: IndexSet, now: Timestamp) -> JobRow {
+        let is_placed = indices.intersection(&record.tasks.pending).is_empty();
+        let row = record.group_row(indices);
+        let expected_start = record.job.spec.begin.max(record.backoff.launch_at).filter(|at| *at > now);
+        if is_placed {
+            JobRow { message: "starting".to_owned(), expected_start: Some(now), ..row }
+        } else if expected_start.is_some() {
+            JobRow {
+                reason: Reason::BeginTime,
+                message: record.backoff.message.clone(),
+                expected_start,
+                ..row
+            }
+        } else if record.slots.len() >= record.slots_max() {
+            JobRow { reason: Reason::JobArrayTaskLimit, ..row }
+        } else {
+            let Some(why) = self.planner.explain(record.job.id, now) else { return row };
+            JobRow {
+                reason: why.reason,
+                message: why.message,
+                position: why.position,
+                expected_start: why.expected_start,
+                ..row
+            }
+        }
+    }
+
+    /// Returns the progress of a job at once. It is news if the job is done, or if the cursor or the counts have changed.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError::Unknown`].
+    pub fn watch(&self, watch: &Watch, caller: &Caller<'_>, now: Timestamp) -> Result<Progress, QueueError> {
+        let found = self
+            .find(watch.id)
+            .filter(|it| (caller.may_view)(it.job()))
+            .ok_or(QueueError::Unknown(watch.id))?;
+        let page = self.history.results(watch.id, watch.cursor, PAGE_ROWS_MAX);
+        let (active, ended) = (self.active_indices(&found), found.ended());
+        let counts = active.iter().chain(ended.iter()).map(|(state, set)| (*state, set.len())).collect();
+        let (active, is_done) = match &found {
+            Found::Active(record) => {
+                (self.active_rows(record, &found.selected(None), now).take(ACTIVE_ROWS_MAX).collect(), false)
+            }
+            Found::Ended(_) => (Vec::new(), page.is_last),
+        };
+        Ok(Progress {
+            results: page.rows,
+            cursor: page.cursor,
+            n_expired: page.n_expired,
+            counts,
+            active,
+            is_done,
+        })
+    }
+
+    /// Returns what a client needs to start steps, or `None` while the job is pending. A pending interactive job is
+    /// cancelled unless this is called for it every 30 s.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError::Unknown`], [`QueueError::Forbidden`], [`QueueError::Ended`], or [`QueueError::Invalid`] unless `job`
+    /// is one task that has workers.
+    pub fn attach(
+        &mut self,
+        job: &JobRef,
+        caller: &Caller<'_>,
+        now: Timestamp,
+    ) -> Result<Option<Allocation>, QueueError> {
+        let (found, JobRef { id, indices }) = self.resolve_visible(job, caller)?;
+        if !(caller.may_change)(found.job()) {
+            return Err(QueueError::Forbidden(id));
+        }
+        let selected = found.selected(indices.as_ref());
+        let is_raw_id = indices.is_none() && tasks::numbered(found.job()).is_some();
+        let index = selected
+            .last()
+            .filter(|_| is_raw_id || selected.len() == 1)
+            .ok_or(InvalidRequest::NotOneTask(id))?;
+        if let Some((&state, _)) = found.ended().iter().find(|(_, set)| set.contains(index)) {
+            let row = self.history.rows(id, Some(&one(index)), 0, usize::MAX).rows.pop();
+            return Err(QueueError::Ended { id, state, message: row.unwrap_or_default().message });
+        }
+        let record = self.jobs.get_mut(&id).ok_or(QueueError::Unknown(id))?;
+        record.payload.program().ok_or(InvalidRequest::NoSteps(id))?;
+        record.keep_alive(now);
+        Ok(record.slots.iter().filter_map(|id| self.slots.get(id)).find_map(|slot| {
+            let (sequence, ..) =
+                slot.states().find(|(_, it, state)| *it == index && *state != State::Pending)?;
+            Some(Allocation {
+                endpoints: slot.endpoints()?,
+                job: record.job.clone(),
+                attempt: slot::attempt(record, sequence, index),
+                cluster_name: self.cluster_name.clone(),
+                nodes: slot.nodes(),
+                secret: slot.secret.clone(),
+            })
+        }))
+    }
+
+    /// Returns the consumption of each user, by role and name. Takes time linear in the number of jobs.
+    pub fn usage(&self, now: Timestamp) -> Vec<UserUsage> {
+        let charged = self.planner.usage(now);
+        let mut users: BTreeMap<_, _> = (charged.iter())
+            .map(|it| ((&*it.role, &*it.user), UserUsage { running: 0, pending: 0, ..it.clone() }))
+            .collect();
+        for record in self.jobs.values() {
+            let (role, user) = (&*record.job.spec.role, record.job.owner.name());
+            let new = || UserUsage { role: role.to_owned(), user: user.to_owned(), ..UserUsage::default() };
+            let usage = users.entry((role, user)).or_insert_with(new);
+            usage.pending += record.tasks.pending.len();
+            for (_, _, state) in self.slots_of(record).flat_map(Slot::states) {
+                *(if state == State::Pending { &mut usage.pending } else { &mut usage.running }) += 1;
+            }
+        }
+        users.into_values().collect()
+    }
+}

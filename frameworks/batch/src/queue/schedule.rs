@@ -1,0 +1,253 @@
+//! Brings the planner and the workers up to date after an event, and starts the jobs that the planner places.
+
+use mesos_api::Timestamp;
+use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::{IndexSet, JobId, JobRow, NodeShare, Program, State};
+
+use super::dependencies::Change;
+use super::record::{Payload, Record};
+use super::slot::{KILL_AFTER_SECS, PREFETCH_MS, Slot, SlotId, Stop, Worker};
+use super::tasks::one;
+use super::{Effect, Queue, WORKER_PREFIX};
+use crate::plan::Placement;
+
+/// A worker gets no further array tasks after this time, so that the allocator can give its resources to others.
+const REUSE_SECS: u64 = 10;
+const LEASE_MIN_MS: u64 = 10_000;
+const KILL_RETRY_SECS: u64 = 10;
+
+impl Queue {
+    /// Completes the handling of the events since the last call, and starts the jobs that can start. `secret` must return
+    /// at least 128 unpredictable bits.
+    pub fn schedule(&mut self, now: Timestamp, secret: &mut dyn FnMut() -> String) {
+        self.propagate(now);
+        for placement in self.planner.plan(now) {
+            self.launch(placement, secret(), now);
+        }
+        self.propagate(now);
+    }
+
+    /// Enforces timeouts and repeats messages. Call this about once per second.
+    pub fn tick(&mut self, now: Timestamp) {
+        self.stale.extend(self.timers.range(..=(now, JobId::MAX)).map(|(_, id)| *id));
+        self.programs.expire(now);
+        for id in self.slots.keys().copied().collect::<Vec<_>>() {
+            self.expire_leases(id, now);
+            let Some(slot) = self.slots.get_mut(&id) else { continue };
+            if slot.awaits_workers() || slot.kill_at.is_some() {
+                slot.notify();
+                self.stale_slots.insert(id);
+            }
+            // Other workers can run the tasks that are stuck behind a long task.
+            if now.0 > slot.busy_since.0 + 2 * PREFETCH_MS {
+                slot.n_prefetched = 0;
+                let prefetched: Vec<u64> = slot.attempts.keys().skip(1).copied().collect();
+                self.stop(id, &prefetched, Stop::Recalled, now);
+            }
+        }
+    }
+
+    /// Uses work lists instead of recursion, because a chain of dependencies can be as long as the queue.
+    pub(super) fn propagate(&mut self, now: Timestamp) {
+        loop {
+            if let Some(id) = self.stale.pop_first() {
+                self.refresh_job(id, now);
+            } else if let Some(id) = self.stale_slots.pop_first() {
+                self.refill(id, now);
+                self.refresh_slot(id, now);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn refresh_job(&mut self, id: JobId, now: Timestamp) {
+        self.cancel_unstartable(id, now);
+        let Some(record) = self.jobs.get_mut(&id) else { return };
+        self.changed.insert(id);
+        record.wake_at.inspect(|at| _ = self.timers.remove(&(*at, id)));
+        record.wake_at = record.advance(now);
+        self.timers.extend(record.wake_at.map(|at| (at, id)));
+        record.job.spec.is_held = !record.tasks.held.is_empty();
+        self.planner.set_demand(&record.job_to_place(), record.demand(now), now);
+        if record.tasks.pending.is_empty() && record.slots.is_empty() {
+            self.close(id, now);
+            self.wake_dependents(id, Change::Membership);
+        } else {
+            self.wake_dependents(id, Change::Progress);
+        }
+    }
+
+    fn cancel_unstartable(&mut self, id: JobId, now: Timestamp) {
+        let Some(record) = self.jobs.get(&id) else { return };
+        let (spec, pending) = (&record.job.spec, &record.tasks.pending);
+        let (indices, message) = if record.abandoned_at.is_some_and(|at| at <= now) {
+            (pending.clone(), "its client stopped waiting")
+        } else if spec.cancels_on_failed_dependency {
+            (record.conditions.failed(spec, pending), "its dependencies can no longer be satisfied")
+        } else {
+            return;
+        };
+        self.end_pending(id, &indices, now, |row| {
+            (row.state, row.message) = (State::Cancelled, message.to_owned())
+        });
+    }
+
+    /// Ends the `indices` that are pending. `describe` sets the state of their row.
+    pub(super) fn end_pending(
+        &mut self,
+        id: JobId,
+        indices: &IndexSet,
+        now: Timestamp,
+        describe: impl FnOnce(&mut JobRow),
+    ) {
+        let Some(record) = self.jobs.get_mut(&id) else { return };
+        let indices = indices.intersection(&record.tasks.pending);
+        if indices.is_empty() {
+            return;
+        }
+        let mut row = JobRow { ended_at: Some(now), ..record.group_row(indices.clone()) };
+        describe(&mut row);
+        record.tasks.end(&indices, row.state);
+        self.history.record(&record.job, row);
+        self.touch(id);
+    }
+
+    /// Ends all pending tasks of a job that cannot start.
+    pub(super) fn fail_pending(&mut self, id: JobId, message: &str, now: Timestamp) {
+        self.end_pending(id, &(0..=u32::MAX).into(), now, |row| {
+            (row.state, row.exit.code, row.message) = (State::Failed, 1, message.to_owned());
+        });
+    }
+
+    /// Assigns further array tasks to a slot, in batches.
+    fn refill(&mut self, id: SlotId, now: Timestamp) {
+        let Some(slot) = self.slots.get_mut(&id).filter(|it| it.is_reusable && !it.is_condemned) else {
+            return;
+        };
+        let Some(record) = self.jobs.get_mut(&slot.job) else { return };
+        let n_assigned = slot.attempts.len() as u64;
+        if n_assigned > slot.n_prefetched.div_ceil(2)
+            || now.secs_since(slot.launched_at) >= REUSE_SECS
+            || record.slots.len() > record.slots_max()
+        {
+            return;
+        }
+        let ready = record.ready(now);
+        // The prefetched tasks of a lost worker may have run, and are requeued.
+        let may_prefetch = !record.job.spec.no_requeue && ready.first() > record.backoff.last_suspect;
+        let share = ready.len() / (2 * record.slots.len().max(1) as u64);
+        let n_wanted = 1 + if may_prefetch { slot.n_prefetched.min(share) } else { 0 };
+        if ready.is_empty() || n_wanted <= n_assigned || !self.planner.may_continue(id, now) {
+            return;
+        }
+        let batch: IndexSet = ready.iter().take((n_wanted - n_assigned) as usize).collect();
+        record.tasks.pending.remove_all(&batch);
+        batch.iter().for_each(|index| slot.assign(index));
+        slot.notify();
+        let job = slot.job;
+        self.touch_tasks(job, &batch);
+        self.dirty.slots.insert(id);
+        self.announce_slot(id, now);
+    }
+
+    fn refresh_slot(&mut self, id: SlotId, now: Timestamp) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        if slot.attempts.is_empty() && !slot.is_retired {
+            (slot.is_retired, slot.is_reusable) = (true, false);
+            let is_listening = slot.is_released && !slot.is_condemned;
+            slot.kill_at = Some(if is_listening { now.after_secs(KILL_AFTER_SECS) } else { now });
+            slot.notify();
+            self.jobs.get_mut(&slot.job).into_iter().for_each(|record| _ = record.slots.remove(&id));
+            self.stale.insert(slot.job);
+            self.dirty.slots.insert(id);
+        }
+        self.effects.append(&mut slot.take_messages(self.jobs.get(&slot.job).map(Box::as_ref)));
+        if slot.kill_at.is_some_and(|at| at <= now) {
+            slot.kill_at = Some(now.after_secs(KILL_RETRY_SECS));
+            self.effects.extend(slot.live_workers().map(Worker::kill));
+        }
+        if slot.is_retired && slot.live_workers().next().is_none() {
+            slot.workers.iter().for_each(|worker| _ = self.workers.remove(&worker.node.task_id));
+            self.slots.remove(&id);
+            self.planner.ended(id, now);
+        }
+    }
+
+    fn launch(&mut self, mut placement: Placement, secret: String, now: Timestamp) {
+        let Some(record) = self.jobs.get(&placement.job) else { return };
+        let job = record.job.clone();
+        let program =
+            record.payload.program().map_or_else(|| Some(Program::default()), |it| self.programs.read(it));
+        let Some(program) = program else {
+            return self.fail_pending(job.id, "its stored program is corrupt", now);
+        };
+        let Some(slot) = self.open_slot(job.id, &mut placement.nodes, secret.clone(), now) else { return };
+        let (lease_ms, nodes) = (slot.lease_ms, slot.nodes());
+        let cluster_name = self.cluster_name.clone();
+        let launch = Launch { job, program, cluster_name, nodes, secret, lease_ms, ..Launch::default() };
+        self.effects.push(Effect::Launch { placement, launch: Box::new(launch) });
+    }
+
+    /// Assigns a job's next task to a new slot, and sets the task IDs of `nodes`.
+    pub(super) fn open_slot(
+        &mut self,
+        job: JobId,
+        nodes: &mut [NodeShare],
+        secret: String,
+        now: Timestamp,
+    ) -> Option<&Slot> {
+        let record = self.jobs.get_mut(&job)?;
+        let index = record.ready(now).first()?;
+        record.tasks.pending.remove(index);
+        self.counters.slot += 1;
+        let (id, spec, is_plain) = (self.counters.slot, &record.job.spec, record.payload.program().is_none());
+        for (n, node) in nodes.iter_mut().enumerate() {
+            node.task_id = match &record.payload {
+                Payload::Program(_) => format!("{WORKER_PREFIX}{job}.{id}.{n}"),
+                Payload::Task(task_id) => task_id.clone(),
+            };
+        }
+        let mut slot = Slot {
+            job,
+            workers: nodes
+                .iter()
+                .map(|node| Worker { node: node.clone(), renewed_at: now, ..Worker::default() })
+                .collect(),
+            secret,
+            lease_ms: (!spec.no_requeue).then_some(LEASE_MIN_MS.max(self.agent_timeout.as_millis() as u64)),
+            launched_at: now,
+            busy_since: now,
+            is_reusable: spec.array.is_some() && nodes.len() == 1,
+            is_released: is_plain,
+            is_plain,
+            ..Slot::default()
+        };
+        slot.assign(index);
+        self.insert_slot(id, slot);
+        self.announce_slot(id, now);
+        self.touch_tasks(job, &one(index));
+        self.touch_slot(id);
+        self.slots.get(&id)
+    }
+
+    pub(super) fn insert_slot(&mut self, id: SlotId, slot: Slot) {
+        self.workers
+            .extend(slot.workers.iter().enumerate().map(|(n, it)| (it.node.task_id.clone(), (id, n))));
+        self.jobs.get_mut(&slot.job).into_iter().for_each(|record| _ = record.slots.insert(id));
+        self.slots.insert(id, slot);
+    }
+
+    /// Tells the planner what a slot holds, and from when its time limit counts.
+    pub(super) fn announce_slot(&mut self, id: SlotId, now: Timestamp) {
+        if let Some(slot) = self.slots.get(&id)
+            && let Some(record) = self.jobs.get(&slot.job)
+        {
+            self.planner.started(id, &record.job, &slot.nodes(), slot.busy_since.min(now));
+        }
+    }
+
+    pub(super) fn slots_of<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = &'a Slot> {
+        record.slots.iter().filter_map(|id| self.slots.get(id))
+    }
+}

@@ -1,0 +1,284 @@
+//! A gang of workers, and the queue's side of the [protocol](mesos_batch_api::protocol) with them.
+
+use std::collections::BTreeMap;
+
+use mesos_api::Timestamp;
+use mesos_api::clock::ClockStep;
+use mesos_batch_api::protocol::{Attempt, Outcome, Report, RunningAttempt, Signal, Termination, ToWorker};
+use mesos_batch_api::{JobId, NodeShare, State};
+use serde::{Deserialize, Serialize};
+
+use super::record::Record;
+use super::{Effect, is_default};
+
+/// How much work a worker gets in advance. Longer tasks are assigned one at a time.
+pub(super) const PREFETCH_MS: u64 = 250;
+const PREFETCH_MAX: u64 = 512;
+/// A worker that has not obeyed a termination or an exit by then is killed. Its own grace period is 30 s.
+pub(super) const KILL_AFTER_SECS: u64 = 90;
+/// Covers the drift between clocks, the time to stop processes, and a deposed leader's last renewals.
+const LEASE_MARGIN_MS: u64 = 5000;
+
+/// Increases with each slot, and is never reused.
+pub(super) type SlotId = u64;
+
+/// Why the queue takes an attempt from its workers. A later variant overrides an earlier variant.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Stop {
+    /// Applies only if the attempt has not started.
+    Recalled,
+    /// The main process has ended.
+    Finished,
+    /// The attempt has failed on the node with this index.
+    NodeFail(usize),
+    Requeued,
+    /// By the user with this UID.
+    Cancelled(Option<u32>),
+}
+
+impl Stop {
+    pub(super) fn termination(self) -> Option<Termination> {
+        match self {
+            Stop::Recalled => None,
+            Stop::Finished => Some(Termination::Finished),
+            Stop::NodeFail(_) => Some(Termination::NodeFail),
+            Stop::Requeued => Some(Termination::Requeued),
+            Stop::Cancelled(_) => Some(Termination::Cancelled),
+        }
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Worker {
+    pub(super) node: NodeShare,
+    /// The outcomes that wait for the rest of the gang, by sequence number.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) outcomes: BTreeMap<u64, Outcome>,
+    /// Whether it has terminated, or its lease has expired on a lost agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_gone: bool,
+    /// Whether the master has lost track of it. It may still be running.
+    #[serde(skip)]
+    pub(super) is_unreachable: bool,
+    /// The latest report to this leader, without its outcomes.
+    #[serde(skip)]
+    pub(super) report: Option<Report>,
+    /// No lease was granted from a later time.
+    #[serde(skip)]
+    pub(super) renewed_at: Timestamp,
+    /// The outcomes to acknowledge with the next message.
+    #[serde(skip)]
+    pub(super) unacknowledged: Vec<u64>,
+    #[serde(skip)]
+    pub(super) needs_message: bool,
+}
+
+impl Worker {
+    pub(super) fn kill(&self) -> Effect {
+        Effect::Kill { task_id: self.node.task_id.clone(), agent_id: self.node.agent_id.clone() }
+    }
+
+    fn received(&self) -> u64 {
+        self.report.as_ref().map_or(0, |report| report.received)
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Slot {
+    pub(super) job: JobId,
+    pub(super) workers: Vec<Worker>,
+    pub(super) secret: String,
+    pub(super) lease_ms: Option<u64>,
+    pub(super) launched_at: Timestamp,
+    /// When the first of `attempts` started, by the queue's clock.
+    pub(super) busy_since: Timestamp,
+    /// The index of each assigned task, by sequence number.
+    pub(super) attempts: BTreeMap<u64, u32>,
+    pub(super) last_sequence: u64,
+    /// By sequence number.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) stops: BTreeMap<u64, Stop>,
+    /// The signals that some worker has not acknowledged.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) signals: Vec<Signal>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) last_signal: u64,
+    /// Whether the start barrier may have been passed. Until then, no process of the job runs.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_released: bool,
+    /// Whether the slot may get further tasks of its array.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_reusable: bool,
+    /// Whether the only task is a plain Mesos task, which takes no messages.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_plain: bool,
+    /// Whether the workers are ahead of a restored backup, so that they must be killed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) is_condemned: bool,
+    /// Whether a worker failed on a healthy agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) has_crashed: bool,
+    /// Whether the slot has left its job, and only waits for its workers to exit.
+    #[serde(skip)]
+    pub(super) is_retired: bool,
+    /// When to kill the workers, or to repeat that.
+    #[serde(skip)]
+    pub(super) kill_at: Option<Timestamp>,
+    /// How many attempts to assign at once, beyond the first.
+    #[serde(skip)]
+    pub(super) n_prefetched: u64,
+}
+
+impl Slot {
+    pub(super) fn live_workers(&self) -> impl Iterator<Item = &Worker> {
+        self.workers.iter().filter(|worker| !worker.is_gone)
+    }
+
+    pub(super) fn nodes(&self) -> Vec<NodeShare> {
+        self.workers.iter().map(|worker| worker.node.clone()).collect()
+    }
+
+    /// Returns the step servers, once all workers are ready.
+    pub(super) fn endpoints(&self) -> Option<Vec<String>> {
+        self.workers.iter().map(|worker| worker.report.as_ref()?.endpoint.clone()).collect()
+    }
+
+    /// Returns what the first worker has reported about an attempt in progress.
+    pub(super) fn running(&self, sequence: u64) -> Option<&RunningAttempt> {
+        self.workers.first()?.report.as_ref()?.running.as_ref().filter(|it| it.sequence == sequence)
+    }
+
+    /// Iterates over the sequence number, index and state of each attempt.
+    pub(super) fn states(&self) -> impl Iterator<Item = (u64, u32, State)> {
+        self.attempts.iter().enumerate().map(|(n, (sequence, index))| {
+            let state = match self.stops.get(sequence).and_then(|stop| stop.termination()) {
+                Some(_) => State::Completing,
+                None if n == 0 && self.is_released => State::Running,
+                None => State::Pending,
+            };
+            (*sequence, *index, state)
+        })
+    }
+
+    pub(super) fn assign(&mut self, index: u32) {
+        self.last_sequence += 1;
+        self.attempts.insert(self.last_sequence, index);
+    }
+
+    /// Adapts the prefetching to a task's run time. It grows gradually, because one short task says little.
+    pub(super) fn observe_run_time(&mut self, elapsed_ms: u64) {
+        let fitting =
+            (PREFETCH_MS * 2 / elapsed_ms.saturating_mul(2).max(1)).saturating_sub(1).min(PREFETCH_MAX);
+        self.n_prefetched = match fitting {
+            0 => 0,
+            _ if fitting > self.n_prefetched => fitting.min(self.n_prefetched + 2),
+            _ => (self.n_prefetched * 7 + fitting) / 8,
+        };
+    }
+
+    /// Returns whether this changes anything.
+    pub(super) fn stop(&mut self, sequence: u64, stop: Stop, now: Timestamp) -> bool {
+        if self.stops.get(&sequence) >= Some(&stop) {
+            return false;
+        }
+        self.stops.insert(sequence, stop);
+        self.arm_kill(now);
+        self.notify();
+        true
+    }
+
+    /// A gang that has finished gets no deadline, because its workers may be uploading results.
+    fn arm_kill(&mut self, now: Timestamp) {
+        if self.stops.values().all(|stop| *stop <= Stop::Finished) {
+            return;
+        }
+        self.kill_at.get_or_insert(if self.is_plain { now } else { now.after_secs(KILL_AFTER_SECS) });
+    }
+
+    pub(super) fn is_terminating(&self) -> bool {
+        self.stops.values().any(|stop| *stop != Stop::Recalled)
+    }
+
+    pub(super) fn notify(&mut self) {
+        self.workers.iter_mut().for_each(|worker| worker.needs_message = true);
+    }
+
+    /// Returns whether a message to a worker may have been lost.
+    pub(super) fn awaits_workers(&self) -> bool {
+        let is_behind = self.is_released && self.live_workers().any(|it| it.received() < self.last_sequence);
+        is_behind || self.is_terminating() || !self.signals.is_empty()
+    }
+
+    /// Returns the index of an unreachable worker that the queue need not wait for any longer.
+    pub(super) fn expired_worker(&self, now: Timestamp) -> Option<usize> {
+        let lease_ms = self.lease_ms.filter(|_| self.is_released && !self.is_retired);
+        let is_expired =
+            |worker: &Worker| lease_ms.is_none_or(|ms| now.0 > worker.renewed_at.0 + ms + LEASE_MARGIN_MS);
+        self.workers.iter().position(|it| it.is_unreachable && !it.is_gone && is_expired(it))
+    }
+
+    /// Continues under a new leader.
+    pub(super) fn resume(&mut self, now: Timestamp) {
+        self.workers.iter_mut().for_each(|worker| worker.renewed_at = now);
+        (self.launched_at, self.busy_since) = (self.launched_at.min(now), self.busy_since.min(now));
+        self.kill_at = self.is_condemned.then_some(now);
+        self.arm_kill(now);
+    }
+
+    pub(super) fn clock_stepped(&mut self, step: ClockStep) {
+        let renewals = self.workers.iter_mut().map(|worker| &mut worker.renewed_at);
+        let times = renewals.chain([&mut self.launched_at, &mut self.busy_since]).chain(&mut self.kill_at);
+        times.for_each(|at| step.apply(at));
+    }
+
+    /// Returns the messages that are due. A retired slot needs no `record`.
+    pub(super) fn take_messages(&mut self, record: Option<&Record>) -> Vec<Effect> {
+        if self.is_plain || self.is_condemned {
+            return Vec::new();
+        }
+        let endpoints = self.endpoints().filter(|_| self.is_released);
+        let due = self.live_workers().filter(|worker| worker.needs_message);
+        let effects = due.map(|worker| self.message(worker, record, endpoints.as_deref())).collect();
+        for worker in &mut self.workers {
+            (worker.needs_message, worker.unacknowledged) = (false, Vec::new());
+        }
+        effects
+    }
+
+    fn message(&self, worker: &Worker, record: Option<&Record>, endpoints: Option<&[String]>) -> Effect {
+        let has_no_attempt = worker.report.as_ref().is_some_and(|report| report.received == 0);
+        if has_no_attempt && endpoints.is_none() && self.is_terminating() {
+            // The gang may never be complete, so the worker would never get the attempt that it is to return.
+            return worker.kill();
+        }
+        let mut message = ToWorker {
+            renews: worker.report.as_ref().map_or(0, |report| report.clock_ms),
+            stored: worker.unacknowledged.clone(),
+            time_limit_secs: record.and_then(|record| record.job.spec.time_limit_secs),
+            signals: self.signals.clone(),
+            exits: self.is_retired,
+            ..ToWorker::default()
+        };
+        if let (Some(record), Some(endpoints)) = (record, endpoints) {
+            let unreceived = self.attempts.range(worker.received().saturating_add(1)..);
+            message.attempts =
+                unreceived.map(|(sequence, index)| attempt(record, *sequence, *index)).collect();
+            message.endpoints = if has_no_attempt { endpoints.to_vec() } else { Vec::new() };
+        }
+        for (sequence, stop) in &self.stops {
+            match stop.termination() {
+                Some(termination) => message.terminations.push((*sequence, termination)),
+                None => message.recalls.push(*sequence),
+            }
+        }
+        Effect::Send { task_id: worker.node.task_id.clone(), agent_id: worker.node.agent_id.clone(), message }
+    }
+}
+
+pub(super) fn attempt(record: &Record, sequence: u64, index: u32) -> Attempt {
+    let row = record.row(index);
+    Attempt { sequence, index: row.index, raw_id: row.raw_id, restarts: row.restarts }
+}

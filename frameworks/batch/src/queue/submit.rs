@@ -1,0 +1,254 @@
+//! How jobs enter and leave the queue.
+
+use mesos_api::Timestamp;
+use mesos_batch_api::{
+    Command, IndexSet, Job, JobId, JobSpec, NodeShare, Origin, Owner, Program, State, Submission, Submitted,
+};
+
+use super::programs::{EncodedProgram, Retained};
+use super::record::{Payload, Record};
+use super::tasks::{self, Tasks};
+use super::{InvalidRequest, LimitError, Queue, QueueError, validate};
+
+/// The limits on the jobs of one owner that have not ended.
+const JOBS_MAX: usize = 100_000;
+pub(super) const BYTES_MAX: usize = 64 << 20;
+/// The maximum size of a script, its environment and the values of a sweep together.
+const PROGRAM_BYTES_MAX: usize = 8 << 20;
+/// How much of a command is displayed.
+const COMMAND_CHARS_MAX: usize = 256;
+/// How many idempotency keys of ended jobs are remembered.
+const ENDED_KEYS_MAX: usize = 20_000;
+/// How long a completed job can be requeued. This is Slurm's default `MinJobAge`.
+const COMPLETED_RETENTION_SECS: u64 = 300;
+/// How long any other job can be retried.
+const FAILED_RETENTION_SECS: u64 = 7 * 86_400;
+
+/// What an owner has in the queue, without programs.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Footprint {
+    n_jobs: usize,
+    pub(super) n_bytes: usize,
+}
+
+fn display_command(program: &Program) -> String {
+    match &program.command {
+        Command::Argv(argv) if program.label.is_empty() => {
+            validate::shorten(&argv.join(" "), COMMAND_CHARS_MAX)
+        }
+        _ => validate::shorten(&program.label, COMMAND_CHARS_MAX),
+    }
+}
+
+/// Returns about how many bytes a job takes in the store.
+pub(super) fn stored_size(job: &Job) -> usize {
+    const OVERHEAD: usize = 160;
+    serde_json::to_string(job).map_or(0, |json| json.len()) + OVERHEAD
+}
+
+impl Queue {
+    /// Adds a job, or returns the job that the owner has already submitted with the same key. The role must be set.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError::Invalid`], [`QueueError::Infeasible`] or [`QueueError::Limit`].
+    pub fn submit(
+        &mut self,
+        submission: Submission,
+        owner: Owner,
+        now: Timestamp,
+    ) -> Result<Submitted, QueueError> {
+        validate::submission(&submission)?;
+        let Submission { key, mut spec, program, .. } = submission;
+        if let Some(&id) = self.keys.get(&(owner.name().to_owned(), key.clone())) {
+            return Ok(Submitted { id, owner, ..Submitted::default() });
+        }
+        self.planner.check(&spec)?;
+        if program.command == Command::Allocation {
+            // Another attempt would have no client.
+            (spec.origin, spec.no_requeue, spec.retries) = (Origin::Interactive, true, 0);
+        }
+        let warnings = self.dependency_warnings(&spec);
+        let mut job = self.new_job(spec, owner.clone(), display_command(&program), now);
+        (job.directory, job.output) = (program.directory.clone(), program.output.clone());
+        let program = EncodedProgram::new(owner.name(), program).map_err(InvalidRequest::from)?;
+        let what = "the size of the command, its environment and its values in bytes";
+        validate::at_most(what, program.n_bytes(), PROGRAM_BYTES_MAX)?;
+        self.check_limits(&owner, 1, stored_size(&job) + program.n_bytes())?;
+        let payload = Payload::Program(program.reference.clone());
+        self.programs.insert(program);
+        Ok(Submitted { id: self.admit(job, key, payload, now), owner, warnings })
+    }
+
+    /// Adds a job that runs as a plain Mesos task with this ID, at most once and without a worker. The caller builds the
+    /// task for [`Effect::Launch`](super::Effect::Launch). The job waits even if no known agent could run it.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError::Limit`].
+    pub fn submit_task(
+        &mut self,
+        spec: JobSpec,
+        owner: Owner,
+        command: String,
+        task_id: String,
+        now: Timestamp,
+    ) -> Result<JobId, QueueError> {
+        if let Some(id) = self.job_of_task(&task_id) {
+            return Ok(id);
+        }
+        self.check_limits(&owner, 1, 0)?;
+        Ok(self.admit_task(spec, owner, &command, task_id, now))
+    }
+
+    /// Like [`submit_task`](Self::submit_task), for a task that has already been launched.
+    pub fn adopt_task(
+        &mut self,
+        spec: JobSpec,
+        owner: Owner,
+        command: String,
+        node: NodeShare,
+        now: Timestamp,
+    ) -> JobId {
+        self.job_of_task(&node.task_id).unwrap_or_else(|| {
+            let id = self.admit_task(spec, owner, &command, node.task_id.clone(), now);
+            self.open_slot(id, &mut [node], String::new(), now);
+            id
+        })
+    }
+
+    fn admit_task(
+        &mut self,
+        spec: JobSpec,
+        owner: Owner,
+        command: &str,
+        task_id: String,
+        now: Timestamp,
+    ) -> JobId {
+        let spec = JobSpec { origin: Origin::Scheduled, no_requeue: true, retries: 0, array: None, ..spec };
+        let job = self.new_job(spec, owner, validate::shorten(command, COMMAND_CHARS_MAX), now);
+        self.admit(job, String::new(), Payload::Task(task_id), now)
+    }
+
+    fn new_job(&self, spec: JobSpec, owner: Owner, command: String, now: Timestamp) -> Job {
+        Job { id: self.counters.job + 1, spec, owner, command, submitted_at: now, ..Job::default() }
+    }
+
+    /// Checks that an owner may add so many jobs and bytes.
+    pub(super) fn check_limits(
+        &self,
+        owner: &Owner,
+        n_jobs: usize,
+        n_bytes: usize,
+    ) -> Result<(), LimitError> {
+        let user = owner.name();
+        let used = self.footprints.get(user).copied().unwrap_or_default();
+        if used.n_jobs + n_jobs > JOBS_MAX {
+            return Err(LimitError::Jobs { user: user.to_owned(), max: JOBS_MAX });
+        }
+        if used.n_bytes + self.programs.n_bytes(user) + n_bytes > BYTES_MAX {
+            return Err(LimitError::Bytes { user: user.to_owned(), max_mib: BYTES_MAX >> 20 });
+        }
+        Ok(())
+    }
+
+    fn admit(&mut self, job: Job, key: String, payload: Payload, now: Timestamp) -> JobId {
+        self.counters.job += tasks::numbered(&job).map_or(1, IndexSet::len);
+        let pending = tasks::all_of(&job);
+        let held = if job.spec.is_held { pending.clone() } else { IndexSet::default() };
+        let mut record = Record::new(job, key, payload, Tasks { pending, held, ..Tasks::default() });
+        record.keep_alive(now);
+        self.enqueue(record)
+    }
+
+    /// Returns an ended job to the queue. The caller revives some of its tasks.
+    pub(super) fn reopen(&mut self, id: JobId) -> Option<JobId> {
+        let ended = self.find(id)?.ended().into_owned();
+        let Retained { program, restarts, .. } = self.programs.take_retained(id)?;
+        let closed = self.history.reopen(id)?;
+        let tasks = Tasks { ended, restarts, ..Tasks::default() };
+        Some(self.enqueue(Record::new(closed.job, closed.key, Payload::Program(program), tasks)))
+    }
+
+    fn enqueue(&mut self, mut record: Record) -> JobId {
+        let id = record.job.id;
+        record.conditions = self.conditions(&record.job);
+        record.n_bytes = stored_size(&record.job);
+        self.insert(record);
+        self.touch(id);
+        id
+    }
+
+    /// Adds a record to all indexes.
+    pub(super) fn insert(&mut self, record: Record) {
+        let (id, owner) = (record.job.id, record.job.owner.name());
+        match &record.payload {
+            Payload::Program(program) => self.programs.acquire(owner, program),
+            Payload::Task(task_id) => _ = self.plain_tasks.insert(task_id.clone(), id),
+        }
+        if !record.key.is_empty() {
+            self.keys.insert((owner.to_owned(), record.key.clone()), id);
+        }
+        let footprint = self.footprints.entry(owner.to_owned()).or_default();
+        footprint.n_jobs += 1;
+        footprint.n_bytes += record.n_bytes;
+        *self.roles.entry(record.job.spec.role.clone()).or_default() += 1;
+        self.dependencies.insert(&record);
+        self.stale.insert(id);
+        self.jobs.insert(id, Box::new(record));
+    }
+
+    /// Moves a job whose tasks have all ended to the history.
+    pub(super) fn close(&mut self, id: JobId, now: Timestamp) {
+        let Some(record) = self.jobs.remove(&id) else { return };
+        self.unindex(&record);
+        self.dirty.jobs.insert(id);
+        let Record { job, key, payload, tasks: Tasks { mut ended, restarts, .. }, .. } = *record;
+        match payload {
+            Payload::Task(task_id) => _ = self.plain_tasks.remove(&task_id),
+            Payload::Program(program) => {
+                let is_final = job.spec.no_requeue || ended.keys().all(|state| *state == State::Completed);
+                let expires_at =
+                    now.after_secs(if is_final { COMPLETED_RETENTION_SECS } else { FAILED_RETENTION_SECS });
+                let owner = job.owner.name().to_owned();
+                self.programs.retain(id, Retained { owner, program, restarts, expires_at }, now);
+            }
+        }
+        if job.spec.array.is_none() {
+            ended.clear();
+        }
+        self.remember_key(&job, &key);
+        self.wake_singleton(&job);
+        self.history.close(job, ended, key, now);
+    }
+
+    fn unindex(&mut self, record: &Record) {
+        let Job { id, owner, spec, .. } = &record.job;
+        match self.footprints.get_mut(owner.name()) {
+            Some(Footprint { n_jobs: n_jobs @ 2.., n_bytes }) => {
+                *n_jobs -= 1;
+                *n_bytes -= record.n_bytes;
+            }
+            _ => _ = self.footprints.remove(owner.name()),
+        }
+        match self.roles.get_mut(&spec.role) {
+            Some(n_jobs @ 2..) => *n_jobs -= 1,
+            _ => _ = self.roles.remove(&spec.role),
+        }
+        record.wake_at.inspect(|at| _ = self.timers.remove(&(*at, *id)));
+        self.dependencies.remove(record);
+    }
+
+    /// Keeps the idempotency key of an ended job. A short job can end before its client repeats the submission.
+    pub(super) fn remember_key(&mut self, job: &Job, key: &str) {
+        if key.is_empty() {
+            return;
+        }
+        let key = (job.owner.name().to_owned(), key.to_owned());
+        self.keys.insert(key.clone(), job.id);
+        self.ended_keys.push_back(key);
+        if self.ended_keys.len() > ENDED_KEYS_MAX {
+            self.ended_keys.pop_front().inspect(|oldest| _ = self.keys.remove(oldest));
+        }
+    }
+}

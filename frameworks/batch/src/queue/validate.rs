@@ -1,0 +1,137 @@
+//! The bounds on what users and workers send.
+
+use mesos_batch_api::protocol::Report;
+use mesos_batch_api::{Command, Dependency, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission};
+
+use super::InvalidRequest;
+
+/// The maximum number of tasks in an array.
+pub const ARRAY_SIZE_MAX: u64 = 10_000_000;
+/// The bound on counts of nodes, ranks, CPUs and GPUs.
+const COUNT_MAX: f64 = 1e6;
+/// The bound on other resources. Products with counts stay far from overflow.
+const AMOUNT_MAX: f64 = 1e10;
+const TIME_LIMIT_MAX_SECS: u64 = 100 * 365 * 86_400;
+/// The maximum length of a name, a comment or a message, in bytes.
+pub(super) const TEXT_MAX: usize = 1024;
+const PATH_MAX: usize = 4096;
+const LIST_MAX: usize = 10_000;
+/// The maximum size of an attempt's steps. The latest steps are kept.
+const STEPS_BYTES_MAX: usize = 256 << 10;
+
+fn within(what: &'static str, value: impl Into<f64>, min: f64, max: f64) -> Result<(), InvalidRequest> {
+    let value = value.into();
+    (min..=max).contains(&value).then_some(()).ok_or(InvalidRequest::OutOfRange { what, value, min, max })
+}
+
+pub(super) fn at_most(what: &'static str, value: usize, max: usize) -> Result<(), InvalidRequest> {
+    within(what, value as f64, 0.0, max as f64)
+}
+
+pub(super) fn signal(number: i32) -> Result<(), InvalidRequest> {
+    within("the signal", number, 1.0, 64.0)
+}
+
+pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> Result<(), InvalidRequest> {
+    if spec.origin == Origin::Scheduled {
+        return Err(InvalidRequest::ScheduledOrigin);
+    }
+    match &program.command {
+        Command::Allocation if spec.array.is_some() => return Err(InvalidRequest::InteractiveArray),
+        Command::Argv(argv) => {
+            within("the number of words in the command", argv.len() as f64, 1.0, COUNT_MAX)?
+        }
+        _ => {}
+    }
+    at_most("the length of the idempotency key", key.len(), 128)?;
+    at_most("the length of the directory", program.directory.len(), PATH_MAX)?;
+    at_most("the length of the output paths", serde_json::to_string(&program.output)?.len(), 2 * PATH_MAX)?;
+    program.warning.iter().try_for_each(|warning| signal(warning.signal))?;
+    request(&spec.request)?;
+    settings(spec)
+}
+
+/// Checks the parts of a job that can change after its submission.
+pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
+    for (what, length, text) in [
+        ("the name", "the length of the name", &spec.name),
+        ("the comment", "the length of the comment", &spec.comment),
+        ("the account", "the length of the account", &spec.account),
+    ] {
+        at_most(length, text.len(), TEXT_MAX)?;
+        // These texts reach the terminals of other users.
+        if text.contains(char::is_control) {
+            return Err(InvalidRequest::ControlCharacter(what));
+        }
+    }
+    if let Some(array) = &spec.array {
+        within("the number of array tasks", array.indices.len() as f64, 1.0, ARRAY_SIZE_MAX as f64)?;
+        at_most("the number of separate ranges in the array", array.indices.ranges().len(), LIST_MAX)?;
+        within("the limit on running array tasks", array.running_max.unwrap_or(1), 1.0, u32::MAX.into())?;
+    }
+    let n_correlated = spec.dependencies.iter().filter(|it| matches!(it, Dependency::AfterCorr(_))).count();
+    at_most("the number of aftercorr dependencies", n_correlated, 16)?;
+    at_most("the number of dependencies", spec.dependencies.len(), 1000)?;
+    within("the number of retries", spec.retries, 0.0, 1000.0)?;
+    within(
+        "the time limit in seconds",
+        spec.time_limit_secs.unwrap_or(1) as f64,
+        1.0,
+        TIME_LIMIT_MAX_SECS as f64,
+    )?;
+    at_most("the size of the job's settings in bytes", serde_json::to_string(spec)?.len(), 256 << 10)
+}
+
+fn request(request: &Request) -> Result<(), InvalidRequest> {
+    let nodes = request.nodes.unwrap_or(1);
+    within("the number of nodes", nodes, 1.0, COUNT_MAX)?;
+    within("the maximum number of nodes", request.nodes_max.unwrap_or(nodes), nodes.into(), COUNT_MAX)?;
+    within("the number of tasks", request.tasks.unwrap_or(1), 1.0, COUNT_MAX)?;
+    within("the number of tasks per node", request.tasks_per_node.unwrap_or(1), 1.0, COUNT_MAX)?;
+    within("the number of CPUs per task", request.cpus_per_task.unwrap_or(1.0), 0.001, COUNT_MAX)?;
+    if let Some(Memory::PerNode(mib) | Memory::PerCpu(mib)) = request.memory {
+        within("the memory in MiB", mib as f64, 0.0, AMOUNT_MAX)?;
+    }
+    if let Some(Gpus::Total(n) | Gpus::PerNode(n) | Gpus::PerTask(n)) = request.gpus {
+        within("the number of GPUs", n, 0.0, COUNT_MAX)?;
+    }
+    request
+        .other
+        .values()
+        .try_for_each(|amount| within("the amount of a resource", *amount, 0.0, AMOUNT_MAX))?;
+    at_most("the number of resources", request.other.len(), 32)?;
+    at_most("the number of features", request.features.iter().map(|it| it.len().max(1)).sum(), 100)?;
+    at_most(
+        "the number of named nodes",
+        request.required_nodes.len() + request.excluded_nodes.len(),
+        LIST_MAX,
+    )
+}
+
+/// Returns the start of a text as one printable line.
+pub(super) fn shorten(text: &str, chars_max: usize) -> String {
+    text.chars().take(chars_max).map(|it| if it.is_control() { ' ' } else { it }).collect()
+}
+
+/// Bounds what the queue keeps of a report. A worker runs as the job's user, who can forge its reports.
+pub(super) fn trim_report(report: &mut Report) {
+    let messages = report.outcomes.iter_mut().map(|it| &mut it.message);
+    for text in messages.chain(&mut report.endpoint).chain(&mut report.unusable) {
+        *text = shorten(text, TEXT_MAX);
+    }
+    report.running.iter_mut().for_each(|it| trim_steps(&mut it.steps));
+    report.outcomes.iter_mut().for_each(|it| trim_steps(&mut it.steps));
+}
+
+fn trim_steps(steps: &mut Vec<StepRow>) {
+    let mut n_bytes = 0;
+    let last_dropped = steps.iter_mut().rposition(|step| {
+        for text in step.hosts.iter_mut().chain([&mut step.name]) {
+            *text = shorten(text, TEXT_MAX);
+            n_bytes += size_of::<String>() + text.len();
+        }
+        n_bytes += size_of::<StepRow>();
+        n_bytes > STEPS_BYTES_MAX
+    });
+    steps.drain(..last_dropped.map_or(0, |at| at + 1));
+}
