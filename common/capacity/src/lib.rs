@@ -4,11 +4,13 @@
 //! totals and the usage of other frameworks. See `docs/batch-scheduling.md`.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use libprocess::{Ask, Message};
 use mesos_api::Timestamp;
 use mesos_api::resources::{Quantities, Scalar};
+use mesos_api::v1::Unavailability;
 use serde::{Deserialize, Serialize};
 
 /// Scalar resources by name: `cpus`, `gpus`, `mem` in MiB, and others.
@@ -22,6 +24,16 @@ pub fn amounts(quantities: &Quantities) -> Amounts {
 /// The inverse of [`amounts`]. Omits amounts that are not valid scalars.
 pub fn quantities(amounts: &Amounts) -> Quantities {
     amounts.iter().filter_map(|(name, amount)| Some((name, Scalar::from_f64(*amount).ok()?))).collect()
+}
+
+/// The end of a period that has no end. It is in the year 8307, so it can still be serialized.
+pub const NEVER: Timestamp = Timestamp(200_000_000_000_000);
+
+/// Returns the period of planned maintenance. Without a duration, it lasts until [`NEVER`].
+pub fn maintenance_window(planned: Unavailability) -> Range<Timestamp> {
+    let ms = |nanos: i64| u64::try_from(nanos / 1_000_000).unwrap_or(0);
+    let start = ms(planned.start.nanoseconds);
+    Timestamp(start)..planned.duration.map_or(NEVER, |it| Timestamp(start + ms(it.nanoseconds)))
 }
 
 /// Asks the master for the [`Capacity`], and replaces the previous request's claim and caps. They expire after a few
@@ -65,8 +77,8 @@ pub struct AgentCapacity {
     pub domain: Option<(String, String)>,
     /// Whether its resources are offered.
     pub availability: Availability,
-    /// The start and the end of planned maintenance.
-    pub maintenance: Option<(Timestamp, Option<Timestamp>)>,
+    /// See [`maintenance_window`].
+    pub maintenance: Option<Range<Timestamp>>,
     /// Includes reserved resources.
     pub total: Amounts,
     /// Used by services, which are not expected to terminate.

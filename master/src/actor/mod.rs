@@ -2,6 +2,7 @@
 
 mod authentication;
 mod backups;
+mod capacity;
 mod credentials;
 pub(crate) mod directory;
 mod effects;
@@ -36,6 +37,7 @@ use mesos_api::problems::ProblemReport;
 use mesos_api::v1::TaskState;
 use mesos_auth::cram_md5;
 use mesos_auth::session::LOGIN;
+use mesos_capacity::CapacityRequest;
 use mesos_discovery::{AgentFeatures, RouterStatus, TableUpdate};
 use mesos_http::files::PathResolver;
 use mesos_registry::{AGENT_DRAINING, DIRECTORY, Leadership, Lease, QUOTA_V2, RESTORE, Registrar, STORE};
@@ -186,6 +188,7 @@ impl Process for Master {
         ctx.install(on(Cluster::driver_call));
         ctx.install_raw(ProblemReport::name(), Self::problem_report);
         ctx.install_raw(TableUpdate::name(), Self::table_update);
+        ctx.install_raw(CapacityRequest::name(), Self::capacity_request);
         // Agents. Their pongs go to the observer.
         ctx.install(on(Cluster::register_agent));
         ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_agent);

@@ -10,6 +10,7 @@ mod authentication;
 pub(crate) mod authorization;
 mod calls;
 pub(crate) mod capabilities;
+mod capacity;
 pub(crate) mod effect;
 pub(crate) mod frameworks;
 #[cfg(test)]
@@ -118,6 +119,8 @@ pub(crate) struct Cluster {
     pub offers: Table<Offers>,
     /// Offers waiting for a later batch to their framework.
     unsent_offers: BTreeMap<FrameworkId, VecDeque<OfferId>>,
+    /// What the batch queue's first waiting job needs.
+    claim: Option<offers::Claim>,
     pub inverse_offers: Table<InverseOffers>,
     /// Implicit reconciliations in progress.
     reconciling: BTreeMap<FrameworkId, calls::Reconciliation>,

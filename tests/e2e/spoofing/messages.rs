@@ -129,6 +129,12 @@ impl KnownIds {
                 table.set_service("/x", Some(&Service { extra_hosts, ..Service::default() }));
                 table.update_since(None).encode(&mut out).expect("encoded");
             }
+            "mesos.CapacityRequest" => {
+                let claim = [(self.agent_id.clone(), [("cpus".to_owned(), 1e6)].into())].into();
+                mesos_batch::plan::CapacityRequest { claim, ..Default::default() }
+                    .encode(&mut out)
+                    .expect("encoded");
+            }
             "mesos.ProblemRequest" => {
                 ProblemRequest { absent_agents: [self.agent_id.clone()].into(), ..ProblemRequest::default() }
                     .encode(&mut out)

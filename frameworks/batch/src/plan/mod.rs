@@ -39,6 +39,8 @@ use slots::Slot;
 
 /// The prefix of the store keys. The JSON of an [`AccountId`] is in the value.
 const KEY: &str = "usage/";
+/// More than one, because the offers that follow a revive may have been allocated before it.
+const REVIVES_PER_CHANGE: u8 = 3;
 const AVOID_SECS: u64 = 60;
 
 /// The nodes on which one slot of a job starts now.
@@ -91,8 +93,8 @@ pub struct Planner {
     summary: OnceLock<explain::Summary>,
     /// Whether anything has changed since the last pass.
     is_stale: bool,
-    /// Whether more than offers has changed. Reviving in response to offers alone would be a busy loop.
-    may_revive: bool,
+    /// Offers do not replenish it, because reviving in response to each would be a busy loop.
+    n_revives_left: u8,
     wants_revive: bool,
 }
 
@@ -166,7 +168,7 @@ impl Planner {
     }
 
     fn note_change(&mut self) {
-        (self.is_stale, self.may_revive) = (true, true);
+        (self.is_stale, self.n_revives_left) = (true, REVIVES_PER_CHANGE);
     }
 
     /// Makes a job prefer other agents for a minute.
@@ -202,10 +204,24 @@ impl Planner {
         let due: Vec<&Booking> = outlook.bookings.iter().filter(|it| it.start == now).collect();
         let has_quotas = self.roles.values().any(|it| !it.limits.is_empty() || !it.guarantees.is_empty());
         self.offers.settle(&due, has_quotas, now);
-        let may_revive = std::mem::take(&mut self.may_revive) || !placements.is_empty();
-        self.wants_revive |= may_revive && (!due.is_empty() || outlook.is_truncated);
         (self.outlook, self.summary) = (outlook, OnceLock::new());
+        self.revive_if_needed();
         placements
+    }
+
+    fn revive_if_needed(&mut self) {
+        let Outlook { at, bookings, is_truncated, .. } = &self.outlook;
+        if self.n_revives_left > 0 && (*is_truncated || bookings.iter().any(|it| it.start == *at)) {
+            self.n_revives_left -= 1;
+            self.wants_revive = true;
+        }
+    }
+
+    /// Notes that the master has got resources back: the rest of an accepted offer, or an executor's. Without a revive, it
+    /// would offer them only after its allocation interval.
+    pub fn resources_returned(&mut self) {
+        self.n_revives_left = REVIVES_PER_CHANGE;
+        self.revive_if_needed();
     }
 
     /// Takes a slot's resources from the offers. `earlier` are the other placements of this pass.

@@ -10,11 +10,10 @@ use mesos_api::v1::domain_info::FaultDomain;
 use mesos_api::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
 use mesos_api::v1::{DomainInfo, Offer};
 use mesos_batch_api::{NodeRow, NodeState};
-use mesos_capacity::{AgentCapacity, Availability, amounts, quantities};
+use mesos_capacity::{AgentCapacity, Availability, NEVER, amounts, maintenance_window, quantities};
 
 use super::profile::sum;
 
-pub(super) const NEVER: Timestamp = Timestamp(u64::MAX / 2);
 /// How long a claim waits for any task of another framework to terminate. After that, the tasks count as services.
 const CLAIM_TIMEOUT_SECS: u64 = 300;
 /// How long they count as services, unless their usage changes.
@@ -83,7 +82,7 @@ impl Node {
             Some(since) if is_claimed || self.has_stalled(now) => Some(since),
             _ => is_claimed.then_some(now),
         };
-        self.maintenance = agent.maintenance.map(|(start, end)| start..end.unwrap_or(NEVER));
+        self.maintenance = agent.maintenance;
         (self.total, self.services, self.others) =
             (quantities(&agent.total), quantities(&agent.services), others);
         self.reserved = agent.reserved.into_iter().map(|(role, it)| (role, quantities(&it))).collect();
@@ -92,11 +91,7 @@ impl Node {
 
     /// Applies an offer, which is newer than the master's last report.
     pub(super) fn observe(&mut self, offer: &Offer) {
-        let ms = |nanos: i64| u64::try_from(nanos / 1_000_000).unwrap_or(0);
-        self.maintenance = offer.unavailability.map(|it| {
-            let start = ms(it.start.nanoseconds);
-            Timestamp(start)..it.duration.map_or(NEVER, |it| Timestamp(start + ms(it.nanoseconds)))
-        });
+        self.maintenance = offer.unavailability.map(maintenance_window);
         self.state = NodeState::Up;
         if !self.is_reported {
             self.description = Offer { resources: Vec::new(), ..offer.clone() };

@@ -124,9 +124,10 @@ impl OfferPool {
                 continue;
             }
             let offered = self.quantities(agent_id).remove(role.as_str()).unwrap_or_default();
-            let is_held = caps.is_none() || part.resources.contains(&offered);
-            held.extend(is_held.then_some((agent_id, role)));
-            if !is_held || !offered.contains(&part.resources) {
+            // A partial offer is declined, because the missing part may be too small to be offered by itself.
+            if offered.contains(&part.resources) && (caps.is_none() || offered == part.resources) {
+                held.insert((agent_id, role));
+            } else {
                 let since =
                     self.awaited_since(agent_id, role).filter(|it| now.secs_since(*it) < OFFER_TIMEOUT_SECS);
                 awaited

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use mesos_api::Timestamp;
 use mesos_api::resources::{Name, Quantities};
 use mesos_batch_api::{JobId, NodeState};
+use mesos_capacity::NEVER;
 
 use super::account::Class;
-use super::node::{NEVER, Node, is_within};
+use super::node::{Node, is_within};
 use super::profile::{Profile, minimum, sum};
 use super::shape::Part;
 use super::{Planner, Slot};

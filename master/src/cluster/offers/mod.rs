@@ -1,10 +1,12 @@
 //! Outstanding offers and inverse offers. Each offer is accepted, declined or rescinded exactly once.
 
+mod claim;
 mod inverse;
 mod offer;
 
 use std::sync::Arc;
 
+pub(crate) use claim::Claim;
 use imbl::OrdMap;
 pub(crate) use inverse::{InverseOfferRecord, InverseOffers};
 use libprocess::Time;

@@ -25,7 +25,12 @@ impl Cluster {
     /// Offers allocated resources to a framework: one offer for each agent and role.
     pub(crate) fn offer(&mut self, framework_id: &FrameworkId, allocations: Vec<AgentAllocation>) {
         let mut made = Vec::new();
-        for AgentAllocation { agent_id, role, resources } in allocations {
+        for allocation in allocations {
+            let Some(AgentAllocation { agent_id, role, resources }) =
+                self.apply_claim(framework_id, allocation)
+            else {
+                continue;
+            };
             let framework = self.frameworks.get(framework_id).filter(|framework| framework.active);
             let agent = self.agents.get(&agent_id).filter(|agent| agent.active);
             // The framework or agent may have become inactive since the allocator decided.

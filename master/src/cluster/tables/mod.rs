@@ -76,6 +76,7 @@ impl Cluster {
             authenticated: AuthenticatedPeers::default(),
             current_request: None,
             confirming: BTreeMap::new(),
+            claim: None,
             starved_since: BTreeMap::new(),
             preempted: BTreeMap::new(),
             has_subscribers: false,

@@ -1,0 +1,104 @@
+//! Reports the cluster's capacity to the batch queue. See [`mesos_capacity`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesos_api::attributes::AttributesDisplay;
+use mesos_api::problems::reported_workloads;
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::v1::{AgentInfo, FrameworkId};
+use mesos_capacity::{AgentCapacity, Availability, Capacity, RoleCapacity, amounts, maintenance_window};
+
+use crate::cluster::Cluster;
+use crate::cluster::agents::Agent;
+
+/// Returns the scalars that jobs can use. They use neither revocable resources, nor volumes or dedicated disks.
+pub(super) fn usable(resources: &Resources) -> Quantities {
+    resources.filter(|it| !it.is_revocable() && it.disk().is_none()).scalar_quantities()
+}
+
+/// Describes an agent as down and empty.
+fn describe(info: &AgentInfo, total: &Resources) -> AgentCapacity {
+    let domain = info.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
+    AgentCapacity {
+        host: info.hostname.clone(),
+        attributes: AttributesDisplay(&info.attributes).to_string(),
+        domain: domain.map(|it| (it.region.name.clone(), it.zone.name.clone())),
+        availability: Availability::Down,
+        total: amounts(&usable(total)),
+        ..AgentCapacity::default()
+    }
+}
+
+impl Cluster {
+    /// Returns the capacity without the tasks of the framework `queue`.
+    pub(crate) fn capacity(&self, queue: &FrameworkId, cluster_name: String) -> Capacity {
+        let registered = self.agents.registered.values();
+        let mut agents: BTreeMap<_, _> =
+            registered.map(|it| (it.id.to_string(), self.agent_capacity(it, queue))).collect();
+        let absent = |info: &AgentInfo| describe(info, &Resources::from_checked(&info.resources));
+        agents.extend(self.agents.recovered.iter().map(|(id, info)| (id.to_string(), absent(info))));
+        // A machine that has returned with a new agent ID counts once.
+        let hosts: BTreeSet<String> = agents.values().map(|it| it.host.clone()).collect();
+        let lost = self.agents.lost.iter().filter(|(_, it)| !hosts.contains(&it.info.hostname));
+        agents.extend(lost.map(|(id, it)| (id.to_string(), absent(&it.info))));
+        Capacity {
+            cluster_name,
+            agent_timeout: self.config.total_ping_timeout,
+            agents,
+            roles: self.role_capacities(queue),
+        }
+    }
+
+    fn agent_capacity(&self, agent: &Agent, queue: &FrameworkId) -> AgentCapacity {
+        let (mut services, mut others, mut reserved) =
+            (Quantities::new(), Quantities::new(), agent.total.reserved());
+        for (id, used) in agent.used.iter().filter(|(id, _)| *id != queue) {
+            let workloads = self.frameworks.get(id).and_then(|it| reported_workloads(&it.info));
+            let sum = if workloads == Some("services") { &mut services } else { &mut others };
+            *sum += &usable(used);
+            reserved -= &used.reserved().unallocated();
+        }
+        let availability = if agent.is_absent() || self.agents.admin_state(&agent.id).drain.is_some() {
+            Availability::Down
+        } else if agent.active {
+            Availability::Active
+        } else {
+            Availability::Inactive
+        };
+        AgentCapacity {
+            availability,
+            maintenance: agent.unavailability.map(maintenance_window),
+            services: amounts(&services),
+            others: amounts(&others),
+            reserved: reserved
+                .reservations()
+                .into_iter()
+                .map(|(role, it)| (role, amounts(&usable(&it))))
+                .collect(),
+            is_contested: self.claim.as_ref().is_some_and(|it| it.contested.contains(&agent.id)),
+            ..describe(&agent.info, &agent.total)
+        }
+    }
+
+    fn role_capacities(&self, queue: &FrameworkId) -> BTreeMap<String, RoleCapacity> {
+        let mut used: BTreeMap<String, Quantities> = BTreeMap::new();
+        let others = self.agents.registered.values().flat_map(|it| &it.used).filter(|(id, _)| *id != queue);
+        for (role, resources) in others.flat_map(|(_, it)| it.allocations()) {
+            *used.entry(role).or_default() += &usable(&resources);
+        }
+        let mut roles: BTreeMap<String, RoleCapacity> = BTreeMap::new();
+        for (role, used) in used {
+            roles.entry(role).or_default().used = amounts(&used);
+        }
+        for (role, quota) in self.policy.quotas().unwrap_or_default() {
+            let role = roles.entry(role).or_default();
+            role.guarantees = amounts(&quota.guarantees);
+            role.limits =
+                quota.limits.iter().map(|(name, limit)| (name.to_string(), limit.to_f64())).collect();
+        }
+        for weight in self.policy.weights().unwrap_or_default() {
+            roles.entry(weight.role().to_owned()).or_default().weight = Some(weight.weight);
+        }
+        roles
+    }
+}

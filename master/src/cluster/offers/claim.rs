@@ -1,0 +1,113 @@
+//! Keeps other frameworks from taking the resources that the batch queue's first waiting job needs.
+//!
+//! Without a claim, small tasks take each CPU as it becomes free, and a large job waits forever (Hindman et al., NSDI
+//! 2011, section 4.6). A claim leaves the rest of each agent to the others, so a service that fits beside the job can
+//! always be replaced there. The allocator sees the withheld part of an allocation as a declined offer.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use libprocess::Time;
+use mesos_allocator::AgentAllocation;
+use mesos_api::resources::{Quantities, Resources};
+use mesos_api::v1::{AgentId, FrameworkId};
+use mesos_capacity::{CapacityRequest, quantities};
+
+use crate::cluster::Cluster;
+use crate::cluster::agents::Agent;
+use crate::cluster::capacity::usable;
+use crate::cluster::effect::AllocatorCall;
+
+/// The queue renews its claim every second.
+const LIFETIME: Duration = Duration::from_secs(3);
+
+/// The queue's latest request.
+#[derive(Debug)]
+pub(crate) struct Claim {
+    queue: FrameworkId,
+    request: CapacityRequest,
+    expires_at: Time,
+    /// The claimed agents of which another framework was offered less than its allocation.
+    pub(crate) contested: BTreeSet<AgentId>,
+}
+
+impl Cluster {
+    /// Replaces the claim, and rescinds the offers that conflict with it.
+    pub(crate) fn set_claim(&mut self, queue: &FrameworkId, request: CapacityRequest) {
+        let mut contested = self.claim.take().map(|it| it.contested).unwrap_or_default();
+        contested.retain(|id| request.claim.contains_key(id.as_str()));
+        for (agent_id, claimed) in &request.claim {
+            let Some(agent) = self.agents.get(&agent_id.as_str().into()) else { continue };
+            if !self.left_by_others(agent, queue).contains(&quantities(claimed)) {
+                let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));
+                let ids: Vec<_> =
+                    offers.filter(|it| it.framework_id() != queue).map(|it| it.id().clone()).collect();
+                ids.iter().for_each(|id| self.rescind_offer(id));
+            }
+        }
+        self.claim =
+            Some(Claim { queue: queue.clone(), request, expires_at: self.now + LIFETIME, contested });
+    }
+
+    /// Returns what frameworks other than the queue neither use nor have on offer.
+    fn left_by_others(&self, agent: &Agent, queue: &FrameworkId) -> Quantities {
+        let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));
+        let held = agent.used.iter().chain(offers.map(|it| (it.framework_id(), &it.resources)));
+        held.filter(|(id, _)| *id != queue).fold(usable(&agent.total), |left, (_, it)| left - &usable(it))
+    }
+
+    /// Returns the most that the framework may be offered in addition, or `None` if the claim sets no bound.
+    fn allowance(&self, framework_id: &FrameworkId, agent_id: &AgentId, role: &str) -> Option<Quantities> {
+        let claim = self.claim.as_ref().filter(|it| self.now < it.expires_at)?;
+        let agent = self.agents.get(agent_id)?;
+        if *framework_id != claim.queue {
+            let claimed = quantities(claim.request.claim.get(agent_id.as_str())?);
+            return Some(self.left_by_others(agent, &claim.queue) - &claimed);
+        }
+        let cap = quantities(claim.request.offer_caps.get(role)?.get(agent_id.as_str())?);
+        let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));
+        let own = offers.filter(|it| it.framework_id() == framework_id && it.role == role);
+        Some(own.fold(cap, |left, it| left - &usable(&it.resources)))
+    }
+
+    /// Returns the part of an allocation that may be offered, if any, and passes the rest on to other frameworks.
+    pub(super) fn apply_claim(
+        &mut self,
+        framework_id: &FrameworkId,
+        allocation: AgentAllocation,
+    ) -> Option<AgentAllocation> {
+        let AgentAllocation { agent_id, role, resources } = &allocation;
+        let allowance = self.allowance(framework_id, agent_id, role);
+        let Some(allowance) = allowance.filter(|it| !it.contains(&usable(resources))) else {
+            return Some(allocation);
+        };
+        let kept = trim(resources, allowance);
+        if let Some(claim) = self.claim.as_mut().filter(|it| it.queue != *framework_id) {
+            claim.contested.insert(agent_id.clone());
+        }
+        self.recover_offered(framework_id, agent_id, resources.clone() - &kept, None);
+        self.allocator(AllocatorCall::PassOn {
+            framework_id: framework_id.clone(),
+            agent_id: agent_id.clone(),
+            role: role.clone(),
+        });
+        (!kept.is_empty()).then_some(AgentAllocation { resources: kept, ..allocation })
+    }
+}
+
+/// Shrinks the [`usable`] resources to `allowance`. Returns nothing if no task could run on the result.
+fn trim(resources: &Resources, mut allowance: Quantities) -> Resources {
+    let mut entries: Vec<_> = resources.iter().cloned().collect();
+    // A stateful service needs its own reservation.
+    entries.sort_by_key(|it| !it.is_reserved());
+    entries.retain_mut(|entry| {
+        let Some(amount) = entry.scalar().filter(|_| !entry.is_revocable() && entry.disk().is_none()) else {
+            return true;
+        };
+        let left = allowance.get(entry.name());
+        allowance.set(entry.name().clone(), left - amount.min(left));
+        entry.shrink(left)
+    });
+    let kept: Resources = entries.into_iter().collect();
+    if kept.cpus().is_zero() || kept.mem().is_zero() { Resources::new() } else { kept }
+}
