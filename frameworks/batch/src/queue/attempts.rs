@@ -18,6 +18,9 @@ use super::{Effect, Queue, validate};
 const CRASHES_MAX: u32 = 3;
 /// A job fails after its workers have failed to start this many times in a row.
 const FAILED_LAUNCHES_MAX: u32 = 3;
+/// How long a job stays off the nodes where it could not start. A broken node is always idle, so a mere preference for
+/// other nodes would let it fail the whole queue.
+const AVOID_SECS: u64 = 600;
 /// The backoff before a retry doubles from 1 s up to this.
 const RETRY_BACKOFF_MAX_SECS: u64 = 60;
 
@@ -251,6 +254,7 @@ impl Queue {
             record.slots.iter().filter_map(|id| self.slots.get(id)).any(|slot| slot.is_released);
         if failure != LaunchFailure::Transient {
             record.backoff.avoided.insert(host);
+            record.backoff.avoided_until = Some(now.after_secs(AVOID_SECS));
         }
         let has_alternative = self.planner.check(&record.job_to_place().spec).is_ok();
         let backoff = &mut record.backoff;
@@ -308,8 +312,11 @@ impl Queue {
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
         let Some((index, stop, outcome)) = take_attempt(slot, sequence, now) else { return };
         let mut row = result_row(record.row(index), slot, outcome, now);
+        // The termination of other nodes can fail the main process before its own termination arrives.
+        let has_failed_in_gang = row.state == State::Failed && slot.workers.len() > 1;
         if let Some(Stop::Cancelled(uid)) = stop
-            && matches!(row.state, State::Pending | State::Cancelled | State::NodeFail)
+            && (has_failed_in_gang
+                || matches!(row.state, State::Pending | State::Cancelled | State::NodeFail))
         {
             (row.state, row.cancelled_by) = (State::Cancelled, uid);
         }

@@ -20,6 +20,8 @@ mod slot;
 mod store;
 mod submit;
 mod tasks;
+#[cfg(test)]
+mod tests;
 mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -135,9 +137,9 @@ impl Queue {
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.planner.clock_stepped(step);
         self.slots.values_mut().for_each(|slot| slot.clock_stepped(step));
-        for (_, id) in &self.timers {
-            self.jobs.get_mut(id).into_iter().for_each(|record| record.clock_stepped(step));
-            self.stale.insert(*id);
+        for (id, record) in &mut self.jobs {
+            record.timeouts().for_each(|at| step.apply(at));
+            self.stale.extend(record.wake_at.or(record.job.spec.begin).map(|_| *id));
         }
     }
 

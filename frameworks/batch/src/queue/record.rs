@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use mesos_api::Timestamp;
-use mesos_api::clock::ClockStep;
 use mesos_batch_api::{IndexSet, Job, JobRow, Origin};
 use serde::{Deserialize, Serialize};
 
@@ -74,6 +73,7 @@ pub(super) struct Backoff {
     pub(super) n_failed_launches: u32,
     /// The hosts on which they failed.
     pub(super) avoided: BTreeSet<String>,
+    pub(super) avoided_until: Option<Timestamp>,
     /// Tasks up to this index are not prefetched, so that the task that kills its worker can be identified.
     pub(super) last_suspect: Option<u32>,
 }
@@ -147,13 +147,17 @@ impl Record {
         if self.backoff.retry_at.take_if(|at| *at <= now).is_some() {
             self.backoff.retrying = IndexSet::default();
         }
-        let times = [self.job.spec.begin, self.backoff.launch_at, self.backoff.retry_at, self.abandoned_at];
-        times.into_iter().flatten().filter(|at| *at > now).min()
+        if self.backoff.avoided_until.take_if(|at| *at <= now).is_some() {
+            self.backoff.avoided.clear();
+            self.backoff.n_failed_launches = 0;
+        }
+        let begin = self.job.spec.begin;
+        self.timeouts().map(|at| *at).chain(begin).filter(|at| *at > now).min()
     }
 
-    pub(super) fn clock_stepped(&mut self, step: ClockStep) {
-        let times = [&mut self.backoff.launch_at, &mut self.backoff.retry_at, &mut self.abandoned_at];
-        times.into_iter().flatten().for_each(|at| step.apply(at));
+    pub(super) fn timeouts(&mut self) -> impl Iterator<Item = &mut Timestamp> {
+        let Backoff { launch_at, retry_at, avoided_until, .. } = &mut self.backoff;
+        [launch_at, retry_at, avoided_until, &mut self.abandoned_at].into_iter().flatten()
     }
 
     /// Returns a pending row for one task.

@@ -15,7 +15,7 @@ const TIME_LIMIT_MAX_SECS: u64 = 100 * 365 * 86_400;
 /// The maximum length of a name, a comment or a message, in bytes.
 pub(super) const TEXT_MAX: usize = 1024;
 const PATH_MAX: usize = 4096;
-const LIST_MAX: usize = 10_000;
+const RANGES_MAX: usize = 10_000;
 /// The maximum size of an attempt's steps. The latest steps are kept.
 const STEPS_BYTES_MAX: usize = 256 << 10;
 
@@ -66,7 +66,7 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
     }
     if let Some(array) = &spec.array {
         within("the number of array tasks", array.indices.len() as f64, 1.0, ARRAY_SIZE_MAX as f64)?;
-        at_most("the number of separate ranges in the array", array.indices.ranges().len(), LIST_MAX)?;
+        at_most("the number of separate ranges in the array", array.indices.ranges().len(), RANGES_MAX)?;
         within("the limit on running array tasks", array.running_max.unwrap_or(1), 1.0, u32::MAX.into())?;
     }
     let n_correlated = spec.dependencies.iter().filter(|it| matches!(it, Dependency::AfterCorr(_))).count();
@@ -82,6 +82,7 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
     at_most("the size of the job's settings in bytes", serde_json::to_string(spec)?.len(), 256 << 10)
 }
 
+/// Keeps the planner's arithmetic in range. The planner checks the rest.
 fn request(request: &Request) -> Result<(), InvalidRequest> {
     let nodes = request.nodes.unwrap_or(1);
     within("the number of nodes", nodes, 1.0, COUNT_MAX)?;
@@ -95,17 +96,7 @@ fn request(request: &Request) -> Result<(), InvalidRequest> {
     if let Some(Gpus::Total(n) | Gpus::PerNode(n) | Gpus::PerTask(n)) = request.gpus {
         within("the number of GPUs", n, 0.0, COUNT_MAX)?;
     }
-    request
-        .other
-        .values()
-        .try_for_each(|amount| within("the amount of a resource", *amount, 0.0, AMOUNT_MAX))?;
-    at_most("the number of resources", request.other.len(), 32)?;
-    at_most("the number of features", request.features.iter().map(|it| it.len().max(1)).sum(), 100)?;
-    at_most(
-        "the number of named nodes",
-        request.required_nodes.len() + request.excluded_nodes.len(),
-        LIST_MAX,
-    )
+    request.other.values().try_for_each(|amount| within("the amount of a resource", *amount, 0.0, AMOUNT_MAX))
 }
 
 /// Returns the start of a text as one printable line.

@@ -1,0 +1,186 @@
+//! Tests of the queue in a model of a cluster.
+
+mod cluster;
+mod histories;
+
+use mesos_api::v1::TaskState;
+use mesos_batch_api::*;
+
+use self::cluster::Cluster;
+use super::*;
+
+const ANYONE: Caller<'_> = Caller { name: "alice", uid: Some(7), may_view: &|_| true, may_change: &|_| true };
+
+fn alice() -> Owner {
+    Owner { user: "alice".to_owned(), ..Owner::default() }
+}
+
+fn filter(job: impl ToString) -> Filter {
+    Filter { jobs: vec![job.to_string().parse().unwrap()], ..Filter::default() }
+}
+
+/// The tasks whose index is a multiple of `failing` fail, unless that is 0.
+fn job(duration_ms: u64, failing: u32) -> Submission {
+    let command = Command::Argv(vec![duration_ms.to_string(), failing.to_string()]);
+    let spec = JobSpec { role: "batch".to_owned(), origin: Origin::Sbatch, ..JobSpec::default() };
+    Submission { spec, program: Program { command, ..Program::default() }, ..Submission::default() }
+}
+
+fn with(mut submission: Submission, change: impl FnOnce(&mut JobSpec)) -> Submission {
+    change(&mut submission.spec);
+    submission
+}
+
+fn array(submission: Submission, indices: &str) -> Submission {
+    with(submission, |spec| spec.array = Some(Array { indices: indices.parse().unwrap(), running_max: None }))
+}
+
+#[test]
+fn a_repeated_submission_gets_the_same_job_even_after_its_end_and_a_failover() {
+    let (mut cluster, submission) = (Cluster::new(0), Submission { key: "k".to_owned(), ..job(1, 0) });
+    let id = cluster.submit(submission.clone());
+    cluster.drain();
+    cluster.fail_over();
+    assert_eq!(cluster.submit(submission), id);
+    assert_eq!(cluster.row(id).state, State::Completed);
+    assert_eq!(cluster.submit(job(1, 0)), id + 1);
+}
+
+#[test]
+fn a_gang_is_requeued_only_after_the_lease_of_its_lost_node() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(job(60_000, 0), |spec| spec.request.nodes = Some(2)));
+    cluster.run(1);
+    cluster.partitioned.insert(cluster.row(id).nodes[1].agent_id.clone());
+    cluster.run(10);
+    cluster.fail_over();
+    cluster.run(14);
+    assert_eq!(cluster.row(id).restarts, 0);
+    cluster.run(5);
+    assert_eq!((cluster.row(id).state, cluster.row(id).restarts), (State::Running, 1));
+}
+
+#[test]
+fn a_job_avoids_a_broken_node_and_a_gang_that_needs_it_never_starts() {
+    let mut cluster = Cluster::new(0);
+    cluster.broken = ["n0".to_owned(), "n2".to_owned()].into();
+    let single = cluster.submit(job(1, 0));
+    let gang = cluster.submit(with(job(1, 0), |spec| spec.request.nodes = Some(2)));
+    cluster.drain();
+    assert_eq!([single, gang].map(|id| cluster.row(id).state), [State::Completed, State::Failed]);
+    assert!(cluster.row(gang).message.starts_with("cannot start on n"));
+    assert!(!cluster.runs.contains_key(&(gang, 0)));
+}
+
+#[test]
+fn only_failed_tasks_are_retried() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(array(job(1, 2), "1-3"), |spec| spec.retries = 1));
+    cluster.drain();
+    cluster.fail_over();
+    assert_eq!(cluster.control(id, Action::Retry).changed, [id]);
+    cluster.drain();
+    assert_eq!([1, 2, 3].map(|index| cluster.runs[&(id, index)].n_started), [1, 4, 1]);
+    let by_raw_id = cluster.row(id + 2);
+    assert_eq!((by_raw_id.index, by_raw_id.restarts), (Some(2), 3));
+}
+
+#[test]
+fn dependencies_follow_their_target_also_through_a_retry() {
+    let mut cluster = Cluster::new(0);
+    let first = cluster.submit(array(job(3000, 0), "1-2"));
+    let [ok, not_ok, correlated] =
+        [Dependency::AfterOk, Dependency::AfterNotOk, Dependency::AfterCorr].map(|kind| {
+            cluster.submit(with(array(job(1, 0), "1-2"), |spec| spec.dependencies = vec![kind(first.into())]))
+        });
+    assert_eq!(cluster.row(ok).reason, Reason::Dependency);
+    let cycle = Update { dependencies: Some(vec![Dependency::AfterAny(ok.into())]), ..Update::default() };
+    let control = Control { filter: filter(first), action: Action::Update(cycle) };
+    assert!(cluster.queue.control(&control, &ANYONE, cluster.now).is_err());
+    cluster.control(format!("{first}_2"), Action::Cancel);
+    cluster.run(6);
+    assert_eq!(cluster.row(ok).reason, Reason::DependencyNeverSatisfied);
+    assert_eq!(cluster.row(format!("{not_ok}_2")).state, State::Completed);
+    assert_eq!(cluster.row(format!("{correlated}_1")).state, State::Completed);
+    assert_eq!(cluster.row(format!("{correlated}_2")).reason, Reason::DependencyNeverSatisfied);
+    cluster.control(first, Action::Retry);
+    cluster.drain();
+}
+
+#[test]
+fn a_signal_reaches_each_node_once_despite_losses() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(job(60_000, 0), |spec| spec.request.nodes = Some(3)));
+    cluster.run(1);
+    cluster.loss_percent = 60;
+    cluster.control(id, Action::Signal { signal: 10, target: SignalTarget::Steps });
+    cluster.run(20);
+    assert_eq!(Vec::from_iter(cluster.workers.values().map(|it| it.signals.clone())), [[10]; 3]);
+}
+
+#[test]
+fn a_pending_interactive_job_ends_with_its_client() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster
+        .submit(Submission { program: Program::default(), ..with(job(0, 0), |spec| spec.is_held = true) });
+    for _ in 0..3 {
+        cluster.run(20);
+        assert_eq!(cluster.queue.attach(&id.into(), &ANYONE, cluster.now).unwrap(), None);
+    }
+    cluster.run(31);
+    assert_eq!(cluster.row(id).state, State::Cancelled);
+}
+
+#[test]
+fn scattered_failures_cost_few_bytes_per_task() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(array(job(10, 2), "1-6000"));
+    cluster.run(8);
+    assert!(cluster.store.keys().any(|key| key.starts_with("queue/patch/")));
+    cluster.fail_over();
+    cluster.drain();
+    assert!(cluster.runs.values().all(|runs| runs.n_started == 1));
+    assert_eq!(cluster.rows(id).len(), 6000);
+    assert!(cluster.n_bytes_written < 6000 * 100, "{}", cluster.n_bytes_written);
+    assert!(!cluster.store.keys().any(|key| key.starts_with("queue/patch/")));
+}
+
+#[test]
+fn pages_merge_the_queue_and_the_history_in_both_directions() {
+    let mut cluster = Cluster::new(0);
+    (1..=5).for_each(|n| _ = cluster.submit(with(job(1, 0), |spec| spec.is_held = n % 2 == 0)));
+    cluster.run(2);
+    for (is_newest_first, pages) in [(false, [&[1, 2, 3][..], &[4, 5]]), (true, [&[5, 4, 3], &[2, 1]])] {
+        let mut query =
+            Query { is_newest_first, limit: Some(3), ended_since: Some(Timestamp(0)), ..Query::default() };
+        for expected in pages {
+            let page = cluster.queue.query(&query, &ANYONE, cluster.now);
+            assert_eq!(Vec::from_iter(page.jobs.iter().map(|view| view.job.id)), expected);
+            query.from = page.next;
+        }
+        assert_eq!(query.from, None);
+    }
+}
+
+#[test]
+fn other_users_can_neither_control_nor_attach() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(job(1000, 0));
+    let viewer = Caller { may_change: &|_| false, ..ANYONE };
+    for (caller, refusal) in
+        [(viewer, Refusal::Forbidden), (Caller { may_view: &|_| false, ..viewer }, Refusal::Unknown)]
+    {
+        let control = Control { filter: filter(id), action: Action::Cancel };
+        assert_eq!(cluster.queue.control(&control, &caller, cluster.now).unwrap().refused, [(id, refusal)]);
+        assert!(cluster.queue.attach(&id.into(), &caller, cluster.now).is_err());
+    }
+}
+
+#[test]
+fn the_limit_of_one_user_does_not_affect_another() {
+    let Cluster { mut queue, now, .. } = Cluster::new(0);
+    queue.footprints.entry("alice".to_owned()).or_default().n_bytes = submit::BYTES_MAX;
+    assert!(matches!(queue.submit(job(1, 0), alice(), now), Err(QueueError::Limit(_))));
+    assert!(queue.take_dirty().is_empty());
+    queue.submit(job(1, 0), Owner { user: "bob".to_owned(), ..Owner::default() }, now).unwrap();
+}
