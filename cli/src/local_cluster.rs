@@ -197,6 +197,7 @@ impl Cluster {
                 ..template.clone()
             };
             let master = cluster.start_master_on(&node, flags.clone())?;
+            let mut config = None;
             if let Some(first) = plan.services {
                 let port = if first == 0 { Some(0) } else { first.checked_add(u16::try_from(n)?) };
                 let port = port.context("--services_port is too high for this number of masters")?;
@@ -215,10 +216,16 @@ impl Cluster {
                     api_ports.add(api.node.clone(), url.clone());
                     api.master_url = Some(url);
                 }
-                let user = plan.services_user.clone();
-                services::start(&node, &master, api, dns_address, None, user, Default::default())?;
+                config = Some(services::ServicesConfig {
+                    port: api,
+                    dns_address,
+                    role: None,
+                    subnet: Default::default(),
+                });
                 cluster.services.get_or_insert(url);
             }
+            let queue = services::queue_settings(&flags, tls.as_ref())?;
+            services::start(&node, &master, queue, config, plan.services_user.clone())?;
             let address = node.address();
             cluster.masters.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, master)) });
         }
@@ -374,6 +381,7 @@ impl Cluster {
                 let node =
                     listen_with_retry(*address, mesos_master::PROCESS_ID, tls, &flags.access_policy())?;
                 let master = self.start_master_on(&node, flags.clone())?;
+                services::start(&node, &master, services::queue_settings(flags, tls.as_ref())?, None, None)?;
                 self.masters[n].running = Some((node, master));
             }
             DaemonId::Agent(n) => {

@@ -1,6 +1,7 @@
 //! Runs the service and job schedulers inside a master.
 
 use std::net::SocketAddr;
+use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
@@ -72,8 +73,8 @@ pub(crate) fn serve_versions(host: &Pid<jobs::Host>, node: &Node) -> anyhow::Res
 
 /// Resolves with a reason when the host of either scheduler on `node` terminates. A host restarts its
 /// scheduler, but only a restart of the daemon replaces a host.
-pub(crate) fn termination(node: &Node) -> Future<String> {
-    crate::commands::first([services::ID, jobs::ID].map(|id| {
+pub(crate) fn termination(node: &Node, has_services: bool) -> Future<String> {
+    crate::commands::first(has_services.then_some(services::ID).into_iter().chain([jobs::ID]).map(|id| {
         node.wait(Upid::new(id, node.address())).map(move |()| format!("the actor `{id}` has terminated"))
     }))
 }
@@ -109,19 +110,45 @@ pub(crate) struct ApiPort {
     pub(crate) master_url: Option<String>,
 }
 
-/// Starts the schedulers on a master's node. They are active while that master leads, and store their state
-/// with the masters.
+/// The configuration of a master that runs apps and scheduled jobs.
+pub(crate) struct ServicesConfig {
+    pub(crate) port: Option<ApiPort>,
+    pub(crate) dns_address: Option<SocketAddr>,
+    pub(crate) role: Option<String>,
+    pub(crate) subnet: Subnet,
+}
+
+/// Returns the settings of the batch queue in a master with these flags.
+pub(crate) fn queue_settings(
+    flags: &mesos_master::Flags,
+    tls: Option<&Tls>,
+) -> anyhow::Result<jobs::QueueSettings> {
+    let read = |file: &PathBuf| {
+        std::fs::read_to_string(file).with_context(|| format!("cannot read `{}`", file.display()))
+    };
+    let ca = tls.and_then(|it| it.ca.as_ref()).filter(|it| it.is_file()).map(read).transpose()?;
+    // A PEM bundle can include a private key, which no job may see.
+    let ca = ca.filter(|pem| !pem.contains("PRIVATE KEY"));
+    Ok(jobs::QueueSettings {
+        issues_tokens: tls.is_none_or(|it| ca.is_some() && !it.require_client_certificate),
+        cluster_key: flags.security.http.managed.as_ref().map(|it| it.key.clone()),
+        ca,
+        roles: flags.roles.clone(),
+    })
+}
+
+/// Starts the batch queue on a master's node, and with a `config` also apps and scheduled jobs. The schedulers are active while
+/// that master leads, and store their state with the masters.
 pub(crate) fn start(
     node: &Node,
     master: &mesos_master::Handle,
-    port: Option<ApiPort>,
-    dns_address: Option<SocketAddr>,
-    role: Option<String>,
+    queue: jobs::QueueSettings,
+    config: Option<ServicesConfig>,
     user: Option<String>,
-    subnet: Subnet,
 ) -> anyhow::Result<Pid<jobs::Host>> {
-    let url = port.as_ref().map(|it| it.url.clone()).unwrap_or_default();
-    let webui_url = |id: &str| Some(format!("{}/{id}", port.as_ref()?.master_url.as_ref()?));
+    let port = config.as_ref().and_then(|it| it.port.as_ref());
+    let (url, master_url) = port.map(|it| (it.url.clone(), it.master_url.clone())).unwrap_or_default();
+    let webui_url = |id: &str| Some(format!("{}/{id}", master_url.as_ref()?));
     let options = |owner: &str| {
         let reader = master.reader();
         Options {
@@ -132,6 +159,10 @@ pub(crate) fn start(
             on_event: Box::new(|_| {}),
         }
     };
+    let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue) };
+    let jobs = jobs::Host::new(options(jobs::ID), settings).with_webui_url(webui_url(jobs::ID));
+    let jobs = node.spawn(jobs::ID, jobs.with_user(user.clone()))?;
+    let Some(ServicesConfig { port, dns_address, role, subnet }) = config else { return Ok(jobs) };
     let names = dns_address.map(name_server).transpose()?;
     if let Some(server) = names.clone() {
         let file = master.work_dir.as_ref().map(|dir| dir.join("service-table.json"));
@@ -143,11 +174,7 @@ pub(crate) fn start(
             .with_webui_url(webui_url(services::ID))
             .with_role(role)
             .with_subnet(subnet)
-            .with_user(user.clone()),
-    )?;
-    let jobs = node.spawn(
-        jobs::ID,
-        jobs::Host::new(options(jobs::ID), ()).with_webui_url(webui_url(jobs::ID)).with_user(user),
+            .with_user(user),
     )?;
     if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);

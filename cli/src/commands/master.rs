@@ -80,6 +80,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     // A managed master assigns the default users itself, at launch.
     let has_plain_keys = listen.keys.is_some() && master.security.http.managed.is_none();
     let user = services::default_user(services.services_user, has_plain_keys);
+    let queue = services::queue_settings(&master, tls.as_ref())?;
     let master = mesos.start_master(&own_node, master)?;
     if services.services {
         // `--advertise_port` applies only to the master's own port.
@@ -89,15 +90,14 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         let url = services::url(&api, &tls);
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         let dns_address = services.dns_port.map(|port| SocketAddr::new(ip, port));
-        let jobs = services::start(
-            &own_node,
-            &master,
-            Some(services::ApiPort { node: api, url, master_url: None }),
+        let port = Some(services::ApiPort { node: api, url, master_url: None });
+        let config = services::ServicesConfig {
+            port,
             dns_address,
-            services.services_role,
-            user,
-            services.services_subnet,
-        )?;
+            role: services.services_role,
+            subnet: services.services_subnet,
+        };
+        let jobs = services::start(&own_node, &master, queue, Some(config), user)?;
         let guarded = |port| {
             let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
             master.protect(&node);
@@ -106,6 +106,8 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         for node in services.jobs.serve(&jobs, guarded)? {
             own_node.wait(&jobs).settled(move |_| drop(node.shutdown()));
         }
+    } else {
+        services::start(&own_node, &master, queue, None, user)?;
     }
     tracing::info!(address = %own_node.address(), id = master.info.id, masters, "master started");
     let contender = master.contender.clone();
@@ -115,8 +117,8 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     // The future is abandoned if the master's actors terminate without a reason.
     let fatal =
         master.fatal.outcome().map(|why| why.unwrap_or_else(|_| "its actors have terminated".to_owned()));
-    let schedulers = services.services.then(|| services::termination(&own_node).map(Some));
-    let end = first([interrupted.map(|()| None), fatal.map(Some)].into_iter().chain(schedulers));
+    let schedulers = services::termination(&own_node, services.services).map(Some);
+    let end = first([interrupted.map(|()| None), fatal.map(Some), schedulers]);
     let fatal = wait_for(end).flatten();
     notify::stopping();
     let _ = own_node.shutdown().wait(SHUTDOWN_TIMEOUT);

@@ -183,8 +183,9 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
             let _ = of_jobs.send(Some(told));
         }
     });
-    let jobs = node.spawn(jobs::ID, jobs::Host::new(options(hears), ()).with_user(user))?;
-    termination(&node).settled(move |why| _ = tell.send(why.ok().map(LeadershipEvent::Failed)));
+    let jobs = node
+        .spawn(jobs::ID, jobs::Host::new(options(hears), jobs::Settings::DEFINITIONS_ONLY).with_user(user))?;
+    termination(&node, true).settled(move |why| _ = tell.send(why.ok().map(LeadershipEvent::Failed)));
     serve_versions(&jobs, &node)?;
     let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;
     let failed = loop {

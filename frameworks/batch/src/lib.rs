@@ -7,6 +7,8 @@ pub mod execute;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod history;
+mod http;
 pub mod jobs;
 pub mod plan;
 pub mod queue;
+mod scheduler;

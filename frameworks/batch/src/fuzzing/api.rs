@@ -76,7 +76,9 @@ impl Api {
             }
         };
         simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
-        simulation.spawn(node, jobs::ID, jobs::Host::new(options(), ())).expect("the id is free");
+        simulation
+            .spawn(node, jobs::ID, jobs::Host::new(options(), jobs::Settings::DEFINITIONS_ONLY))
+            .expect("the id is free");
         simulation.settle();
         Api { store, acls, simulation, node }
     }

@@ -3,14 +3,14 @@
 //! | module | contents |
 //! | --- | --- |
 //! | `core` | the sans-I/O state machine that decides what to launch and kill |
-//! | `scheduler` | the actor that connects the state machine to the cluster |
 //! | `api` | the HTTP APIs |
 //! | `responses` | response bodies of the Metronome API, shared with the CLI |
 
-mod api;
-mod core;
+pub(crate) mod api;
+pub(crate) mod core;
 pub mod responses;
-mod scheduler;
+
+pub use crate::scheduler::{QueueSettings, Settings};
 
 /// The ID of the process that hosts the scheduler, and the path prefix of its APIs.
 pub const ID: &str = "jobs";
@@ -21,4 +21,4 @@ pub const FRAMEWORK: &str = "metronome";
 pub const VERSIONS: [&str; 2] = ["v0", "v1"];
 
 /// The process that hosts the jobs scheduler.
-pub type Host = mesos_services::host::Host<scheduler::JobScheduler>;
+pub type Host = mesos_services::host::Host<crate::scheduler::JobScheduler>;

@@ -51,8 +51,8 @@ use self::persistence::FencedStore;
 pub use self::persistence::PendingWrites;
 use self::proxy::LeaderAddress;
 pub use self::query::{Parameter, check_query, has_flag};
-pub use self::requests::Port;
 use self::requests::add_routes;
+pub use self::requests::{Exchange, Port};
 pub use self::responses::{EXTENSIONS_HEADER, response};
 pub use self::restore::{Consequence, Difference, Inventory, RestorePlan};
 pub use self::roles::subscribe_roles;
@@ -64,7 +64,7 @@ const RESTART: Duration = Duration::from_secs(5);
 /// The delay before retrying while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(100);
 /// The message of a 507 Insufficient Storage response.
-pub(crate) const FULL: &str =
+pub const FULL: &str =
     "the store is full; delete something, or raise the masters' --max_store_entries and --max_store_size";
 
 /// Why a scheduler's stored state cannot be loaded.
@@ -92,6 +92,8 @@ pub trait Hosted: Scheduler {
     const CAPABILITIES: &'static [Type];
     /// The API's paths, each with its help text.
     const PATHS: &'static [(&'static str, &'static str)];
+    /// Those of [`PATHS`](Self::PATHS) whose clients the scheduler authenticates itself.
+    const UNGUARDED_PATHS: &'static [&'static str] = &[];
     /// Whether the scheduler moves its tasks before a drain. See [`mesos_api::vacate`].
     const VACATES_AGENTS: bool = false;
     /// An observer that is notified when the scheduler starts and stops.
@@ -129,6 +131,14 @@ pub trait Hosted: Scheduler {
     /// Sets the user that new workloads outside teams get if they name none. It becomes part of their definition.
     fn set_user(&mut self, user: &str);
 
+    /// Sets the addresses of all masters, as `HOST:PORT`, the leader first. Empty unless the scheduler runs in a master.
+    fn set_masters(&mut self, _masters: &[String]) {}
+
+    /// Returns the name that the framework registers with.
+    fn framework_name(_listener: &Self::Listener) -> &'static str {
+        Self::FRAMEWORK
+    }
+
     /// Returns the roles that the framework subscribes to.
     fn roles(&self) -> Vec<String>;
 
@@ -156,6 +166,11 @@ pub trait Hosted: Scheduler {
         request: Request,
         permissions: Permissions,
     ) -> Response;
+
+    /// Receives every request. Override it to respond later, as for a long poll.
+    fn receive(&mut self, calls: &mut SchedulerCalls<'_, Self>, exchange: Exchange) {
+        exchange.answer_now(self, calls);
+    }
 }
 
 /// Authenticates a request. Resolves to the request and the client's permissions, or to the response that
@@ -210,6 +225,8 @@ pub struct Host<S: Hosted> {
     master: Option<(String, Masters)>,
     /// The leading master, if it is on another node.
     leader: Option<LeaderAddress>,
+    /// See [`Hosted::set_masters`].
+    master_addresses: Vec<String>,
     lease: lease::Lease,
     /// A generation counter, used to ignore late results from an earlier start of the scheduler.
     n_starts: u64,
@@ -228,6 +245,7 @@ impl<S: Hosted> Host<S> {
             webui_url: None,
             master: None,
             leader: None,
+            master_addresses: Vec::new(),
             lease: Default::default(),
             n_starts: 0,
             scheduler: None,
@@ -263,6 +281,15 @@ impl<S: Hosted> Host<S> {
     fn leader_is(&mut self, from: &Upid, message: LeaderIs, ctx: &mut Context<Self>) {
         if !from.is_on_same_node(ctx.upid()) {
             return;
+        }
+        let own = ctx.address().to_string();
+        let others = message.masters.into_iter().filter(|it| *it != own);
+        self.master_addresses = std::iter::once(own.clone()).chain(others).collect();
+        if let Some(scheduler) = &self.scheduler {
+            let masters = self.master_addresses.clone();
+            scheduler.call(move |process, ctx| {
+                process.with(ctx, |hosted: &mut S, _| hosted.set_masters(&masters))
+            });
         }
         let other = message.leader.as_ref().filter(|leader| !leader.pid.is_on_same_node(ctx.upid()));
         self.leader = other.map(LeaderAddress::of_leader);
@@ -350,6 +377,7 @@ impl<S: Hosted> Host<S> {
             hosted.set_role(role);
         }
         hosted.set_subnet(self.subnet);
+        hosted.set_masters(&self.master_addresses);
         if let Some(user) = &self.user {
             hosted.set_user(user);
         }
@@ -410,7 +438,7 @@ impl<S: Hosted> Host<S> {
         labels.extend(S::VACATES_AGENTS.then(mesos_api::vacate::label));
         FrameworkInfo {
             user: mesos_driver::user(),
-            name: S::FRAMEWORK.to_owned(),
+            name: S::framework_name(&self.listener).to_owned(),
             id,
             roles,
             capabilities: S::CAPABILITIES.iter().copied().map(capability).collect(),

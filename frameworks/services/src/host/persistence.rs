@@ -72,7 +72,7 @@ impl<S: Hosted> PendingWrites<S> {
 
     /// Returns whether a client may add `more`. The last 10% of the store is reserved for launches, task
     /// states and deletions.
-    pub(crate) fn has_room_for(&self, more: Size) -> bool {
+    pub fn has_room_for(&self, more: Size) -> bool {
         self.usage.stays_below(90, more)
     }
 

@@ -94,7 +94,28 @@ fn dispatch_request<S: Hosted>(
     permissions: Permissions,
 ) -> Future<Response> {
     let (promise, answer) = Promise::new();
-    let call = move |hosted: &mut S, calls: &mut SchedulerCalls<'_, S>| {
+    let exchange = Exchange { path, request, permissions, promise };
+    scheduler
+        .call(move |process, ctx| process.with(ctx, |hosted: &mut S, calls| hosted.receive(calls, exchange)));
+    answer
+}
+
+/// An admitted request that awaits its response.
+pub struct Exchange {
+    /// One of [`Hosted::PATHS`].
+    pub path: &'static str,
+    /// Its `rest` is relative to `path`.
+    pub request: Request,
+    /// The client's permissions.
+    pub permissions: Permissions,
+    /// Dropping it responds with 503.
+    pub promise: Promise<Response>,
+}
+
+impl Exchange {
+    /// Responds with [`Hosted::answer`], once its changes are durable. Rejects additions to a full store.
+    pub fn answer_now<S: Hosted>(self, hosted: &mut S, calls: &mut SchedulerCalls<'_, S>) {
+        let Exchange { path, request, permissions, promise } = self;
         if !hosted.pending_writes().has_room_for(Default::default())
             && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
         {
@@ -103,9 +124,7 @@ fn dispatch_request<S: Hosted>(
         let answered = hosted.answer(calls, path, request, permissions);
         hosted.pending_writes().defer(DeferredEffect::Respond(promise, Box::new(answered)));
         hosted.after_change(calls);
-    };
-    scheduler.call(move |process, ctx| process.with(ctx, call));
-    answer
+    }
 }
 
 /// Serves a [`Host`]'s API on another node, for example on Marathon's port. Spawned with the host's ID, it
@@ -137,7 +156,8 @@ pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &st
         } else {
             continue;
         };
-        let options = RouteOptions { catch_all: true, ..RouteOptions::help(help) }.realm(Realm::ReadWrite);
+        let realm = (!S::UNGUARDED_PATHS.contains(&path)).then_some(Realm::ReadWrite);
+        let options = RouteOptions { catch_all: true, realm, ..RouteOptions::help(help) };
         ctx.route_with(route, options, move |process, request, ctx| answer(process, path, request, ctx));
     }
     if below.is_empty() {

@@ -27,17 +27,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::core::{Job, JobError};
-use super::scheduler::{Calls, JobScheduler};
-
-/// The API paths. Chronos paths had no version prefix before Chronos 3.
-pub(super) const PATHS: &[(&str, &str)] = &[
-    ("/v0", "Metronome API: jobs with their schedules."),
-    ("/v1", "Metronome and Chronos APIs."),
-    ("/scheduler", "Legacy Chronos API."),
-    ("/info", "The version of this API."),
-    ("/metrics", "Counts of jobs and runs."),
-    ("/leader", "The address of the jobs scheduler."),
-];
+use crate::scheduler::{Calls, JobScheduler};
 
 /// The Metronome version that this API reports.
 const VERSION: &str = "0.6.0";
@@ -108,7 +98,7 @@ impl From<JobError> for ApiError {
     }
 }
 
-pub(super) fn answer(
+pub(crate) fn answer(
     scheduler: &mut JobScheduler,
     calls: &mut Calls<'_>,
     path: &str,

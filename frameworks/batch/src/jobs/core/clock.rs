@@ -8,7 +8,7 @@ use super::run::RETRY_BACKOFF;
 
 impl Jobs {
     /// Moves every running timeout along with the clock. For schedules, a step forward is like downtime.
-    pub(in crate::jobs) fn clock_stepped(&mut self, step: ClockStep, now: Timestamp) {
+    pub(crate) fn clock_stepped(&mut self, step: ClockStep, now: Timestamp) {
         for run in self.runs.values_mut() {
             step.apply(&mut run.waits_since);
             step.apply(run.retries_since.get_or_insert(run.created_at));
@@ -20,7 +20,7 @@ impl Jobs {
     }
 
     /// Corrects the times that an earlier scheduler stored, where they do not fit this scheduler's clock.
-    pub(in crate::jobs) fn adopt_stored_times(&mut self, now: Timestamp) {
+    pub(crate) fn adopt_stored_times(&mut self, now: Timestamp) {
         for run in self.runs.values_mut() {
             let backoff_max = RETRY_BACKOFF.after(run.n_launched).delay().as_secs();
             if !(now..=now.after_secs(backoff_max)).contains(&run.waits_since) {

@@ -38,7 +38,7 @@ const RUN: &str = "run/";
 
 /// All jobs and their unfinished runs.
 #[derive(Default)]
-pub(super) struct Jobs {
+pub(crate) struct Jobs {
     jobs: BTreeMap<String, JobRecord>,
     runs: BTreeMap<String, Run>,
     /// The run IDs of each job that has runs.
@@ -57,9 +57,9 @@ pub(super) struct Jobs {
 /// A pending request to kill a task.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Kill {
-    pub(super) task_id: String,
-    pub(super) agent_id: String,
-    pub(super) grace_secs: Option<u32>,
+    pub(crate) task_id: String,
+    pub(crate) agent_id: String,
+    pub(crate) grace_secs: Option<u32>,
 }
 
 /// Decodes a stored job without a recursion limit. Older releases stored every unknown field of a Chronos
@@ -82,7 +82,7 @@ impl Jobs {
     /// # Errors
     ///
     /// Returns a message that names the corrupt entry.
-    pub(super) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Jobs, LoadError> {
+    pub(crate) fn load(entries: impl IntoIterator<Item = (String, String)>) -> Result<Jobs, LoadError> {
         let mut jobs = Jobs::default();
         for (key, value) in entries {
             let wrong = |source| LoadError::Corrupt { key: key.clone(), source };
@@ -109,17 +109,17 @@ impl Jobs {
     }
 
     /// Returns all roles that the framework subscribes to.
-    pub(super) fn roles(&self) -> BTreeSet<&str> {
+    pub(crate) fn roles(&self) -> BTreeSet<&str> {
         self.roles.iter().map(String::as_str).chain(["*"]).collect()
     }
 
     /// Seeds the run ID suffix with a random number, so that IDs do not repeat after a restart.
-    pub(super) fn set_seed(&mut self, seed: u64) {
+    pub(crate) fn set_seed(&mut self, seed: u64) {
         self.last_suffix = seed;
     }
 
     /// Returns the entries that have changed since the last call.
-    pub(super) fn take_dirty(&mut self) -> Vec<Entry> {
+    pub(crate) fn take_dirty(&mut self) -> Vec<Entry> {
         let (jobs, runs) = (std::mem::take(&mut self.dirty_jobs), std::mem::take(&mut self.dirty_runs));
         let jobs = jobs.into_iter().map(|id| {
             let job = self.jobs.get(&id).and_then(|job| serde_json::to_string(job).ok());
@@ -133,7 +133,7 @@ impl Jobs {
     }
 
     /// Returns the kills queued since the last call. The caller must persist the related changes first.
-    pub(super) fn take_kills(&mut self) -> Vec<Kill> {
+    pub(crate) fn take_kills(&mut self) -> Vec<Kill> {
         std::mem::take(&mut self.kills)
     }
 
@@ -142,7 +142,7 @@ impl Jobs {
     }
 
     /// Iterates over the jobs in ID order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &JobRecord> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &JobRecord> {
         self.jobs.values()
     }
 
@@ -161,7 +161,7 @@ impl Jobs {
     }
 
     /// Returns the task ID and agent ID of every non-terminal task.
-    pub(super) fn tasks(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = (&str, &str)> {
         self.runs.values().filter_map(|run| run.task()).map(|task| (&*task.id, &*task.agent_id))
     }
 }

@@ -19,12 +19,12 @@ const GPU_AGENT_AFTER_SECS: u64 = 6;
 
 impl Jobs {
     /// Returns whether any run is waiting for an offer.
-    pub(in crate::jobs) fn wants_offers(&self, now: Timestamp) -> bool {
+    pub(crate) fn wants_offers(&self, now: Timestamp) -> bool {
         self.runs.values().any(|run| run.wants_offer(now))
     }
 
     /// Returns the roles in which a run is waiting for an offer.
-    pub(in crate::jobs) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<&str> {
+    pub(crate) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<&str> {
         let mut wanted = BTreeSet::new();
         for run in self.runs.values().filter(|run| run.wants_offer(now)) {
             wanted.extend(self.jobs.get(&run.job).map(|record| record.job.role()));
@@ -38,7 +38,7 @@ impl Jobs {
 
     /// Returns the tasks to launch on `offer`, if any fit. The caller must persist their runs before
     /// launching them.
-    pub(in crate::jobs) fn offer(&mut self, offer: &Offer, now: Timestamp) -> Vec<TaskInfo> {
+    pub(crate) fn offer(&mut self, offer: &Offer, now: Timestamp) -> Vec<TaskInfo> {
         if is_in_maintenance(offer, now) {
             return Vec::new();
         }

@@ -49,11 +49,7 @@ fn problem(job: &Job, condition: Condition, summary: &str, detail: String) -> Wo
 
 impl Jobs {
     /// Returns the problems of all jobs. `absent_agents` has the IDs of agents that the master has no contact with.
-    pub(in crate::jobs) fn problems(
-        &self,
-        absent_agents: &BTreeSet<String>,
-        now: Timestamp,
-    ) -> Vec<WorkloadProblem> {
+    pub(crate) fn problems(&self, absent_agents: &BTreeSet<String>, now: Timestamp) -> Vec<WorkloadProblem> {
         let of_job = |record: &JobRecord| {
             let not_started = self.not_started(&record.job, now).or_else(|| self.overdue(record, now));
             [self.failure(record, now), not_started, self.on_absent_agent(&record.job, absent_agents)]

@@ -99,7 +99,7 @@ impl Jobs {
     }
 
     /// Returns what the scheduler will do when it resumes. The caller must store the changed entries before that.
-    pub(in crate::jobs) fn compare(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
+    pub(crate) fn compare(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
         let mut differences = Vec::new();
         for (job, run) in self.replay_successes(inventory) {
             let detail = format!("run {run} succeeded after the backup, and is not repeated");

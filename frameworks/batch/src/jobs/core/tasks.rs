@@ -11,7 +11,7 @@ const KILL_RETRY_SECS: u64 = 30;
 
 impl Jobs {
     /// Handles a status update.
-    pub(in crate::jobs) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
+    pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
         let (task_id, state) = (status.task_id.to_string(), status.state());
         let Some(id) = self.owners.get(&task_id).cloned() else {
             // Kill the orphan: its job was deleted, or its agent was unreachable. The master would answer the
@@ -87,7 +87,7 @@ impl Jobs {
     }
 
     /// Starts due runs and enforces timeouts. Call this about once per second.
-    pub(in crate::jobs) fn tick(&mut self, now: Timestamp) {
+    pub(crate) fn tick(&mut self, now: Timestamp) {
         self.start_scheduled(now);
         let (mut kill, mut expired) = (Vec::new(), Vec::new());
         for run in self.runs.values() {

@@ -1,0 +1,207 @@
+//! Decides the role and the Unix user of a new job, and checks its privileges.
+
+use mesos_auth::Action;
+use mesos_auth::admission::{self, NOBODY, Needs, Nesting};
+use mesos_auth::directory::Directory;
+use mesos_auth::directory::secrets::{SecretError, SecretName};
+use mesos_auth::directory::teams::Level;
+use mesos_batch_api::{JobSpec, Owner, Program, Submission};
+use mesos_services::access::{self, Denied};
+use nix::unistd::User;
+
+use super::ApiError;
+use super::identity::{Identity, Proof};
+use crate::scheduler::launch;
+
+/// `LOGIN_NAME_MAX` on Linux.
+const USER_LEN_MAX: usize = 256;
+
+impl Identity {
+    /// Fills in the submission's role. Returns its owner, and a warning if that is not the user that the client expects.
+    pub(super) fn admit(&self, submission: &mut Submission) -> Result<(Owner, Option<String>), ApiError> {
+        submission.spec.role = self.role_for(&submission.spec)?;
+        let (role, user) = (&submission.spec.role, self.user_for(submission)?);
+        if user.is_empty()
+            || user.len() > USER_LEN_MAX
+            || user.contains(|it: char| it.is_control() || it == ':')
+        {
+            return Err(ApiError::InvalidUser(user));
+        }
+        access::check_run(&self.permissions, Some(role), Some(&user))?;
+        if let Some(directory) = self.permissions.directory() {
+            self.check_privileges(&directory, role, &user, &submission.program)?;
+            check_secrets(&directory, role, &submission.program).map_err(Denied::from)?;
+        }
+        let is_expected =
+            submission.user.is_some() || [user.as_str(), ""].contains(&submission.client_user.as_str());
+        let warning = (!is_expected).then(|| {
+            format!("the job runs as the Unix user `{user}`; see docs/batch-admin.md#who-a-job-runs-as")
+        });
+        let look_up = || Some(User::from_name(&user).ok()??.uid.as_raw());
+        let uid = self.uid.filter(|_| user == self.user).or_else(look_up);
+        Ok((Owner { principal: self.permissions.name().map(str::to_owned), user, uid }, warning))
+    }
+
+    fn role_for(&self, spec: &JobSpec) -> Result<String, ApiError> {
+        let role = match (&self.proof, spec.role.as_str()) {
+            (Proof::Job { role }, wanted) if wanted.is_empty() || wanted == role => role.clone(),
+            (Proof::Job { role }, _) => return Err(ApiError::OtherRole(role.clone())),
+            (_, "") if access::is_team(&self.permissions, &spec.account) => spec.account.clone(),
+            (_, "") => self.first_team().unwrap_or_else(|| "*".to_owned()),
+            (_, wanted) => wanted.to_owned(),
+        };
+        mesos_api::roles::validate(&role)?;
+        // A job must not get resources that a framework of its owner could not get. The master also rejects the whole
+        // framework if it subscribes to a role that is forbidden to it.
+        let scheduler = self.permissions.of_principal(Some(crate::jobs::ID));
+        let is_allowed =
+            [&self.permissions, &scheduler].iter().all(|it| it.allow(Action::RegisterFramework, Some(&role)));
+        if is_allowed { Ok(role) } else { Err(ApiError::Role(role)) }
+    }
+
+    fn first_team(&self) -> Option<String> {
+        let (directory, account) = self.permissions.directory().zip(self.permissions.name())?;
+        directory.teams.keys().find(|team| directory.level(account, team) >= Some(Level::Member)).cloned()
+    }
+
+    fn user_for(&self, submission: &Submission) -> Result<String, ApiError> {
+        let has_account = self.proof == Proof::Account;
+        match submission.user.clone() {
+            Some(wanted) if wanted == self.user || has_account || self.is_operator() => Ok(wanted),
+            Some(wanted) => Err(ApiError::OtherUser { wanted, own: self.user.clone() }),
+            None if has_account => Ok(self.user_of_account(&submission.spec.role, &submission.client_user)),
+            None => Ok(self.user.clone()),
+        }
+    }
+
+    /// Chooses among the users that an account may run as. Being root on another machine does not select root.
+    fn user_of_account(&self, role: &str, claimed: &str) -> String {
+        let claimed = if matches!(claimed, "" | "root") { NOBODY } else { claimed };
+        let own = if self.uid.is_some() { &self.user } else { claimed };
+        let directory = self.permissions.directory();
+        let Some((_, team)) = directory.as_ref().and_then(|it| it.team_of_role(role)) else {
+            return own.to_owned();
+        };
+        let is_allowed = |user: &&str| team.users.iter().any(|it| it == user) && self.may_run_as(role, user);
+        let default = team.users.first().map_or(NOBODY, String::as_str);
+        [self.name(), own].into_iter().find(is_allowed).unwrap_or(default).to_owned()
+    }
+
+    /// Runs the master's admission check now, so that the client gets an error instead of a failed job.
+    fn check_privileges(
+        &self,
+        directory: &Directory,
+        role: &str,
+        user: &str,
+        program: &Program,
+    ) -> Result<(), Denied> {
+        let mut needs = Needs::default();
+        needs.add(
+            Some(&launch::command(program, user)),
+            launch::container(program).as_ref(),
+            Nesting::TopLevel,
+        );
+        if let Some((name, team)) = directory.team_of_role(role) {
+            return Ok(admission::admit_to_team(name, team, &needs)?);
+        }
+        // Outside teams, an image defines the UID of a user, so it needs the same permission as a privilege.
+        if program.image.is_some() || !needs.privileges.is_empty() {
+            // An unprivileged job must not become root through its token, whoever has submitted it.
+            if self.proof != Proof::Account && self.user != "root" {
+                return Err(Denied::User("root".to_owned()));
+            }
+            access::check_run(&self.permissions, Some(role), Some("root"))?;
+        }
+        Ok(())
+    }
+}
+
+fn check_secrets(directory: &Directory, role: &str, program: &Program) -> Result<(), SecretError> {
+    let files = program.volumes.iter().filter_map(|it| it.source.as_ref()?.secret.as_ref());
+    let secrets = program.secret_env.iter().filter_map(|it| it.secret.as_ref()).chain(files);
+    for reference in secrets.filter_map(|it| it.reference.as_ref()) {
+        let key = reference.key.as_ref().map(|key| format!("/{key}")).unwrap_or_default();
+        let name = SecretName::for_role(&format!("{}{key}", reference.name), role)?;
+        if !directory.secrets.contains_key(name.as_str()) {
+            return Err(SecretError::NotFound(name));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use mesos_auth::directory::SharedDirectory;
+    use mesos_auth::{Acls, Permissions};
+    use mesos_batch_api::Job;
+
+    use super::*;
+
+    /// A client of a cluster whose team `eng` has the Unix users `shared` and `alice`.
+    fn account(name: &str) -> Identity {
+        let mut directory = Directory::default();
+        let team = directory.teams.entry("eng".to_owned()).or_default();
+        team.users = vec!["shared".to_owned(), "alice".to_owned()];
+        for (name, level) in [("alice", Level::Member), ("bob", Level::Member), ("lead", Level::Admin)] {
+            team.insert_members(name.to_owned(), level);
+            directory.accounts.entry(name.to_owned()).or_default();
+        }
+        directory.accounts.entry("admin".to_owned()).or_default().admin = true;
+        let shared = SharedDirectory::default();
+        shared.set(Arc::new(directory));
+        let acls = "{}".parse::<Acls>().unwrap().with_teams(shared);
+        Identity::of_client(Permissions::named(Some(Arc::new(acls)), Some(name)), None, None)
+    }
+
+    fn submit(client: &Identity, claimed: &str, user: Option<&str>) -> Result<Job, ApiError> {
+        let mut submission = Submission {
+            client_user: claimed.to_owned(),
+            user: user.map(str::to_owned),
+            ..Default::default()
+        };
+        let (owner, _) = client.admit(&mut submission)?;
+        Ok(Job { owner, spec: submission.spec, ..Job::default() })
+    }
+
+    #[test]
+    fn without_an_account_a_claim_has_no_effect() {
+        let client = |uid| Identity::of_client(Permissions::default(), uid, Some("guest"));
+        let of_root = submit(&client(Some(0)), "root", None).unwrap();
+        for (uid, user) in [(Some(4_123_456), "4123456"), (None, "guest")] {
+            let job = submit(&client(uid), "root", None).unwrap();
+            assert_eq!(job.owner.user, user);
+            assert!(submit(&client(uid), "root", Some("root")).is_err());
+            assert!(client(uid).may_change(&job) && client(Some(0)).may_change(&job));
+            assert!(client(uid).may_view(&of_root) && !client(uid).may_change(&of_root));
+        }
+    }
+
+    #[test]
+    fn a_personal_user_belongs_to_its_account() {
+        let job = submit(&account("alice"), "laptop", None).unwrap();
+        assert_eq!((&*job.spec.role, &*job.owner.user), ("eng", "alice"));
+        assert_eq!(submit(&account("bob"), "alice", None).unwrap().owner.user, "shared");
+        assert!(submit(&account("bob"), "alice", Some("alice")).is_err());
+        let rights = |name| {
+            [Identity::may_view, Identity::may_change, Identity::may_enter].map(|it| it(&account(name), &job))
+        };
+        assert_eq!(rights("alice"), [true; 3]);
+        assert_eq!(rights("lead"), [true, true, false]);
+        assert_eq!(rights("bob"), [true, false, false]);
+        assert_eq!(rights("stranger"), [false; 3]);
+    }
+
+    #[test]
+    fn the_job_of_an_administrator_is_not_an_administrator() {
+        let admin = account("admin");
+        let job = submit(&admin, "root", None).unwrap();
+        let nested = Identity::of_job(&job, &admin.permissions);
+        assert_eq!(submit(&nested, "root", None).unwrap().owner.user, NOBODY);
+        assert!(submit(&nested, "root", Some("root")).is_err());
+        assert!(nested.may_change(&job));
+        assert!(!nested.may_change(&submit(&admin, "", Some("root")).unwrap()));
+        assert!(!nested.may_view(&submit(&account("alice"), "", None).unwrap()));
+    }
+}

@@ -1,0 +1,78 @@
+//! The error responses of the queue's API.
+
+use libprocess::http::{Response, StatusCode};
+use libprocess::quoted;
+use mesos_services::access::Denied;
+use mesos_services::host::{BodyError, FULL};
+
+use crate::queue::QueueError;
+
+/// The limits on the roles that have jobs. They keep the `FrameworkInfo` within the master's limits.
+pub(super) const ROLES_MAX: usize = 500;
+pub(super) const TEAM_ROLES_MAX: usize = 32;
+pub(super) const ROLE_LEN_MAX: usize = 128;
+
+/// Why a request is refused. The text is the body of the response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ApiError {
+    #[error("404 Not Found: the queue has no such route for this method")]
+    Route,
+    #[error("invalid request: {0}")]
+    Body(#[from] BodyError),
+    #[error("invalid request: {}", quoted(&.0.to_string()))]
+    Field(#[from] serde_path_to_error::Error<serde_json::Error>),
+    #[error("the job token is not valid; it expires when its job ends")]
+    Token,
+    #[error("not authorized to run a job as `{}`: you are `{own}`", quoted(wanted))]
+    OtherUser { wanted: String, own: String },
+    #[error("a job can submit jobs only in its own role, `{0}`")]
+    OtherRole(String),
+    #[error("not authorized to run jobs in the role `{}`; `mesos teams` shows your teams", quoted(.0))]
+    Role(String),
+    #[error("the role `{}` is not in the masters' --roles", quoted(.0))]
+    UnknownRole(String),
+    #[error(
+        "jobs can use {ROLES_MAX} roles at once, {TEAM_ROLES_MAX} in each team, with names of up to {ROLE_LEN_MAX} bytes"
+    )]
+    RoleLimit,
+    #[error(transparent)]
+    InvalidRole(#[from] mesos_api::roles::RoleError),
+    #[error("`{}` is not the name of a Unix user", quoted(.0))]
+    InvalidUser(String),
+    #[error(transparent)]
+    Denied(#[from] Denied),
+    #[error(transparent)]
+    Queue(#[from] QueueError),
+    #[error("too many of your requests are in progress; try again")]
+    Busy,
+    #[error("the queue has not registered with the master yet; try again")]
+    NotRegistered,
+    #[error("the queue is paused after a restore; see `mesos masters diff`")]
+    Held,
+    #[error("{FULL}")]
+    Full,
+}
+
+impl From<ApiError> for Response {
+    fn from(error: ApiError) -> Response {
+        use ApiError::*;
+        let status = match &error {
+            Route | Queue(QueueError::Unknown(_)) => StatusCode::NOT_FOUND,
+            Body(BodyError::TooLong(_) | BodyError::TooManyValues) => StatusCode::PAYLOAD_TOO_LARGE,
+            Denied(denied) if denied.status() == 403 => StatusCode::FORBIDDEN,
+            Token | OtherUser { .. } | OtherRole(_) | Role(_) | Queue(QueueError::Forbidden(_)) => {
+                StatusCode::FORBIDDEN
+            }
+            Held | RoleLimit | Queue(QueueError::Limit(..) | QueueError::Ended { .. }) => {
+                StatusCode::CONFLICT
+            }
+            Body(_) | Field(_) | UnknownRole(_) | InvalidRole(_) | InvalidUser(_) | Denied(_) | Queue(_) => {
+                StatusCode::BAD_REQUEST
+            }
+            Busy => StatusCode::TOO_MANY_REQUESTS,
+            NotRegistered => StatusCode::SERVICE_UNAVAILABLE,
+            Full => StatusCode::INSUFFICIENT_STORAGE,
+        };
+        Response::text(status, error.to_string())
+    }
+}

@@ -1,0 +1,152 @@
+//! The handlers of the queue's routes.
+
+use libprocess::http::{Response, StatusCode};
+use mesos_api::Timestamp;
+use mesos_api::store::Size;
+use mesos_batch_api::protocol::QueueAccess;
+use mesos_batch_api::{Action, ClusterView, Control, JobRef, Submission, Watch};
+use mesos_services::access;
+use mesos_services::host::{Hosted, response};
+use serde::Serialize;
+
+use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
+use super::{ApiError, Call, Event, parse};
+use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError};
+use crate::scheduler::{Calls, JobScheduler};
+
+pub(super) enum Reply {
+    Now(Response),
+    /// The handler runs again after the event, or after a timeout.
+    Wait(Event),
+}
+
+type Handled = Result<Reply, ApiError>;
+
+fn ok(body: &impl Serialize) -> Handled {
+    Ok(Reply::Now(response(StatusCode::OK, body)))
+}
+
+impl JobScheduler {
+    pub(super) fn route(&mut self, call: &Call, calls: &mut Calls<'_>) -> Handled {
+        let (Call { identity, request, .. }, now) = (call, self.now(calls));
+        let caller = Caller {
+            name: identity.name(),
+            uid: identity.uid,
+            may_view: &|job| identity.may_view(job),
+            may_change: &|job| identity.may_change(job),
+        };
+        let [name] = &request.rest[..] else { return Err(ApiError::Route) };
+        match (request.method.as_str(), name.as_str()) {
+            ("GET", "ping") => ok(&()),
+            ("GET", "cluster") => self.cluster(call, calls),
+            ("GET", "usage") => self.usage(call, now),
+            ("POST", "submit") => self.submit(call, now),
+            ("POST", "query") => ok(&self.queue.query(&parse(&request.body)?, &caller, now)),
+            ("POST", "control") => self.control(call, &caller, now),
+            ("POST", "watch") => self.watch(call, &caller, now),
+            ("POST", "attach") => self.attach(call, &caller, now),
+            _ => Err(ApiError::Route),
+        }
+    }
+
+    fn submit(&mut self, call: &Call, now: Timestamp) -> Handled {
+        call.identity.check_may_run_jobs()?;
+        let mut submission: Submission = parse(&call.request.body)?;
+        let (owner, warning) = call.identity.admit(&mut submission)?;
+        self.check_role(&submission.spec.role)?;
+        self.check_not_held()?;
+        self.check_room(call)?;
+        // The agents are not tracked while the queue is empty.
+        if call.ticket.is_none() && (self.cluster_name.is_none() || self.queue.is_empty()) {
+            return Ok(Reply::Wait(Event::Capacity));
+        }
+        // The token of an enclosing job must not be stored.
+        for name in [QueueAccess::MASTERS, QueueAccess::TOKEN, QueueAccess::CA_FILE] {
+            submission.program.env.remove(name);
+        }
+        let mut submitted = match self.queue.submit(submission, owner, now) {
+            // A larger agent may just have registered.
+            Err(QueueError::Infeasible(..)) if call.ticket.is_none() => {
+                return Ok(Reply::Wait(Event::Capacity));
+            }
+            submitted => submitted?,
+        };
+        submitted.warnings.extend(warning);
+        ok(&submitted)
+    }
+
+    fn control(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
+        call.identity.check_may_run_jobs()?;
+        let control: Control = parse(&call.request.body)?;
+        if matches!(control.action, Action::Retry | Action::Requeue | Action::Update(_)) {
+            self.check_room(call)?;
+        }
+        ok(&self.queue.control(&control, caller, now)?)
+    }
+
+    fn watch(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
+        let watch: Watch = parse(&call.request.body)?;
+        let progress = self.queue.watch(&watch, caller, now)?;
+        let has_changed =
+            progress.is_done || progress.cursor != watch.cursor || progress.counts != watch.counts;
+        if !has_changed && self.may_wait(call) {
+            Ok(Reply::Wait(Event::Job(watch.id)))
+        } else {
+            ok(&progress)
+        }
+    }
+
+    fn attach(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
+        let job: JobRef = parse(&call.request.body)?;
+        let caller = Caller { may_change: &|job| call.identity.may_enter(job), ..*caller };
+        match self.queue.attach(&job, &caller, now)? {
+            None if self.may_wait(call) => Ok(Reply::Wait(Event::Job(job.id))),
+            allocation => ok(&allocation),
+        }
+    }
+
+    fn cluster(&mut self, call: &Call, calls: &Calls<'_>) -> Handled {
+        self.check_not_held()?;
+        if call.ticket.is_none() {
+            return Ok(Reply::Wait(Event::Capacity));
+        }
+        let (name, id) =
+            self.cluster_name.clone().zip(calls.framework_id()).ok_or(ApiError::NotRegistered)?;
+        ok(&ClusterView {
+            name,
+            nodes: self.queue.planner.nodes(),
+            array_size_max: ARRAY_SIZE_MAX,
+            framework_id: id.to_string(),
+        })
+    }
+
+    fn usage(&self, Call { identity, .. }: &Call, now: Timestamp) -> Handled {
+        let mut rows = self.queue.usage(now);
+        rows.retain(|it| {
+            it.user == identity.name()
+                || access::may_view(&identity.permissions, Some(&it.role), Some(&it.user))
+        });
+        ok(&rows)
+    }
+
+    /// The master would reject the whole framework for a role that it does not allow, or for too many roles.
+    fn check_role(&self, role: &str) -> Result<(), ApiError> {
+        let allowed = self.settings.queue.as_ref().map_or(&[][..], |it| &it.roles);
+        if role != "*" && !allowed.is_empty() && allowed.iter().all(|it| it != role) {
+            return Err(ApiError::UnknownRole(role.to_owned()));
+        }
+        let active = self.queue.roles();
+        let n_related = active.iter().filter(|it| it.split('/').next() == role.split('/').next()).count();
+        let fits = role.len() <= ROLE_LEN_MAX && active.len() < ROLES_MAX && n_related < TEAM_ROLES_MAX;
+        (fits || role == "*" || active.contains(role)).then_some(()).ok_or(ApiError::RoleLimit)
+    }
+
+    fn check_room(&mut self, call: &Call) -> Result<(), ApiError> {
+        let more = Size { entries: 1, bytes: call.request.body.len() as u64 };
+        self.pending_writes().has_room_for(more).then_some(()).ok_or(ApiError::Full)
+    }
+
+    fn check_not_held(&mut self) -> Result<(), ApiError> {
+        if self.pending_writes().is_held() { Err(ApiError::Held) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,66 @@
+//! Describes a worker as a Mesos task.
+
+use mesos_api::json;
+use mesos_api::resources::Resources;
+use mesos_api::v1::value::Scalar;
+use mesos_api::v1::{
+    CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Offer, TaskInfo, container_info, image,
+};
+use mesos_batch_api::Program;
+use mesos_batch_api::protocol::{Launch, WORKER_COMMAND};
+use mesos_driver::OfferRemainder;
+
+/// An executor needs some resource to have a role. It gets no CPUs, so that the next job need not wait for it to exit.
+const EXECUTOR_RESOURCES: &str = "mem:1";
+
+/// Returns the task of the worker `launch.node_index`, with all resources of `share`. Its executor has the same ID.
+pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
+    let (job, id) = (&launch.job, launch.nodes[launch.node_index].task_id.as_str());
+    let mut remainder = OfferRemainder::new(share);
+    let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").ok().and_then(|it| remainder.take(&it));
+    let executor = ExecutorInfo {
+        executor_id: id.into(),
+        name: Some(job.spec.name.clone()),
+        command: Some(command(&launch.program, &job.owner.user)),
+        container: container(&launch.program),
+        resources: of_executor.unwrap_or_default().to_messages(),
+        ..ExecutorInfo::default()
+    };
+    let unlimited =
+        job.spec.request.memory.is_none().then(|| ("mem".to_owned(), Scalar { value: f64::INFINITY }));
+    TaskInfo {
+        name: job.spec.name.clone(),
+        task_id: id.into(),
+        agent_id: share.agent_id.clone(),
+        resources: remainder.resources().to_messages(),
+        limits: unlimited.into_iter().collect(),
+        executor: Some(executor),
+        data: Some(json::to_vec(launch)),
+        ..TaskInfo::default()
+    }
+}
+
+/// The submitter's environment is not part of the command, because every viewer of the task can read the command.
+pub(crate) fn command(program: &Program, user: &str) -> CommandInfo {
+    CommandInfo {
+        shell: Some(false),
+        value: Some(WORKER_COMMAND.to_owned()),
+        user: Some(user.to_owned()),
+        environment: Some(Environment { variables: program.secret_env.clone() }),
+        ..CommandInfo::default()
+    }
+}
+
+pub(crate) fn container(program: &Program) -> Option<ContainerInfo> {
+    let image = program.image.clone().map(|name| Image {
+        r#type: image::Type::Docker as i32,
+        docker: Some(image::Docker { name, ..image::Docker::default() }),
+        ..Image::default()
+    });
+    (image.is_some() || !program.volumes.is_empty()).then(|| ContainerInfo {
+        r#type: container_info::Type::Mesos as i32,
+        volumes: program.volumes.clone(),
+        mesos: Some(container_info::MesosInfo { image }),
+        ..ContainerInfo::default()
+    })
+}

@@ -1,0 +1,422 @@
+//! The scheduler that connects the queue and the job definitions to the cluster.
+//!
+//! Every change is persisted before its side effects: a task is launched only after its run is stored, and a
+//! client gets a response only after its change is stored.
+
+pub(crate) mod launch;
+mod settings;
+mod tokens;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use libprocess::http::{Request, Response, StatusCode};
+use mesos_api::Timestamp;
+use mesos_api::clock::StepDetector;
+use mesos_api::problems::{ProblemRequest, WorkloadProblem};
+use mesos_api::v1::framework_info::capability::Type;
+use mesos_api::v1::{
+    AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, OfferId,
+    TaskInfo, TaskStatus,
+};
+use mesos_auth::Permissions;
+use mesos_auth::token::Key;
+use mesos_batch_api::protocol::ToWorker;
+use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
+use mesos_services::host::{
+    DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
+};
+
+pub use self::settings::{QueueSettings, Settings};
+use self::tokens::Tokens;
+use crate::http::{self, Requests};
+use crate::jobs;
+use crate::jobs::core::{Jobs, Kill};
+use crate::queue::{self, Queue};
+
+/// Ticks are aligned so that runs start on whole seconds.
+const TICK_MS: u64 = 1000;
+/// How long the master may take to report its agents.
+pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) type Calls<'a> = SchedulerCalls<'a, JobScheduler>;
+
+/// A call to the master that waits for pending writes.
+pub enum Effect {
+    Launch(Vec<OfferId>, Vec<TaskInfo>),
+    Send { task_id: String, agent_id: String, message: ToWorker },
+    Kill(Kill),
+}
+
+/// The scheduler's state.
+pub struct JobScheduler {
+    pub(crate) jobs: Jobs,
+    pub(crate) queue: Queue,
+    pub(crate) requests: Requests,
+    tokens: Tokens,
+    /// `None` until the master has reported its agents.
+    pub(crate) cluster_name: Option<String>,
+    pub(crate) settings: Settings,
+    /// `HOST:PORT,…`
+    masters: String,
+    /// See [`Hosted::set_user`].
+    pub(crate) default_user: Option<String>,
+    /// The `FrameworkInfo` as last sent to the master.
+    framework: FrameworkInfo,
+    clock: StepDetector,
+    pending_writes: PendingWrites<JobScheduler>,
+}
+
+impl Hosted for JobScheduler {
+    const ID: &'static str = jobs::ID;
+    const FRAMEWORK: &'static str = jobs::FRAMEWORK;
+    const CAPABILITIES: &'static [Type] =
+        &[Type::MultiRole, Type::PartitionAware, Type::ReservationRefinement, Type::GpuResources];
+    const PATHS: &'static [(&'static str, &'static str)] = &[
+        (http::QUEUE, "The batch queue."),
+        (http::NESTED, "The batch queue, for commands that have the token of a running job."),
+        ("/v0", "Metronome API: jobs with their schedules."),
+        ("/v1", "Metronome and Chronos APIs."),
+        ("/scheduler", "Legacy Chronos API."),
+        ("/info", "The version of this API."),
+        ("/metrics", "Counts of jobs and runs."),
+        ("/leader", "The address of the jobs scheduler."),
+    ];
+    const UNGUARDED_PATHS: &'static [&'static str] = &[http::NESTED];
+    type Listener = Settings;
+    type Effect = Effect;
+
+    fn load(
+        mut entries: BTreeMap<String, String>,
+        pending_writes: PendingWrites<JobScheduler>,
+    ) -> Result<JobScheduler, LoadError> {
+        Ok(JobScheduler {
+            queue: Queue::load(&mut entries)?,
+            tokens: Tokens::load(&mut entries)?,
+            jobs: Jobs::load(entries)?,
+            requests: Requests::default(),
+            cluster_name: None,
+            settings: Settings::DEFINITIONS_ONLY,
+            masters: String::new(),
+            default_user: None,
+            framework: FrameworkInfo::default(),
+            clock: StepDetector::default(),
+            pending_writes,
+        })
+    }
+
+    fn compare(
+        mut entries: BTreeMap<String, String>,
+        inventory: &Inventory<'_>,
+    ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError> {
+        let mut queue = Queue::load(&mut entries)?;
+        let mut jobs = Jobs::load(entries)?;
+        let part = |of_workers: bool| {
+            let mut tasks = inventory.tasks.clone();
+            tasks.retain(|id, _| queue::is_worker(id) == of_workers);
+            Inventory {
+                tasks,
+                terminated: inventory.terminated.clone(),
+                agents: inventory.agents.clone(),
+                ..*inventory
+            }
+        };
+        let differences = [jobs.compare(&part(false)), queue.compare(&part(true))].concat();
+        Ok((differences, [jobs.take_dirty(), queue.take_dirty()].concat()))
+    }
+
+    fn set_user(&mut self, user: &str) {
+        self.default_user = Some(user.to_owned());
+    }
+
+    fn set_masters(&mut self, masters: &[String]) {
+        self.masters = masters.join(",");
+    }
+
+    /// Clients find the Metronome API by the framework's name, and `mesos service` may serve it instead of this master.
+    fn framework_name(settings: &Settings) -> &'static str {
+        if settings.has_definitions { Self::FRAMEWORK } else { "batch" }
+    }
+
+    fn roles(&self) -> Vec<String> {
+        (&self.jobs.roles() | &self.queue.roles()).into_iter().map(str::to_owned).collect()
+    }
+
+    fn begin(&mut self, framework: &FrameworkInfo, settings: &Settings) {
+        self.settings = settings.clone();
+        self.tokens.cluster_key = settings.queue.as_ref().and_then(|it| it.cluster_key.clone());
+        self.framework = framework.clone();
+    }
+
+    fn on_stopped(_: &Settings) {}
+
+    fn pending_writes(&mut self) -> &mut PendingWrites<JobScheduler> {
+        &mut self.pending_writes
+    }
+
+    fn after_change(&mut self, calls: &mut Calls<'_>) {
+        let now = self.now(calls);
+        self.queue.schedule(now, &mut secret);
+        self.pending_writes.add(self.jobs.take_dirty().into_iter().chain(self.queue.take_dirty()));
+        self.defer_effects();
+        for id in self.queue.take_changed() {
+            self.wake(http::Event::Job(id), calls);
+        }
+        if self.jobs.iter().next().is_some() || !self.queue.is_empty() {
+            self.connect(calls);
+        }
+        self.update_offers(now, calls);
+        PendingWrites::write(self, calls);
+    }
+
+    fn apply_effect(&mut self, effect: Effect, calls: &mut Calls<'_>) {
+        match effect {
+            Effect::Launch(offers, tasks) => calls.launch(offers, tasks, Some(refuse_for(Duration::ZERO))),
+            Effect::Send { task_id, agent_id, message } => {
+                calls.send_framework_message(
+                    task_id.into(),
+                    agent_id.into(),
+                    mesos_api::json::to_vec(&message),
+                );
+            }
+            Effect::Kill(kill) => {
+                let period = |secs: u32| DurationInfo { nanoseconds: i64::from(secs) * 1_000_000_000 };
+                let policy = kill.grace_secs.map(|secs| KillPolicy { grace_period: Some(period(secs)) });
+                calls.kill(kill.task_id.as_str().into(), Some(kill.agent_id.as_str().into()), policy);
+            }
+        }
+    }
+
+    fn answer(
+        &mut self,
+        calls: &mut Calls<'_>,
+        path: &str,
+        request: Request,
+        permissions: Permissions,
+    ) -> Response {
+        jobs::api::answer(self, calls, path, request, permissions)
+    }
+
+    fn receive(&mut self, calls: &mut Calls<'_>, exchange: Exchange) {
+        let missing = match exchange.path {
+            http::QUEUE | http::NESTED if self.settings.queue.is_some() => {
+                return self.enqueue(exchange, calls);
+            }
+            http::QUEUE | http::NESTED => "404 Not Found: the masters serve the batch queue",
+            _ if self.settings.has_definitions => return exchange.answer_now(self, calls),
+            _ => "404 Not Found: scheduled jobs need a master with --services, or `mesos service`",
+        };
+        exchange.promise.set(Response::text(StatusCode::NOT_FOUND, missing));
+    }
+}
+
+impl Scheduler for JobScheduler {
+    const RECONCILIATION: Option<ReconciliationSchedule> = Some(ReconciliationSchedule::BACKOFF);
+
+    fn registered(&mut self, calls: &mut Calls<'_>, id: &FrameworkId, _: &MasterInfo) {
+        self.pending_writes.set_framework_id(Some(id));
+        self.framework.id = Some(id.clone());
+        self.pending_writes.add(self.tokens.initialize(secret));
+        self.jobs.set_seed(calls.uuid().as_u64_pair().0);
+        self.tick(calls);
+    }
+
+    fn reregistered(&mut self, calls: &mut Calls<'_>, _: &MasterInfo) {
+        self.queue.planner.clear_offers();
+        self.after_change(calls);
+    }
+
+    fn disconnected(&mut self, _: &mut Calls<'_>) {
+        self.queue.planner.clear_offers();
+    }
+
+    /// Runs explicit reconciliation for known tasks, then implicit reconciliation to find orphans.
+    fn reconcile(&mut self, calls: &mut Calls<'_>) {
+        let known = self
+            .jobs
+            .tasks()
+            .chain(self.queue.tasks())
+            .map(|(task, agent)| (task.into(), Some(agent.into())))
+            .collect();
+        self.pending_writes.defer(DeferredEffect::Reconcile(known));
+        PendingWrites::write(self, calls);
+    }
+
+    fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
+        let now = self.now(calls);
+        let mut unused = Vec::new();
+        for offer in offers {
+            let tasks = self.jobs.offer(&offer, now);
+            if tasks.is_empty() {
+                unused.push(offer);
+            } else {
+                self.pending_writes.defer(DeferredEffect::Launch(
+                    offer.id,
+                    tasks,
+                    refuse_for(Duration::ZERO),
+                ));
+            }
+        }
+        self.queue.planner.add_offers(unused, now);
+        self.after_change(calls);
+    }
+
+    fn offer_rescinded(&mut self, calls: &mut Calls<'_>, offer: &OfferId) {
+        self.queue.planner.rescind(offer);
+        self.after_change(calls);
+    }
+
+    fn framework_message(
+        &mut self,
+        calls: &mut Calls<'_>,
+        executor: &ExecutorId,
+        agent: &AgentId,
+        data: &[u8],
+    ) {
+        let now = self.now(calls);
+        // A worker runs as the job's user, so its messages are a tenant's input.
+        match http::parse(data) {
+            Ok(report) => self.queue.report(executor.as_str(), agent.as_str(), report, now),
+            Err(error) => return tracing::debug!(%executor, %error, "dropped an invalid report"),
+        }
+        self.after_change(calls);
+    }
+
+    fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
+        let now = self.now(calls);
+        if queue::is_worker(status.task_id.as_str()) {
+            self.queue.status(&status, now);
+        } else {
+            self.jobs.status(&status, now);
+        }
+        // Acknowledge only after persisting, so that the agent resends the update if the scheduler crashes
+        // first.
+        self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
+        self.after_change(calls);
+    }
+
+    fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {
+        let now = self.now(calls);
+        self.jobs.problems(&request.absent_agents, now)
+    }
+
+    fn error(&mut self, calls: &mut Calls<'_>, message: &str) {
+        tracing::error!(message, "the master rejected the jobs scheduler");
+        // The next start registers a new framework with the same jobs.
+        if message == "Framework has been removed" {
+            self.pending_writes.set_framework_id(None);
+            PendingWrites::write(self, calls);
+        }
+    }
+}
+
+impl JobScheduler {
+    /// Reads the wall clock. First adjusts the state if it was just loaded, or if the clock was set.
+    pub(crate) fn now(&mut self, calls: &Calls<'_>) -> Timestamp {
+        let (monotonic, wall_time) = (calls.now(), calls.wall_time());
+        let now = Timestamp::of(wall_time);
+        if self.clock.is_new() {
+            self.jobs.adopt_stored_times(now);
+            self.queue.start(now);
+        }
+        if let Some(step) = self.clock.observe(monotonic, wall_time) {
+            tracing::info!(step_ms = step.0, "the system clock was set");
+            self.jobs.clock_stepped(step, now);
+            self.queue.clock_stepped(step);
+        }
+        now
+    }
+
+    /// Registers the framework, unless a restore awaits the operator.
+    fn connect(&self, calls: &mut Calls<'_>) {
+        if !calls.is_connected() && !self.pending_writes.is_held() {
+            calls.register();
+        }
+    }
+
+    /// Asks the master for its agents, and then resumes the requests that wait for them.
+    pub(crate) fn refresh_capacity(&mut self, calls: &mut Calls<'_>) {
+        // A separate daemon may talk to an Apache Mesos master, and plans with offers alone.
+        if self.settings.queue.is_none() {
+            return;
+        }
+        let Some(reply) = calls.ask_master(self.queue.planner.capacity_request(), CAPACITY_TIMEOUT) else {
+            return self.connect(calls);
+        };
+        calls.then(reply.outcome(), |scheduler, capacity, calls| {
+            let Ok(capacity) = capacity else { return };
+            let now = scheduler.now(calls);
+            let name = if capacity.cluster_name.is_empty() { "mesos" } else { &capacity.cluster_name };
+scheduler.queue.configure(name, capacity.agent_timeout);
+            scheduler.cluster_name = Some(name.to_owned());
+            scheduler.queue.planner.set_capacity(capacity, now);
+            scheduler.wake(http::Event::Capacity, calls);
+            scheduler.after_change(calls);
+        });
+    }
+
+    /// Defers the queue's effects. An offer can be accepted only once, so all tasks on it are launched together.
+    fn defer_effects(&mut self) {
+        let (mut launches, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for effect in self.queue.take_effects() {
+            match effect {
+                queue::Effect::Launch { placement, mut launch } => {
+                    launch.access = self.access_for(&launch.job);
+                    for (index, grant) in placement.grants.into_iter().enumerate() {
+                        launch.node_index = index;
+                        launches
+                            .entry(grant.offer_ids)
+                            .or_default()
+                            .push(launch::worker(&launch, &grant.offer));
+                    }
+                }
+                queue::Effect::Send { task_id, agent_id, message } => {
+                    others.push(Effect::Send { task_id, agent_id, message })
+                }
+                queue::Effect::Kill { task_id, agent_id } => {
+                    others.push(Effect::Kill(Kill { task_id, agent_id, grace_secs: None }))
+                }
+            }
+        }
+        let launches = launches.into_iter().map(|(offers, tasks)| Effect::Launch(offers, tasks));
+        for effect in launches.chain(others).chain(self.jobs.take_kills().into_iter().map(Effect::Kill)) {
+            self.pending_writes.defer(DeferredEffect::Custom(effect));
+        }
+    }
+
+    /// Returns the offers that no job needs, and asks for offers in the roles that have waiting jobs.
+    fn update_offers(&mut self, now: Timestamp, calls: &mut Calls<'_>) {
+        let (declines, revives) = (self.queue.planner.take_declines(), self.queue.planner.take_revive());
+        for (offer, refusal) in declines {
+            calls.decline(vec![offer], Some(refuse_for(refusal)));
+        }
+        let wanted = &self.jobs.wanted_roles(now) | &self.queue.planner.wanted_roles();
+        // A role that is suppressed now is revived by the subscription.
+        let mut filtered = if revives { calls.offered_roles() } else { Vec::new() };
+        filtered.retain(|role| wanted.contains(role.as_str()));
+        let roles = &self.jobs.roles() | &self.queue.roles();
+        subscribe_roles(&mut self.framework, &roles, |role| wanted.contains(role), calls);
+        if !filtered.is_empty() {
+            calls.revive(filtered);
+        }
+    }
+
+    fn tick(&mut self, calls: &mut Calls<'_>) {
+        let now = self.now(calls);
+        if self.settings.has_definitions {
+            self.jobs.tick(now);
+        }
+        self.queue.tick(now);
+        if self.cluster_name.is_none() || !self.queue.is_empty() {
+            self.refresh_capacity(calls);
+        }
+        self.after_change(calls);
+        calls.after(Duration::from_millis(TICK_MS - now.0 % TICK_MS), Self::tick);
+    }
+}
+
+/// Bypasses the context's random numbers, which are predictable. No decision depends on the value.
+fn secret() -> String {
+    BASE64_STANDARD.encode(Key::random().as_bytes())
+}

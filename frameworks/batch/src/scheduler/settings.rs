@@ -1,0 +1,30 @@
+//! What the daemon that hosts the scheduler decides.
+
+use mesos_auth::token::Key;
+
+/// Which APIs the scheduler serves.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    /// Whether it runs scheduled jobs, with the APIs of Metronome and Chronos.
+    pub has_definitions: bool,
+    /// Set in a master, which serves the queue's API.
+    pub queue: Option<QueueSettings>,
+}
+
+/// What the queue needs to know about its master.
+#[derive(Clone, Debug, Default)]
+pub struct QueueSettings {
+    /// Whether a token and `ca` are enough to connect to the masters.
+    pub issues_tokens: bool,
+    /// The CA's certificate in PEM, if the masters use TLS.
+    pub ca: Option<String>,
+    /// The master's `--roles`. Empty allows all roles.
+    pub roles: Vec<String>,
+    /// The key of a managed cluster.
+    pub cluster_key: Option<Key>,
+}
+
+impl Settings {
+    /// For a daemon other than a master.
+    pub const DEFINITIONS_ONLY: Settings = Settings { has_definitions: true, queue: None };
+}
