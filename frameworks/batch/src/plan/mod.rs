@@ -15,6 +15,8 @@ mod profile;
 mod shape;
 mod shares;
 mod slots;
+#[cfg(test)]
+mod tests;
 mod timeline;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -41,7 +43,6 @@ use slots::Slot;
 const KEY: &str = "usage/";
 /// More than one, because the offers that follow a revive may have been allocated before it.
 const REVIVES_PER_CHANGE: u8 = 3;
-const AVOID_SECS: u64 = 60;
 
 /// The nodes on which one slot of a job starts now.
 #[derive(Clone, Debug, PartialEq)]
@@ -83,8 +84,6 @@ pub struct Planner {
     demands: BTreeMap<JobId, Demand>,
     slots: BTreeMap<u64, Slot>,
     slots_by_agent: BTreeMap<String, BTreeSet<u64>>,
-    /// Since when each job avoids an agent.
-    avoided: BTreeMap<JobId, BTreeMap<String, Timestamp>>,
     /// The first waiting job, if a slot on its nodes has ended since the last pass.
     has_freed_for: Option<JobId>,
     /// A job for which resources are already idle. It stays first until it starts, however the shares change.
@@ -128,13 +127,12 @@ impl Planner {
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.slots.values_mut().for_each(|slot| step.apply(&mut slot.since));
         self.accounts.values_mut().for_each(|account| step.apply(&mut account.usage.at));
-        self.avoided.values_mut().flat_map(BTreeMap::values_mut).for_each(|since| step.apply(since));
         self.dirty.extend(self.accounts.keys().cloned());
         self.note_change();
     }
 
     /// Sets how many more slots a job could use now. 0 removes the job from the line.
-    pub fn set_demand(&mut self, job: &Job, n_slots: u64, _now: Timestamp) {
+    pub fn set_demand(&mut self, job: &Job, n_slots: u64) {
         if n_slots == 0 {
             if self.remove_demand(job.id) {
                 self.note_change();
@@ -171,16 +169,11 @@ impl Planner {
         (self.is_stale, self.n_revives_left) = (true, REVIVES_PER_CHANGE);
     }
 
-    /// Makes a job prefer other agents for a minute.
-    pub fn avoid(&mut self, job: JobId, agent_id: &str) {
-        self.avoided.entry(job).or_default().insert(agent_id.to_owned(), self.outlook.at);
-    }
-
     /// Returns the slots that start now. The caller must report each as [`started`](Planner::started) before the next
     /// call. Does nothing if nothing has changed and the last pass is less than a second old.
     pub fn plan(&mut self, now: Timestamp) -> Vec<Placement> {
         if now.0 / 1000 != self.outlook.at.0 / 1000 {
-            self.expire(now);
+            self.forget_idle_accounts(now);
             self.note_change();
         }
         if !std::mem::take(&mut self.is_stale) {
@@ -265,11 +258,7 @@ impl Planner {
         })
     }
 
-    fn expire(&mut self, now: Timestamp) {
-        self.avoided.retain(|_, agents| {
-            agents.retain(|_, since| now.secs_since(*since) < AVOID_SECS);
-            !agents.is_empty()
-        });
+    fn forget_idle_accounts(&mut self, now: Timestamp) {
         self.accounts.retain(|id, account| {
             let is_negligible = account.is_negligible(now);
             self.dirty.extend(is_negligible.then(|| id.clone()));
@@ -278,7 +267,7 @@ impl Planner {
     }
 
     /// Pools offers. The next [`plan`](Planner::plan) uses, holds or declines each.
-    pub fn add_offers(&mut self, offers: Vec<Offer>, _now: Timestamp) {
+    pub fn add_offers(&mut self, offers: Vec<Offer>) {
         for offer in offers {
             let id = offer.agent_id.to_string();
             let used = self.used_on(&id);

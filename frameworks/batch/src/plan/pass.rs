@@ -175,13 +175,13 @@ impl<'a> Pass<'a> {
 
     /// Uses the offers at hand, unless better nodes are free and only have to be offered.
     fn place_now(&self, demand: &Demand) -> Option<(Source, Vec<Part<'a>>)> {
-        let (job, class, timeline) = (demand.ticket.job, &*demand.class, &self.timeline);
-        let place = |source| Some((source, timeline.place(job, class, source, 0..timeline.lanes.len())?));
+        let (class, timeline) = (&*demand.class, &self.timeline);
+        let place = |source| Some((source, timeline.place(class, source, 0..timeline.lanes.len())?));
         let penalty = |it: &(Source, Vec<Part<'_>>)| {
-            it.1.iter().map(|part| timeline.penalty(job, class, part.node)).max()
+            it.1.iter().filter(|part| class.shape.strands_gpus(part.node)).count()
         };
         match place(Source::Offered) {
-            Some(offered) if penalty(&offered) == Some(0) => Some(offered),
+            Some(offered) if penalty(&offered) == 0 => Some(offered),
             offered => offered.into_iter().chain(place(Source::FreeAt(self.now))).min_by_key(penalty),
         }
     }
@@ -190,7 +190,7 @@ impl<'a> Pass<'a> {
         if !self.may_reserve(&demand.class) {
             return None;
         }
-        let found = self.timeline.earliest(demand.ticket.job, &demand.class);
+        let found = self.timeline.earliest(&demand.class);
         if found.is_none() {
             self.outlook.obstacles.push((Arc::clone(&demand.class), Obstacle::Nodes));
         }

@@ -88,8 +88,10 @@ impl Shape {
         (self.request.tasks.unwrap_or(0), gpus)
     }
 
-    pub(super) fn uses_gpus(&self) -> bool {
-        matches!(self.request.gpus, Some(Gpus::Total(1..) | Gpus::PerNode(1..) | Gpus::PerTask(1..)))
+    /// Returns whether the job would take CPUs that jobs with GPUs need.
+    pub(super) fn strands_gpus(&self, node: &Node) -> bool {
+        !node.total.get(&Name::GPUS).is_zero()
+            && !matches!(self.request.gpus, Some(Gpus::Total(1..) | Gpus::PerNode(1..) | Gpus::PerTask(1..)))
     }
 
     /// Returns whether the node's name and attributes suit the job.

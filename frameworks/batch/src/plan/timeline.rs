@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::{Name, Quantities};
-use mesos_batch_api::{JobId, NodeState};
+use mesos_batch_api::NodeState;
 use mesos_capacity::NEVER;
 
 use super::account::Class;
@@ -95,17 +95,10 @@ impl<'a> Timeline<'a> {
         Some((shape.largest_part(index, lane.node, &free, role).filter(|_| shape.admits(lane.node))?, free))
     }
 
-    /// Returns how undesirable a node is: the job has failed to start there, or would take CPUs that GPU jobs need.
-    pub(super) fn penalty(&self, job: JobId, class: &Class, node: &Node) -> u32 {
-        let is_avoided = self.planner.avoided.get(&job).is_some_and(|agents| agents.contains_key(node.id()));
-        let strands_gpus = !class.shape.uses_gpus() && !node.total.get(&Name::GPUS).is_zero();
-        2 * u32::from(is_avoided) + u32::from(strands_gpus)
-    }
-
     /// Places a job on some of `lanes` by best fit, which keeps other nodes free for large jobs.
     pub(super) fn place(
         &self,
-        job: JobId,
+
         class: &Class,
         source: Source,
         lanes: impl Iterator<Item = usize>,
@@ -117,13 +110,13 @@ impl<'a> Timeline<'a> {
             // A reservation prefers the nodes that are busy until then anyway.
             let idle =
                 is_later.then(|| self.lanes[part.index].profile.free(&(self.now..self.now)).get(&Name::CPUS));
-            (self.penalty(job, class, part.node), idle, free.get(&Name::CPUS))
+            (class.shape.strands_gpus(part.node), idle, free.get(&Name::CPUS))
         });
         class.shape.divide(candidates.into_iter().map(|(part, _)| part).collect())
     }
 
     /// Returns the earliest time at which a job fits, and its parts.
-    pub(super) fn earliest(&self, job: JobId, class: &Class) -> Option<(Timestamp, Vec<Part<'a>>)> {
+    pub(super) fn earliest(&self, class: &Class) -> Option<(Timestamp, Vec<Part<'a>>)> {
         let lanes = self.lanes.iter().enumerate();
         let mut steps: Vec<_> =
             lanes.flat_map(|(index, it)| it.profile.times().map(move |time| (time, index))).collect();
@@ -143,7 +136,7 @@ impl<'a> Timeline<'a> {
             if bounds.len() < class.shape.nodes_min as usize || n_tasks < class.shape.totals().0.into() {
                 return None;
             }
-            Some((time, self.place(job, class, Source::FreeAt(time), bounds.keys().copied())?))
+            Some((time, self.place(class, Source::FreeAt(time), bounds.keys().copied())?))
         })
     }
 }

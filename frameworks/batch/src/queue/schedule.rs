@@ -69,7 +69,7 @@ impl Queue {
         record.wake_at = record.advance(now);
         self.timers.extend(record.wake_at.map(|at| (at, id)));
         record.job.spec.is_held = !record.tasks.held.is_empty();
-        self.planner.set_demand(&record.job_to_place(), record.demand(now), now);
+        self.planner.set_demand(&record.job_to_place(), record.demand(now));
         if record.tasks.pending.is_empty() && record.slots.is_empty() {
             self.close(id, now);
             self.wake_dependents(id, Change::Membership);

@@ -172,7 +172,10 @@ impl Hosted for JobScheduler {
 
     fn apply_effect(&mut self, effect: Effect, calls: &mut Calls<'_>) {
         match effect {
-            Effect::Launch(offers, tasks) => calls.launch(offers, tasks, Some(refuse_for(Duration::ZERO))),
+            Effect::Launch(offers, tasks) => {
+                calls.launch(offers, tasks, Some(refuse_for(Duration::ZERO)));
+                self.resources_returned(calls);
+            }
             Effect::Send { task_id, agent_id, message } => {
                 calls.send_framework_message(
                     task_id.into(),
@@ -258,13 +261,17 @@ impl Scheduler for JobScheduler {
                 ));
             }
         }
-        self.queue.planner.add_offers(unused, now);
+        self.queue.planner.add_offers(unused);
         self.after_change(calls);
     }
 
     fn offer_rescinded(&mut self, calls: &mut Calls<'_>, offer: &OfferId) {
         self.queue.planner.rescind(offer);
         self.after_change(calls);
+    }
+
+    fn executor_lost(&mut self, calls: &mut Calls<'_>, _: &ExecutorId, _: &AgentId, _: i32) {
+        self.resources_returned(calls);
     }
 
     fn framework_message(
@@ -348,7 +355,7 @@ impl JobScheduler {
             let Ok(capacity) = capacity else { return };
             let now = scheduler.now(calls);
             let name = if capacity.cluster_name.is_empty() { "mesos" } else { &capacity.cluster_name };
-scheduler.queue.configure(name, capacity.agent_timeout);
+            scheduler.queue.configure(name, capacity.agent_timeout);
             scheduler.cluster_name = Some(name.to_owned());
             scheduler.queue.planner.set_capacity(capacity, now);
             scheduler.wake(http::Event::Capacity, calls);
@@ -382,6 +389,15 @@ scheduler.queue.configure(name, capacity.agent_timeout);
         let launches = launches.into_iter().map(|(offers, tasks)| Effect::Launch(offers, tasks));
         for effect in launches.chain(others).chain(self.jobs.take_kills().into_iter().map(Effect::Kill)) {
             self.pending_writes.defer(DeferredEffect::Custom(effect));
+        }
+    }
+
+    /// Revives offers if a job waits for the resources that the master has just got back.
+    fn resources_returned(&mut self, calls: &mut Calls<'_>) {
+        self.queue.planner.resources_returned();
+        let roles = calls.offered_roles();
+        if self.queue.planner.take_revive() && !roles.is_empty() {
+            calls.revive(roles);
         }
     }
 

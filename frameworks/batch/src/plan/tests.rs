@@ -1,0 +1,280 @@
+//! The planner on a [`Model`] of the master.
+
+use mesos_api::resources::Resources;
+use mesos_batch_api::Reason;
+use mesos_capacity::{AgentCapacity, Amounts, Availability};
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+use serde_json::{Value, json};
+
+use super::model::Model;
+use super::*;
+
+const SMALL: &str = "cpus:2;mem:1024";
+const NONE: [JobId; 0] = [];
+
+/// A job's slot has the job's ID.
+#[derive(Default)]
+struct Fixture {
+    planner: Planner,
+    model: Model,
+    jobs: Vec<Job>,
+    running: BTreeMap<JobId, Vec<NodeShare>>,
+    now: Timestamp,
+}
+
+fn cpus(n: f64) -> Amounts {
+    [("cpus".to_owned(), n)].into()
+}
+
+/// `spec` has the fields of the request, of the spec and of the owner side by side.
+fn job(id: JobId, spec: &Value) -> Job {
+    let mut job: Job = serde_json::from_value(json!({"id": id, "spec": spec, "owner": spec})).unwrap();
+    job.spec.request = serde_json::from_value(spec.clone()).unwrap();
+    job
+}
+
+impl Fixture {
+    fn new(agents: &[&str]) -> Fixture {
+        let mut it = Fixture::default();
+        for (n, total) in (1..).zip(agents) {
+            it.model.add_agent(&format!("n{n}"), &Resources::parse(total, "*").unwrap().scalar_quantities());
+        }
+        it.run();
+        it
+    }
+
+    fn agent(&mut self, name: &str) -> &mut AgentCapacity {
+        self.model.capacity.agents.get_mut(name).unwrap()
+    }
+
+    fn add(&mut self, spec: Value) -> &mut Self {
+        let job = job(self.jobs.len() as JobId + 1, &spec);
+        self.planner.set_demand(&job, 1);
+        self.jobs.push(job);
+        self
+    }
+
+    fn at(&mut self, secs: u64) -> &mut Self {
+        self.now = Timestamp(secs * 1000);
+        self
+    }
+
+    fn end(&mut self, id: JobId) -> &mut Self {
+        self.running.remove(&id).unwrap();
+        self.planner.ended(id, self.now);
+        self
+    }
+
+    /// Offers the cluster to each role in turn until nothing more starts, and returns the jobs that have started.
+    fn run(&mut self) -> Vec<JobId> {
+        self.planner.set_capacity(self.model.capacity.clone(), self.now);
+        let mut started = Vec::new();
+        for role in self.planner.wanted_roles().into_iter().map(str::to_owned).collect::<Vec<_>>() {
+            self.model.offer(&mut self.planner, &role, self.now);
+            for Placement { job, nodes, .. } in self.planner.plan(self.now) {
+                self.planner.started(job, &self.jobs[job as usize - 1], &nodes, self.now);
+                self.running.insert(job, nodes);
+                started.push(job);
+            }
+        }
+        if !started.is_empty() {
+            started.extend(self.run());
+        }
+        started
+    }
+
+    fn why(&self, id: JobId) -> (Reason, u64, Option<u64>) {
+        let why = self.planner.explain(id, self.now).unwrap();
+        (why.reason, why.position.unwrap(), why.expected_start.map(|it| it.0 / 1000))
+    }
+
+    fn claimed(&self) -> Vec<String> {
+        self.planner.capacity_request().claim.into_keys().collect()
+    }
+}
+
+const MIXED: [&str; 3] = ["cpus:4;mem:1024;gpus:2", SMALL, "cpus:4;mem:4096"];
+
+#[test]
+fn requests_are_divided_among_nodes() {
+    for (request, expected) in [
+        (json!({}), "n2 1 1 128 0"),
+        (json!({"tasks": 3}), "n3 3 3 384 0"),
+        (json!({"tasks": 9}), "n1 4 4 512 0, n2 2 2 256 0, n3 3 3 384 0"),
+        (json!({"nodes": 2, "tasks": 3}), "n2 2 2 256 0, n3 1 1 128 0"),
+        (json!({"nodes": 1, "nodes_max": 9, "tasks_per_node": 3}), "n1 3 3 384 0, n3 3 3 384 0"),
+        (json!({"tasks": 2, "gpus": {"per_task": 1}}), "n1 2 2 256 2"),
+        (json!({"gpus": {"total": 2}, "cpus_per_task": 0.1}), "n1 1 0.1 32 2"),
+        (json!({"is_exclusive": true, "required_nodes": ["n3"]}), "n3 1 4 4096 0"),
+        (json!({"excluded_nodes": ["n2"], "memory": {"per_node": 0}}), "n3 1 1 4096 0"),
+        (json!({"constraints": [["hostname", "LIKE", ".1"]]}), "n1 1 1 128 0"),
+    ] {
+        let mut it = Fixture::new(&MIXED);
+        assert_eq!(it.add(request.clone()).run(), [1], "{request}");
+        let text =
+            |it: &NodeShare| format!("{} {} {} {} {}", it.host, it.tasks, it.cpus, it.mem_mib, it.gpus);
+        assert_eq!(it.running[&1].iter().map(text).collect::<Vec<_>>().join(", "), expected, "{request}");
+    }
+}
+
+#[test]
+fn a_refusal_names_the_largest_request_that_fits() {
+    let planner = Fixture::new(&MIXED).planner;
+    for (request, expected) in [
+        (json!({"cpus_per_task": 5}), "5 CPUs on one node, but the largest that would fit is 4"),
+        (json!({"gpus": {"per_node": 1}, "memory": {"per_node": 2000}}), "would fit is 1024"),
+        (json!({"memory": {"per_cpu": u64::MAX}, "tasks": u32::MAX}), "would fit is 4096"),
+        (json!({"nodes": 4}), "4 nodes, but the largest number that would fit is 3"),
+        (json!({"nodes": 2, "tasks": 9}), "9 tasks, but the largest number that would fit is 8"),
+        (json!({"gpus": {"total": 3}}), "3 GPUs, but the largest number that would fit is 2"),
+        (json!({"nodes": 1, "tasks": 3, "tasks_per_node": 2}), "at least 2 nodes"),
+        (json!({"required_nodes": ["x"]}), "hostname `x`"),
+        (json!({"features": [["ssd"]]}), "no node has"),
+        (json!({"cpus_per_task": -1}), "not a valid amount"),
+    ] {
+        let error = planner.check(&job(1, &request).spec).unwrap_err().to_string();
+        assert!(error.contains(expected), "{request}: {error}");
+    }
+    assert_eq!(Planner::default().check(&job(1, &json!({"nodes": 99})).spec), Ok(()));
+}
+
+#[test]
+fn only_jobs_that_end_in_time_backfill() {
+    let mut it = Fixture::new(&[SMALL; 2]);
+    it.add(json!({"time_limit_secs": 100})).add(json!({"tasks": 4, "time_limit_secs": 50}));
+    it.add(json!({"time_limit_secs": 101})).add(json!({})).add(json!({"time_limit_secs": 100}));
+    assert_eq!(it.run(), [1, 5]);
+    assert_eq!([it.why(2), it.why(3)], [(Reason::Resources, 1, Some(100)), (Reason::Priority, 2, Some(150))]);
+    assert_eq!(it.claimed(), ["n1", "n2"]);
+    assert!(!it.planner.may_continue(5, Timestamp(1000)));
+    assert_eq!(it.at(20).end(1).end(5).run(), [2]);
+}
+
+#[test]
+fn a_job_stays_first_once_resources_are_idle_for_it() {
+    let mut it = Fixture::new(&[SMALL]);
+    assert_eq!(it.add(json!({})).add(json!({})).add(json!({"tasks": 2})).run(), [1, 2]);
+    assert_eq!(it.at(100).end(1).run(), NONE);
+    assert_eq!(it.add(json!({"user": "new"})).run(), NONE);
+    assert_eq!([it.why(3), it.why(4)], [(Reason::Resources, 1, None), (Reason::Priority, 2, None)]);
+    assert_eq!(it.end(2).run(), [3]);
+}
+
+#[test]
+fn usage_orders_users_survives_a_failover_and_decays() {
+    let (mut it, alice) = (Fixture::new(&[SMALL]), json!({"user": "alice", "tasks": 2}));
+    it.at(1).add(alice.clone()).run();
+    it.at(101).end(1);
+    let mut stored = it.planner.take_dirty().into_iter().map(|(key, value)| (key, value.unwrap())).collect();
+    it.planner = Planner::load(&mut stored).unwrap();
+    assert_eq!(it.add(alice).add(json!({"user": "bob"})).run(), [3]);
+    assert_eq!(it.planner.usage(it.now.after_secs(7 * 86_400))[0].cpu_secs.round(), 100.0);
+}
+
+#[test]
+fn roles_share_by_weight_within_their_limits() {
+    let mut it = Fixture::new(&["cpus:10;mem:9999"]);
+    it.model.capacity.roles.entry("b".into()).or_default().weight = Some(2.0);
+    it.model.capacity.roles.entry("c".into()).or_default().limits = cpus(1.0);
+    for role in ["a", "b", "c/x"] {
+        (0..10).for_each(|_| _ = it.add(json!({"role": role})));
+    }
+    it.run();
+    assert_eq!([1..11, 11..21, 21..31].map(|ids| it.running.range(ids).count()), [3, 6, 1]);
+    assert_eq!(it.why(22).0, Reason::Quota);
+}
+
+#[test]
+fn nothing_is_kept_idle_for_a_job_that_cannot_fit_beside_services() {
+    let mut it = Fixture::new(&[SMALL]);
+    it.agent("n1").services = cpus(1.0);
+    assert_eq!(it.add(json!({"tasks": 2})).add(json!({})).run(), [2]);
+    assert!(it.claimed().is_empty());
+}
+
+#[test]
+fn a_claim_gives_up_on_tasks_that_never_terminate() {
+    let mut it = Fixture::new(&[SMALL]);
+    it.agent("n1").others = cpus(1.0);
+    assert_eq!(it.add(json!({"tasks": 2})).add(json!({})).run(), NONE);
+    assert_eq!((it.at(1).run(), it.claimed()), (vec![], vec!["n1".to_owned()]));
+    assert_eq!((it.at(301).run(), it.claimed()), (vec![2], vec![]));
+}
+
+#[test]
+fn other_frameworks_get_a_turn_between_claims() {
+    let mut it = Fixture::new(&[SMALL]);
+    (0..4).for_each(|_| _ = it.add(json!({"tasks": 2})));
+    it.run();
+    it.agent("n1").is_contested = true;
+    assert_eq!((it.at(10).end(1).run(), it.claimed()), (vec![2], vec![]));
+    it.agent("n1").is_contested = false;
+    it.at(20).end(2).run();
+    it.at(22).run();
+    assert_eq!(it.claimed(), ["n1"]);
+}
+
+#[test]
+fn jobs_avoid_maintenance_and_inactive_nodes() {
+    let mut it = Fixture::new(&[SMALL; 2]);
+    it.agent("n1").maintenance = Some(Timestamp(60_000)..Timestamp(90_000));
+    it.agent("n2").availability = Availability::Down;
+    it.add(json!({"nodes": 2})).add(json!({"time_limit_secs": 61})).add(json!({"time_limit_secs": 60}));
+    assert_eq!(it.run(), [3]);
+    assert_eq!((it.why(1).0, it.why(2).2), (Reason::ReqNodeNotAvail, Some(90)));
+}
+
+#[test]
+fn a_gang_releases_its_offers_if_a_node_is_never_offered() {
+    let mut it = Fixture::new(&[SMALL; 2]);
+    it.add(json!({"nodes": 2})).agent("n2").availability = Availability::Down;
+    it.model.offer(&mut it.planner, "*", it.now);
+    for (secs, n_declines) in [(0, 0), (14, 0), (15, 1)] {
+        assert!(it.planner.plan(Timestamp(secs * 1000)).is_empty());
+        assert_eq!(
+            (it.planner.take_declines().len(), it.planner.take_revive()),
+            (n_declines, n_declines == 0)
+        );
+    }
+}
+
+/// With one user, no job overtakes the first waiting job, so that job starts no later than it was told.
+#[test]
+fn random_jobs_all_run_and_the_first_is_never_delayed() {
+    for seed in 0..30 {
+        let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut below = |n: u64| rng.next_u64() % n;
+        let (mut it, n_users) = (Fixture::new(&["cpus:4;mem:1024;gpus:2"; 3]), 1 + seed % 3);
+        let (mut ends, mut promises) = (BTreeSet::new(), BTreeMap::new());
+        while it.jobs.len() < 30 || !ends.is_empty() {
+            if it.jobs.len() < 30 && below(3) > 0 {
+                it.add(json!({
+                    "nodes": 1 + below(3), "tasks_per_node": 1 + below(4), "gpus": {"per_node": below(3)},
+                    "time_limit_secs": 1 + below(99), "user": below(n_users).to_string(), "role": format!("r{}", below(n_users)),
+                }));
+            } else if let Some(&(secs, _)) = ends.first() {
+                let later = ends.split_off(&(secs + 1, 0));
+                std::mem::replace(&mut ends, later).into_iter().for_each(|(_, id)| _ = it.at(secs).end(id));
+            }
+            for id in it.run() {
+                let spec = &it.jobs[id as usize - 1].spec;
+                assert_eq!(Some(it.running[&id].len() as u32), spec.request.nodes, "seed {seed}");
+                assert!(promises.get(&id).is_none_or(|at| it.now <= *at), "seed {seed}: job {id} is late");
+                ends.insert((it.now.0 / 1000 + 1 + below(spec.time_limit_secs.unwrap()), id));
+            }
+            let first = it.planner.outlook.bookings.first().filter(|_| !it.planner.demands.is_empty());
+            if let Some(first) = first.filter(|_| n_users == 1 || it.planner.pinned.is_some()) {
+                promises.entry(first.ticket.job).or_insert(first.start);
+            }
+            let mut gpus = BTreeSet::new();
+            for node in it.running.values().flatten() {
+                assert!(
+                    node.gpu_ids.iter().all(|id| *id < 2 && gpus.insert((&node.host, id))),
+                    "seed {seed}"
+                );
+            }
+        }
+        assert!(it.planner.demands.is_empty(), "seed {seed}: jobs wait in an empty cluster");
+    }
+}
