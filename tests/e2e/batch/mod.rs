@@ -1,5 +1,6 @@
 //! The batch queue.
 
+mod shipping;
 mod slurm;
 mod steps;
 mod submit;

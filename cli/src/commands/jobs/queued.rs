@@ -27,6 +27,8 @@ pub(super) enum QueueCommand {
         #[command(flatten)]
         cluster: ClusterFlags,
     },
+    /// Fetch the files that a job has written in copies of its directory, without waiting for it.
+    Fetch(submit::FetchFlags),
     /// Print the output of a submitted job or of an array task.
     Logs {
         /// A job's ID or name, or an array task such as 12_3.
@@ -65,6 +67,7 @@ pub(super) fn run(command: QueueCommand) -> anyhow::Result<ExitCode> {
             let queue = QueueSession::of(&cluster.client()?);
             submit::print_output(&queue, &queue.resolve(&job)?, follow)?;
         }
+        QueueCommand::Fetch(flags) => submit::fetch(flags)?,
         QueueCommand::Cancel(selection) => selection.apply(Action::Cancel, "cancelled")?,
         QueueCommand::Retry(selection) => selection.apply(Action::Retry, "requeued")?,
         QueueCommand::Hold(selection) => selection.apply(Action::Hold, "held")?,

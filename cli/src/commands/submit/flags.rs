@@ -7,6 +7,7 @@ use clap::{ArgAction, Args};
 use mesos_batch_api::{Array, Command, Gpus, JobSpec, Memory, Program, Request, Submission, Sweep, Warning};
 
 use super::results::Inputs;
+use super::shipping::ShipFlags;
 use super::sweep::SweepFlags;
 use crate::client::ClusterFlags;
 use crate::error::CommandError;
@@ -75,6 +76,8 @@ pub(crate) struct SubmitFlags {
     /// Working directory on each agent, which need not be shared. Files written there stay on the agent.
     #[arg(long = "chdir", value_name = "DIR", value_parser = absolute)]
     pub(super) chdir: Option<String>,
+    #[command(flatten)]
+    pub(super) shipping: ShipFlags,
     #[command(flatten)]
     pub(super) tenancy: TenancyFlags,
     /// Minimum level logged to stderr.

@@ -11,6 +11,7 @@ use tokio::signal::unix::SignalKind;
 use super::array_tasks;
 use super::output::LiveOutput;
 use super::results::{Results, local_directory};
+use super::shipping::{Fetcher, mention_unfetched};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::signalled;
@@ -76,10 +77,13 @@ impl<'a> Follower<'a> {
     /// Returns once the job has ended and its results are recorded.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     pub(super) fn collect(&mut self) -> anyhow::Result<JobView> {
+        let directory = self.results.as_ref().map(|it| it.directory.as_path());
+        let mut fetcher = Fetcher::start(self.queue, self.job, directory)?;
         let mut display = Display::new(self.job);
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
             let progress = self.queue.watch(&watch)?;
+            fetcher.as_mut().map(|it| it.update(&progress)).transpose()?;
             self.record(&progress)?;
             display.update(&progress);
             if progress.is_done {
@@ -96,7 +100,10 @@ impl<'a> Follower<'a> {
         if let Some(results) = &mut self.results {
             record_expired(results, &view)?;
             results.close()?;
+        } else {
+            mention_unfetched(self.queue, self.job);
         }
+        fetcher.map(|it| it.finish(&view)).transpose()?;
         Ok(view)
     }
 

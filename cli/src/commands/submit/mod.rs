@@ -4,6 +4,7 @@ mod flags;
 mod follow;
 mod output;
 mod results;
+mod shipping;
 mod sweep;
 
 use std::path::PathBuf;
@@ -17,6 +18,7 @@ use self::follow::Follower;
 pub(crate) use self::follow::wait;
 pub(crate) use self::output::print_output;
 use self::results::{Inputs, Journal, Receipt, Results};
+pub(crate) use self::shipping::{FetchFlags, fetch};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
 use crate::error::CommandError;
@@ -143,6 +145,7 @@ fn submit(
         submission.spec.dependencies.extend(dependency(queue, word)?);
     }
     submission.program.output = Output::Directory(results.directory.display().to_string());
+    submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission, &results.directory)?);
     let unanswered = Receipt::read(&results.directory)?.filter(|it| it.id.is_none());
     let receipt = unanswered.unwrap_or_else(Receipt::new);
     receipt.write(&results.directory)?;
@@ -152,6 +155,7 @@ fn submit(
     let view = queue.view(submitted.id.into())?;
     Receipt { id: Some(view.job.id), submitted_at: view.job.submitted_at, ..receipt }
         .write(&results.directory)?;
+    shipping::release_earlier(queue, &view.job, &results.directory)?;
     Ok(view)
 }
 

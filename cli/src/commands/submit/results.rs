@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::commands::jobs::describe::{elapsed_secs, failure};
 use crate::output_file::write_durably;
 
-const JOURNAL: &str = "results.jsonl";
-const RECEIPT: &str = "job.json";
+pub(super) const JOURNAL: &str = "results.jsonl";
+pub(super) const RECEIPT: &str = "job.json";
 
 /// What the results depend on. A job continues only the results of the same inputs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::is_default;
 
+const MARKER_PREFIX: &str = ".shipment-";
+
 /// Makes a worker check that it shares the submitter's directory, and otherwise use a copy. The job's output must be
 /// an [`Output::Directory`](crate::Output::Directory), relative to the submitter's directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +41,11 @@ pub enum ShipMode {
 impl Shipment {
     /// Returns the path of the file by which a worker recognizes the submitter's output directory.
     pub fn marker(&self, output: &Path) -> PathBuf {
-        output.join(format!(".shipment-{:016x}", self.id))
+        output.join(format!("{MARKER_PREFIX}{:016x}", self.id))
+    }
+
+    /// Returns `None` if the path is not a [marker](Self::marker).
+    pub fn id_of_marker(path: &Path) -> Option<u64> {
+        u64::from_str_radix(path.file_name()?.to_str()?.strip_prefix(MARKER_PREFIX)?, 16).ok()
     }
 }

@@ -63,6 +63,11 @@ impl<'a> Remote<'a> {
         self.write(Operation::PutRecord(record.to_owned(), Data::default()))
     }
 
+    /// Returns whether any master has the record.
+    pub fn has(self, record: &str) -> Result<bool, ShipError> {
+        Ok(self.call(Operation::GetRecord(record.to_owned()))? != Reply::Missing)
+    }
+
     /// Returns the sorted names of all records.
     pub fn records(self) -> Result<Vec<String>, ShipError> {
         let mut all = Vec::new();

@@ -140,13 +140,12 @@ fn download(link: &QueueLink, shipment: &Shipment, resumes: bool, root: &Path) -
 }
 
 fn download_input(remote: Remote<'_>, root: &Path) -> Result<bool, ShipError> {
-    let deadline = now() + INPUT_TIMEOUT;
+    let (deadline, mut has_asked) = (now() + INPUT_TIMEOUT, false);
     while now() < deadline {
-        let records = remote.records()?;
-        if records.iter().any(|it| it == INPUT) {
+        if remote.has(INPUT)? {
             return remote.download(INPUT, root, &mut Replace).map(|()| true);
         }
-        if !records.iter().any(|it| it == WANTED) {
+        if !std::mem::replace(&mut has_asked, true) {
             remote.mark(WANTED)?;
         }
         sleep(RETRY_INTERVAL);

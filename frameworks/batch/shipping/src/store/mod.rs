@@ -6,11 +6,11 @@
 pub(crate) mod disk;
 mod quorum;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
-use libprocess::{Address, Context, Future, Message, Pid, Process, Upid};
+use libprocess::{Address, Context, Future, Message, Pid, Process, Promise, Upid};
 use mesos_detector::{CONTENDER, HostPort, LeaderIs, WatchLeader};
 use serde::{Deserialize, Serialize};
 
@@ -27,40 +27,42 @@ const PENDING_MAX: usize = 64;
 const PENDING_PER_OWNER_MAX: usize = 16;
 const UNAVAILABLE: Reply = Reply::Failed(StoreError::Unavailable);
 
-/// From the queue to the store on its node.
+/// From the leader's store to the store of each master.
 #[derive(Clone, Serialize, Deserialize, Message)]
-#[message(name = "mesos.shipping.Perform", reply = Performed, codec = libprocess::codec::bincode)]
-struct Perform {
+#[message(name = "mesos.shipping.Replicate", reply = Performed, codec = libprocess::codec::bincode)]
+struct Replicate {
     owner: String,
     request: Request,
 }
-
-/// From the leader's store to the store of each master.
-#[derive(Serialize, Deserialize, Message)]
-#[message(name = "mesos.shipping.Replicate", reply = Performed, codec = libprocess::codec::bincode)]
-struct Replicate(Perform);
 
 #[derive(Serialize, Deserialize, Message)]
 #[message(name = "mesos.shipping.Performed", codec = libprocess::codec::bincode)]
 struct Performed(Reply);
 
-/// From the queue to the store on its node, which forwards it to each master.
+/// From the leader's store to the store of each master.
 #[derive(Clone, Serialize, Deserialize, Message)]
 #[message(name = "mesos.shipping.Sweep", codec = libprocess::codec::bincode)]
 struct Sweep {
     active: Vec<(String, u64)>,
 }
 
-/// Performs a request of the authenticated `owner`. Call it on the leading master's node.
-pub fn perform<P: Process>(ctx: &mut Context<P>, owner: String, request: Request) -> Future<Reply> {
-    let asked = ctx.ask(Upid::new(ID, ctx.address()), Perform { owner, request }, 2 * TIMEOUT);
-    asked.outcome().map(|reply| reply.map_or(UNAVAILABLE, |Performed(reply)| reply))
+/// Performs a request of the authenticated `owner`. The store must be the leading master's.
+pub fn perform(store: &Pid<ShipmentStore>, owner: String, request: Request) -> Future<Reply> {
+    let (promise, reply) = Promise::new();
+    store.call(move |store, ctx| store.coordinate(Replicate { owner, request }, promise, ctx));
+    reply.outcome().map(|reply| reply.unwrap_or(UNAVAILABLE))
 }
 
 /// Deletes released and expired shipments on all masters. `active` has the owners and IDs of the shipments that jobs need.
-/// Call it regularly on the leading master's node.
-pub fn sweep<P: Process>(ctx: &mut Context<P>, active: Vec<(String, u64)>) {
-    ctx.send(Upid::new(ID, ctx.address()), Sweep { active });
+/// Call it regularly with the leading master's store.
+pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
+    store.call(move |store, ctx| {
+        let addresses = store.masters.values().filter_map(|peer| peer.address).chain([ctx.address()]);
+        for address in BTreeSet::from_iter(addresses) {
+            ctx.send(Upid::new(ID, address), Sweep { active: active.clone() });
+        }
+        store.resolve(ctx);
+    });
 }
 
 /// Spawn it as [`ID`] on a master's node.
@@ -85,7 +87,7 @@ struct Peer {
 
 struct Pending {
     owner: String,
-    client: Upid,
+    client: Promise<Reply>,
     tally: Tally,
 }
 
@@ -94,7 +96,6 @@ impl Process for Disk {}
 impl Process for ShipmentStore {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::leader_is);
-        ctx.install(Self::coordinate);
         ctx.install(Self::replicate);
         ctx.install(Self::sweep);
         ctx.send(Upid::new(CONTENDER, ctx.address()), WatchLeader {});
@@ -131,11 +132,12 @@ impl ShipmentStore {
 
     /// Looks the masters up again. A failed lookup keeps the earlier address.
     fn resolve(&self, ctx: &mut Context<Self>) {
-        for name in self.masters.keys().cloned() {
+        for name in self.masters.keys() {
             let (own, host) = (ctx.address(), name.parse::<HostPort>().ok());
             let found = ctx.blocking(move || {
                 host?.resolve().ok()?.into_iter().min_by_key(|it| (*it != own, it.is_ipv4() != own.is_ipv4()))
             });
+            let name = name.clone();
             ctx.then(found, move |store, found, _| {
                 if let (Some(peer), Ok(Some(address))) = (store.masters.get_mut(&name), found) {
                     peer.address = Some(address);
@@ -149,47 +151,47 @@ impl ShipmentStore {
             && self.leader.as_ref().is_some_and(|leader| leader.is_on_same_node(sender))
     }
 
-    fn coordinate(&mut self, from: &Upid, message: Perform, ctx: &mut Context<Self>) {
-        if !from.is_on_same_node(ctx.upid()) {
-            return;
-        }
+    fn coordinate(&mut self, message: Replicate, client: Promise<Reply>, ctx: &mut Context<Self>) {
         let n_of_owner = self.pending.values().filter(|it| it.owner == message.owner).count();
-        if !self.is_leader(from) || self.pending.len() >= PENDING_MAX || n_of_owner >= PENDING_PER_OWNER_MAX {
-            return ctx.reply(Performed(UNAVAILABLE));
+        if !self.is_leader(ctx.upid())
+            || self.pending.len() >= PENDING_MAX
+            || n_of_owner >= PENDING_PER_OWNER_MAX
+        {
+            return client.set(UNAVAILABLE);
         }
         self.n_requests += 1;
         let (number, tally) =
             (self.n_requests, Tally::new(self.masters.len().max(1), &message.request.operation));
-        self.pending.insert(number, Pending { owner: message.owner.clone(), client: from.clone(), tally });
+        self.pending.insert(number, Pending { owner: message.owner.clone(), client, tally });
         if self.masters.is_empty() {
-            return self.on_disk(message, ctx, move |store, reply, ctx| store.count(number, reply, ctx));
+            return self.on_disk(message, ctx, move |store, reply, _| store.count(number, reply));
         }
         for (name, peer) in &mut self.masters {
             let asked = match peer.address.filter(|_| peer.n_unanswered < PENDING_MAX) {
-                Some(address) => ctx.ask(Upid::new(ID, address), Replicate(message.clone()), TIMEOUT),
+                Some(address) => ctx.ask(Upid::new(ID, address), message.clone(), TIMEOUT),
                 None => Future::ready(Performed(UNAVAILABLE)),
             };
             peer.n_unanswered += 1;
             let name = name.clone();
-            ctx.then(asked, move |store, reply, ctx| {
+            ctx.then(asked, move |store, reply, _| {
                 store
                     .masters
                     .entry(name)
                     .and_modify(|peer| peer.n_unanswered = peer.n_unanswered.saturating_sub(1));
-                store.count(number, reply.map_or(UNAVAILABLE, |Performed(reply)| reply), ctx);
+                store.count(number, reply.map_or(UNAVAILABLE, |Performed(reply)| reply));
             });
         }
     }
 
-    fn count(&mut self, number: u64, reply: Reply, ctx: &mut Context<Self>) {
+    fn count(&mut self, number: u64, reply: Reply) {
         if let Some(combined) = self.pending.get_mut(&number).and_then(|it| it.tally.add(reply))
             && let Some(pending) = self.pending.remove(&number)
         {
-            ctx.send(pending.client, Performed(combined));
+            pending.client.set(combined);
         }
     }
 
-    fn replicate(&mut self, from: &Upid, Replicate(message): Replicate, ctx: &mut Context<Self>) {
+    fn replicate(&mut self, from: &Upid, message: Replicate, ctx: &mut Context<Self>) {
         if !self.is_leader(from) {
             return ctx.reply(Performed(UNAVAILABLE));
         }
@@ -199,7 +201,7 @@ impl ShipmentStore {
 
     fn on_disk(
         &mut self,
-        Perform { owner, request }: Perform,
+        Replicate { owner, request }: Replicate,
         ctx: &mut Context<Self>,
         then: impl FnOnce(&mut Self, Reply, &mut Context<Self>) + Send + 'static,
     ) {
@@ -231,12 +233,6 @@ impl ShipmentStore {
     fn sweep(&mut self, from: &Upid, message: Sweep, ctx: &mut Context<Self>) {
         if !self.is_leader(from) {
             return;
-        }
-        if from.id() != ID && !self.masters.is_empty() {
-            for address in self.masters.values().filter_map(|peer| peer.address) {
-                ctx.send(Upid::new(ID, address), message.clone());
-            }
-            return self.resolve(ctx);
         }
         let Some(disk) = self.disk(ctx) else { return };
         disk.call(move |disk, ctx| {
