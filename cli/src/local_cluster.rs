@@ -225,7 +225,14 @@ impl Cluster {
                 cluster.services.get_or_insert(url);
             }
             let queue = services::queue_settings(&flags, tls.as_ref())?;
-            services::start(&node, &master, queue, config, plan.services_user.clone())?;
+            services::start(
+                &node,
+                &master,
+                queue,
+                services::SHIPPING_SIZE,
+                config,
+                plan.services_user.clone(),
+            )?;
             let address = node.address();
             cluster.masters.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, master)) });
         }
@@ -381,7 +388,14 @@ impl Cluster {
                 let node =
                     listen_with_retry(*address, mesos_master::PROCESS_ID, tls, &flags.access_policy())?;
                 let master = self.start_master_on(&node, flags.clone())?;
-                services::start(&node, &master, services::queue_settings(flags, tls.as_ref())?, None, None)?;
+                services::start(
+                    &node,
+                    &master,
+                    services::queue_settings(flags, tls.as_ref())?,
+                    services::SHIPPING_SIZE,
+                    None,
+                    None,
+                )?;
                 self.masters[n].running = Some((node, master));
             }
             DaemonId::Agent(n) => {

@@ -6,12 +6,17 @@ use std::path::PathBuf;
 use anyhow::Context;
 use clap::{ArgAction, Args};
 use libprocess::{Future, Node, Pid, Tls, Upid};
+use mesos_api::flag::Bytes;
 use mesos_batch::jobs;
+use mesos_batch_shipping::store::{self, ShipmentStore};
 use mesos_discovery::Subnet;
 use mesos_services as services;
 use mesos_services::host::{HaMode, Options, Port};
 use mesos_services::{NameReplica, NameServer};
 use serde::Serialize;
+
+/// The default of `--max_shipping_size`.
+pub(crate) const SHIPPING_SIZE: Bytes = Bytes(16 << 30);
 
 #[derive(Args, Debug, Clone, Serialize)]
 pub(crate) struct ServicesFlags {
@@ -34,6 +39,9 @@ pub(crate) struct ServicesFlags {
     /// Serve DNS for apps on this port: `web.marathon.mesos` resolves to the instances of /web.
     #[arg(long = "dns_port", value_name = "PORT", requires = "services")]
     pub(crate) dns_port: Option<u16>,
+    /// Disk space for the directories that `mesos submit` ships, and for their results. One user may take half of it.
+    #[arg(long = "max_shipping_size", value_name = "SIZE", default_value_t = SHIPPING_SIZE)]
+    pub(crate) max_shipping_size: Bytes,
     #[command(flatten)]
     pub(crate) jobs: JobPorts,
 }
@@ -143,6 +151,7 @@ pub(crate) fn start(
     node: &Node,
     master: &mesos_master::Handle,
     queue: jobs::QueueSettings,
+    shipping_size: Bytes,
     config: Option<ServicesConfig>,
     user: Option<String>,
 ) -> anyhow::Result<Pid<jobs::Host>> {
@@ -159,7 +168,10 @@ pub(crate) fn start(
             on_event: Box::new(|_| {}),
         }
     };
-    let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue) };
+    let shipments =
+        ShipmentStore::new(master.work_dir.as_ref().map(|dir| dir.join("shipping")), *shipping_size);
+    let shipments = Some(node.spawn(store::ID, shipments)?);
+    let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue), shipments };
     let jobs = jobs::Host::new(options(jobs::ID), settings).with_webui_url(webui_url(jobs::ID));
     let jobs = node.spawn(jobs::ID, jobs.with_user(user.clone()))?;
     let Some(ServicesConfig { port, dns_address, role, subnet }) = config else { return Ok(jobs) };

@@ -97,7 +97,8 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
             role: services.services_role,
             subnet: services.services_subnet,
         };
-        let jobs = services::start(&own_node, &master, queue, Some(config), user)?;
+        let jobs =
+            services::start(&own_node, &master, queue, services.max_shipping_size, Some(config), user)?;
         let guarded = |port| {
             let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
             master.protect(&node);
@@ -107,7 +108,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
             own_node.wait(&jobs).settled(move |_| drop(node.shutdown()));
         }
     } else {
-        services::start(&own_node, &master, queue, None, user)?;
+        services::start(&own_node, &master, queue, services.max_shipping_size, None, user)?;
     }
     tracing::info!(address = %own_node.address(), id = master.info.id, masters, "master started");
     let contender = master.contender.clone();

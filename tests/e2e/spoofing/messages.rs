@@ -7,6 +7,7 @@ use mesos_api::problems::{Condition, ProblemReport, ProblemRequest, Workload, Wo
 use mesos_api::schema::{Field, Kind, Label, Schema};
 use mesos_api::v1::agent::{Call, call};
 use mesos_api::v1::{CommandInfo, ContainerId};
+use mesos_batch_shipping::protocol::{Data, Operation, Request};
 use mesos_detector::{Leader, LeaderIs, RetryAfter, WatchLeader};
 use mesos_discovery::{AgentFeatures, RouterStatus, Service, TableRequest, VersionedTable};
 use serde::Serialize;
@@ -183,6 +184,11 @@ impl KnownIds {
                 encode(&(self.group, 7u64, self.member, 1u64, 0u64, 1u64, vec![0u8]), &mut out)
             }
             "mesos.raft.SnapshotPieceReceived" => encode(&(7u64, 1u64, 1u64), &mut out),
+            "mesos.shipping.Replicate" => encode(
+                &("user:root", Request { shipment: 1, operation: Operation::PutChunk(Data(vec![1])) }),
+                &mut out,
+            ),
+            "mesos.shipping.Sweep" => encode(&vec![("user:root", 1u64)], &mut out),
             _ => panic!("add a body for the new message `{name}` here"),
         }
         out

@@ -15,6 +15,7 @@ use libprocess::{Context, Node, Pid, Process, Upid};
 use mesos_api::v1::TaskState;
 use mesos_batch::execute;
 use mesos_batch::execute::Event;
+use mesos_batch_shipping::store::{self, ShipmentStore};
 use mesos_driver::run::Cancel;
 use mesos_testkit::{SOON, eventually, get_json};
 use messages::KnownIds;
@@ -53,6 +54,9 @@ impl InProcessCluster {
             ..mesos_master::Flags::default()
         };
         let master = mesos_master::start(&master_node, flags).expect("a master");
+        master_node
+            .spawn(store::ID, ShipmentStore::new(Some(dir.path().join("shipping")), 1 << 20))
+            .expect("a store");
         let agent_node = node("slave(1)");
         let mut flags = mesos_agent::Flags::new(master_node.address().to_string(), dir.path().join("agent"));
         flags.launcher = PathBuf::from(env!("CARGO_BIN_EXE_mesos"));
@@ -131,6 +135,7 @@ impl InProcessCluster {
             "tasks": tasks(&framework["tasks"]),
             "completed": tasks(&framework["completed_tasks"]),
             "on the agent": [on_agent["id"], running["executors"][0]["container"], tasks(&running["executors"][0]["tasks"])],
+            "has shipments": self.dir.path().join("shipping").exists(),
             "has routes": self.dir.path().join("agent/meta/service-table.json").exists(),
             "masters": [masters["term"], masters["leader"], masters["masters"][0]["master"]],
         })

@@ -78,7 +78,8 @@ impl<'a> Follower<'a> {
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     pub(super) fn collect(&mut self) -> anyhow::Result<JobView> {
         let directory = self.results.as_ref().map(|it| it.directory.as_path());
-        let mut fetcher = Fetcher::start(self.queue, self.job, directory)?;
+        let queue = self.queue.clone();
+        let mut fetcher = Fetcher::start(&queue, self.job, directory)?;
         let mut display = Display::new(self.job);
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
@@ -101,7 +102,7 @@ impl<'a> Follower<'a> {
             record_expired(results, &view)?;
             results.close()?;
         } else {
-            mention_unfetched(self.queue, self.job);
+            mention_unfetched(&queue, self.job);
         }
         fetcher.map(|it| it.finish(&view)).transpose()?;
         Ok(view)

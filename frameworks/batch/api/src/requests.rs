@@ -7,6 +7,7 @@
 //! | `POST /control` | [`Control`] | [`Controlled`] |
 //! | `POST /watch` | [`Watch`] | [`Progress`] |
 //! | `POST /attach` | [`JobRef`] | [`Allocation`](crate::protocol::Allocation), or `null` if the job is still pending after a wait |
+//! | `POST /files` | `mesos_batch_shipping::protocol::Request` | its `Reply` |
 //! | `GET /ping` | | `null`, if this master leads |
 //! | `GET /cluster` | | [`ClusterView`](crate::ClusterView) |
 //! | `GET /usage` | | a list of [`UserUsage`](crate::UserUsage) |

@@ -161,6 +161,10 @@ impl JobScheduler {
         }
         match reply {
             Ok(Reply::Wait(event)) => self.park(call, event, calls),
+            Ok(Reply::Later(response)) => {
+                self.requests.release(&call);
+                call.promise.follow(response);
+            }
             Ok(Reply::Now(response)) => self.respond(call, response),
             Err(error) => self.respond(call, error.into()),
         }

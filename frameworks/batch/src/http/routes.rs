@@ -1,5 +1,6 @@
 //! The handlers of the queue's routes.
 
+use libprocess::Future;
 use libprocess::http::{Response, StatusCode};
 use mesos_api::Timestamp;
 use mesos_api::store::Size;
@@ -12,12 +13,14 @@ use serde::Serialize;
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
 use super::{ApiError, Call, Event, parse};
 use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError};
-use crate::scheduler::{Calls, JobScheduler};
+use crate::scheduler::{Calls, JobScheduler, shipping};
 
 pub(super) enum Reply {
     Now(Response),
     /// The handler runs again after the event, or after a timeout.
     Wait(Event),
+    /// The response does not depend on the queue's state.
+    Later(Future<Response>),
 }
 
 type Handled = Result<Reply, ApiError>;
@@ -45,8 +48,16 @@ impl JobScheduler {
             ("POST", "control") => self.control(call, &caller, now),
             ("POST", "watch") => self.watch(call, &caller, now),
             ("POST", "attach") => self.attach(call, &caller, now),
+            ("POST", "files") => self.files(call),
             _ => Err(ApiError::Route),
         }
+    }
+
+    fn files(&self, Call { identity, request, .. }: &Call) -> Handled {
+        identity.check_may_run_jobs()?;
+        let owner = shipping::namespace(identity.permissions.name(), &identity.user);
+        let reply = self.access_shipment(owner, parse(&request.body)?);
+        Ok(Reply::Later(reply.map(|reply| response(StatusCode::OK, &reply))))
     }
 
     fn submit(&mut self, call: &Call, now: Timestamp) -> Handled {

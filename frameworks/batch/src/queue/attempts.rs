@@ -83,6 +83,12 @@ impl Queue {
         (!worker.is_gone && agent_id.is_none_or(|it| it == worker.node.agent_id)).then_some((id, n))
     }
 
+    /// Returns the job of a worker that is live on this agent.
+    pub fn job_of_worker(&self, task_id: &str, agent_id: &str) -> Option<&mesos_batch_api::Job> {
+        let (slot, _) = self.live_worker(task_id, Some(agent_id))?;
+        self.job(self.slots.get(&slot)?.job)
+    }
+
     fn kill_orphan(&mut self, task_id: &str, agent_id: &str) {
         if self.live_worker(task_id, None).is_none() {
             self.effects.push(Effect::Kill { task_id: task_id.to_owned(), agent_id: agent_id.to_owned() });

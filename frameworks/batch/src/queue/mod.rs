@@ -174,6 +174,11 @@ impl Queue {
         self.jobs.get(&id).map(|record| &record.job)
     }
 
+    /// Returns the jobs that have not ended.
+    pub fn active_jobs(&self) -> impl Iterator<Item = &Job> {
+        self.jobs.values().map(|record| &record.job)
+    }
+
     /// Returns the job of a [plain task](Self::submit_task), unless it has ended.
     pub fn job_of_task(&self, task_id: &str) -> Option<JobId> {
         self.plain_tasks.get(task_id).copied()

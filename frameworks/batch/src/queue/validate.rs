@@ -72,6 +72,11 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
     let n_correlated = spec.dependencies.iter().filter(|it| matches!(it, Dependency::AfterCorr(_))).count();
     at_most("the number of aftercorr dependencies", n_correlated, 16)?;
     at_most("the number of dependencies", spec.dependencies.len(), 1000)?;
+    at_most(
+        "the number of unfetched jobs before this job",
+        spec.shipment.as_ref().map_or(0, |it| it.after.len()),
+        1000,
+    )?;
     within("the number of retries", spec.retries, 0.0, 1000.0)?;
     within(
         "the time limit in seconds",

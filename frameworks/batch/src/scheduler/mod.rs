@@ -5,6 +5,7 @@
 
 pub(crate) mod launch;
 mod settings;
+pub(crate) mod shipping;
 mod tokens;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ use mesos_api::v1::{
 use mesos_auth::Permissions;
 use mesos_auth::token::Key;
 use mesos_batch_api::protocol::ToWorker;
+use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use mesos_services::host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
@@ -223,6 +225,7 @@ impl Scheduler for JobScheduler {
         self.pending_writes.add(self.tokens.initialize(secret));
         self.jobs.set_seed(calls.uuid().as_u64_pair().0);
         self.tick(calls);
+        Self::schedule_sweep(calls);
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_>, _: &MasterInfo) {
@@ -281,6 +284,9 @@ impl Scheduler for JobScheduler {
         agent: &AgentId,
         data: &[u8],
     ) {
+        if let Some(frame) = Frame::decode(data) {
+            return self.transfer(frame, executor.clone(), agent.clone(), calls);
+        }
         let now = self.now(calls);
         // A worker runs as the job's user, so its messages are a tenant's input.
         match http::parse(data) {

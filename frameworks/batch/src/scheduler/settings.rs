@@ -1,6 +1,8 @@
 //! What the daemon that hosts the scheduler decides.
 
+use libprocess::Pid;
 use mesos_auth::token::Key;
+use mesos_batch_shipping::store::ShipmentStore;
 
 /// Which APIs the scheduler serves.
 #[derive(Clone, Debug)]
@@ -9,6 +11,8 @@ pub struct Settings {
     pub has_definitions: bool,
     /// Set in a master, which serves the queue's API.
     pub queue: Option<QueueSettings>,
+    /// The store of shipped files on this master. Without it, `mesos submit` does not work.
+    pub shipments: Option<Pid<ShipmentStore>>,
 }
 
 /// What the queue needs to know about its master.
@@ -26,5 +30,5 @@ pub struct QueueSettings {
 
 impl Settings {
     /// For a daemon other than a master.
-    pub const DEFINITIONS_ONLY: Settings = Settings { has_definitions: true, queue: None };
+    pub const DEFINITIONS_ONLY: Settings = Settings { has_definitions: true, queue: None, shipments: None };
 }

@@ -1,0 +1,78 @@
+//! Authorizes the transfers of workers, and tells the masters which shipments are in use.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use libprocess::Future;
+use mesos_api::v1::{AgentId, ExecutorId};
+use mesos_batch_api::Job;
+use mesos_batch_shipping::protocol::{Frame, Operation, Reply, Request, StoreError, WANTED, worker_of};
+use mesos_batch_shipping::store;
+
+use super::{Calls, JobScheduler};
+
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Returns the namespace of an owner's shipments. An account is distinct from a Unix user of the same name.
+pub(crate) fn namespace(principal: Option<&str>, user: &str) -> String {
+    principal.map_or_else(|| format!("user:{user}"), |name| format!("account:{name}"))
+}
+
+fn namespace_of(job: &Job) -> String {
+    namespace(job.owner.principal.as_deref(), &job.owner.user)
+}
+
+/// Returns the shipments that the job's workers may read.
+fn shipments(job: &Job) -> impl Iterator<Item = u64> {
+    job.spec.shipment.iter().flat_map(|it| it.after.iter().copied().chain([it.id]))
+}
+
+fn is_allowed(job: &Job, request: &Request) -> bool {
+    let is_own = job.spec.shipment.as_ref().is_some_and(|it| it.id == request.shipment);
+    match &request.operation {
+        Operation::GetChunk(_) | Operation::GetRecord(_) | Operation::ListAfter(_) => {
+            shipments(job).any(|id| id == request.shipment)
+        }
+        Operation::LinkChunk(_) | Operation::PutChunk(_) => is_own,
+        Operation::PutRecord(name, _) => is_own && (name == WANTED || worker_of(name).is_some()),
+    }
+}
+
+impl JobScheduler {
+    pub(crate) fn access_shipment(&self, owner: String, request: Request) -> Future<Reply> {
+        match &self.settings.shipments {
+            Some(shipments) => store::perform(shipments, owner, request),
+            None => Future::ready(Reply::Failed(StoreError::Unavailable)),
+        }
+    }
+
+    pub(super) fn transfer(
+        &self,
+        frame: Frame<Request>,
+        executor: ExecutorId,
+        agent: AgentId,
+        calls: &mut Calls<'_>,
+    ) {
+        let Frame { number, body: request } = frame;
+        let job = self.queue.job_of_worker(executor.as_str(), agent.as_str());
+        let reply = match job.filter(|job| is_allowed(job, &request)) {
+            Some(job) => self.access_shipment(namespace_of(job), request),
+            None => Future::ready(Reply::Failed(StoreError::Invalid)),
+        };
+        calls.then(reply, move |_, body, calls| {
+            calls.send_framework_message(executor, agent, Frame { number, body }.encode())
+        });
+    }
+
+    pub(super) fn schedule_sweep(calls: &mut Calls<'_>) {
+        calls.after(SWEEP_INTERVAL, |scheduler, calls| {
+            let Some(store) = &scheduler.settings.shipments else { return };
+            let active = scheduler
+                .queue
+                .active_jobs()
+                .flat_map(|job| shipments(job).map(|id| (namespace_of(job), id)));
+            store::sweep(store, BTreeSet::from_iter(active).into_iter().collect());
+            Self::schedule_sweep(calls);
+        });
+    }
+}
