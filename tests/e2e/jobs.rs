@@ -33,7 +33,8 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
         eventually(SOON, "the scheduler of jobs is connected", is_connected);
         service
     };
-    let (code, text) = mesos(&cluster, path, &["jobs"]);
+    assert_eq!(mesos(&cluster, path, &["jobs"]), (0, "no jobs".to_owned()));
+    let (code, text) = mesos(&cluster, path, &["jobs", "run", "first"]);
     assert_eq!((code, text.contains("no job scheduler runs")), (3, true), "{text}");
     let mut service = start();
     let ran = path.join("ran");

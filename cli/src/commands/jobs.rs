@@ -48,7 +48,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
   mesos jobs add backup --cron=@daily --image=postgres:18 --mem=1G --volume=/srv/backups:/out -- pg_dump -h db -f /out/db.sql
   mesos jobs add mail --after=report -- ./mail
   mesos jobs run report                      run it now; `mesos logs report` shows its output
-  mesos jobs stop report                     stop its active runs")]
+  mesos jobs stop report                     stop its active runs
+
+Scheduled jobs require masters started with --services, or a `mesos service`.")]
 pub(crate) struct JobsFlags {
     #[command(subcommand)]
     change: Option<JobsCommand>,
@@ -254,7 +256,11 @@ fn list(flags: &JobsFlags) -> anyhow::Result<()> {
         return Err(CommandError::Usage(why).into());
     }
     let client = flags.cluster.client()?;
-    let jobs: Vec<Job> = JobsClient::of(&client)?.all()?;
+    let jobs: Vec<Job> = match JobsClient::of(&client) {
+        // Without services, a cluster has only the queue.
+        Err(error) if is_not_found(&error) => Vec::new(),
+        api => api?.all()?,
+    };
     let absent = on_absent_agents(&client)?;
     let is_wanted =
         |job: &JobRow| without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()));

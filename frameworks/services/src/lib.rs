@@ -39,5 +39,4 @@ pub const ID: &str = "services";
 /// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
 pub type Host = crate::host::Host<scheduler::Marathon>;
 
-pub use self::core::once::{app_may_fit, app_task, satisfies_constraints};
-pub use self::core::{has_gpus, is_in_maintenance};
+pub use self::core::once::{app_task, satisfies_constraints};

@@ -18,11 +18,12 @@ use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{
-    AgentId, DurationInfo, ExecutorId, FrameworkId, FrameworkInfo, KillPolicy, MasterInfo, Offer, OfferId,
-    TaskInfo, TaskStatus,
+    AgentId, ExecutorId, FrameworkId, FrameworkInfo, MasterInfo, Offer, OfferId, TaskInfo, TaskState,
+    TaskStatus,
 };
 use mesos_auth::Permissions;
 use mesos_auth::token::Key;
+use mesos_batch_api::Origin;
 use mesos_batch_api::protocol::ToWorker;
 use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
@@ -34,7 +35,7 @@ pub use self::settings::{QueueSettings, Settings};
 use self::tokens::Tokens;
 use crate::http::{self, Requests};
 use crate::jobs;
-use crate::jobs::core::{Jobs, Kill};
+use crate::jobs::core::Jobs;
 use crate::queue::{self, Queue};
 
 /// Ticks are aligned so that runs start on whole seconds.
@@ -48,7 +49,7 @@ pub(crate) type Calls<'a> = SchedulerCalls<'a, JobScheduler>;
 pub enum Effect {
     Launch(Vec<OfferId>, Vec<TaskInfo>),
     Send { task_id: String, agent_id: String, message: ToWorker },
-    Kill(Kill),
+    Kill { task_id: String, agent_id: String },
 }
 
 /// The scheduler's state.
@@ -159,16 +160,18 @@ impl Hosted for JobScheduler {
 
     fn after_change(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
+        self.jobs.sync(&mut self.queue, &self.framework.user, now);
         self.queue.schedule(now, &mut secret);
+        let effects = self.take_effects(now);
         self.pending_writes.add(self.jobs.take_dirty().into_iter().chain(self.queue.take_dirty()));
-        self.defer_effects();
+        effects.into_iter().for_each(|effect| self.pending_writes.defer(DeferredEffect::Custom(effect)));
         for id in self.queue.take_changed() {
             self.wake(http::Event::Job(id), calls);
         }
         if self.jobs.iter().next().is_some() || !self.queue.is_empty() {
             self.connect(calls);
         }
-        self.update_offers(now, calls);
+        self.update_offers(calls);
         PendingWrites::write(self, calls);
     }
 
@@ -185,11 +188,7 @@ impl Hosted for JobScheduler {
                     mesos_api::json::to_vec(&message),
                 );
             }
-            Effect::Kill(kill) => {
-                let period = |secs: u32| DurationInfo { nanoseconds: i64::from(secs) * 1_000_000_000 };
-                let policy = kill.grace_secs.map(|secs| KillPolicy { grace_period: Some(period(secs)) });
-                calls.kill(kill.task_id.as_str().into(), Some(kill.agent_id.as_str().into()), policy);
-            }
+            Effect::Kill { task_id, agent_id } => calls.kill(task_id.into(), Some(agent_id.into()), None),
         }
     }
 
@@ -239,32 +238,13 @@ impl Scheduler for JobScheduler {
 
     /// Runs explicit reconciliation for known tasks, then implicit reconciliation to find orphans.
     fn reconcile(&mut self, calls: &mut Calls<'_>) {
-        let known = self
-            .jobs
-            .tasks()
-            .chain(self.queue.tasks())
-            .map(|(task, agent)| (task.into(), Some(agent.into())))
-            .collect();
+        let known = self.queue.tasks().map(|(task, agent)| (task.into(), Some(agent.into()))).collect();
         self.pending_writes.defer(DeferredEffect::Reconcile(known));
         PendingWrites::write(self, calls);
     }
 
     fn resource_offers(&mut self, calls: &mut Calls<'_>, offers: Vec<Offer>) {
-        let now = self.now(calls);
-        let mut unused = Vec::new();
-        for offer in offers {
-            let tasks = self.jobs.offer(&offer, now);
-            if tasks.is_empty() {
-                unused.push(offer);
-            } else {
-                self.pending_writes.defer(DeferredEffect::Launch(
-                    offer.id,
-                    tasks,
-                    refuse_for(Duration::ZERO),
-                ));
-            }
-        }
-        self.queue.planner.add_offers(unused);
+        self.queue.planner.add_offers(offers);
         self.after_change(calls);
     }
 
@@ -298,11 +278,8 @@ impl Scheduler for JobScheduler {
 
     fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
         let now = self.now(calls);
-        if queue::is_worker(status.task_id.as_str()) {
-            self.queue.status(&status, now);
-        } else {
-            self.jobs.status(&status, now);
-        }
+        self.queue.status(&status, now);
+        self.jobs.status(&status, now);
         // Acknowledge only after persisting, so that the agent resends the update if the scheduler crashes
         // first.
         self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
@@ -369,11 +346,19 @@ impl JobScheduler {
         });
     }
 
-    /// Defers the queue's effects. An offer can be accepted only once, so all tasks on it are launched together.
-    fn defer_effects(&mut self) {
+    /// Converts the queue's effects. An offer can be accepted only once, so all tasks on it are launched together.
+    fn take_effects(&mut self, now: Timestamp) -> Vec<Effect> {
         let (mut launches, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for effect in self.queue.take_effects() {
             match effect {
+                queue::Effect::Launch { placement, launch }
+                    if launch.job.spec.origin == Origin::Scheduled =>
+                {
+                    for (node, grant) in placement.nodes.iter().zip(placement.grants) {
+                        let task = self.scheduled_task(&node.task_id, &grant.offer, now);
+                        launches.entry(grant.offer_ids).or_default().extend(task);
+                    }
+                }
                 queue::Effect::Launch { placement, mut launch } => {
                     launch.access = self.access_for(&launch.job);
                     for (index, grant) in placement.grants.into_iter().enumerate() {
@@ -387,15 +372,24 @@ impl JobScheduler {
                 queue::Effect::Send { task_id, agent_id, message } => {
                     others.push(Effect::Send { task_id, agent_id, message })
                 }
-                queue::Effect::Kill { task_id, agent_id } => {
-                    others.push(Effect::Kill(Kill { task_id, agent_id, grace_secs: None }))
-                }
+                queue::Effect::Kill { task_id, agent_id } => others.push(Effect::Kill { task_id, agent_id }),
             }
         }
         let launches = launches.into_iter().map(|(offers, tasks)| Effect::Launch(offers, tasks));
-        for effect in launches.chain(others).chain(self.jobs.take_kills().into_iter().map(Effect::Kill)) {
-            self.pending_writes.defer(DeferredEffect::Custom(effect));
+        launches.chain(others).collect()
+    }
+
+    /// Builds the task of a scheduled run, or ends its job in the queue. After a restore, the run may have finished.
+    fn scheduled_task(&mut self, task_id: &str, grant: &Offer, now: Timestamp) -> Option<TaskInfo> {
+        let task = self.jobs.launch(task_id, grant, now);
+        if task.is_none() {
+            let (state, message) = (TaskState::TaskError.into(), Some("its run has ended".to_owned()));
+            self.queue.status(
+                &TaskStatus { task_id: task_id.into(), state, message, ..TaskStatus::default() },
+                now,
+            );
         }
+        task
     }
 
     /// Revives offers if a job waits for the resources that the master has just got back.
@@ -408,12 +402,12 @@ impl JobScheduler {
     }
 
     /// Returns the offers that no job needs, and asks for offers in the roles that have waiting jobs.
-    fn update_offers(&mut self, now: Timestamp, calls: &mut Calls<'_>) {
+    fn update_offers(&mut self, calls: &mut Calls<'_>) {
         let (declines, revives) = (self.queue.planner.take_declines(), self.queue.planner.take_revive());
         for (offer, refusal) in declines {
             calls.decline(vec![offer], Some(refuse_for(refusal)));
         }
-        let wanted = &self.jobs.wanted_roles(now) | &self.queue.planner.wanted_roles();
+        let wanted = self.queue.planner.wanted_roles();
         // A role that is suppressed now is revived by the subscription.
         let mut filtered = if revives { calls.offered_roles() } else { Vec::new() };
         filtered.retain(|role| wanted.contains(role.as_str()));

@@ -48,7 +48,7 @@ pub(super) struct Search {
 }
 
 /// Returns whether the offer contains GPUs.
-pub fn has_gpus(offer: &Offer) -> bool {
+fn has_gpus(offer: &Offer) -> bool {
     offer.resources.iter().any(|it| it.name == "gpus" && it.revocable.is_none())
 }
 

@@ -70,7 +70,6 @@ use std::sync::Arc;
 
 pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
-pub use agents::has_gpus;
 pub(super) use change::{ChangeError, Request, StartedDeployment};
 pub(super) use deployment::{Action, Deployment, Step};
 pub(super) use groups::Group;
@@ -79,7 +78,7 @@ pub(super) use instance::{Instance, Phase, Task};
 pub(super) use launch::needs_of;
 pub(super) use managed::ManagedService;
 pub(super) use mesos_api::Timestamp;
-pub use offers::is_in_maintenance;
+use offers::is_in_maintenance;
 pub(super) use pool::Mismatch;
 pub(super) use ports::{AssignedPort, assigned_ports, check_address, readiness_address};
 use serde_json::{Value, json};

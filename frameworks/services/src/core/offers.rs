@@ -132,7 +132,7 @@ pub(super) fn is_for_role(offer: &Offer, service: &Service) -> bool {
 }
 
 /// Returns whether the agent is inside its maintenance window. A window without a duration never expires.
-pub fn is_in_maintenance(offer: &Offer, now: Timestamp) -> bool {
+pub(super) fn is_in_maintenance(offer: &Offer, now: Timestamp) -> bool {
     offer.unavailability.as_ref().is_some_and(|window| {
         let elapsed = i128::from(now.0) * 1_000_000 - i128::from(window.start.nanoseconds);
         elapsed >= 0 && window.duration.as_ref().is_none_or(|it| elapsed < i128::from(it.nanoseconds))

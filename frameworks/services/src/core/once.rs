@@ -9,20 +9,6 @@ use super::offers::take;
 use super::{Instance, Timestamp, constraints, launch};
 use crate::definition::{App, Constraint, PathId, Service};
 
-/// Whether the constraints hold and the amounts may suffice. Much faster than [`app_task`], and needed before it.
-pub fn app_may_fit(app: &App, constraints: &[Constraint], offer: &Offer, remainder: &OfferRemainder) -> bool {
-    let left = remainder.resources();
-    let needs = [
-        (app.cpus, left.cpus()),
-        (app.mem, left.mem()),
-        (app.disk, left.disk()),
-        (app.gpus.into(), left.gpus()),
-    ];
-    // Amounts are rounded to thousandths.
-    needs.iter().all(|(amount, left)| *amount <= left.to_f64() + 0.001)
-        && satisfies_constraints(constraints, offer)
-}
-
 /// Returns whether the offer's agent satisfies the constraints of a task that has no other instances.
 pub fn satisfies_constraints(constraints: &[Constraint], offer: &Offer) -> bool {
     constraints::are_satisfied(constraints, offer, std::iter::empty(), None)

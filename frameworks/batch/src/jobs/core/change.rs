@@ -7,7 +7,7 @@ use mesos_api::Timestamp;
 use mesos_services::definition::length_of;
 
 use super::job::{FinishedRun, JobRecord};
-use super::{Job, Jobs, Kill, Overrides, Run};
+use super::{Job, Jobs, Overrides, Run};
 
 /// The maximum number of queued and active runs across all jobs.
 const RUNS_MAX: usize = 10_000;
@@ -59,6 +59,11 @@ impl Jobs {
             return Err(JobError::Cycle(cycle));
         }
         let old = self.jobs.remove(&job.id);
+        if old.as_ref().is_some_and(|old| old.job.app != job.app) {
+            // Waiting runs enter the queue again, with the new resources and constraints.
+            let waiting = self.runs_of(&job.id).filter(|run| run.task().is_none()).map(|run| run.id.clone());
+            Vec::from_iter(waiting).iter().for_each(|run| self.withdraw(run));
+        }
         for schedule in &mut job.schedules {
             // An unchanged schedule keeps its due time, which may be a missed run.
             let same = old
@@ -117,8 +122,6 @@ impl Jobs {
             return Err(JobError::Runs);
         }
         for run in runs {
-            self.kill(&run, now);
-            // If the kill is lost, the task is killed again on its next status update.
             self.forget(&run);
         }
         self.jobs.remove(id);
@@ -159,6 +162,7 @@ impl Jobs {
     pub(super) fn insert(&mut self, run: Run) {
         self.runs_by_job.entry(run.job.clone()).or_default().insert(run.id.clone());
         self.dirty_runs.insert(run.id.clone());
+        self.unsynced.insert(run.id.clone());
         self.runs.insert(run.id.clone(), run);
     }
 
@@ -183,7 +187,7 @@ impl Jobs {
         let has_task = run.task().is_some();
         self.dirty_runs.insert(id.to_owned());
         if has_task {
-            self.kill(id, now);
+            self.unsynced.insert(id.to_owned());
         } else {
             self.finish(id, false, "stopped before it ran", now);
         }
@@ -197,17 +201,6 @@ impl Jobs {
         self.dirty_jobs.insert(id.to_owned());
         self.succeeded(id, now);
         Ok(())
-    }
-
-    /// Queues a kill for the run's current task.
-    pub(super) fn kill(&mut self, run: &str, now: Timestamp) {
-        let Some(run) = self.runs.get_mut(run) else { return };
-        let grace_secs =
-            self.jobs.get(&run.job).and_then(|record| record.job.app.task_kill_grace_period_seconds);
-        if let Some(task) = run.task_mut() {
-            task.killed_at = Some(now);
-            self.kills.push(Kill { task_id: task.id.clone(), agent_id: task.agent_id.clone(), grace_secs });
-        }
     }
 
     /// Moves a finished run to its job's history, and triggers the dependent jobs on success or a soft error.
@@ -233,6 +226,7 @@ impl Jobs {
     }
 
     pub(super) fn forget(&mut self, id: &str) -> Option<Run> {
+        self.withdraw(id);
         let run = self.runs.remove(id)?;
         if let Entry::Occupied(mut of_job) = self.runs_by_job.entry(run.job.clone()) {
             of_job.get_mut().remove(id);

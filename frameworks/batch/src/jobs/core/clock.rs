@@ -12,9 +12,6 @@ impl Jobs {
         for run in self.runs.values_mut() {
             step.apply(&mut run.waits_since);
             step.apply(run.retries_since.get_or_insert(run.created_at));
-            if let Some(task) = run.task_mut() {
-                task.killed_at.iter_mut().for_each(|at| step.apply(at));
-            }
         }
         self.rewind_schedules(now);
     }

@@ -62,7 +62,7 @@ impl Job {
         self.notes.get("softError") == Some(&Value::Bool(true))
     }
 
-    /// Returns whether this job's runs get offers before other jobs' runs.
+    /// Returns whether this job's runs start before other jobs' runs.
     pub(crate) fn has_high_priority(&self) -> bool {
         self.notes.get("highPriority") == Some(&Value::Bool(true))
     }

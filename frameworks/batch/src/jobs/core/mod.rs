@@ -1,5 +1,5 @@
-//! The jobs state machine. It takes definitions, status updates and offers, and decides what to launch and
-//! kill. It does no I/O and never reads the clock.
+//! The state machine of scheduled jobs. It decides when a run starts or is retried; the [queue](crate::queue) places,
+//! reconciles and kills its tasks. It does no I/O and never reads the clock.
 //!
 //! | module | contents |
 //! | --- | --- |
@@ -8,14 +8,14 @@
 //! | `change` | updating definitions, starting and stopping runs |
 //! | `tasks` | status updates and timeouts |
 //! | `clock` | steps of the wall clock |
-//! | `offers` | launching runs on offers |
+//! | `attempts` | submitting attempts to the queue, and building their tasks |
 //! | `problems` | what `mesos status` reports |
 //! | `restore` | comparing restored state with what runs |
 
+mod attempts;
 mod change;
 mod clock;
 mod job;
-mod offers;
 mod problems;
 mod restore;
 mod run;
@@ -49,17 +49,12 @@ pub(crate) struct Jobs {
     roles: BTreeSet<String>,
     /// The counter for run ID suffixes.
     last_suffix: u64,
-    kills: Vec<Kill>,
+    /// The runs whose attempts may have to enter or leave the queue.
+    unsynced: BTreeSet<String>,
+    /// The task IDs of the attempts to cancel.
+    withdrawn: Vec<String>,
     dirty_jobs: BTreeSet<String>,
     dirty_runs: BTreeSet<String>,
-}
-
-/// A pending request to kill a task.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Kill {
-    pub(crate) task_id: String,
-    pub(crate) agent_id: String,
-    pub(crate) grace_secs: Option<u32>,
 }
 
 /// Decodes a stored job without a recursion limit. Older releases stored every unknown field of a Chronos
@@ -100,6 +95,7 @@ impl Jobs {
         for (id, run) in &jobs.runs {
             jobs.runs_by_job.entry(run.job.clone()).or_default().insert(id.clone());
         }
+        jobs.unsynced.extend(jobs.runs.keys().cloned());
         jobs.collect_roles();
         Ok(jobs)
     }
@@ -132,11 +128,6 @@ impl Jobs {
         jobs.chain(runs).collect()
     }
 
-    /// Returns the kills queued since the last call. The caller must persist the related changes first.
-    pub(crate) fn take_kills(&mut self) -> Vec<Kill> {
-        std::mem::take(&mut self.kills)
-    }
-
     pub(super) fn get(&self, id: &str) -> Option<&JobRecord> {
         self.jobs.get(id)
     }
@@ -155,7 +146,7 @@ impl Jobs {
         self.runs.get(id)
     }
 
-    /// Returns the runs that are waiting for offers, oldest first.
+    /// Returns the runs that are waiting for resources, oldest first.
     pub(super) fn queue(&self) -> impl Iterator<Item = &Run> {
         self.runs.values().filter(|run| run.task().is_none())
     }

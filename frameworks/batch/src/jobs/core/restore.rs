@@ -23,7 +23,7 @@ struct Success<'a> {
 impl Success<'_> {
     /// Returns `None` unless the task has finished, and has an ID such as `mail_20160715130259A34HX.1`.
     fn of(task: &v1::Task) -> Option<Success<'_>> {
-        let (run, _attempt) = task.task_id.as_str().rsplit_once('_')?.1.split_once('.')?;
+        let run = super::attempts::run_id(task.task_id.as_str())?;
         let created: jiff::Timestamp = format!("{}T{}Z", run.get(..8)?, run.get(8..14)?).parse().ok()?;
         let created_at = Timestamp(created.as_millisecond().try_into().ok()?);
         let time_of = |state| {
@@ -42,7 +42,6 @@ impl Success<'_> {
                 staged_at: created_at,
                 started_at: time_of(TaskState::TaskRunning),
                 completed_at: time_of(TaskState::TaskFinished),
-                killed_at: None,
             },
         })
     }

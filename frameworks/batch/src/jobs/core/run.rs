@@ -32,7 +32,7 @@ pub(crate) struct Run {
     pub(crate) tasks: Vec<Task>,
     pub(crate) n_launched: u32,
     pub(crate) n_failed: u32,
-    /// When the run started waiting for an offer. In the future during backoff.
+    /// When the run started waiting for resources. In the future during backoff.
     pub(crate) waits_since: Timestamp,
     /// The backoff after a dropped task: how many milliseconds after `waits_since` the next launch may happen. Unlike
     /// the backoff after a failure, it counts toward the job's launch timeout.
@@ -40,6 +40,9 @@ pub(crate) struct Run {
     pub(super) relaunch_after_ms: u64,
     /// Set once the run has been stopped.
     pub(crate) is_stopped: bool,
+    /// Whether the queue has the current attempt, pending or launched.
+    #[serde(default)]
+    pub(super) is_queued: bool,
 }
 
 /// A task of a run.
@@ -54,14 +57,12 @@ pub(crate) struct Task {
     pub(crate) staged_at: Timestamp,
     pub(crate) started_at: Option<Timestamp>,
     pub(crate) completed_at: Option<Timestamp>,
-    #[serde(skip)]
-    pub(crate) killed_at: Option<Timestamp>,
 }
 
 /// The status of a run, in Metronome's terms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// Waiting for an offer.
+    /// Waiting for resources.
     Initial,
     /// The task is launched but not yet running.
     Starting,
@@ -83,6 +84,7 @@ impl Run {
             waits_since: now,
             relaunch_after_ms: 0,
             is_stopped: false,
+            is_queued: false,
         }
     }
 
@@ -103,8 +105,8 @@ impl Run {
         }
     }
 
-    /// Returns whether the run needs an offer now.
-    pub(crate) fn wants_offer(&self, now: Timestamp) -> bool {
+    /// Returns whether the next attempt may start now.
+    pub(crate) fn is_due(&self, now: Timestamp) -> bool {
         self.task().is_none() && self.waits_since.0.saturating_add(self.relaunch_after_ms) <= now.0
     }
 

@@ -4,23 +4,13 @@ use mesos_api::Timestamp;
 use mesos_api::v1::{TaskState, TaskStatus, task_status};
 
 use super::problems::{Failure, SkippedRun};
-use super::{Jobs, Kill, Stage};
-
-/// The kill retry interval, in seconds.
-const KILL_RETRY_SECS: u64 = 30;
+use super::{Jobs, Stage};
 
 impl Jobs {
-    /// Handles a status update.
+    /// Records a status update in the task's run. The queue must get the update too.
     pub(crate) fn status(&mut self, status: &TaskStatus, now: Timestamp) {
         let (task_id, state) = (status.task_id.to_string(), status.state());
         let Some(id) = self.owners.get(&task_id).cloned() else {
-            // Kill the orphan: its job was deleted, or its agent was unreachable. The master would answer the
-            // kill of an inactive task with the same update, in an endless loop.
-            if is_active(state)
-                && let Some(agent) = &status.agent_id
-            {
-                self.kills.push(Kill { task_id, agent_id: agent.to_string(), grace_secs: None });
-            }
             return;
         };
         let Some(task) = self.runs.get_mut(&id).and_then(|run| run.task_mut()) else { return };
@@ -44,9 +34,6 @@ impl Jobs {
                 _ => status.message().to_owned(),
             };
             self.task_terminated(&id, state, &message, now);
-        } else if task.killed_at.is_some() && status.reason() == task_status::Reason::Reconciliation {
-            // Resend the kill, which is lost if it was sent while disconnected from the master.
-            self.kill(&id, now);
         }
     }
 
@@ -60,6 +47,7 @@ impl Jobs {
         let message = if message.is_empty() { state.as_str_name() } else { message };
         let failure =
             Failure { cause: format!("on {}: {message}", task.host), task_id: Some(task_id.clone()) };
+        run.is_queued = false;
         self.owners.remove(&task_id);
         self.dirty_runs.insert(id.to_owned());
         if state == TaskState::TaskFinished {
@@ -89,21 +77,14 @@ impl Jobs {
     /// Starts due runs and enforces timeouts. Call this about once per second.
     pub(crate) fn tick(&mut self, now: Timestamp) {
         self.start_scheduled(now);
-        let (mut kill, mut expired) = (Vec::new(), Vec::new());
-        for run in self.runs.values() {
+        let mut expired = Vec::new();
+        for run in self.runs.values().filter(|run| run.stage() != Stage::Active && !run.is_stopped) {
             let delay = self.jobs.get(&run.job).map_or(0, |record| record.job.max_launch_delay);
-            let is_late = run.stage() != Stage::Active && now.secs_since(run.waits_since) >= delay;
-            match run.task() {
-                Some(task) if task.killed_at.is_some_and(|at| now.secs_since(at) >= KILL_RETRY_SECS) => {
-                    kill.push(run.id.clone())
-                }
-                // `killed_at` is not persisted, so resend the kill after a restart.
-                Some(task) if run.is_stopped && task.killed_at.is_none() => kill.push(run.id.clone()),
-                _ if is_late && !run.is_stopped => expired.push(run.id.clone()),
-                _ => {}
+            if now.secs_since(run.waits_since) >= delay {
+                expired.push(run.id.clone());
             }
+            self.unsynced.insert(run.id.clone());
         }
-        kill.iter().for_each(|id| self.kill(id, now));
         for id in expired {
             if let Some(record) = self.runs.get(&id).and_then(|run| self.jobs.get_mut(&run.job)) {
                 let cause = format!("it did not start within {} s", record.job.max_launch_delay);

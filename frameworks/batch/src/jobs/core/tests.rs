@@ -11,6 +11,7 @@ use mesos_services::definition::{App, Network};
 use serde_json::Map;
 
 use super::*;
+use crate::queue::{Effect, Queue};
 
 fn offer() -> Offer {
     Offer {
@@ -61,13 +62,17 @@ fn by_cron(id: &str, cron: &str, may_overlap: bool) -> Job {
 /// A cluster with unlimited resources.
 struct JobsFixture {
     jobs: Jobs,
+    queue: Queue,
     now: Timestamp,
 }
 
 impl JobsFixture {
     fn new(jobs: impl IntoIterator<Item = Job>) -> JobsFixture {
-        let mut world =
-            JobsFixture { jobs: Jobs::default(), now: Timestamp::parse("2026-12-21T12:00:30Z").unwrap() };
+        let mut world = JobsFixture {
+            jobs: Jobs::default(),
+            queue: Queue::default(),
+            now: Timestamp::parse("2026-12-21T12:00:30Z").unwrap(),
+        };
         jobs.into_iter().for_each(|job| world.jobs.put(job, world.now).unwrap());
         world
     }
@@ -75,11 +80,43 @@ impl JobsFixture {
     fn wait(&mut self, secs: u64) {
         self.now = self.now.after_secs(secs);
         self.jobs.tick(self.now);
+        self.queue.tick(self.now);
+        self.settle();
+    }
+
+    /// Does what the scheduler does after each event.
+    fn settle(&mut self) {
+        self.jobs.sync(&mut self.queue, "nobody", self.now);
+        self.queue.schedule(self.now, &mut String::new);
+    }
+
+    fn wants_offers(&mut self) -> bool {
+        self.settle();
+        !self.queue.planner.wanted_roles().is_empty()
+    }
+
+    /// Returns the IDs of the tasks killed since the last call.
+    fn kills(&mut self) -> Vec<String> {
+        self.settle();
+        let killed = |effect| if let Effect::Kill { task_id, .. } = effect { Some(task_id) } else { None };
+        self.queue.take_effects().into_iter().filter_map(killed).collect()
     }
 
     /// Makes an offer and returns the IDs of the launched tasks.
     fn launch(&mut self) -> Vec<String> {
-        self.jobs.offer(&offer(), self.now).into_iter().map(|task| task.task_id.to_string()).collect()
+        self.launch_on(offer())
+    }
+
+    fn launch_on(&mut self, offer: Offer) -> Vec<String> {
+        self.queue.planner.add_offers(vec![offer]);
+        self.settle();
+        self.queue.planner.clear_offers();
+        let launch = |effect| {
+            let Effect::Launch { placement, .. } = effect else { return None };
+            let task = self.jobs.launch(&placement.nodes[0].task_id, &placement.grants[0].offer, self.now)?;
+            Some(task.task_id.to_string())
+        };
+        self.queue.take_effects().into_iter().filter_map(launch).collect()
     }
 
     fn send_status(&mut self, task: &str, state: TaskState) {
@@ -89,7 +126,9 @@ impl JobsFixture {
             agent_id: Some("agent".into()),
             ..Default::default()
         };
+        self.queue.status(&status, self.now);
         self.jobs.status(&status, self.now);
+        self.settle();
     }
 
     /// Runs every queued run to the state `end`, and returns their jobs.
@@ -104,13 +143,20 @@ impl JobsFixture {
 
     /// Simulates a scheduler crash and restart.
     fn restart(&mut self, stored: &mut BTreeMap<String, String>) {
-        for (key, value) in self.jobs.take_dirty() {
+        self.settle();
+        for (key, value) in [self.jobs.take_dirty(), self.queue.take_dirty()].concat() {
             match value {
                 Some(value) => _ = stored.insert(key, value),
                 None => _ = stored.remove(&key),
             }
         }
-        self.jobs = Jobs::load(stored.clone()).unwrap();
+        self.load(stored.clone());
+    }
+
+    fn load(&mut self, mut stored: BTreeMap<String, String>) {
+        self.queue = Queue::load(&mut stored).unwrap();
+        self.queue.start(self.now);
+        self.jobs = Jobs::load(stored).unwrap();
     }
 }
 
@@ -118,7 +164,7 @@ impl JobsFixture {
 fn a_job_runs_on_schedule_and_missed_runs_are_coalesced() {
     let mut world = JobsFixture::new([by_cron("tick", "*/5 * * * *", true)]);
     world.wait(60);
-    assert!(!world.jobs.wants_offers(world.now));
+    assert!(!world.wants_offers());
     world.wait(4 * 60);
     assert_eq!(world.run_all(TaskState::TaskFinished), ["tick"]);
     // Down from 12:05 to 12:29: the runs due from 12:15 to 12:25 are within the deadline.
@@ -156,7 +202,7 @@ fn a_failed_run_is_retried_with_backoff_up_to_the_limit() {
         JobsFixture::new([Job { retry: Retry { times: Some(2), within_secs: None }, ..job("a", &[]) }]);
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     for wait in [0, 1, 2] {
-        assert!(wait == 0 || !world.jobs.wants_offers(world.now), "it waits after a failure");
+        assert!(wait == 0 || !world.wants_offers(), "it waits after a failure");
         world.wait(wait);
         assert_eq!(world.run_all(TaskState::TaskFailed), ["a"]);
     }
@@ -181,12 +227,12 @@ fn a_job_runs_when_all_its_parents_have_succeeded_since_its_last_run() {
     };
     start(&mut world, "a", TaskState::TaskFinished);
     start(&mut world, "b", TaskState::TaskFailed);
-    assert!(!world.jobs.wants_offers(world.now));
+    assert!(!world.wants_offers());
     world.restart(&mut BTreeMap::new());
     start(&mut world, "b", TaskState::TaskFinished);
     assert_eq!(world.run_all(TaskState::TaskFinished), ["c"]);
     start(&mut world, "a", TaskState::TaskFinished);
-    assert!(!world.jobs.wants_offers(world.now), "b has not run since");
+    assert!(!world.wants_offers(), "b has not run since");
     let circle = world.jobs.put(job("a", &["c"]), world.now).unwrap_err();
     assert_eq!(circle, JobError::Cycle(["a", "c", "a"].map(str::to_owned).to_vec()));
     assert!(matches!(world.jobs.put(job("d", &["x"]), world.now), Err(JobError::NoParent(_))));
@@ -219,20 +265,20 @@ fn runs_are_stopped_and_time_out() {
     world.send_status(&task[0], TaskState::TaskRunning);
     assert_eq!(world.jobs.remove("a", false, world.now), Err(JobError::Runs));
     world.jobs.stop(&run, world.now);
-    assert_eq!(world.jobs.take_kills()[0].task_id, task[0]);
+    assert_eq!(world.kills()[0], task[0]);
     // The kill is repeated, also after a restart.
     world.restart(&mut BTreeMap::new());
     world.wait(1);
-    assert_eq!(world.jobs.take_kills().len(), 1);
+    assert_eq!(world.kills().len(), 1);
     world.send_status(&task[0], TaskState::TaskKilled);
     assert_eq!(world.jobs.get("a").unwrap().history.failures.count, 2);
     // A deleted job's task is killed on its next status update.
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
     world.jobs.remove("a", true, world.now).unwrap();
-    assert_eq!(world.jobs.take_kills().len(), 1);
+    assert_eq!(world.kills().len(), 1);
     world.send_status(&task[0], TaskState::TaskRunning);
-    assert_eq!(world.jobs.take_kills()[0].task_id, task[0]);
+    assert_eq!(world.kills()[0], task[0]);
 }
 
 #[test]
@@ -245,12 +291,12 @@ fn a_lost_kill_is_repeated_when_reconciliation_finds_the_task() {
         reason: Some(mesos_api::v1::task_status::Reason::Reconciliation as i32),
         ..TaskStatus::default()
     };
-    world.jobs.status(&found, world.now);
+    world.queue.status(&found, world.now);
     let run = world.jobs.runs_of("a").next().unwrap().id.clone();
     world.jobs.stop(&run, world.now);
-    assert_eq!(world.jobs.take_kills().len(), 1);
-    world.jobs.status(&found, world.now);
-    assert_eq!(world.jobs.take_kills().len(), 1);
+    assert_eq!(world.kills().len(), 1);
+    world.queue.status(&found, world.now);
+    assert_eq!(world.kills().len(), 1);
 }
 
 fn start(world: &mut JobsFixture, job: &str) -> Result<String, JobError> {
@@ -267,7 +313,7 @@ fn a_dropped_task_is_relaunched_with_backoff_until_the_launch_timeout() {
             launches.push(second);
             world.send_status(&task, TaskState::TaskDropped);
         }
-        assert!(!world.jobs.wants_offers(world.now));
+        assert!(!world.wants_offers());
         world.restart(&mut stored);
         world.wait(1);
     }
@@ -289,9 +335,9 @@ fn a_task_that_may_have_started_runs_again_only_as_a_retry() {
             world.wait(1);
             assert_eq!(world.launch().len(), times as usize, "{state:?}");
             world.send_status(&task, state);
-            assert!(world.jobs.take_kills().is_empty(), "{state:?}");
+            assert!(world.kills().is_empty(), "{state:?}");
             world.send_status(&task, TaskState::TaskRunning);
-            assert_eq!(world.jobs.take_kills().len(), 1, "a task that returns is killed");
+            assert_eq!(world.kills().len(), 1, "a task that returns is killed");
         }
     }
 }
@@ -340,7 +386,7 @@ fn runs_start_until_maintenance_begins() {
     };
     for expected in [1, 0] {
         start(&mut world, "a").unwrap();
-        assert_eq!(world.jobs.offer(&offer, world.now).len(), expected);
+        assert_eq!(world.launch_on(offer.clone()).len(), expected);
         world.wait(10);
     }
 }
@@ -359,18 +405,50 @@ fn deeply_nested_fields_that_an_older_release_stored_are_dropped() {
 fn a_job_runs_only_on_offers_to_its_role() {
     let mut of_team = job("eng.nightly", &[]);
     of_team.app.role = Some("eng".to_owned());
-    let JobsFixture { mut jobs, now } = JobsFixture::new([of_team, job("other", &[])]);
-    jobs.start("eng.nightly", Overrides::default(), now).unwrap();
-    let stored = jobs.take_dirty().into_iter().map(|(key, value)| (key, value.unwrap()));
-    let mut jobs = Jobs::load(stored).unwrap();
-    assert_eq!((jobs.roles(), jobs.wanted_roles(now)), (["*", "eng"].into(), ["eng"].into()));
-    assert_eq!(jobs.offer(&offer(), now).len(), 0);
+    let mut world = JobsFixture::new([of_team, job("other", &[])]);
+    let run = start(&mut world, "eng.nightly").unwrap();
+    world.restart(&mut BTreeMap::new());
+    assert_eq!(world.launch().len(), 0);
+    assert_eq!(
+        (world.jobs.roles(), world.queue.planner.wanted_roles()),
+        (["*", "eng"].into(), ["eng"].into())
+    );
 
-    jobs.start("other", Overrides::default(), now).unwrap();
+    start(&mut world, "other").unwrap();
     let mut to_team = offer();
     to_team.allocation_info.get_or_insert_default().role = Some("eng".to_owned());
-    let launched: Vec<_> = jobs.offer(&to_team, now).into_iter().map(|task| task.name).collect();
-    assert_eq!(launched, ["eng.nightly"]);
-    jobs.remove("eng.nightly", true, now).unwrap();
-    assert_eq!(jobs.roles(), ["*"].into());
+    assert_eq!(world.launch_on(to_team), [format!("eng.nightly_{run}.1")]);
+    world.jobs.remove("eng.nightly", true, world.now).unwrap();
+    assert_eq!(world.jobs.roles(), ["*"].into());
+}
+
+#[test]
+fn the_runs_of_an_older_release_are_adopted() {
+    let mut world = JobsFixture::new([job("a", &[])]);
+    start(&mut world, "a").unwrap();
+    let running = world.launch().remove(0);
+    start(&mut world, "a").unwrap();
+    world.jobs.runs.values_mut().for_each(|run| run.is_queued = false);
+    let stored = world.jobs.take_dirty().into_iter().map(|(key, value)| (key, value.unwrap()));
+    world.load(stored.collect());
+    assert_eq!(world.run_all(TaskState::TaskFinished), ["a"]);
+    world.send_status(&running, TaskState::TaskRunning);
+    assert!(world.kills().is_empty());
+    world.send_status(&running, TaskState::TaskFinished);
+    assert_eq!(world.jobs.get("a").unwrap().history.successes.count, 2);
+    assert!(world.queue.is_empty());
+}
+
+#[test]
+fn a_waiting_run_follows_its_definition_and_its_job_in_the_queue() {
+    let mut huge = job("a", &[]);
+    huge.app.cpus = 1000.0;
+    let mut world = JobsFixture::new([huge]);
+    let [cancelled, _] = [(); 2].map(|()| start(&mut world, "a").unwrap());
+    assert!(world.launch().is_empty());
+    world.queue.cancel_task(&format!("a_{cancelled}.1"), world.now);
+    world.wait(1);
+    assert!(world.jobs.run(&cancelled).is_none());
+    world.jobs.put(job("a", &[]), world.now).unwrap();
+    assert_eq!(world.launch().len(), 1);
 }

@@ -12,6 +12,7 @@ const CHANGES: [fn(&mut JobsFixture, i64); 2] = [step, fail_over];
 
 fn step(world: &mut JobsFixture, secs: i64) {
     ClockStep(secs * 1000).apply(&mut world.now);
+    world.queue.clock_stepped(ClockStep(secs * 1000));
     world.jobs.clock_stepped(ClockStep(secs * 1000), world.now);
 }
 
@@ -86,7 +87,7 @@ fn a_waiting_run_keeps_its_launch_timeout() {
             let run = world.jobs.start("job", Overrides::default(), world.now).unwrap();
             change(&mut world, secs);
             world.wait(59);
-            assert!(world.jobs.wants_offers(world.now), "{secs}");
+            assert!(world.wants_offers(), "{secs}");
             world.wait(1);
             assert!(world.jobs.run(&run).is_none(), "{secs}");
         }

@@ -25,7 +25,7 @@ fn back_up(world: &mut JobsFixture) -> BTreeMap<String, String> {
 }
 
 fn restore(world: &mut JobsFixture, mut backup: BTreeMap<String, String>, terminated: &[v1::Task]) {
-    world.jobs = Jobs::load(backup.clone()).unwrap();
+    world.load(backup.clone());
     world.jobs.compare(&Inventory {
         tasks: BTreeMap::new(),
         terminated: terminated.iter().rev().collect(),
