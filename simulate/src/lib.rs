@@ -3,12 +3,14 @@
 //! - [`scenario`]: the file format that describes a cluster and its workload.
 //! - [`run`]: runs a scenario on the simulation host of `libprocess`, and returns an [`Outcome`].
 //! - [`plot`]: plots outcomes side by side.
+//! - [`queue`]: replays a trace through the batch queue.
 //!
 //! **Invariant:** the same scenario and seed produce a bit-identical outcome.
 
 mod cluster;
 pub mod convert;
 pub mod fairness;
+pub mod queue;
 mod results;
 pub mod scenario;
 

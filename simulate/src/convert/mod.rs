@@ -104,22 +104,30 @@ pub fn convert(
         Format::Swim => swim::line,
     };
     let mut tasks = Tasks::default();
-    for path in files.iter().map(AsRef::as_ref) {
-        let failed = |source| ScenarioError::Read { path: path.to_owned(), source };
-        let file = File::open(path).map_err(failed)?;
-        let file: Box<dyn Read> = match path.extension().is_some_and(|it| it == "gz") {
-            true => Box::new(MultiGzDecoder::new(file)),
-            false => Box::new(file),
-        };
-        for (n, line) in BufReader::new(file).lines().enumerate() {
-            let line = line.map_err(failed)?;
-            if !line.trim().is_empty() {
-                read(&mut tasks, &line, sizes)
-                    .map_err(|error| InvalidLine::at(n + 1, &line, &error.to_string()).in_file(path))?;
-            }
-        }
+    for path in files {
+        for_each_line(path.as_ref(), |line| read(&mut tasks, line, sizes))?;
     }
     Ok(tasks.converted())
+}
+
+/// Calls `read` with each line that is not blank. Decompresses a `.gz` file.
+pub(crate) fn for_each_line<E: std::error::Error>(
+    path: &Path,
+    mut read: impl FnMut(&str) -> Result<(), E>,
+) -> Result<(), ScenarioError> {
+    let failed = |source| ScenarioError::Read { path: path.to_owned(), source };
+    let file = File::open(path).map_err(failed)?;
+    let file: Box<dyn Read> = match path.extension().is_some_and(|it| it == "gz") {
+        true => Box::new(MultiGzDecoder::new(file)),
+        false => Box::new(file),
+    };
+    for (n, line) in BufReader::new(file).lines().enumerate() {
+        let line = line.map_err(failed)?;
+        if !line.trim().is_empty() {
+            read(&line).map_err(|error| InvalidLine::at(n + 1, &line, &error.to_string()).in_file(path))?;
+        }
+    }
+    Ok(())
 }
 
 /// The columns of a line.

@@ -39,7 +39,7 @@ pub struct Job {
 
 /// Why a line of a trace is not a job.
 #[derive(Debug, thiserror::Error)]
-enum JobError {
+pub(crate) enum JobError {
     #[error("expected the five fields {HEADER}, found {found}")]
     FieldCount { found: usize },
     #[error("expected `{name}` in seconds, found `{text}`")]
@@ -54,7 +54,7 @@ enum JobError {
 
 impl Job {
     /// Parses one line.
-    fn parse(line: &str) -> Result<Job, JobError> {
+    pub(crate) fn parse(line: &str) -> Result<Job, JobError> {
         let fields: Vec<&str> = line.split(',').map(str::trim).collect();
         let [submit, framework, tasks, durations, resources] = fields[..] else {
             return Err(JobError::FieldCount { found: fields.len() });

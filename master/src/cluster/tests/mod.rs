@@ -29,6 +29,7 @@ use crate::cluster::frameworks::Subscription;
 use crate::cluster::{Ids, OperatorError, OperatorRequest};
 
 mod agents;
+mod claim;
 mod frameworks;
 mod health;
 mod identity;

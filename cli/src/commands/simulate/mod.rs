@@ -1,5 +1,7 @@
 //! `mesos simulate`.
 
+mod queue;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -59,6 +61,8 @@ enum SimulateCommand {
         #[command(flatten)]
         sizes: Sizes,
     },
+    /// Replay a trace through the batch queue, beside first come, first served.
+    Queue(queue::QueueFlags),
     /// Compare the fairness of DRF and its alternatives on random demands.
     Fairness {
         /// Number of random allocation problems.
@@ -76,6 +80,7 @@ pub(crate) fn run(flags: SimulateFlags) -> anyhow::Result<ExitCode> {
         Some(SimulateCommand::Fairness { problems, seed }) => {
             output::print(&fairness_table(*problems, *seed));
         }
+        Some(SimulateCommand::Queue(flags)) => queue::run(flags)?,
         None => simulate(&flags)?,
     }
     Ok(ExitCode::SUCCESS)

@@ -1,0 +1,191 @@
+//! Replays a trace through the batch queue's planner, and through first come, first served (FCFS).
+//!
+//! Offers and launches take no time, and each job runs as long as it did in the trace.
+
+mod plot;
+mod workload;
+
+use std::collections::{BTreeSet, VecDeque};
+
+use mesos_api::Timestamp;
+use mesos_api::resources::Quantities;
+use mesos_batch::plan::model::Model;
+use mesos_batch::plan::{Infeasible, Planner};
+pub use plot::plot;
+pub use workload::{TracedJob, mixed_workload, read_trace};
+
+/// Identical nodes.
+#[derive(Clone, Debug)]
+pub struct Nodes {
+    /// At least 1.
+    pub count: u32,
+    /// Of each node.
+    pub resources: Quantities,
+}
+
+impl Nodes {
+    fn cpus_each(&self) -> f64 {
+        self.resources.get(&"cpus".into()).to_f64()
+    }
+
+    fn start(&self) -> (Planner, Model) {
+        let (mut planner, mut model) = (Planner::default(), Model::default());
+        (1..=self.count).for_each(|n| model.add_agent(&format!("n{n}"), &self.resources));
+        planner.set_capacity(model.capacity.clone(), Timestamp(0));
+        (planner, model)
+    }
+
+    /// Removes the jobs that the queue would refuse, and returns the reasons.
+    pub fn refuse_infeasible(&self, jobs: &mut Vec<TracedJob>) -> Vec<Infeasible> {
+        let ((planner, _), mut errors) = (self.start(), Vec::new());
+        jobs.retain(|it| planner.check(&it.job.spec).map_err(|error| errors.push(error)).is_ok());
+        errors
+    }
+}
+
+/// The order in which jobs start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Policy {
+    /// Fair share with backfill, as in a real cluster.
+    Queue,
+    /// No job starts before an earlier job. The placement is the same.
+    Fcfs,
+}
+
+impl Policy {
+    /// In the order of tables and legends.
+    pub const ALL: [Policy; 2] = [Policy::Queue, Policy::Fcfs];
+
+    /// Returns the label in tables and legends.
+    pub fn name(self) -> &'static str {
+        match self {
+            Policy::Queue => "fair share and backfill",
+            Policy::Fcfs => "first come, first served",
+        }
+    }
+}
+
+/// When one job ran. Times are in seconds since the first submission.
+#[derive(Clone, Debug, PartialEq)]
+struct Run {
+    submitted: f64,
+    start: f64,
+    end: f64,
+    /// The fraction of the cluster's CPUs.
+    share: f64,
+    n_nodes: usize,
+}
+
+/// The schedule that a policy has produced.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Replay {
+    /// The policy.
+    pub policy: Policy,
+    runs: Vec<Run>,
+}
+
+impl Replay {
+    /// Returns the seconds from the first submission until the last job has ended.
+    pub fn makespan(&self) -> f64 {
+        self.runs.iter().map(|it| it.end).fold(0.0, f64::max)
+    }
+
+    /// Returns the mean fraction of the CPUs that is allocated during the makespan.
+    pub fn utilization(&self) -> f64 {
+        self.utilization_during(0.0, self.makespan())
+    }
+
+    fn utilization_during(&self, from: f64, to: f64) -> f64 {
+        self.runs
+            .iter()
+            .map(|it| it.share * (it.end.min(to) - it.start.max(from)).max(0.0) / (to - from))
+            .sum()
+    }
+
+    /// Returns the seconds from submission to start of each job with at least `nodes_min` nodes.
+    pub fn waits(&self, nodes_min: usize) -> Vec<f64> {
+        self.runs.iter().filter(|it| it.n_nodes >= nodes_min).map(|it| it.start - it.submitted).collect()
+    }
+}
+
+/// Runs all jobs. They must be [feasible](Nodes::refuse_infeasible).
+pub fn replay(jobs: &[TracedJob], nodes: &Nodes, policy: Policy) -> Replay {
+    let mut jobs = jobs.to_vec();
+    jobs.sort_by_key(|it| it.job.submitted_at);
+    (0..).zip(&mut jobs).for_each(|(id, it)| it.job.id = id);
+    let origin = jobs.first().map(|it| it.job.submitted_at).unwrap_or_default();
+    let secs = |time: Timestamp| (time.0 - origin.0) as f64 / 1000.0;
+    let (mut planner, mut model) = nodes.start();
+    let mut arrivals: VecDeque<_> = jobs.iter().map(|it| &it.job).collect();
+    let (mut ends, mut runs, mut next) = (BTreeSet::new(), Vec::new(), Some(origin));
+    while let Some(now) = next {
+        while let Some((end, id)) = ends.first().copied().filter(|(end, _)| *end <= now) {
+            ends.remove(&(end, id));
+            planner.ended(id, now);
+        }
+        // Under FCFS, the planner sees one waiting job at a time.
+        let n_started = runs.len();
+        let is_visible = |id| policy == Policy::Queue || id == n_started as u64;
+        while let Some(job) = arrivals.front().filter(|it| it.submitted_at <= now && is_visible(it.id)) {
+            planner.set_demand(job, 1);
+            arrivals.pop_front();
+        }
+        model.offer(&mut planner, "*", now);
+        for placement in planner.plan(now) {
+            let TracedJob { job, run_secs } = &jobs[placement.job as usize];
+            let (end, cpus) =
+                (now.after_secs(*run_secs), placement.nodes.iter().map(|it| it.cpus).sum::<f64>());
+            planner.started(job.id, job, &placement.nodes, now);
+            ends.insert((end, job.id));
+            let (share, n_nodes) = (cpus / nodes.cpus_each() / f64::from(nodes.count), placement.nodes.len());
+            runs.push(Run {
+                submitted: secs(job.submitted_at),
+                start: secs(now),
+                end: secs(end),
+                share,
+                n_nodes,
+            });
+        }
+        let arrival = arrivals.front().filter(|it| is_visible(it.id)).map(|it| it.submitted_at);
+        next = [(runs.len() > n_started).then_some(now), arrival, ends.first().map(|it| it.0)]
+            .into_iter()
+            .flatten()
+            .min();
+    }
+    Replay { policy, runs }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesos_api::resources::Resources;
+
+    use super::*;
+
+    fn trace(text: &str) -> Result<Vec<TracedJob>, crate::scenario::ScenarioError> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, text).unwrap();
+        read_trace(file.path())
+    }
+
+    #[test]
+    fn a_short_job_overtakes_a_gang_except_under_fcfs() {
+        let line = |(secs, cpus)| format!("1 7 -1 {secs} {cpus} -1 -1 -1 {secs} -1 1 1 1 -1 -1 -1 -1 -1\n");
+        let lines = [(100, 2), (100, 4), (100, 2), (-1, 1), (1, 5)].map(line).concat();
+        let mut jobs = trace(&format!("; Version: 2.2\n{lines}")).unwrap();
+        let nodes = Nodes {
+            count: 2,
+            resources: Resources::parse("cpus:2;mem:512", "*").unwrap().scalar_quantities(),
+        };
+        assert_eq!(nodes.refuse_infeasible(&mut jobs).len(), 1);
+        let [queue, fcfs] = Policy::ALL.map(|policy| replay(&jobs, &nodes, policy));
+        assert_eq!((queue.waits(1), queue.utilization()), (vec![0.0, 0.0, 100.0], 1.0));
+        assert_eq!(fcfs.waits(1), [0.0, 100.0, 200.0]);
+    }
+
+    #[test]
+    fn the_header_selects_the_format() {
+        let line = "0,ads,3,10,cpus:1;mem:64";
+        assert_eq!(trace(&format!("{}\n{line}", crate::scenario::trace::HEADER)).unwrap().len(), 3);
+        assert!(trace(line).unwrap_err().to_string().contains("line 1: expected the 18 numbers"));
+    }
+}

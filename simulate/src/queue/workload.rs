@@ -1,0 +1,119 @@
+//! The jobs to replay: from a trace, or generated.
+
+use std::path::Path;
+
+use mesos_api::Timestamp;
+use mesos_api::resources::{ParseError, Resources};
+use mesos_batch_api::{Gpus, Job, Memory, Request};
+use rand::{Rng, SeedableRng};
+use rand_xoshiro::Xoshiro256PlusPlus;
+
+use super::Nodes;
+use crate::convert::for_each_line;
+use crate::scenario::{ScenarioError, trace};
+
+/// The work that a generated workload submits, as a fraction of what the cluster can do in the same time.
+const LOAD: f64 = 0.95;
+
+/// A job and its actual run time.
+#[derive(Clone, Debug)]
+pub struct TracedJob {
+    pub(super) job: Job,
+    /// At most the time limit.
+    pub(super) run_secs: u64,
+}
+
+impl TracedJob {
+    /// Times are in seconds. A limit that is not positive means none.
+    fn new(user: String, request: Request, submitted: f64, run: f64, limit: f64) -> TracedJob {
+        let whole = |secs: f64| u64::from(secs.ceil() as u32);
+        let mut job = Job { submitted_at: Timestamp(0).after_secs(whole(submitted)), ..Job::default() };
+        let limit = (limit > 0.0).then(|| whole(limit));
+        (job.owner.user, job.spec.request, job.spec.time_limit_secs) = (user, request, limit);
+        TracedJob { job, run_secs: whole(run).clamp(1, limit.unwrap_or(u64::MAX)) }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum LineError {
+    #[error("expected the 18 numbers of the Standard Workload Format, or the header `{}`", trace::HEADER)]
+    Swf,
+    #[error(transparent)]
+    Csv(#[from] trace::JobError),
+    #[error(transparent)]
+    Resources(#[from] ParseError),
+}
+
+/// Reads a trace in the Standard Workload Format (Chapin et al., JSSPP 1999), or in the [CSV format](trace) of
+/// scenarios. It may be gzip-compressed.
+///
+/// # Errors
+/// If the file cannot be read, or a line is invalid.
+pub fn read_trace(path: &Path) -> Result<Vec<TracedJob>, ScenarioError> {
+    let (mut jobs, mut is_csv) = (Vec::new(), false);
+    for_each_line(path, |line| {
+        match line.trim() {
+            trace::HEADER => is_csv = true,
+            line if line.starts_with([';', '#']) => {}
+            line if is_csv => jobs.extend(parse_csv(line)?),
+            line => jobs.extend(parse_swf(line)?),
+        }
+        Ok::<(), LineError>(())
+    })?;
+    Ok(jobs)
+}
+
+/// Returns `None` for a job that never ran. An unknown value is -1.
+fn parse_swf(line: &str) -> Result<Option<TracedJob>, LineError> {
+    let numbers: Option<Vec<f64>> = line.split_whitespace().map(|it| it.parse().ok()).collect();
+    let numbers: [f64; 18] = numbers.and_then(|it| it.try_into().ok()).ok_or(LineError::Swf)?;
+    let [_, submitted, _, run, allocated, _, _, requested, limit, _, _, user, ..] = numbers;
+    let tasks = if allocated > 0.0 { allocated } else { requested } as u32;
+    let request = Request { tasks: Some(tasks), ..Request::default() };
+    Ok((run >= 0.0 && tasks > 0).then(|| TracedJob::new(user.to_string(), request, submitted, run, limit)))
+}
+
+/// Each task becomes a job of the framework's user. The longest task sets the time limit.
+fn parse_csv(line: &str) -> Result<Vec<TracedJob>, LineError> {
+    let trace::Job { submit, framework, durations, resources } = trace::Job::parse(line)?;
+    let resources = Resources::parse(&resources, "*")?;
+    let request = Request {
+        cpus_per_task: Some(resources.cpus().to_f64()),
+        memory: Some(Memory::PerNode((resources.mem().to_f64() as u64).max(1))),
+        gpus: Some(Gpus::PerNode(resources.gpus().to_f64().ceil() as u32)),
+        ..Request::default()
+    };
+    let limit = durations.iter().copied().fold(1.0, f64::max);
+    Ok(durations
+        .iter()
+        .map(|run| TracedJob::new(framework.clone(), request.clone(), submit, *run, limit))
+        .collect())
+}
+
+/// Generates jobs of 8 users that arrive at random and would keep 95 % of the CPUs busy.
+///
+/// A fifth are gangs of whole nodes, and the others use a part of one node. Sizes and run times (1 minute to 4 hours)
+/// are log-uniform. Time limits overestimate by a factor of up to 3.
+pub fn mixed_workload(n_jobs: u32, nodes: &Nodes, seed: u64) -> Vec<TracedJob> {
+    let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
+    let (count, cpus) = (f64::from(nodes.count), nodes.cpus_each().max(1.0));
+    let (mut jobs, mut work) = (Vec::new(), 0.0);
+    for n in 0..n_jobs {
+        let mut draw = |least: f64, most: f64| least * (most / least).powf(rng.random());
+        let (n_nodes, tasks) = if n % 5 == 0 {
+            (draw(count.min(2.0), count).round(), cpus)
+        } else {
+            (1.0, draw(1.0, cpus).floor())
+        };
+        let request =
+            Request { nodes: Some(n_nodes as u32), tasks_per_node: Some(tasks as u32), ..Request::default() };
+        let run = draw(60.0, 4.0 * 3600.0);
+        work += n_nodes * tasks * run;
+        jobs.push(TracedJob::new(format!("user{}", n % 8), request, 0.0, run, run * draw(1.0, 3.0)));
+    }
+    let period = work / (count * cpus * LOAD);
+    for traced in &mut jobs {
+        traced.job.submitted_at = Timestamp(0).after_secs((rng.random::<f64>() * period) as u64);
+    }
+    jobs
+}
