@@ -1,10 +1,12 @@
-//! `cargo bench -p mesos-benches --bench batch [-- jobs | array | backlog]`: the batch queue. Needs the release binary: run
+//! `cargo bench -p mesos-benches --bench batch [-- jobs | array | backlog | utilization]`: the batch queue. Needs the release binary: run
 //! `cargo build --release` first.
 //!
 //! - `jobs`: `srun true`, and 1,000 separate jobs. The same commands run on Slurm, which needs root and Debian's `slurmctld`,
 //!   `slurmd` and `munge`.
 //! - `array`: 100,000 array tasks, beside `xargs -P` and HyperQueue from PyPI.
 //! - `backlog`: `squeue -j` and a failover, while a million array tasks and 50,000 jobs wait.
+//! - `utilization`: a simulated mix of small jobs and gangs, beside first come, first served. Writes `queue.svg` next to
+//!   the binary.
 
 mod array;
 mod shell;
@@ -12,10 +14,12 @@ mod slurm;
 
 use std::time::Duration;
 
+use mesos_api::resources::Resources;
 use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
 use mesos_benches::emulated::Group;
 use mesos_benches::peers::is_installed;
 use mesos_benches::{Result, Target, daemons, is_full, ms, note, percentile, print_load, row, runs, sized};
+use mesos_simulate::queue::{self, Nodes, Policy};
 
 use crate::shell::Shell;
 use crate::slurm::Slurm;
@@ -26,7 +30,12 @@ const SLOTS: u32 = 12;
 fn main() {
     daemons::run(|| {
         print_load();
-        let parts = [("jobs", jobs as fn() -> _), ("array", array::bench), ("backlog", backlog)];
+        let parts = [
+            ("jobs", jobs as fn() -> _),
+            ("array", array::bench),
+            ("backlog", backlog),
+            ("utilization", utilization),
+        ];
         parts.into_iter().filter(|(name, _)| runs(name)).try_for_each(|(_, part)| part())
     })
 }
@@ -117,5 +126,20 @@ fn backlog() -> Result<()> {
     row("  from killing the leader until the next job starts", ms(killed) / 1e3, "s", Target::AtMost(3.0));
     assert_eq!(shell.run("squeue -h -o %j | grep -c ^job-")?, n_jobs.to_string(), "no job is lost");
     cluster.stop();
+    Ok(())
+}
+
+fn utilization() -> Result<()> {
+    let nodes =
+        Nodes { count: 16, resources: Resources::parse("cpus:16;mem:65536", "*")?.scalar_quantities() };
+    let jobs = queue::mixed_workload(if is_full() { 2_000 } else { 20 }, &nodes, 1);
+    let replays = Policy::ALL.map(|policy| queue::replay(&jobs, &nodes, policy));
+    for replay in &replays {
+        note(&format!("{}: utilization", replay.policy.name()), 100.0 * replay.utilization(), "%");
+        note("  mean wait", mesos_simulate::mean(&replay.waits(1)) / 3600.0, "h");
+    }
+    let path = daemons::binary()?.with_file_name("queue.svg");
+    std::fs::write(&path, queue::plot("Small jobs and gangs on 16 nodes", &replays)?)?;
+    println!("drawn: {}", path.display());
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The batch queue.
 
+mod scheduling;
 mod shipping;
 mod slurm;
 mod steps;

@@ -116,6 +116,11 @@ impl Account {
         self.waiting.partition_point(|it| *it < ticket)
     }
 
+    /// Returns whether at least `n` jobs of the class come before `ticket`.
+    pub(super) fn is_behind(&self, n: usize, ticket: Ticket, class: &Class) -> bool {
+        self.classes.get(&class.key).is_some_and(|(_, all)| all.range(..ticket).take(n).count() == n)
+    }
+
     pub(super) fn next_in_class(&self, ticket: Ticket, class: &Class) -> Option<Ticket> {
         self.classes.get(&class.key)?.1.range(ticket..).nth(1).copied()
     }

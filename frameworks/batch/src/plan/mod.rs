@@ -150,10 +150,14 @@ impl Planner {
             }
             return;
         }
-        self.remove_demand(job.id);
-        let class = self.accounts.entry(account).or_default().enqueue(job, key);
+        let was_waiting = self.remove_demand(job.id);
+        let account = self.accounts.entry(account).or_default();
+        let class = account.enqueue(job, key);
+        // Behind an equal job that has no booking, a job changes nothing. So a flood of submissions causes few passes.
+        if was_waiting || !account.is_behind(self.outlook.bookings.len() + 1, ticket, &class) {
+            self.note_change();
+        }
         self.demands.insert(job.id, Demand { ticket, class, n_slots });
-        self.note_change();
     }
 
     fn remove_demand(&mut self, job: JobId) -> bool {

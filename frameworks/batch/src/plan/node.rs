@@ -12,7 +12,7 @@ use mesos_api::v1::{DomainInfo, Offer};
 use mesos_batch_api::{NodeRow, NodeState};
 use mesos_capacity::{AgentCapacity, Availability, NEVER, amounts, maintenance_window, quantities};
 
-use super::profile::sum;
+use super::profile::{minimum, sum};
 
 /// How long a claim waits for any task of another framework to terminate. After that, the tasks count as services.
 const CLAIM_TIMEOUT_SECS: u64 = 300;
@@ -20,6 +20,8 @@ const CLAIM_TIMEOUT_SECS: u64 = 300;
 const CLAIM_BACKOFF_SECS: u64 = 3600;
 /// How long other frameworks have to take freed resources when it is their turn.
 const TURN_SECS: u64 = 2;
+/// How long the resources of a terminated service instance are left for its replacement.
+const RESTART_SECS: u64 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Node {
@@ -31,6 +33,8 @@ pub(super) struct Node {
     pub(super) maintenance: Option<Range<Timestamp>>,
     pub(super) total: Quantities,
     services: Quantities,
+    /// The recent maximum of `services`, and when it was last reached.
+    services_peak: (Quantities, Timestamp),
     others: Quantities,
     reserved: BTreeMap<String, Quantities>,
     is_contested: bool,
@@ -85,6 +89,9 @@ impl Node {
         self.maintenance = agent.maintenance;
         (self.total, self.services, self.others) =
             (quantities(&agent.total), quantities(&agent.services), others);
+        if self.services.contains(&self.kept_for_services(now)) {
+            self.services_peak = (self.services.clone(), now);
+        }
         self.reserved = agent.reserved.into_iter().map(|(role, it)| (role, quantities(&it))).collect();
         (self.is_reported, self.is_contested) = (true, agent.is_contested);
     }
@@ -98,17 +105,27 @@ impl Node {
         }
     }
 
+    fn kept_for_services(&self, now: Timestamp) -> Quantities {
+        let (peak, at) = &self.services_peak;
+        let is_recent = (*at..at.after_secs(RESTART_SECS)).contains(&now);
+        if is_recent { peak.clone() - &self.services + &self.services } else { self.services.clone() }
+    }
+
     fn has_stalled(&self, now: Timestamp) -> bool {
         self.stalled_since.is_some_and(|since| now.secs_since(since) >= CLAIM_TIMEOUT_SECS)
     }
 
     /// Returns what other frameworks use permanently, and what they are expected to release.
-    pub(super) fn foreign_usage(&self, now: Timestamp) -> (Quantities, Quantities) {
-        if self.has_stalled(now) {
-            (sum([&self.services, &self.others]), Quantities::new())
-        } else {
-            (self.services.clone(), self.others.clone())
-        }
+    ///
+    /// The queue's slots and offers are newer than the master's report, and can prove that tasks have terminated.
+    pub(super) fn foreign_usage(
+        &self,
+        held_by_queue: &Quantities,
+        now: Timestamp,
+    ) -> (Quantities, Quantities) {
+        let others = minimum(self.total.clone() - held_by_queue - &self.services, &self.others);
+        let services = self.kept_for_services(now);
+        if self.has_stalled(now) { (services + &others, Quantities::new()) } else { (services, others) }
     }
 
     /// Gives other frameworks a turn if they had to wait, so that a series of claims cannot starve them.

@@ -176,7 +176,7 @@ impl<'a> Pass<'a> {
     /// Uses the offers at hand, unless better nodes are free and only have to be offered.
     fn place_now(&self, demand: &Demand) -> Option<(Source, Vec<Part<'a>>)> {
         let (class, timeline) = (&*demand.class, &self.timeline);
-        let place = |source| Some((source, timeline.place(class, source, 0..timeline.lanes.len())?));
+        let place = |source| Some((source, timeline.place(class, source, timeline.open.iter().copied())?));
         let penalty = |it: &(Source, Vec<Part<'_>>)| {
             it.1.iter().filter(|part| class.shape.strands_gpus(part.node)).count()
         };

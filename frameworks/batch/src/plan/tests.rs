@@ -194,6 +194,16 @@ fn nothing_is_kept_idle_for_a_job_that_cannot_fit_beside_services() {
 }
 
 #[test]
+fn a_service_has_time_to_restart_in_place() {
+    let mut it = Fixture::new(&[SMALL]);
+    it.agent("n1").services = cpus(2.0);
+    it.add(json!({})).run();
+    it.agent("n1").services.clear();
+    assert_eq!((it.at(9).run(), it.claimed()), (vec![], vec![]));
+    assert_eq!(it.at(10).run(), [1]);
+}
+
+#[test]
 fn a_claim_gives_up_on_tasks_that_never_terminate() {
     let mut it = Fixture::new(&[SMALL]);
     it.agent("n1").others = cpus(1.0);
@@ -244,7 +254,7 @@ fn a_gang_releases_its_offers_if_a_node_is_never_offered() {
 fn random_jobs_all_run_and_the_first_is_never_delayed() {
     for seed in 0..30 {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut below = |n: u64| rng.next_u64() % n;
+        let mut below = |n: u64| rng.random_range(0..n);
         let (mut it, n_users) = (Fixture::new(&["cpus:4;mem:1024;gpus:2"; 3]), 1 + seed % 3);
         let (mut ends, mut promises) = (BTreeSet::new(), BTreeMap::new());
         while it.jobs.len() < 30 || !ends.is_empty() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
-use mesos_api::resources::{Name, Quantities};
+use mesos_api::resources::{Name, Quantities, Scalar};
 use mesos_batch_api::NodeState;
 use mesos_capacity::NEVER;
 
@@ -32,6 +32,8 @@ pub(super) struct Timeline<'a> {
     planner: &'a Planner,
     now: Timestamp,
     pub(super) lanes: Vec<Lane<'a>>,
+    /// The lanes that had idle CPUs at the start of the pass. A busy cluster has few.
+    pub(super) open: Vec<usize>,
 }
 
 /// Which resources a search may use.
@@ -45,11 +47,8 @@ impl<'a> Lane<'a> {
     fn new(planner: &'a Planner, node: &'a Node, now: Timestamp) -> Lane<'a> {
         let slots: Vec<_> = planner.slots_on(node.id()).map(|(slot, part)| (slot, &part.resources)).collect();
         let offered = planner.offers.quantities(node.id());
-        // Offers are newer than the master's report, and can prove that other frameworks have released resources.
-        let rest = node.total.clone() - &sum(offered.values().chain(slots.iter().map(|it| it.1)));
-        let (permanent, transient) = node.foreign_usage(now);
-        let permanent = minimum(permanent, &rest);
-        let transient = minimum(transient, &(rest - &permanent));
+        let held = sum(offered.values().chain(slots.iter().map(|it| it.1)));
+        let (permanent, transient) = node.foreign_usage(&held, now);
         let mut in_use: Vec<_> = slots.iter().map(|(slot, used)| (slot.expected_end(now), *used)).collect();
         in_use.extend((!transient.is_empty()).then_some((now.after_secs(FOREIGN_TASK_SECS), &transient)));
         let total = node.total.clone() - &permanent;
@@ -58,6 +57,10 @@ impl<'a> Lane<'a> {
             profile.take(window, &total);
         }
         Lane { node, profile, offered, certain: total - &transient, slots }
+    }
+
+    fn idle_cpus(&self, now: Timestamp) -> Scalar {
+        self.profile.free(&(now..now)).get(&Name::CPUS)
     }
 
     /// Returns the unused resources that are reserved for other roles.
@@ -75,7 +78,9 @@ impl<'a> Lane<'a> {
 impl<'a> Timeline<'a> {
     pub(super) fn new(planner: &'a Planner, now: Timestamp) -> Timeline<'a> {
         let up = planner.sorted_nodes().into_iter().filter(|node| node.state == NodeState::Up);
-        Timeline { planner, now, lanes: up.map(|node| Lane::new(planner, node, now)).collect() }
+        let lanes: Vec<_> = up.map(|node| Lane::new(planner, node, now)).collect();
+        let open = (0..lanes.len()).filter(|index| !lanes[*index].idle_cpus(now).is_zero()).collect();
+        Timeline { planner, now, lanes, open }
     }
 
     /// Returns the largest part of a job that fits on a node, and the resources that are free for it.
@@ -108,8 +113,7 @@ impl<'a> Timeline<'a> {
         let is_later = matches!(source, Source::FreeAt(time) if time > self.now);
         candidates.sort_by_cached_key(|(part, free)| {
             // A reservation prefers the nodes that are busy until then anyway.
-            let idle =
-                is_later.then(|| self.lanes[part.index].profile.free(&(self.now..self.now)).get(&Name::CPUS));
+            let idle = is_later.then(|| self.lanes[part.index].idle_cpus(self.now));
             (class.shape.strands_gpus(part.node), idle, free.get(&Name::CPUS))
         });
         class.shape.divide(candidates.into_iter().map(|(part, _)| part).collect())
