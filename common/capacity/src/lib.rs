@@ -41,6 +41,8 @@ pub fn maintenance_window(planned: Unavailability) -> Range<Timestamp> {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, Message)]
 #[message(name = "mesos.CapacityRequest")]
 pub struct CapacityRequest {
+    /// The queue's framework. An `ask` comes from a temporary address, which does not identify it.
+    pub framework_id: String,
     /// What the first waiting job needs, by agent ID. Other frameworks may together hold only the rest of each agent.
     pub claim: BTreeMap<String, Amounts>,
     /// The most that the sender wants to be offered, by role and agent ID. Offers count against quota, so a large offer

@@ -325,6 +325,7 @@ impl Planner {
         CapacityRequest {
             claim: claimed.map(|it| (it.agent_id.clone(), amounts(&it.resources))).collect(),
             offer_caps: self.offers.caps.clone(),
+            ..CapacityRequest::default()
         }
     }
 

@@ -331,7 +331,9 @@ impl JobScheduler {
         if self.settings.queue.is_none() {
             return;
         }
-        let Some(reply) = calls.ask_master(self.queue.planner.capacity_request(), CAPACITY_TIMEOUT) else {
+        let mut request = self.queue.planner.capacity_request();
+        request.framework_id = calls.framework_id().map(ToString::to_string).unwrap_or_default();
+        let Some(reply) = calls.ask_master(request, CAPACITY_TIMEOUT) else {
             return self.connect(calls);
         };
         calls.then(reply.outcome(), |scheduler, capacity, calls| {
