@@ -1,5 +1,6 @@
 //! The batch queue.
 
+mod hosting;
 mod scheduling;
 mod shipping;
 mod slurm;
