@@ -20,6 +20,8 @@ use nix::unistd::{AccessFlags, access};
 use crate::error::WorkerError;
 use crate::runner::{Event, now};
 
+/// The name of the copy in the sandbox.
+const COPY: &str = "work";
 /// How long a worker waits for a submitter who has expected the directory to be shared.
 const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -56,7 +58,7 @@ impl Workspace {
             *output = original.display().to_string();
             return Ok(None);
         }
-        let (root, link) = (sandbox.join("work"), QueueLink { events, n_requests: Cell::new(0) });
+        let (root, link) = (sandbox.join(COPY), QueueLink { events, n_requests: Cell::new(0) });
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
         if shipment.mode != ShipMode::OutputOnly {
             if !download(&link, shipment, job.spec.array.is_none(), &root).map_err(WorkerError::Download)? {
@@ -113,6 +115,28 @@ impl Workspace {
         {
             eprintln!("cannot remove {}: {error}", self.root.display());
         }
+    }
+}
+
+/// Translates a step's directory from another node of the gang, since only one of the two nodes may have a copy.
+pub(crate) struct DirectoryMap {
+    submitted: PathBuf,
+    local: PathBuf,
+}
+
+impl DirectoryMap {
+    /// Takes the launch after [`Workspace::prepare`]. Returns `None` if the job never runs in a copy.
+    pub(crate) fn of(launch: &Launch) -> Option<DirectoryMap> {
+        launch.job.spec.shipment.as_ref().filter(|it| it.mode != ShipMode::OutputOnly)?;
+        Some(DirectoryMap {
+            submitted: (&launch.job.directory).into(),
+            local: (&launch.program.directory).into(),
+        })
+    }
+
+    /// A relative path starts in the sandbox. Returns `None` for a path outside the job's directory.
+    pub(crate) fn translate(&self, path: &Path) -> Option<PathBuf> {
+        path.strip_prefix(&self.submitted).or(path.strip_prefix(COPY)).ok().map(|rest| self.local.join(rest))
     }
 }
 

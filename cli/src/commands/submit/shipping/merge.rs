@@ -39,9 +39,9 @@ impl Merge<'_> {
     fn divert(&mut self, path: &Path, reason: &str) -> Placement {
         let mut other = path.to_owned();
         other.as_mut_os_string().push(format!(".job-{}-{}", self.job.id, self.worker));
-        if !self.dirty.contains(&other) {
+        if self.marker.conflicts.insert(path.to_string_lossy().into_owned()) {
             // Quoted, because the job chooses the name.
-            eprintln!("warning: {path:?} {reason}; the job's version is in {other:?}");
+            eprintln!("warning: {path:?} {reason}; the job's versions are in {path:?}.job-{}-*", self.job.id);
         }
         self.dirty.extend(other.ancestors().map(Path::to_owned));
         Placement::Divert(other)

@@ -4,7 +4,7 @@ mod download;
 mod merge;
 mod upload;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
@@ -58,6 +58,8 @@ struct Marker {
     fetched: BTreeMap<String, String>,
     /// The fetched files by path, each with the worker that wrote it.
     written: BTreeMap<String, (Stamp, String)>,
+    /// The paths whose conflicts have been reported.
+    conflicts: BTreeSet<String>,
 }
 
 impl Marker {

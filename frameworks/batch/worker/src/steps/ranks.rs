@@ -130,7 +130,8 @@ impl Ranks<'_> {
     }
 
     fn directory(&self) -> PathBuf {
-        self.node.sandbox.join(&self.launch.directory)
+        let shipped = self.node.directories.as_ref().and_then(|it| it.translate(&self.launch.directory));
+        shipped.unwrap_or_else(|| self.node.sandbox.join(&self.launch.directory))
     }
 
     fn start_rank(

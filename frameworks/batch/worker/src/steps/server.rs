@@ -23,6 +23,7 @@ use super::connection::Connection;
 use super::ledger::Ledger;
 use super::messages::{Open, Purpose, Reply};
 use super::{Contact, StepRequest, ranks, tls};
+use crate::workspace::DirectoryMap;
 
 /// Past this, the oldest unauthenticated connection is closed, so that idle strangers cannot lock the job's user out.
 const HANDSHAKES_MAX: usize = 256;
@@ -65,6 +66,7 @@ pub struct Server {
 pub(super) struct Node {
     pub(super) host: Arc<dyn Host>,
     pub(super) sandbox: PathBuf,
+    pub(super) directories: Option<DirectoryMap>,
     pub(super) gpus: Vec<String>,
     pub(super) env: Vec<(String, String)>,
     pub(super) signals: broadcast::Sender<i32>,
@@ -121,6 +123,7 @@ impl Server {
         let node = Arc::new(Node {
             host,
             sandbox: sandbox.to_owned(),
+            directories: DirectoryMap::of(launch),
             gpus,
             env,
             signals: broadcast::Sender::new(SIGNALS_MAX),
