@@ -75,7 +75,7 @@ impl Cluster {
                 .into_iter()
                 .map(|(role, it)| (role, amounts(&usable(&it))))
                 .collect(),
-            is_contested: self.claim.as_ref().is_some_and(|it| it.contested.contains(&agent.id)),
+            is_contested: self.contested_agents().contains(&agent.id),
             ..describe(&agent.info, &agent.total)
         }
     }

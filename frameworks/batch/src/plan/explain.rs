@@ -89,11 +89,11 @@ impl Planner {
             booking.parts.iter().filter_map(|it| self.nodes.get(&it.agent_id)).map(Node::host),
         );
         if booking.start == self.outlook.at {
-            format!("waiting for the master to offer {hosts}")
+            format!("the master has yet to offer {hosts}")
         } else if booking.is_predictable {
-            format!("waiting for resources on {hosts}, which are reserved for it")
+            format!("it has a reservation on {hosts}")
         } else {
-            format!("waiting for work without a time limit to finish on {hosts}")
+            format!("it has a reservation on {hosts}, after work without a time limit")
         }
     }
 

@@ -31,8 +31,8 @@ use mesos_api::clock::ClockStep;
 use mesos_api::resources::Name;
 use mesos_api::v1::{Offer, OfferId};
 use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, UserUsage};
+use mesos_capacity::{Availability, RoleCapacity, amounts};
 pub use mesos_capacity::{Capacity, CapacityRequest};
-use mesos_capacity::{RoleCapacity, amounts};
 use mesos_services::host::{Entry, LoadError};
 use node::Node;
 use offers::OfferPool;
@@ -43,6 +43,8 @@ use slots::Slot;
 const KEY: &str = "usage/";
 /// More than one, because the offers that follow a revive may have been allocated before it.
 const REVIVES_PER_CHANGE: u8 = 3;
+/// How long services have to replace the instances of a lost agent. Marathon apps commonly wait 5 minutes first.
+const REPLACEMENT_SECS: u64 = 360;
 
 /// The nodes on which one slot of a job starts now.
 #[derive(Clone, Debug, PartialEq)]
@@ -78,6 +80,8 @@ pub struct Planner {
     /// By agent ID.
     nodes: BTreeMap<String, Node>,
     roles: BTreeMap<String, RoleCapacity>,
+    /// When each agent that is down was last known to have services. Claims would block their replacements.
+    lost_services: BTreeMap<String, Timestamp>,
     offers: OfferPool,
     accounts: BTreeMap<AccountId, Account>,
     dirty: BTreeSet<AccountId>,
@@ -127,6 +131,8 @@ impl Planner {
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.slots.values_mut().for_each(|slot| step.apply(&mut slot.since));
         self.accounts.values_mut().for_each(|account| step.apply(&mut account.usage.at));
+        self.lost_services.values_mut().for_each(|at| step.apply(at));
+        self.nodes.values_mut().for_each(|node| node.clock_stepped(step));
         self.dirty.extend(self.accounts.keys().cloned());
         self.note_change();
     }
@@ -319,7 +325,13 @@ impl Planner {
 
     /// Returns the request to send to the master every second. It claims the nodes of the first waiting job.
     pub fn capacity_request(&self) -> CapacityRequest {
-        let parts = self.outlook.bookings.first().into_iter().flat_map(|it| &it.parts);
+        let parts = self
+            .outlook
+            .bookings
+            .first()
+            .filter(|_| self.lost_services.is_empty())
+            .into_iter()
+            .flat_map(|it| &it.parts);
         let claimed = parts
             .filter(|it| self.nodes.get(&it.agent_id).is_some_and(|it| it.is_claimable(self.outlook.at)));
         CapacityRequest {
@@ -332,6 +344,11 @@ impl Planner {
     /// Applies the master's response to a [`capacity_request`](Planner::capacity_request).
     pub fn set_capacity(&mut self, capacity: Capacity, now: Timestamp) {
         let claim = self.capacity_request().claim;
+        let is_lost =
+            |id: &String| capacity.agents.get(id).is_none_or(|it| it.availability == Availability::Down);
+        let lost = self.nodes.iter().filter(|(id, node)| !node.services.is_empty() && is_lost(id));
+        self.lost_services.extend(lost.map(|(id, _)| (id.clone(), now)));
+        self.lost_services.retain(|id, at| is_lost(id) && now.secs_since(*at) < REPLACEMENT_SECS);
         self.nodes.retain(|id, _| capacity.agents.contains_key(id));
         for (id, agent) in capacity.agents {
             self.nodes.entry(id.clone()).or_default().update(&id, agent, claim.contains_key(&id), now);

@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use mesos_api::Timestamp;
 use mesos_api::attributes::{self, AttributesDisplay};
+use mesos_api::clock::ClockStep;
 use mesos_api::resources::Quantities;
 use mesos_api::v1::domain_info::FaultDomain;
 use mesos_api::v1::domain_info::fault_domain::{RegionInfo, ZoneInfo};
@@ -32,7 +33,7 @@ pub(super) struct Node {
     pub(super) state: NodeState,
     pub(super) maintenance: Option<Range<Timestamp>>,
     pub(super) total: Quantities,
-    services: Quantities,
+    pub(super) services: Quantities,
     /// The recent maximum of `services`, and when it was last reached.
     services_peak: (Quantities, Timestamp),
     others: Quantities,
@@ -103,6 +104,11 @@ impl Node {
         if !self.is_reported {
             self.description = Offer { resources: Vec::new(), ..offer.clone() };
         }
+    }
+
+    pub(super) fn clock_stepped(&mut self, step: ClockStep) {
+        let times = [&mut self.services_peak.1, &mut self.unclaimable_until];
+        times.into_iter().chain(&mut self.stalled_since).for_each(|time| step.apply(time));
     }
 
     fn kept_for_services(&self, now: Timestamp) -> Quantities {

@@ -146,15 +146,15 @@ impl Shape {
         let smallest = self.smallest_part(index, node);
         let fits = |tasks| free.contains(&self.needs(&Part { tasks, ..smallest }, role));
         let by_cpus = free.get(&Name::CPUS).thousandths() / self.millicpus_per_task;
-        let (mut low, mut high) = (smallest.tasks, by_cpus.min(self.node_tasks_max.into()) as u32);
+        let (low, high) = (smallest.tasks, by_cpus.min(self.node_tasks_max.into()) as u32);
         if high < low || !fits(low) {
             return None;
         }
-        while low < high {
-            let middle = high - (high - low) / 2;
-            (low, high) = if fits(middle) { (middle, high) } else { (low, middle - 1) };
-        }
-        Some(Part { tasks: low, gpus: whole(free.get(&Name::GPUS)).min(self.totals().1), ..smallest })
+        Some(Part {
+            tasks: largest(low, high, fits),
+            gpus: whole(free.get(&Name::GPUS)).min(self.totals().1),
+            ..smallest
+        })
     }
 
     /// Selects the job's nodes from the largest parts, which are in order of preference, and divides the job evenly.
@@ -195,13 +195,22 @@ impl Shape {
     }
 }
 
-/// Lowers the counts until they add up to `total`, and leaves them as equal as possible.
-fn level(mut counts: Vec<&mut u32>, mut total: u32) {
-    // Among equal counts, the first get the remainder.
-    counts.reverse();
-    counts.sort_by_key(|count| **count);
-    for (n_left, count) in (1..=counts.len() as u32).rev().zip(counts) {
-        *count = (*count).min(total / n_left);
-        total -= *count;
+/// Lowers the counts until they add up to `total`, and leaves them as equal as possible. The first get the remainder.
+fn level(counts: Vec<&mut u32>, total: u32) {
+    let sum_up_to = |level: u32| counts.iter().map(|count| u64::from(level.min(**count))).sum::<u64>();
+    let level = largest(0, total, |level| sum_up_to(level) <= total.into());
+    let mut remainder = u64::from(total) - sum_up_to(level);
+    for count in counts.into_iter().filter(|count| **count > level) {
+        *count = level + u32::from(remainder > 0);
+        remainder = remainder.saturating_sub(1);
     }
+}
+
+/// Returns the largest number in `low..=high` that fits, by binary search. `low` must fit.
+fn largest(mut low: u32, mut high: u32, fits: impl Fn(u32) -> bool) -> u32 {
+    while low < high {
+        let middle = high - (high - low) / 2;
+        (low, high) = if fits(middle) { (middle, high) } else { (low, middle - 1) };
+    }
+    low
 }

@@ -182,7 +182,8 @@ fn roles_share_by_weight_within_their_limits() {
     }
     it.run();
     assert_eq!([1..11, 11..21, 21..31].map(|ids| it.running.range(ids).count()), [3, 6, 1]);
-    assert_eq!(it.why(22).0, Reason::Quota);
+    it.add(json!({"role": "c", "tasks": 2})).run();
+    assert_eq!(it.why(31).0, Reason::Quota);
 }
 
 #[test]
@@ -201,6 +202,18 @@ fn a_service_has_time_to_restart_in_place() {
     it.agent("n1").services.clear();
     assert_eq!((it.at(9).run(), it.claimed()), (vec![], vec![]));
     assert_eq!(it.at(10).run(), [1]);
+}
+
+#[test]
+fn nothing_is_claimed_while_services_have_to_move() {
+    let mut it = Fixture::new(&[SMALL; 3]);
+    it.agent("n3").services = cpus(2.0);
+    it.add(json!({})).add(json!({"tasks": 4})).run();
+    it.model.capacity.agents.remove("n3");
+    for (secs, n_claimed) in [(1, 0), (360, 0), (361, 2)] {
+        it.at(secs).run();
+        assert_eq!(it.claimed().len(), n_claimed);
+    }
 }
 
 #[test]
@@ -252,7 +265,7 @@ fn a_gang_releases_its_offers_if_a_node_is_never_offered() {
 /// With one user, no job overtakes the first waiting job, so that job starts no later than it was told.
 #[test]
 fn random_jobs_all_run_and_the_first_is_never_delayed() {
-    for seed in 0..30 {
+    for seed in 0..15 {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut below = |n: u64| rng.random_range(0..n);
         let (mut it, n_users) = (Fixture::new(&["cpus:4;mem:1024;gpus:2"; 3]), 1 + seed % 3);

@@ -4,9 +4,9 @@
 //! 2011, section 4.6). A claim leaves the rest of each agent to the others, so a service that fits beside the job can
 //! always be replaced there. The allocator sees the withheld part of an allocation as a declined offer.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
+use imbl::OrdSet;
 use libprocess::Time;
 use mesos_allocator::AgentAllocation;
 use mesos_api::resources::{Quantities, Resources};
@@ -28,14 +28,17 @@ pub(crate) struct Claim {
     request: CapacityRequest,
     expires_at: Time,
     /// The claimed agents of which another framework was offered less than its allocation.
-    pub(crate) contested: BTreeSet<AgentId>,
+    contested: OrdSet<AgentId>,
 }
 
 impl Cluster {
     /// Replaces the claim, and rescinds the offers that conflict with it.
     pub(crate) fn set_claim(&mut self, queue: &FrameworkId, request: CapacityRequest) {
-        let mut contested = self.claim.take().map(|it| it.contested).unwrap_or_default();
-        contested.retain(|id| request.claim.contains_key(id.as_str()));
+        let contested = self
+            .contested_agents()
+            .into_iter()
+            .filter(|id| request.claim.contains_key(id.as_str()))
+            .collect();
         for (agent_id, claimed) in &request.claim {
             let Some(agent) = self.agents.get(&agent_id.as_str().into()) else { continue };
             if !self.left_by_others(agent, queue).contains(&quantities(claimed)) {
@@ -47,6 +50,15 @@ impl Cluster {
         }
         self.claim =
             Some(Claim { queue: queue.clone(), request, expires_at: self.now + LIFETIME, contested });
+    }
+
+    /// Returns the agents on which the claim keeps another framework waiting.
+    pub(crate) fn contested_agents(&self) -> OrdSet<AgentId> {
+        self.claim
+            .as_ref()
+            .filter(|it| self.now < it.expires_at)
+            .map(|it| it.contested.clone())
+            .unwrap_or_default()
     }
 
     /// Returns what frameworks other than the queue neither use nor have on offer.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use imbl::{OrdMap, Vector};
+use imbl::{OrdMap, OrdSet, Vector};
 use libprocess::access::Network;
 use libprocess::{Time, Upid};
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkId, MasterInfo, TaskState};
@@ -46,6 +46,8 @@ pub(crate) struct Snapshot {
     pub(crate) recovered: OrdMap<AgentId, Arc<AgentInfo>>,
     pub(crate) admin_states: OrdMap<AgentId, AgentAdminState>,
     pub(crate) offers: Offers,
+    /// The agents on which the batch queue's claim keeps another framework waiting.
+    pub(crate) contested: OrdSet<AgentId>,
     pub(crate) inverse_offers: InverseOffers,
     /// When each unreachable agent was marked.
     pub(crate) unreachable: ByAge<Time>,
@@ -86,6 +88,7 @@ impl Snapshot {
             recovered: cluster.agents.recovered.clone(),
             admin_states: cluster.agents.admin_states.clone(),
             offers: cluster.offers.clone(),
+            contested: cluster.contested_agents(),
             inverse_offers: cluster.inverse_offers.clone(),
             unreachable: cluster.agents.unreachable.clone(),
             lost: cluster.agents.lost.clone(),

@@ -57,6 +57,7 @@ pub(super) fn answer(id: &AgentId, explanations: &[Explanation], seen: &ViewSnap
         }
     }
     help.extend(super::framework::help_with_unanswered_offers(seen, Some(id)));
+    help.extend(super::framework::help_with_claim(seen, Some(id)));
     let free: Vec<_> = RESOURCES
         .into_iter()
         .filter_map(|name| {

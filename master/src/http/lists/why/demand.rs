@@ -54,6 +54,7 @@ pub(super) fn answer(demand: &Resources, seen: &ViewSnapshot) -> WhyResponse {
         (_, _, 1) => format!("1 agent has room for {demand}{reserved}."),
         (_, _, n) => format!("{n} agents have room for {demand}{reserved}."),
     };
+    help.extend(active.iter().find_map(|agent| super::framework::help_with_claim(seen, Some(&agent.id))));
     let parts = [
         (n_free, "have room now"),
         (active.len() - n_free, "are large enough, but in use"),

@@ -203,6 +203,19 @@ pub(super) fn help_with_unanswered_offers(seen: &ViewSnapshot, agent: Option<&Ag
     .collect()
 }
 
+/// The allocator's explanation does not know the batch queue's claim. `agent` defaults to all agents.
+pub(super) fn help_with_claim(seen: &ViewSnapshot, agent: Option<&AgentId>) -> Option<Suggestion> {
+    let claimed = seen.snapshot.contested.iter().find(|id| agent.is_none_or(|it| it == *id))?;
+    let host = &seen.snapshot.agent_info(claimed)?.hostname;
+    Some(Suggestion {
+        what: "The first waiting batch job starts, or is held or cancelled".to_owned(),
+        effect: format!(
+            "Until then, its reservation on {host} is not offered to other frameworks. See `mesos jobs`."
+        ),
+        role: None,
+    })
+}
+
 fn help(
     name: &str,
     role: &RoleExplanation,
@@ -210,6 +223,7 @@ fn help(
     seen: &ViewSnapshot,
 ) -> Vec<Suggestion> {
     let mut help = help_with_unanswered_offers(seen, None);
+    help.extend(help_with_claim(seen, None));
     let mut add_for = |role: Option<&str>, what: String, effect: String| {
         if !help.iter().any(|it: &Suggestion| it.what == what) {
             help.push(Suggestion { what, effect, role: role.map(str::to_owned) });
