@@ -45,13 +45,7 @@ impl Identity {
             (None, Some(_)) => Proof::Socket,
             (None, None) => Proof::None,
         };
-        let user = match (uid, shared_user) {
-            (Some(uid), _) => name_of(uid.into()),
-            (None, Some(user)) => user.to_owned(),
-            (None, None) if geteuid().is_root() => NOBODY.to_owned(),
-            // A cluster without root cannot switch users.
-            (None, None) => name_of(geteuid()),
-        };
+        let user = uid.map_or_else(|| shared_user.unwrap_or(NOBODY).to_owned(), |uid| name_of(uid.into()));
         Identity { permissions, proof, user, uid }
     }
 

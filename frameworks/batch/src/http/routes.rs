@@ -3,9 +3,10 @@
 use libprocess::Future;
 use libprocess::http::{Response, StatusCode};
 use mesos_api::Timestamp;
+use mesos_api::error::ErrorCode;
 use mesos_api::store::Size;
 use mesos_batch_api::protocol::QueueAccess;
-use mesos_batch_api::{Action, ClusterView, Control, JobRef, Submission, Watch};
+use mesos_batch_api::{Action, ClusterView, Control, JobRef, Refusal, Submission, Watch};
 use mesos_services::access;
 use mesos_services::host::{Hosted, response};
 use serde::Serialize;
@@ -92,7 +93,13 @@ impl JobScheduler {
         if matches!(control.action, Action::Retry | Action::Requeue | Action::Update(_)) {
             self.check_room(call)?;
         }
-        ok(&self.queue.control(&control, caller, now)?)
+        let outcome = self.queue.control(&control, caller, now)?;
+        let mut response = response(StatusCode::OK, &outcome);
+        if outcome.changed.is_empty() && outcome.refused.iter().any(|(_, why)| *why == Refusal::Forbidden) {
+            // The audit log then records a denial.
+            response = response.header(ErrorCode::HEADER, &ErrorCode::PermissionDenied.name());
+        }
+        Ok(Reply::Now(response))
     }
 
     fn watch(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {

@@ -167,6 +167,8 @@ impl Queue {
         let failure = match status.state() {
             TaskState::TaskError => LaunchFailure::Invalid,
             TaskState::TaskFailed => LaunchFailure::Failed,
+            // The agent drops a task whose user it does not have.
+            TaskState::TaskDropped if status.reason() == Reason::ExecutorTerminated => LaunchFailure::Failed,
             _ => LaunchFailure::Transient,
         };
         slot.has_crashed |= failure != LaunchFailure::Transient;
