@@ -33,7 +33,7 @@ class Preempted(submitit.helpers.Checkpointable):
         if self.is_resumed:
             return os.environ["SLURM_RESTART_COUNT"]
         self.is_resumed = True
-        subprocess.run(["scancel", "--signal=USR2", os.environ["SLURM_JOB_ID"]], check=True)
+        subprocess.run(["scancel", "--signal=USR2", os.environ["SLURM_JOB_ID"]], check=True, start_new_session=True)
         time.sleep(300)
 
 

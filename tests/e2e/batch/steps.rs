@@ -49,3 +49,9 @@ fn a_signal_to_srun_ends_its_ranks_and_its_job() {
         eventually_is(SOON, "the ranks have exited", 0, || sleepers(&sleep).len());
     }
 }
+
+#[test]
+fn one_failure_can_terminate_all_ranks() {
+    let script = "srun -N2 -K sh -c '[ $SLURM_PROCID = 0 ] && exit 3; exec sleep 100'; echo $?";
+    assert_eq!(Site::start().run(script), "143\n");
+}

@@ -26,6 +26,13 @@ const EVENTS_MAX: usize = 16;
 /// How often `srun` in the background tries to read the terminal.
 const BACKGROUND_RETRY: Duration = Duration::from_millis(200);
 
+/// Notified when ranks exit.
+#[derive(Default)]
+pub(super) struct Exits {
+    pub(super) any: Notify,
+    pub(super) failure: Notify,
+}
+
 pub(super) struct Console {
     printer: JoinHandle<io::Result<()>>,
     _raw_mode: Option<RawModeGuard>,
@@ -36,7 +43,7 @@ impl Console {
     pub(super) fn open(
         launcher: &Launcher,
         notices: Notices,
-        rank_exited: Arc<Notify>,
+        exits: Arc<Exits>,
     ) -> anyhow::Result<(Console, mpsc::Receiver<Vec<u8>>, mpsc::Sender<StepEvent>)> {
         let [stdin, stdout, stderr] = launcher.redirects.map(|it| launcher.shared_file(it));
         let mut writing = File::options();
@@ -48,7 +55,7 @@ impl Console {
             hosts: launcher.hosts(),
             step: launcher.grant.id,
             notices,
-            rank_exited,
+            exits,
         };
         let _raw_mode =
             (launcher.options.has_pty && stdin.is_terminal()).then(RawModeGuard::enable).transpose()?;
@@ -125,7 +132,7 @@ struct Printer {
     /// By rank.
     hosts: Vec<String>,
     notices: Notices,
-    rank_exited: Arc<Notify>,
+    exits: Arc<Exits>,
 }
 
 impl Printer {
@@ -155,7 +162,7 @@ impl Printer {
     }
 
     fn exited(&self, rank: u32, exit: &Exit) {
-        self.rank_exited.notify_one();
+        self.exits.any.notify_one();
         let how = match *exit {
             Exit { code: 0, signal: 0 } => return,
             Exit { code, signal: 0 } => format!("Exited with exit code {code}"),
@@ -166,6 +173,7 @@ impl Printer {
                 Err(_) => format!("Killed by signal {signal}"),
             },
         };
+        self.exits.failure.notify_one();
         let host = self.hosts.get(rank as usize).map_or("?", String::as_str);
         self.notices.warn(format_args!("error: {host}: task {rank}: {how}"));
     }

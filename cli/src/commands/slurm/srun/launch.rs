@@ -165,7 +165,8 @@ impl<'a> Launcher<'a> {
 
     fn step_variables(&self) -> impl Iterator<Item = (String, String)> {
         let (nodes, request) = (&self.grant.nodes, &self.options.spec.request);
-        let values: [(&[&str], _); 7] = [
+        let values: [(&[&str], _); 8] = [
+            (&["JOB_NAME"], Some(self.options.spec.name.clone()).filter(|it| !it.is_empty())),
             (&["STEP_ID", "STEPID"], Some(self.grant.id.to_string())),
             (&["STEP_NODELIST"], Some(hostlist::fold(nodes.iter().map(|node| self.host(node))))),
             (&["STEP_NUM_NODES", "NNODES"], Some(nodes.len().to_string())),
@@ -174,7 +175,10 @@ impl<'a> Launcher<'a> {
                 &["STEP_TASKS_PER_NODE", "TASKS_PER_NODE"],
                 Some(fold_counts(nodes.iter().map(|node| node.tasks))),
             ),
-            (&["NTASKS_PER_NODE"], request.tasks_per_node.map(|it| it.to_string())),
+            (
+                &["NTASKS_PER_NODE"],
+                request.tasks_per_node.filter(|_| !self.exceeds_tasks_per_node()).map(|it| it.to_string()),
+            ),
             (&["CPUS_PER_TASK"], request.cpus_per_task.map(|it| it.to_string())),
         ];
         values.into_iter().flat_map(|(names, value)| {
@@ -221,9 +225,23 @@ impl<'a> Launcher<'a> {
         }
     }
 
+    /// Returns what the user probably does not expect of this step.
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
+        let tasks =
+            || format!("can't honor --ntasks-per-node with {} tasks; change --ntasks too", self.n_ranks);
+        let mpi =
+            || "without PMI, these ranks cannot find each other; start MPI programs with mpirun".to_owned();
+        self.exceeds_tasks_per_node().then(tasks).into_iter().chain(self.lacks_pmi().then(mpi))
+    }
+
+    fn exceeds_tasks_per_node(&self) -> bool {
+        let limit = self.options.spec.request.tasks_per_node.unwrap_or(u32::MAX);
+        self.grant.nodes.iter().any(|node| node.tasks > limit)
+    }
+
     /// Returns whether several ranks run a program, given by its path, that links to MPICH. Without PMI, each of them
     /// would silently be a world of its own.
-    pub(super) fn lacks_pmi(&self) -> bool {
+    fn lacks_pmi(&self) -> bool {
         const LIBRARY: &[u8] = b"\0libmpich.so";
         // Linkers put the names of libraries near the start.
         const HEAD_BYTES: u64 = 64 << 10;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use console::Console;
+use console::{Console, Exits};
 use launch::Launcher;
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{Exit, JobId};
@@ -96,19 +96,12 @@ impl Srun<'_> {
 
         let launcher = Launcher::new(self.options, allocation, &step.grant)?;
         let launches = launcher.launches()?;
-        if launcher.lacks_pmi() {
-            self.notices.warn("warning: srun provides no PMI, so these ranks cannot find each other; start MPI programs with mpirun");
-        }
-        let rank_exited = Arc::new(Notify::new());
-        let (console, input, events) = Console::open(&launcher, self.notices, rank_exited.clone())?;
+        launcher.warnings().for_each(|warning| self.notices.warn(format_args!("Warning: {warning}")));
+        let exits = Arc::new(Exits::default());
+        let (console, input, events) = Console::open(&launcher, self.notices, exits.clone())?;
         let controls = broadcast::Sender::new(CONTROLS_MAX);
-        let relay = Relay {
-            input,
-            controls: controls.clone(),
-            events,
-            kills_on_failure: self.options.kills_on_bad_exit,
-        };
-        let limit = self.limit(step.grant.id, &rank_exited);
+        let relay = Relay { input, controls: controls.clone(), events };
+        let limit = self.limit(step.grant.id, &exits);
         let finished = async {
             let exit = step.run(launches, relay).await;
             console.close().await?.map_or(exit, Ok).map_err(Into::into)
@@ -120,15 +113,16 @@ impl Srun<'_> {
         }
     }
 
-    /// Waits for `--time` or `--wait` to expire.
-    async fn limit(&self, step: u32, rank_exited: &Notify) {
+    /// Waits for `--time` or `--wait` to expire, or for a failure with `--kill-on-bad-exit`.
+    async fn limit(&self, step: u32, exits: &Exits) {
         let stragglers = async {
-            rank_exited.notified().await;
+            exits.any.notified().await;
             after(self.options.wait_secs).await;
         };
         let cause = tokio::select! {
             () = after(self.options.spec.time_limit_secs), if !self.owns_job => "TIME LIMIT",
             () = stragglers => "--wait",
+            () = exits.failure.notified(), if self.options.kills_on_bad_exit => "TASK FAILURE",
         };
         let job = self.client.allocation().attempt.raw_id;
         self.notices.warn(format_args!("error: *** STEP {job}.{step} CANCELLED DUE TO {cause} ***"));

@@ -18,14 +18,17 @@ pub(super) fn within(allocation: &Allocation, options: &Options) -> anyhow::Resu
     check(allocation, options)?;
     let (own, of_job) = (&options.spec.request, &allocation.job.spec.request);
     let skipped = allocation.nodes.iter().take(options.relative.unwrap_or(0) as usize);
-    let has_layout = own.nodes.is_some() || own.tasks_per_node.is_some() || !own.required_nodes.is_empty();
+    // As in Slurm, the defaults come from the environment, where a script can change them.
+    let inherited = |name| std::env::var(name).ok().filter(|_| options.job_id.is_none())?.parse::<u32>().ok();
+    let (nodes, nodes_max) = match inherited("SLURM_JOB_NUM_NODES") {
+        Some(all) if own.nodes.is_none() => (Some(1), Some(all)),
+        _ => (own.nodes, own.nodes_max),
+    };
     Ok(StepRequest {
         name: interactive::name(options),
-        nodes: own.nodes,
-        nodes_max: own.nodes_max,
-        tasks: own
-            .tasks
-            .or_else(|| overridden_tasks(allocation).filter(|_| !has_layout && options.job_id.is_none())),
+        nodes,
+        nodes_max,
+        tasks: own.tasks.or_else(|| inherited("SLURM_NTASKS")),
         tasks_per_node: own.tasks_per_node,
         cpus_per_task: own.cpus_per_task,
         gpus: own.gpus.clone().or_else(|| of_job.gpus.clone().filter(|it| matches!(it, Gpus::PerTask(_)))),
@@ -34,12 +37,6 @@ pub(super) fn within(allocation: &Allocation, options: &Options) -> anyhow::Resu
         is_exact: !options.is_whole && (options.is_exact || own.is_exclusive || own.cpus_per_task.is_some()),
         overlaps: options.overlaps,
     })
-}
-
-/// Returns `SLURM_NTASKS` if the script or an enclosing step has changed it.
-fn overridden_tasks(allocation: &Allocation) -> Option<u32> {
-    let of_job: u32 = allocation.nodes.iter().map(|node| node.tasks).sum();
-    std::env::var("SLURM_NTASKS").ok()?.parse().ok().filter(|&tasks| tasks != of_job)
 }
 
 fn check(allocation: &Allocation, options: &Options) -> anyhow::Result<()> {

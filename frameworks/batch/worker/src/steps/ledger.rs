@@ -125,6 +125,7 @@ mod tests {
         assert_eq!(layout(|it| it.tasks = Some(6)), [(0, 3), (1, 3)]);
         assert_eq!(layout(|it| it.tasks_per_node = Some(1)), [(0, 1), (1, 1)]);
         assert_eq!(layout(|it| (it.tasks, it.tasks_per_node) = (Some(4), Some(1))), [(0, 2), (1, 2)]);
+        assert_eq!(layout(|it| it.cpus_per_task = Some(1.0)), [(0, 4), (1, 4)]);
         assert_eq!(layout(|it| it.required_nodes = vec!["b".into()]), [(1, 2)]);
         assert_eq!(layout(|it| it.excluded_nodes = vec!["a".into()]), [(1, 2)]);
     }
@@ -142,7 +143,7 @@ mod tests {
         );
         let too_large = PlacementError::TooLarge { cpus: 8.0, gpus: 4, nodes: 2 };
         assert_eq!(refusal(|it| it.tasks = Some(u32::MAX)), too_large);
-        assert_eq!(refusal(|it| it.cpus_per_task = Some(3.0)), too_large);
+        assert_eq!(refusal(|it| it.cpus_per_task = Some(5.0)), too_large);
         assert_eq!(refusal(|it| it.gpus = Some(Gpus::Total(5))), too_large);
     }
 

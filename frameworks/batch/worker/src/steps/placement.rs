@@ -17,7 +17,7 @@ pub struct StepRequest {
     pub nodes: Option<u32>,
     /// Makes `nodes` a minimum.
     pub nodes_max: Option<u32>,
-    /// By default, as many ranks as the job has on the step's nodes.
+    /// By default, as many ranks as the job has on the step's nodes, or as many as fit with `cpus_per_task`.
     pub tasks: Option<u32>,
     /// Ignored if it contradicts `tasks`.
     pub tasks_per_node: Option<u32>,
@@ -192,7 +192,13 @@ impl StepRequest {
     }
 
     fn task_counts(&self, nodes: &[Candidate]) -> Option<Vec<u32>> {
-        let usual = |node: &Candidate| self.tasks_per_node.unwrap_or(node.share.tasks).max(1);
+        let usual = |node: &Candidate| {
+            let by_cpus = self
+                .cpus_per_task
+                .filter(|_| self.tasks.is_none())
+                .map(|each| (node.share.cpus / each) as u32);
+            self.tasks_per_node.or(by_cpus).unwrap_or(node.share.tasks).max(1)
+        };
         let Some(total) = self.tasks else {
             return nodes.iter().map(|node| Some(usual(node)).filter(|&it| it <= node.tasks_max)).collect();
         };

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use mesos_batch_api::{Exit, Usage};
-use nix::libc::{SIGCONT, SIGHUP, SIGINT, SIGKILL, SIGQUIT, SIGSTOP, SIGTERM};
+use nix::libc::{SIGKILL, SIGTERM};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{AccessFlags, Pid, access, getsid, setsid};
@@ -298,12 +298,11 @@ impl Processes {
         Processes { marker: format!("{}.{step}", sandbox.display()), ranks: BTreeMap::new() }
     }
 
-    /// The signals of job control go to process groups. Other signals would kill the helpers of a rank that handles them.
+    /// Signals process groups, so that a program also gets the signal if the rank is a script around it.
     fn signal(&self, signal: i32) {
-        let to_group = matches!(signal, SIGHUP | SIGINT | SIGQUIT | SIGTERM | SIGKILL | SIGSTOP | SIGCONT);
         for (pid, _) in self.ranks.iter().filter(|(_, is_reaped)| !is_reaped.load(Ordering::Relaxed)) {
-            // SAFETY: kill(2) takes no pointers. nix has no names for real-time signals.
-            unsafe { nix::libc::kill(if to_group { -pid.as_raw() } else { pid.as_raw() }, signal) };
+            // SAFETY: killpg(3) takes no pointers. nix has no names for real-time signals.
+            unsafe { nix::libc::killpg(pid.as_raw(), signal) };
         }
     }
 

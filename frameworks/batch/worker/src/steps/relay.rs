@@ -27,8 +27,6 @@ pub struct Relay {
     pub controls: broadcast::Sender<Control>,
     /// A full channel blocks the ranks' output. If it is closed, the ranks are killed.
     pub events: mpsc::Sender<StepEvent>,
-    /// Whether one failed rank kills all others.
-    pub kills_on_failure: bool,
 }
 
 /// A command for all ranks of a step.
@@ -55,7 +53,6 @@ pub enum StepEvent {
 struct Session {
     controls: broadcast::Sender<Control>,
     events: mpsc::Sender<StepEvent>,
-    kills_on_failure: bool,
     has_killed: Cell<bool>,
     is_terminating: Cell<bool>,
     terminating: Notify,
@@ -69,7 +66,7 @@ impl Relay {
         n_nodes: usize,
         links: impl Future<Output = Result<Vec<Link>, ClientError>>,
     ) -> Result<StepResult, ClientError> {
-        let Relay { input, controls, events, kills_on_failure } = self;
+        let Relay { input, controls, events } = self;
         let subscriptions: Vec<_> = (0..n_nodes).map(|_| controls.subscribe()).collect();
         let links = tokio::select! {
             links = links => links?,
@@ -78,7 +75,6 @@ impl Relay {
         let session = Session {
             controls,
             events,
-            kills_on_failure,
             has_killed: Cell::new(false),
             is_terminating: Cell::new(false),
             terminating: Notify::new(),
@@ -195,24 +191,13 @@ impl Session {
 
     fn record(&self, exit: &Exit) {
         let worst = &mut self.result.borrow_mut().exit;
-        // The ranks that were killed because of a failure must not hide that failure.
-        let is_consequence = self.has_killed.get() && *worst != Exit::default();
-        if !is_consequence && exit.status() > worst.status() {
+        if exit.status() > worst.status() {
             *worst = exit.clone();
-        }
-        if self.kills_on_failure && *exit != Exit::default() && !self.is_terminating.get() {
-            self.kill();
         }
     }
 
     async fn emit(&self, event: StepEvent) {
-        if self.events.send(event).await.is_err() {
-            self.kill();
-        }
-    }
-
-    fn kill(&self) {
-        if !self.has_killed.replace(true) {
+        if self.events.send(event).await.is_err() && !self.has_killed.replace(true) {
             // Fails only if all nodes are done.
             let _ = self.controls.send(Control::Signal(SIGKILL));
         }

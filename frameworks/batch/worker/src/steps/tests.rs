@@ -84,8 +84,7 @@ impl Gang {
             ..Default::default()
         });
         let (input, events, controls) = (mpsc::channel(1), mpsc::channel(1), broadcast::Sender::new(8));
-        let relay =
-            Relay { input: input.1, controls: controls.clone(), events: events.0, kills_on_failure: true };
+        let relay = Relay { input: input.1, controls: controls.clone(), events: events.0 };
         let step = self.client.create(StepRequest::default(), || ()).await.unwrap();
         let caller = caller(Caller { input: input.0, controls, events: events.1 });
         let (exit, value) = tokio::join!(step.run(launches.into(), relay), caller);
@@ -131,8 +130,8 @@ async fn a_signal_overtakes_input_that_no_rank_reads() {
 }
 
 #[tokio::test]
-async fn a_failed_rank_kills_the_others_and_decides_the_exit() {
-    let (gang, script) = (Gang::start().await, "[ $0 = 1 ] && exit 3; sleep 100");
+async fn the_highest_exit_wins() {
+    let (gang, script) = (Gang::start().await, "exit $((3 - $0))");
     assert_eq!(gang.run(script, RankSpec::default(), async |it| output(it.events).await).await.0.code, 3);
 }
 
