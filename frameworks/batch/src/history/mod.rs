@@ -125,10 +125,12 @@ impl History {
         row.group.iter().for_each(|group| part.indices.insert_all(group));
     }
 
-    /// Records that a job has left the queue, after all its results. `indices` is empty unless the job is an array.
-    pub fn close(&mut self, job: Job, indices: BTreeMap<State, IndexSet>, key: String, now: Timestamp) {
-        let of_array = indices.iter().filter(|(_, set)| !set.is_empty()).map(|(state, _)| *state).max();
-        let state = of_array.or_else(|| Some(self.rows(job.id, None, 0, 1).rows.pop()?.state));
+    /// Records that a job has left the queue, after all its results. A job that is not an array may omit `indices`, at the
+    /// cost of a lookup.
+    pub fn close(&mut self, job: Job, mut indices: BTreeMap<State, IndexSet>, key: String, now: Timestamp) {
+        let worst = indices.iter().filter(|(_, set)| !set.is_empty()).map(|(state, _)| *state).max();
+        indices.retain(|_, _| job.spec.array.is_some());
+        let state = worst.or_else(|| Some(self.rows(job.id, None, 0, 1).rows.pop()?.state));
         let ended = Ended { job, indices, key, ended_at: now, state: state.unwrap_or(State::Cancelled) };
         if let Some(part) = self.write(&ended.job, Kind::Ended, &ended) {
             part.closed = Some(now.0);

@@ -6,14 +6,14 @@ use mesos_api::Timestamp;
 use mesos_api::error::ErrorCode;
 use mesos_api::store::Size;
 use mesos_batch_api::protocol::QueueAccess;
-use mesos_batch_api::{Action, ClusterView, Control, JobRef, Refusal, Submission, Watch};
+use mesos_batch_api::{Action, ClusterView, Control, JobRef, Query, Refusal, Submission, Watch};
 use mesos_services::access;
 use mesos_services::host::{Hosted, response};
 use serde::Serialize;
 
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
 use super::{ApiError, Call, Event, parse};
-use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError};
+use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError, check_filter};
 use crate::scheduler::{Calls, JobScheduler, shipping};
 
 pub(super) enum Reply {
@@ -45,7 +45,11 @@ impl JobScheduler {
             ("GET", "cluster") => self.cluster(call, calls),
             ("GET", "usage") => self.usage(call, now),
             ("POST", "submit") => self.submit(call, now),
-            ("POST", "query") => ok(&self.queue.query(&parse(&request.body)?, &caller, now)),
+            ("POST", "query") => {
+                let query: Query = parse(&request.body)?;
+                check_filter(&query.filter)?;
+                ok(&self.queue.query(&query, &caller, now))
+            }
             ("POST", "control") => self.control(call, &caller, now),
             ("POST", "watch") => self.watch(call, &caller, now),
             ("POST", "attach") => self.attach(call, &caller, now),

@@ -55,6 +55,7 @@ impl Queue {
         if control.filter == Filter::default() {
             return Err(InvalidRequest::EmptyFilter.into());
         }
+        validate::check_filter(&control.filter)?;
         let mut result = Controlled::default();
         let targets = self.targets(control, caller, &mut result.refused);
         self.check_action(&control.action, targets.iter().map(|(id, _)| *id))?;

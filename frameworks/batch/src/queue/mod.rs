@@ -39,7 +39,7 @@ use self::record::Record;
 use self::slot::{Slot, SlotId};
 use self::store::{Counters, Dirty};
 use self::submit::Footprint;
-pub use self::validate::ARRAY_SIZE_MAX;
+pub use self::validate::{ARRAY_SIZE_MAX, check_filter};
 use crate::history::History;
 use crate::plan::{Placement, Planner};
 

@@ -203,7 +203,7 @@ impl Queue {
         let Some(record) = self.jobs.remove(&id) else { return };
         self.unindex(&record);
         self.dirty.jobs.insert(id);
-        let Record { job, key, payload, tasks: Tasks { mut ended, restarts, .. }, .. } = *record;
+        let Record { job, key, payload, tasks: Tasks { ended, restarts, .. }, .. } = *record;
         match payload {
             Payload::Task(task_id) => _ = self.plain_tasks.remove(&task_id),
             Payload::Program(program) => {
@@ -213,9 +213,6 @@ impl Queue {
                 let owner = job.owner.name().to_owned();
                 self.programs.retain(id, Retained { owner, program, restarts, expires_at }, now);
             }
-        }
-        if job.spec.array.is_none() {
-            ended.clear();
         }
         self.remember_key(&job, &key);
         self.wake_singleton(&job);

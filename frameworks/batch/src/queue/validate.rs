@@ -1,9 +1,11 @@
 //! The bounds on what users and workers send.
 
 use mesos_batch_api::protocol::Report;
-use mesos_batch_api::{Command, Dependency, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission};
+use mesos_batch_api::{
+    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
+};
 
-use super::InvalidRequest;
+use super::{InvalidRequest, QueueError};
 
 /// The maximum number of tasks in an array.
 pub const ARRAY_SIZE_MAX: u64 = 10_000_000;
@@ -26,6 +28,17 @@ fn within(what: &'static str, value: impl Into<f64>, min: f64, max: f64) -> Resu
 
 pub(super) fn at_most(what: &'static str, value: usize, max: usize) -> Result<(), InvalidRequest> {
     within(what, value as f64, 0.0, max as f64)
+}
+
+/// Bounds the work of evaluating a filter. Check this before a [query](super::Queue::query).
+///
+/// # Errors
+///
+/// [`QueueError::Invalid`] if a list is too long.
+pub fn check_filter(Filter { jobs, users, names, roles, states, .. }: &Filter) -> Result<(), QueueError> {
+    at_most("the number of job IDs", jobs.len(), 20_000)?;
+    let n_terms = users.len() + names.len() + roles.len() + states.len();
+    Ok(at_most("the number of users, names, roles and states", n_terms, 256)?)
 }
 
 pub(super) fn signal(number: i32) -> Result<(), InvalidRequest> {
