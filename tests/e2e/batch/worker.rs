@@ -4,6 +4,11 @@ use mesos_testkit::{SOON, eventually_is, sleepers, unique_sleep};
 
 use super::Site;
 
+fn parent(pid: u32) -> u32 {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).expect("the process exists");
+    status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).expect("a parent")
+}
+
 #[test]
 fn a_script_has_the_submitters_limits_and_leaves_no_daemon() {
     let (site, sleep) = (Site::start(), unique_sleep());
@@ -39,10 +44,12 @@ fn a_child_can_write_a_checkpoint_after_its_cancelled_script_has_died() {
 #[test]
 fn a_killed_worker_leaves_no_process_and_its_job_starts_again() {
     let (site, sleep) = (Site::start(), unique_sleep());
-    let job = format!("[ $SLURM_RESTART_COUNT ] && exit; echo $PPID >worker; setsid {sleep} & {sleep}");
+    let job = format!("[ $SLURM_RESTART_COUNT ] && exit; setsid {sleep} & {sleep} & wait");
     site.run(&format!("sbatch -J k --wrap '{job}'"));
     eventually_is(SOON, "the job runs", 2, || sleepers(&sleep).len());
-    site.run("kill -KILL $(cat worker)");
+    // The script's `$PPID` may belong to another PID namespace.
+    let worker = parent(parent(sleepers(&sleep)[0]));
+    site.run(&format!("kill -KILL {worker}"));
     site.wait_for_results("k", "COMPLETED|0:0\nCOMPLETED|0:0\n");
     assert_eq!(sleepers(&sleep).len(), 0);
 }
