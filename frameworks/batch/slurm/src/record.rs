@@ -97,7 +97,9 @@ impl<'a> Record<'a> {
     pub(crate) fn all(listing: &'a Listing, clock: Clock) -> Vec<Record<'a>> {
         let clock = Clock { now: listing.now, ..clock };
         let rows = listing.jobs.iter().flat_map(|view| view.rows.iter().map(move |row| (&view.job, row)));
-        let mut all: Vec<_> = rows.map(|(job, row)| Record { job, row, index: row.index, clock }).collect();
+        let index =
+            |row: &JobRow| row.index.or_else(|| row.group.as_ref().filter(|it| it.len() == 1)?.first());
+        let mut all: Vec<_> = rows.map(|(job, row)| Record { job, row, index: index(row), clock }).collect();
         all.sort_by_key(|it| (it.job.id, it.index.or_else(|| it.row.group.as_ref()?.first())));
         all
     }
