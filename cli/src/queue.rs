@@ -30,7 +30,10 @@ pub(crate) fn enter_job_cluster() -> anyhow::Result<Option<Masters>> {
 fn job_token(client: &Client) -> Option<String> {
     let masters = std::env::var(QueueAccess::MASTERS).ok()?;
     let is_same = client.masters().iter().all(|it| masters.split(',').any(|own| own == it.to_string()));
-    std::env::var(QueueAccess::TOKEN).ok().filter(|_| is_same && http::principal().is_none())
+    let file =
+        std::env::var_os(QueueAccess::TOKEN_FILE).filter(|_| is_same && http::principal().is_none())?;
+    // If the file is unreadable, the queue rejects the empty token. The command must not continue as another user.
+    Some(std::fs::read_to_string(file).unwrap_or_default())
 }
 
 impl Queue {

@@ -32,7 +32,9 @@ fn a_plain_master_registers_the_queue_on_first_use_and_ignores_a_claimed_user() 
 #[test]
 fn a_job_submits_with_its_token_until_it_ends() {
     let site = Site::start();
-    site.run("sbatch -W --export=NONE --wrap 'echo $MESOS_JOB_TOKEN > token; ./sbatch -J child --wrap true'");
+    site.run(
+        "sbatch -W --export=NONE --wrap 'cat $MESOS_JOB_TOKEN_FILE > token; ./sbatch -J child --wrap true'",
+    );
     assert_eq!(site.run("cat slurm-1.out"), "Submitted batch job 2\n");
     let bearer = format!("Bearer {}", site.run("cat token").trim());
     let response = post(site.cluster.port, "/jobs/nested/query", &[("Authorization", &bearer)], b"{}");

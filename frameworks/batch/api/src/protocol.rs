@@ -48,8 +48,8 @@ pub struct QueueAccess {
 impl QueueAccess {
     /// The environment variable with `masters`.
     pub const MASTERS: &str = "MESOS_JOB_MASTERS";
-    /// The environment variable with `token`.
-    pub const TOKEN: &str = "MESOS_JOB_TOKEN";
+    /// The environment variable with the path of a file that contains `token`. Scripts often print their environment.
+    pub const TOKEN_FILE: &str = "MESOS_JOB_TOKEN_FILE";
     /// The environment variable with the path of a file that contains `ca`.
     pub const CA_FILE: &str = "MESOS_JOB_CA_FILE";
 }

@@ -76,8 +76,8 @@ impl JobScheduler {
         if call.ticket.is_none() && (self.cluster_name.is_none() || self.queue.is_empty()) {
             return Ok(Reply::Wait(Event::Capacity));
         }
-        // The token of an enclosing job must not be stored.
-        for name in [QueueAccess::MASTERS, QueueAccess::TOKEN, QueueAccess::CA_FILE] {
+        // These belong to an enclosing job.
+        for name in [QueueAccess::MASTERS, QueueAccess::TOKEN_FILE, QueueAccess::CA_FILE] {
             submission.program.env.remove(name);
         }
         let mut submitted = match self.queue.submit(submission, owner, now) {

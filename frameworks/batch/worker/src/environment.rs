@@ -1,6 +1,9 @@
 //! Combines the environments of the container, the submitter and the job.
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use mesos_batch_api::environment::{
@@ -37,16 +40,18 @@ pub(crate) fn of_container() -> Environment {
     all.filter(|(name, _)| !DRIVER_VARIABLES.contains(&name.as_str())).collect()
 }
 
-/// Returns the variables with which commands reach the queue. Writes the CA's certificate to the sandbox.
+/// Returns the variables with which commands reach the queue. Writes their files to the sandbox.
 pub(crate) fn of_access(access: &QueueAccess, sandbox: &Path) -> Result<Variables, WorkerError> {
-    let mut all = vec![
-        (QueueAccess::MASTERS.to_owned(), access.masters.clone()),
-        (QueueAccess::TOKEN.to_owned(), access.token.clone()),
-    ];
-    if let Some(ca) = &access.ca {
-        let file = sandbox.join("authority.crt");
-        std::fs::write(&file, ca).map_err(WorkerError::file("write", &file))?;
-        all.push((QueueAccess::CA_FILE.to_owned(), file.display().to_string()));
+    let mut all = vec![(QueueAccess::MASTERS.to_owned(), access.masters.clone())];
+    // The agent serves no file with the token's extension.
+    let token = (QueueAccess::TOKEN_FILE, ".token.mesos-private", &access.token);
+    let ca = access.ca.as_ref().map(|pem| (QueueAccess::CA_FILE, "authority.crt", pem));
+    for (variable, name, content) in ca.into_iter().chain([token]) {
+        let path = sandbox.join(name);
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
+        file.and_then(|mut it| it.write_all(content.as_bytes()))
+            .map_err(WorkerError::file("write", &path))?;
+        all.push((variable.to_owned(), path.display().to_string()));
     }
     Ok(all)
 }

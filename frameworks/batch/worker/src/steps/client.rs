@@ -20,7 +20,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client that has finished waits for the first node to record that.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(60);
 const CONTACT_VARIABLE: &str = "MESOS_BATCH_CONTACT";
-const CONTACT_FILE: &str = ".steps.json";
+/// The agent serves no file with this extension.
+const CONTACT_FILE: &str = ".steps.mesos-private";
 
 /// Why a step did not run to its end.
 #[derive(Debug, thiserror::Error)]
