@@ -29,6 +29,7 @@ pub use explain::Explanation;
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
 use mesos_api::resources::Name;
+use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{Offer, OfferId};
 use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, UserUsage};
 use mesos_capacity::{Availability, RoleCapacity, amounts};
@@ -43,6 +44,8 @@ use slots::Slot;
 const KEY: &str = "usage/";
 /// More than one, because the offers that follow a revive may have been allocated before it.
 const REVIVES_PER_CHANGE: u8 = 3;
+/// The master's limit for one framework.
+const OFFER_CONSTRAINTS_MAX: usize = 1000;
 /// How long services have to replace the instances of a lost agent. Marathon apps commonly wait 5 minutes first.
 const REPLACEMENT_SECS: u64 = 360;
 
@@ -205,8 +208,7 @@ impl Planner {
         };
         self.pinned = first.filter(is_pinned).map(|it| it.ticket.job);
         let due: Vec<&Booking> = outlook.bookings.iter().filter(|it| it.start == now).collect();
-        let has_quotas = self.roles.values().any(|it| !it.limits.is_empty() || !it.guarantees.is_empty());
-        self.offers.settle(&due, has_quotas, now);
+        self.offers.settle(&due, self.has_quotas(), now);
         (self.outlook, self.summary) = (outlook, OnceLock::new());
         self.revive_if_needed();
         placements
@@ -321,6 +323,25 @@ impl Planner {
             .filter(|(_, it)| !it.waiting.is_empty())
             .map(|(id, _)| id.role.as_str())
             .collect()
+    }
+
+    fn has_quotas(&self) -> bool {
+        self.roles.values().any(|it| !it.limits.is_empty() || !it.guarantees.is_empty())
+    }
+
+    /// Returns the constraints that direct overdue offers to the agents that jobs wait for. Otherwise each allocation
+    /// cycle would spend what is left of a role's quota on a random agent.
+    pub fn offer_constraints(&self) -> OfferConstraints {
+        let overdue = if self.has_quotas() { self.offers.overdue(self.outlook.at) } else { BTreeMap::new() };
+        let mut constraints = OfferConstraints::default();
+        for (role, agents) in &overdue {
+            let hosts = agents.iter().filter_map(|id| self.nodes.get(*id)).map(Node::host);
+            let only = offers::only_hosts(hosts.take(OFFER_CONSTRAINTS_MAX / overdue.len()));
+            constraints
+                .role_constraints
+                .extend((!only.groups.is_empty()).then(|| ((*role).to_owned(), only)));
+        }
+        constraints
     }
 
     /// Returns the request to send to the master every second. It claims the nodes of the first waiting job.

@@ -8,6 +8,12 @@ use std::time::Duration;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::Quantities;
+use mesos_api::v1::scheduler::AttributeConstraint;
+use mesos_api::v1::scheduler::attribute_constraint::predicate::TextEquals;
+use mesos_api::v1::scheduler::attribute_constraint::selector::PseudoattributeType;
+use mesos_api::v1::scheduler::attribute_constraint::{Predicate, Selector};
+use mesos_api::v1::scheduler::offer_constraints::RoleConstraints;
+use mesos_api::v1::scheduler::offer_constraints::role_constraints::Group;
 use mesos_api::v1::{Offer, OfferId};
 use mesos_capacity::{Amounts, amounts};
 use mesos_driver::OfferRemainder;
@@ -17,8 +23,8 @@ use super::pass::Booking;
 
 /// Offers are revived as soon as a job fits, so the filter delays nothing.
 const FILTER: Duration = Duration::from_secs(5);
-/// How long a job waits for offers before it asks for smaller ones, in case quota is the cause.
-const CAP_AFTER_SECS: u64 = 1;
+/// How long a job waits for offers before it asks for specific ones, in case quota is the cause.
+const OVERDUE_MS: u64 = 250;
 /// How long jobs wait for the offer of a node that seems to be free. The master's whitelist may exclude it, for example.
 const OFFER_TIMEOUT_SECS: u64 = 15;
 /// How long they then plan without that node.
@@ -52,6 +58,22 @@ pub(super) struct OfferPool {
     /// By role and agent ID.
     pub(super) caps: BTreeMap<String, BTreeMap<String, Amounts>>,
     pub(super) declines: Vec<(OfferId, Duration)>,
+}
+
+/// Restricts a role's offers to `hosts`.
+pub(super) fn only_hosts<'a>(hosts: impl Iterator<Item = &'a str>) -> RoleConstraints {
+    let selector =
+        Selector { pseudoattribute_type: Some(PseudoattributeType::Hostname.into()), attribute_name: None };
+    let group = |host: &str| {
+        let predicate =
+            Predicate { text_equals: Some(TextEquals { value: host.to_owned() }), ..Predicate::default() };
+        Group { attribute_constraints: vec![AttributeConstraint { selector: selector.clone(), predicate }] }
+    };
+    RoleConstraints { groups: hosts.map(group).collect() }
+}
+
+fn is_overdue(since: Timestamp, now: Timestamp) -> bool {
+    now.0.saturating_sub(since.0) >= OVERDUE_MS
 }
 
 fn has_timed_out(since: Timestamp, now: Timestamp) -> bool {
@@ -148,14 +170,28 @@ impl OfferPool {
         }
     }
 
-    /// Caps the offers to each role whose first job has waited for offers in vain.
+    /// Returns the awaited agents of each role whose offers are overdue.
+    pub(super) fn overdue(&self, now: Timestamp) -> BTreeMap<&str, Vec<&str>> {
+        let (mut agents, mut roles) = (BTreeMap::<&str, Vec<&str>>::new(), BTreeSet::new());
+        for (agent_id, awaited) in &self.awaited {
+            for (role, since) in awaited.iter().filter(|(_, since)| !has_timed_out(**since, now)) {
+                agents.entry(role).or_default().push(agent_id);
+                roles.extend(
+                    (is_overdue(*since, now) || self.caps.contains_key(role)).then_some(role.as_str()),
+                );
+            }
+        }
+        agents.retain(|role, _| roles.contains(role));
+        agents
+    }
+
+    /// Caps the offers to each role whose first job is a gang that has waited for offers in vain.
     fn update_caps(&mut self, due: &[&Booking], has_quotas: bool, now: Timestamp) {
         let (previous, mut roles) = (std::mem::take(&mut self.caps), BTreeSet::new());
         for booking in due.iter().filter(|it| has_quotas && roles.insert(&it.class.account.role)) {
             let (role, parts) = (&booking.class.account.role, &booking.parts);
             let since = parts.iter().filter_map(|part| self.awaited_since(&part.agent_id, role)).min();
-            if (previous.contains_key(role) && parts.len() > 1)
-                || since.is_some_and(|it| now.secs_since(it) >= CAP_AFTER_SECS)
+            if parts.len() > 1 && (previous.contains_key(role) || since.is_some_and(|it| is_overdue(it, now)))
             {
                 self.caps.insert(
                     role.clone(),

@@ -17,6 +17,7 @@ use mesos_api::Timestamp;
 use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
+use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{
     AgentId, ExecutorId, FrameworkId, FrameworkInfo, MasterInfo, Offer, OfferId, TaskInfo, TaskState,
     TaskStatus,
@@ -67,6 +68,8 @@ pub struct JobScheduler {
     pub(crate) default_user: Option<String>,
     /// The `FrameworkInfo` as last sent to the master.
     framework: FrameworkInfo,
+    /// As last sent to the master.
+    constraints: OfferConstraints,
     clock: StepDetector,
     pending_writes: PendingWrites<JobScheduler>,
 }
@@ -104,6 +107,7 @@ impl Hosted for JobScheduler {
             masters: String::new(),
             default_user: None,
             framework: FrameworkInfo::default(),
+            constraints: OfferConstraints::default(),
             clock: StepDetector::default(),
             pending_writes,
         })
@@ -414,7 +418,21 @@ impl JobScheduler {
         let mut filtered = if revives { calls.offered_roles() } else { Vec::new() };
         filtered.retain(|role| wanted.contains(role.as_str()));
         let roles = &self.jobs.roles() | &self.queue.roles();
+        if !roles.iter().eq(&self.framework.roles) {
+            // The update of the roles clears the constraints.
+            self.constraints = OfferConstraints::default();
+        }
         subscribe_roles(&mut self.framework, &roles, |role| wanted.contains(role), calls);
+        let constraints = self.queue.planner.offer_constraints();
+        if constraints != self.constraints {
+            filtered = calls.offered_roles();
+            let suppressed =
+                self.framework.roles.iter().filter(|role| !filtered.contains(role)).cloned().collect();
+            // It fails only before the registration, and is then repeated.
+            if calls.update_framework(self.framework.clone(), suppressed, Some(constraints.clone())).is_ok() {
+                self.constraints = constraints;
+            }
+        }
         if !filtered.is_empty() {
             calls.revive(filtered);
         }
