@@ -46,7 +46,7 @@ impl Call<'_> {
             (["job", name], &Method::DELETE) => {
                 self.check_change(name)?;
                 self.check_dependents_of(name)?;
-                self.scheduler.jobs.remove(name, true, self.now)?;
+                self.scheduler.jobs.remove(name, true)?;
                 done()
             }
             (["task", "kill", name], &Method::DELETE) => {

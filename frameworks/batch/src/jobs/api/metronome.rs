@@ -43,7 +43,7 @@ impl Call<'_> {
                 let stops = has_flag(&self.request, "stopCurrentJobRuns");
                 self.check_change(id)?;
                 self.check_dependents_of(id)?;
-                self.scheduler.jobs.remove(id, stops, self.now)?;
+                self.scheduler.jobs.remove(id, stops)?;
                 Ok(Response::ok())
             }
             ([id, "schedules", path @ ..], _) => self.schedules(id, path),

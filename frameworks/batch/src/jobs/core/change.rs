@@ -108,12 +108,7 @@ impl Jobs {
     }
 
     /// Deletes a job and its history, and removes it from the parents of other jobs.
-    pub(in crate::jobs) fn remove(
-        &mut self,
-        id: &str,
-        stops_runs: bool,
-        now: Timestamp,
-    ) -> Result<(), JobError> {
+    pub(in crate::jobs) fn remove(&mut self, id: &str, stops_runs: bool) -> Result<(), JobError> {
         if !self.jobs.contains_key(id) {
             return Err(JobError::NoJob(id.to_owned()));
         }

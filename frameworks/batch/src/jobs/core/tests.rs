@@ -236,7 +236,7 @@ fn a_job_runs_when_all_its_parents_have_succeeded_since_its_last_run() {
     let circle = world.jobs.put(job("a", &["c"]), world.now).unwrap_err();
     assert_eq!(circle, JobError::Cycle(["a", "c", "a"].map(str::to_owned).to_vec()));
     assert!(matches!(world.jobs.put(job("d", &["x"]), world.now), Err(JobError::NoParent(_))));
-    world.jobs.remove("b", false, world.now).unwrap();
+    world.jobs.remove("b", false).unwrap();
     assert_eq!(world.jobs.get("c").unwrap().job.parents, ["a"]);
 }
 
@@ -263,7 +263,7 @@ fn runs_are_stopped_and_time_out() {
     let run = world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
     world.send_status(&task[0], TaskState::TaskRunning);
-    assert_eq!(world.jobs.remove("a", false, world.now), Err(JobError::Runs));
+    assert_eq!(world.jobs.remove("a", false), Err(JobError::Runs));
     world.jobs.stop(&run, world.now);
     assert_eq!(world.kills()[0], task[0]);
     // The kill is repeated, also after a restart.
@@ -275,7 +275,7 @@ fn runs_are_stopped_and_time_out() {
     // A deleted job's task is killed on its next status update.
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
-    world.jobs.remove("a", true, world.now).unwrap();
+    world.jobs.remove("a", true).unwrap();
     assert_eq!(world.kills().len(), 1);
     world.send_status(&task[0], TaskState::TaskRunning);
     assert_eq!(world.kills()[0], task[0]);
@@ -418,7 +418,7 @@ fn a_job_runs_only_on_offers_to_its_role() {
     let mut to_team = offer();
     to_team.allocation_info.get_or_insert_default().role = Some("eng".to_owned());
     assert_eq!(world.launch_on(to_team), [format!("eng.nightly_{run}.1")]);
-    world.jobs.remove("eng.nightly", true, world.now).unwrap();
+    world.jobs.remove("eng.nightly", true).unwrap();
     assert_eq!(world.jobs.roles(), ["*"].into());
 }
 
