@@ -160,8 +160,10 @@ impl Node {
     }
 
     pub(super) fn is_available(&self, period: &Range<Timestamp>) -> bool {
+        // Otherwise maintenance next month would stop all jobs without a time limit today.
+        let end = if period.end == NEVER { period.start.after_secs(1) } else { period.end };
         self.state == NodeState::Up
-            && self.maintenance.as_ref().is_none_or(|it| it.end <= period.start || period.end <= it.start)
+            && self.maintenance.as_ref().is_none_or(|it| it.end <= period.start || end <= it.start)
     }
 
     fn features(&self) -> impl Iterator<Item = String> {

@@ -54,7 +54,8 @@ impl<'a> Lane<'a> {
         let total = node.total.clone() - &permanent;
         let mut profile = Profile::new(&total, in_use, now);
         if let Some(window) = &node.maintenance {
-            profile.take(window, &total);
+            // Adds the end of the window to the times at which a job may start.
+            profile.take(window, &Quantities::new());
         }
         Lane { node, profile, offered, certain: total - &transient, slots }
     }
@@ -86,6 +87,10 @@ impl<'a> Timeline<'a> {
     /// Returns the largest part of a job that fits on a node, and the resources that are free for it.
     fn largest_part(&self, class: &Class, index: usize, source: Source) -> Option<(Part<'a>, Quantities)> {
         let (lane, shape, role) = (&self.lanes[index], &class.shape, class.account.role.as_str());
+        let start = if let Source::FreeAt(time) = source { time } else { self.now };
+        if !lane.node.is_available(&shape.period(start)) {
+            return None;
+        }
         let free = match source {
             Source::Offered => {
                 minimum(lane.offered.get(role)?.clone(), &lane.profile.free(&shape.period(self.now)))
