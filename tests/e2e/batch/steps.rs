@@ -1,7 +1,5 @@
 //! `srun` and `salloc`.
 
-use std::process::Stdio;
-
 use mesos_testkit::{Daemon, SOON, eventually_is, sleepers, unique_sleep};
 
 use super::Site;
@@ -29,8 +27,9 @@ fn steps_within_salloc_need_no_master() {
 fn a_step_kills_the_daemons_that_it_leaves() {
     let (site, sleep) = (Site::start(), unique_sleep());
     let step = format!("srun sh -c \"setsid -f {sleep}; until [ -e go ]; do sleep 0.05; done\"");
-    let _salloc =
-        Daemon::start(site.shell(&format!("exec salloc -Q sh -c '{step}; cat'")).stdin(Stdio::piped()));
+    let _salloc = Daemon::start(
+        &mut site.shell(&format!("exec salloc -Q sh -c '{step}; while [ -e go ]; do sleep 0.05; done'")),
+    );
     eventually_is(SOON, "the daemon runs", 1, || sleepers(&sleep).len());
     site.run("touch go");
     eventually_is(SOON, "the daemon is killed", 0, || sleepers(&sleep).len());

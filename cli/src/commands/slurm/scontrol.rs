@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use mesos_api::v1::master::call;
-use mesos_batch_api::{ClusterView, NodeState, Refusal};
+use mesos_batch_api::{Action, ClusterView, NodeState, Refusal};
 use mesos_slurm::scontrol::{Command, Scontrol, show};
+use nix::sys::signal::{SigSet, Signal};
 
 use super::connection::{connect_to, load_jobs, master};
 use super::{clock, finish};
@@ -30,6 +31,10 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
         Command::ShowConfig => finish(&show::config(&cluster(&[])?, clock())),
         Command::UpdateNodes(hosts, state) => update_nodes(&cluster(&hosts)?, &hosts, state),
         Command::Control(control) => {
+            if control.action == Action::Requeue && std::env::var_os("SLURM_JOB_ID").is_some() {
+                // When a job requeues itself, its SIGTERM can overtake the response. submitit would take that for a failure.
+                SigSet::from(Signal::SIGTERM).thread_block()?;
+            }
             let refused = connect_to(&clusters)?.control(&control)?.refused;
             refused.iter().for_each(|(id, refusal)| eprintln!("{} for job {id}", explain(*refusal)));
             Ok(if refused.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
