@@ -10,6 +10,7 @@ use mesos_batch_api::{
 };
 
 use crate::client::Client;
+use crate::commands::submit::submitted_here;
 use crate::error::CommandError;
 
 /// How many of the jobs that have ended are listed by default.
@@ -116,9 +117,12 @@ impl QueueSession {
         self.find(job.clone())?.ok_or_else(|| not_found(job))
     }
 
-    /// Parses an ID, or finds the user's latest job with this name.
+    /// Parses an ID, or finds the user's latest job with this name, preferably from the current directory.
     pub(crate) fn resolve(&self, word: &str) -> anyhow::Result<JobRef> {
         word.parse().or_else(|_| {
+            if let Some(view) = submitted_here(self, word)? {
+                return Ok(view.job.id.into());
+            }
             let filter = Filter { names: vec![word.to_owned()], is_mine: true, ..Filter::default() };
             let found = self.at_least(1, Query { limit: Some(1), ..with_history(filter) })?;
             found.first().map(|view| view.job.id.into()).ok_or_else(|| not_found(word))

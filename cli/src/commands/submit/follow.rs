@@ -221,7 +221,7 @@ impl Display {
         let n_running = progress.counts.get(&State::Running).map_or(0, |n| *n as usize);
         if n_running > 0 || !progress.results.is_empty() {
             (self.active_at, self.shown) = (now(), None);
-        } else if let Some(row) = progress.active.iter().find(|row| row.state == State::Pending)
+        } else if let Some(row) = progress.active.iter().find(|row| row.reason != Reason::None)
             && now() - self.active_at > QUIET_SECS
             && self.shown.replace(row.reason) != Some(row.reason)
         {

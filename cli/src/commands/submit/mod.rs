@@ -90,6 +90,11 @@ fn name(flags: &SubmitFlags, inputs: &Inputs) -> anyhow::Result<String> {
     Ok(name)
 }
 
+/// Returns the latest job with this name that was submitted from the current directory, whichever user it runs as.
+pub(crate) fn submitted_here(queue: &QueueSession, name: &str) -> anyhow::Result<Option<JobView>> {
+    job_of(queue, &Receipt::read(&results_directory(name))?.unwrap_or_default())
+}
+
 /// Returns the job of a receipt, unless this cluster does not know it.
 fn job_of(queue: &QueueSession, receipt: &Receipt) -> anyhow::Result<Option<JobView>> {
     let Some(id) = receipt.id else { return Ok(None) };
@@ -173,7 +178,7 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
     if n_succeeded == indices.len() {
         return Ok(None);
     }
-    match job_of(queue, &Receipt::read(&directory)?.unwrap_or_default())? {
+    match submitted_here(queue, word)? {
         Some(view) if matches!(overall_state(&view), State::Pending | State::Running | State::Completed) => {
             Ok(Some(Dependency::AfterOk(view.job.id.into())))
         }

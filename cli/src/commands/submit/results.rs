@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
@@ -183,7 +184,7 @@ impl Results {
     /// Creates the directory if it is missing. Returns `None` if another process has locked it.
     pub(super) fn lock(directory: &Path) -> anyhow::Result<Option<Results>> {
         let failed = || format!("cannot write to {}", directory.display());
-        fs::create_dir_all(directory).with_context(failed)?;
+        create_directory(directory).with_context(failed)?;
         let file =
             File::options().append(true).create(true).open(directory.join(JOURNAL)).with_context(failed)?;
         match file.try_lock() {
@@ -249,6 +250,22 @@ impl Results {
         }
         self.file.write_all(&text).with_context(|| format!("cannot write to {}", self.directory.display()))
     }
+}
+
+/// Creates a missing directory. The job may run as another user, so whoever could replace the directory may write to it.
+fn create_directory(path: &Path) -> io::Result<()> {
+    match fs::create_dir(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
+        created => created?,
+    }
+    let flags = nix::libc::O_DIRECTORY | nix::libc::O_NOFOLLOW;
+    let directory = File::options().read(true).custom_flags(flags).open(path)?;
+    let (own, parent) = (directory.metadata()?, path.join("..").metadata()?);
+    let writers = parent.mode() & if own.gid() == parent.gid() { 0o022 } else { 0o002 };
+    if writers & !own.mode() == 0 || parent.mode() & nix::libc::S_ISVTX != 0 {
+        return Ok(());
+    }
+    directory.set_permissions(fs::Permissions::from_mode(own.mode() | writers))
 }
 
 fn line(row: &JobRow, sweep: &Sweep) -> Line {

@@ -14,6 +14,7 @@ use mesos_batch_api::{NodeRow, NodeState};
 use mesos_capacity::{AgentCapacity, Availability, NEVER, amounts, maintenance_window, quantities};
 
 use super::profile::{minimum, sum};
+use super::shape::UNLIMITED_SECS;
 
 /// How long a claim waits for any task of another framework to terminate. After that, the tasks count as services.
 const CLAIM_TIMEOUT_SECS: u64 = 300;
@@ -161,7 +162,8 @@ impl Node {
 
     pub(super) fn is_available(&self, period: &Range<Timestamp>) -> bool {
         // Otherwise maintenance next month would stop all jobs without a time limit today.
-        let end = if period.end == NEVER { period.start.after_secs(1) } else { period.end };
+        let is_unlimited = period.end.secs_since(period.start) >= UNLIMITED_SECS;
+        let end = if is_unlimited { period.start.after_secs(1) } else { period.end };
         self.state == NodeState::Up
             && self.maintenance.as_ref().is_none_or(|it| it.end <= period.start || end <= it.start)
     }
