@@ -272,12 +272,13 @@ fn runs_are_stopped_and_time_out() {
     assert_eq!(world.kills().len(), 1);
     world.send_status(&task[0], TaskState::TaskKilled);
     assert_eq!(world.jobs.get("a").unwrap().history.failures.count, 2);
-    // A deleted job's task is killed on its next status update.
+    // A deleted job's task is killed until it terminates.
     world.jobs.start("a", Overrides::default(), world.now).unwrap();
     let task = world.launch();
     world.jobs.remove("a", true).unwrap();
     assert_eq!(world.kills().len(), 1);
     world.send_status(&task[0], TaskState::TaskRunning);
+    world.wait(10);
     assert_eq!(world.kills()[0], task[0]);
 }
 
