@@ -13,8 +13,10 @@ const MARKER_PREFIX: &str = ".shipment-";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Shipment {
-    /// Names the job's files among the files of its owner. The submitter chooses it at random.
+    /// Names the job's files among the files of its submitter, who chooses it at random.
     pub id: u64,
+    /// Identifies the submitter, who may differ from the job's user. The queue overwrites it at the submission.
+    pub namespace: String,
     /// When a worker uses a copy.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: ShipMode,

@@ -69,6 +69,9 @@ impl JobScheduler {
         call.identity.check_may_run_jobs()?;
         let mut submission: Submission = parse(&call.request.body)?;
         let (owner, warning) = call.identity.admit(&mut submission)?;
+        if let Some(shipment) = &mut submission.spec.shipment {
+            shipment.namespace = shipping::namespace(call.identity.permissions.name(), &call.identity.user);
+        }
         self.check_role(&submission.spec.role)?;
         self.check_not_held()?;
         self.check_room(call)?;

@@ -13,13 +13,13 @@ use super::{Calls, JobScheduler};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Returns the namespace of an owner's shipments. An account is distinct from a Unix user of the same name.
+/// Returns the namespace of a submitter's shipments. An account is distinct from a Unix user of the same name.
 pub(crate) fn namespace(principal: Option<&str>, user: &str) -> String {
     principal.map_or_else(|| format!("user:{user}"), |name| format!("account:{name}"))
 }
 
 fn namespace_of(job: &Job) -> String {
-    namespace(job.owner.principal.as_deref(), &job.owner.user)
+    job.spec.shipment.as_ref().map(|it| it.namespace.clone()).unwrap_or_default()
 }
 
 /// Returns the shipments that the job's workers may read.

@@ -70,8 +70,12 @@ pub(crate) fn prepare(
         When::Always => ShipMode::Always,
         When::Never => ShipMode::Never,
     };
-    let shipment =
-        Shipment { id: rand::random(), mode, after: unfetched(queue, &submission.spec.dependencies)? };
+    let shipment = Shipment {
+        id: rand::random(),
+        mode,
+        after: unfetched(queue, &submission.spec.dependencies)?,
+        ..Shipment::default()
+    };
     let (path, limit) = (shipment.marker(output), flags.shipping.ship_max);
     let created = std::fs::write(&path, "{}").and_then(|()| path.metadata());
     let submitted = Stamp::of(&created.with_context(|| format!("cannot create {}", path.display()))?);
