@@ -57,6 +57,9 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
     if flags.release && !overall_state(&view).is_terminal() {
         bail!(CommandError::Conflict(format!("job {id} has not ended; fetch its files without --release")));
     }
+    if let Some(root) = &flags.to {
+        fs::create_dir_all(root).with_context(|| format!("cannot create {}", root.display()))?;
+    }
     let elsewhere = flags.to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
     let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
         bail!(CommandError::Usage(format!("the directory of job {id} is not here; pass --to=DIR")));
