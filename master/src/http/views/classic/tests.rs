@@ -37,7 +37,6 @@ fn agent(n: usize) -> Arc<Agent> {
         tasks: Default::default(),
         offers: Default::default(),
         unavailability: None,
-        contested: Default::default(),
         inverse_offers: Default::default(),
         operations: Default::default(),
         killed: Default::default(),
