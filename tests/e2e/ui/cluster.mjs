@@ -88,7 +88,7 @@ export class Cluster {
 
   /** Runs a `mesos` subcommand, and throws if it fails. */
   async mesos(...words) {
-    const [status] = await once(spawn(process.env.MESOS, [...words, `--master=${this.masters.join(',')}`], { cwd: this.dir, stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
+    const [status] = await once(spawn(process.env.MESOS, words, { cwd: this.dir, env: { ...process.env, MESOS_MASTER: this.masters.join(',') }, stdio: ['ignore', 'ignore', 'inherit'] }), 'exit')
     if (status !== 0) throw new Error(`mesos ${words.join(' ')} exits with ${status}`)
   }
 
