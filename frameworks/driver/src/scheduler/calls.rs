@@ -193,9 +193,12 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         else {
             return;
         };
-        // Agents do not recognize a driver that has an alias. In a managed cluster, they obey only masters.
+        // Agents do not recognize a driver that has an alias or runs within the master. In a managed cluster, they obey
+        // only masters.
         let needs_relay = self.session.master().is_some_and(|master| {
-            self.ctx.has_alias_at(master) || mesos_auth::peers::is_master(master.certificate())
+            self.ctx.has_alias_at(master)
+                || master.is_on_same_node(self.ctx.upid())
+                || mesos_auth::peers::is_master(master.certificate())
         });
         match self.session.agent(&agent_id).filter(|_| !needs_relay) {
             Some(agent) => {

@@ -318,7 +318,7 @@ impl Cluster {
         let message = RunTaskMessage {
             framework_id: Some(framework_id.clone()),
             framework: FrameworkInfo::default(),
-            pid: framework.pid_for_agents(),
+            pid: framework.pid_for_agents(&self.info),
             task: for_agent,
             resource_version_uuids: resource_versions(agent),
             launch_executor: Some(launch_executor),

@@ -184,8 +184,13 @@ impl Framework {
     }
 
     /// Returns the driver's PID if agents can send to it. Without a PID, agents send through the master.
-    pub(crate) fn pid_for_agents(&self) -> Option<String> {
-        self.pid().filter(|pid| !pid.is_alias()).map(Upid::to_string)
+    ///
+    /// A scheduler within the master has the master's advertised address, which on a multi-homed machine need not be the
+    /// address that agents reach.
+    pub(crate) fn pid_for_agents(&self, master: &mesos_api::v1::MasterInfo) -> Option<String> {
+        let is_embedded =
+            |pid: &Upid| Upid::parse_ip(master.pid()).is_some_and(|own| pid.is_on_same_node(&own));
+        self.pid().filter(|pid| !pid.is_alias() && !is_embedded(pid)).map(Upid::to_string)
     }
 
     pub(crate) fn total_used(&self) -> Resources {

@@ -102,7 +102,7 @@ impl Cluster {
         let Some(framework) = self.frameworks.get(id) else { return };
         let message = Arc::new(UpdateFrameworkMessage {
             framework_id: id.clone(),
-            pid: framework.pid_for_agents(),
+            pid: framework.pid_for_agents(&self.info),
             framework_info: Some((*framework.info).clone()),
         });
         for agent in agents {
