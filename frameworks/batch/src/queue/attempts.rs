@@ -318,7 +318,8 @@ impl Queue {
     fn settle(&mut self, id: SlotId, sequence: u64, now: Timestamp) {
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
-        let Some((index, stop, outcome)) = take_attempt(slot, sequence, now) else { return };
+        let returns_files = record.job.spec.shipment.is_some();
+        let Some((index, stop, outcome)) = take_attempt(slot, sequence, returns_files, now) else { return };
         let mut row = result_row(record.row(index), slot, outcome, now);
         // The termination of other nodes can fail the main process before its own termination arrives.
         let has_failed_in_gang = row.state == State::Failed && slot.workers.len() > 1;
@@ -345,7 +346,12 @@ impl Queue {
 }
 
 /// Returns the attempt's index, why it was stopped, and its outcome over all nodes.
-fn take_attempt(slot: &mut Slot, sequence: u64, now: Timestamp) -> Option<(u32, Option<Stop>, Outcome)> {
+fn take_attempt(
+    slot: &mut Slot,
+    sequence: u64,
+    returns_files: bool,
+    now: Timestamp,
+) -> Option<(u32, Option<Stop>, Outcome)> {
     if slot.attempts.keys().next() == Some(&sequence) {
         slot.busy_since = now;
     }
@@ -355,7 +361,7 @@ fn take_attempt(slot: &mut Slot, sequence: u64, now: Timestamp) -> Option<(u32, 
         slot.kill_at = None;
     }
     let outcomes = slot.workers.iter_mut().map(|it| it.outcomes.remove(&sequence).unwrap_or_default());
-    let outcome = merge(outcomes.collect(), stop);
+    let outcome = merge(outcomes.collect(), stop, returns_files);
     match outcome.state {
         State::Pending if stop.is_some() && slot.is_released => {}
         // The worker is shutting down, or never became ready.
@@ -365,8 +371,8 @@ fn take_attempt(slot: &mut Slot, sequence: u64, now: Timestamp) -> Option<(u32, 
     Some((index, stop, outcome))
 }
 
-/// The main process decides the result, unless another node failed first.
-fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>) -> Outcome {
+/// The main process decides the result, unless another node failed first, or was lost with files that it had to return.
+fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>, returns_files: bool) -> Outcome {
     let usage = Usage {
         cpu_ms: outcomes.iter().fold(0, |sum, it| it.usage.cpu_ms.saturating_add(sum)),
         peak_memory_kib: outcomes.iter().map(|it| it.usage.peak_memory_kib).max().unwrap_or(0),
@@ -381,10 +387,11 @@ fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>) -> Outcome {
     let cause = cause.map(|it| (it.state, it.message.clone()));
     let mut main = Outcome { usage, ..outcomes.into_iter().next().unwrap_or_default() };
     if let Some((state, message)) = cause
-        && matches!(
-            (main.state, state),
-            (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed)
-        )
+        && match (main.state, state) {
+            (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed) => true,
+            (State::Completed, State::NodeFail | State::OutOfMemory) => returns_files,
+            _ => false,
+        }
     {
         let is_fault_of_job = matches!(state, State::OutOfMemory | State::Failed | State::Timeout);
         (main.state, main.message) = (if is_fault_of_job { state } else { State::NodeFail }, message);
@@ -432,5 +439,18 @@ fn grant_restart(
             backoff.retrying.insert(index);
             true
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_gang_has_not_completed_if_a_node_was_lost_with_its_files() {
+        let outcomes =
+            [State::Completed, State::NodeFail].map(|state| Outcome { state, ..Outcome::default() });
+        let state = |returns_files| merge(outcomes.to_vec(), Some(Stop::Finished), returns_files).state;
+        assert_eq!([state(true), state(false)], [State::NodeFail, State::Completed]);
     }
 }
