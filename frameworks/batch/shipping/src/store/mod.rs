@@ -140,7 +140,10 @@ impl ShipmentStore {
             let name = name.clone();
             ctx.then(found, move |store, found, _| {
                 if let (Some(peer), Ok(Some(address))) = (store.masters.get_mut(&name), found) {
-                    peer.address = Some(address);
+                    // Debian resolves a machine's own name to 127.0.1.1.
+                    let is_own =
+                        address.ip().is_loopback() && !own.ip().is_loopback() && address.port() == own.port();
+                    peer.address = Some(if is_own { own } else { address });
                 }
             });
         }
