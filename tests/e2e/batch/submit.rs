@@ -75,6 +75,7 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     let shell = Shell::new();
     shell.expect("submit --detach --hold --name=train -- echo $DATA_SET; [ -e fixed ] || exit 42", 0, "1");
     shell.expect("submit --detach --after=train -- touch wrong", 0, "2");
+    shell.expect("submit --detach --after=train -- touch wrong", 6, "choose another --name");
     shell.expect("jobs", 0, "waiting for its dependencies");
     shell.expect("why 1", 0, "Job 1 (train) is held");
     shell.expect("jobs release train", 0, "1: released");

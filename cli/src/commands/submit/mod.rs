@@ -36,7 +36,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     };
     results.check(&inputs)?;
     let indices = submission.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone());
-    let earlier = resume(&queue, &mut results, &inputs, &indices)?;
+    let earlier = resume(&queue, &mut results, &inputs, &indices, flags.detach)?;
     if earlier.is_none() && submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1) {
         results.clear()?;
     }
@@ -107,6 +107,7 @@ fn resume(
     results: &mut Results,
     inputs: &Inputs,
     indices: &IndexSet,
+    detaches: bool,
 ) -> anyhow::Result<Option<JobView>> {
     let Some(receipt) = Receipt::read(&results.directory)? else { return Ok(None) };
     let is_same =
@@ -124,7 +125,9 @@ fn resume(
     };
     let (id, state) = (view.job.id, overall_state(&view));
     let is_active = matches!(state, State::Pending | State::Running);
-    if is_same && (is_active || state == State::Completed && !receipt.is_collected) {
+    let is_unnoticed = state == State::Completed && !receipt.is_collected && !receipt.is_detached;
+    // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
+    if is_same && !detaches && (is_active || is_unnoticed) {
         eprintln!("this command was already submitted as job {id} ({})", state_name(state));
         return Ok(Some(view));
     }
@@ -158,8 +161,13 @@ fn submit(
     let submitted = queue.submit(submission)?;
     submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let view = queue.view(submitted.id.into())?;
-    Receipt { id: Some(view.job.id), submitted_at: view.job.submitted_at, ..receipt }
-        .write(&results.directory)?;
+    Receipt {
+        id: Some(view.job.id),
+        submitted_at: view.job.submitted_at,
+        is_detached: flags.detach,
+        ..receipt
+    }
+    .write(&results.directory)?;
     shipping::release_earlier(queue, &view.job, &results.directory)?;
     Ok(view)
 }

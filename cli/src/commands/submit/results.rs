@@ -86,6 +86,8 @@ pub(super) struct Receipt {
     pub(super) submitted_at: Timestamp,
     /// Whether the job's end has been reported.
     pub(super) is_collected: bool,
+    /// Whether the job was submitted with `--detach`.
+    pub(super) is_detached: bool,
 }
 
 impl Receipt {
