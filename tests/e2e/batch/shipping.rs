@@ -44,3 +44,12 @@ fn a_retry_finds_its_checkpoint_and_all_nodes_of_a_gang_return_files() {
         mesos submit --ship=always --ship_max=1KB -- true 2>&1 | grep -o 'raise --ship_max'");
     assert_eq!(output, "x\nx\nx\nx\nraise --ship_max\n");
 }
+
+#[test]
+fn a_retry_replaces_the_files_of_the_failed_attempt() {
+    let output = run("mesos submit --ship=always --array=1-2 --name=a -- 'echo ${SLURM_RESTART_COUNT-0} > o{}; grep -q 1 o{}' >&2 || cat o1
+        mesos jobs retry a >&2
+        mesos jobs wait a >&2
+        cat o1 o2");
+    assert_eq!(output, "0\n1\n1\n");
+}

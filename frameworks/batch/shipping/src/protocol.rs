@@ -25,9 +25,25 @@ pub(crate) fn hash(bytes: &[u8]) -> Hash {
     Sha256::digest(bytes).into()
 }
 
+/// The attempt that wrote a result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Writer {
+    /// The array index, and the node's place in the gang.
+    pub task: (u32, u32),
+    /// How many attempts of that task came before.
+    pub restarts: u32,
+}
+
 /// Names the record of a result. Names sort by the start of their worker, and then by the attempt's sequence number.
-pub fn result_name(worker_started_ms: u64, task_id: &str, sequence: u64) -> String {
-    format!("result-{worker_started_ms:014}-{}-{sequence:010}", hex(&hash(task_id.as_bytes())[..4]))
+pub fn result_name(worker_started_ms: u64, task_id: &str, sequence: u64, writer: Writer) -> String {
+    let (worker, Writer { task: (index, node), restarts }) = (hex(&hash(task_id.as_bytes())[..4]), writer);
+    format!("result-{worker_started_ms:014}-{worker}-{sequence:010}-{index}-{node}-{restarts}")
+}
+
+/// Returns the attempt that wrote a record, or `None` if the record is not a result.
+pub fn writer_of(record: &str) -> Option<Writer> {
+    let mut numbers = record.strip_prefix("result-")?.split('-').skip(3).map_while(|it| it.parse().ok());
+    Some(Writer { task: (numbers.next()?, numbers.next()?), restarts: numbers.next()? })
 }
 
 /// Returns a short name for the worker that wrote a record, or `None` if the record is not a result.

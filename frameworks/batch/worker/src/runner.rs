@@ -257,7 +257,7 @@ impl Runner {
         self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
         self.shared.attempts.lock().mark_exited(now());
         if let Some(workspace) = &mut self.workspace {
-            self.shared.fail_on_error(workspace.return_files(attempt.sequence, attempt.index.unwrap_or(1)));
+            self.shared.fail_on_error(workspace.return_files(attempt, self.launch.node_index));
         }
         self.await_oom_verdict(&execution.exit);
         Outcome {

@@ -8,10 +8,10 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
-use mesos_batch_api::protocol::Launch;
+use mesos_batch_api::protocol::{Attempt, Launch};
 use mesos_batch_api::{Output, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
-    Frame, INPUT, Reply, Request, StoreError, WANTED, result_name, worker_of,
+    Frame, INPUT, Reply, Request, StoreError, WANTED, Writer, result_name, writer_of,
 };
 use mesos_batch_shipping::{Remote, Replace, ShipError, Transport, Tree};
 use nix::time::ClockId;
@@ -85,8 +85,10 @@ impl Workspace {
     }
 
     /// Uploads what an attempt has written. Blocks until the masters have stored it.
-    pub(crate) fn return_files(&mut self, sequence: u64, index: u32) -> Result<(), WorkerError> {
-        if let Err(error) = self.upload(sequence) {
+    pub(crate) fn return_files(&mut self, attempt: &Attempt, node: usize) -> Result<(), WorkerError> {
+        let index = attempt.index.unwrap_or(1);
+        let writer = Writer { task: (index, node as u32), restarts: attempt.restarts };
+        if let Err(error) = self.upload(attempt.sequence, writer) {
             self.has_unreturned_files = true;
             return Err(WorkerError::Upload(error));
         }
@@ -97,11 +99,11 @@ impl Workspace {
         Ok(())
     }
 
-    fn upload(&mut self, sequence: u64) -> Result<(), ShipError> {
+    fn upload(&mut self, sequence: u64, writer: Writer) -> Result<(), ShipError> {
         let earlier = std::mem::replace(&mut self.known, Tree::all(&self.root)?);
         let changed = self.known.changed_since(&earlier);
         if changed.paths().len() > 0 {
-            let record = result_name(self.started_ms, &self.task_id, sequence);
+            let record = result_name(self.started_ms, &self.task_id, sequence, writer);
             Remote::new(&self.link, self.shipment).upload(&record, &self.root, &changed, &drop)?;
             wait_for_next_timestamp();
         }
@@ -156,7 +158,10 @@ fn download(link: &QueueLink, shipment: &Shipment, resumes: bool, root: &Path) -
     }
     for id in shipment.after.iter().chain(resumes.then_some(&shipment.id)) {
         let remote = Remote::new(link, *id);
-        for record in remote.records()?.iter().filter(|it| worker_of(it).is_some()) {
+        let mut records = Vec::from_iter(remote.records()?);
+        // A retry may have run on an older worker.
+        records.sort_by_key(|it| writer_of(it).map(|writer| writer.restarts));
+        for record in records.iter().filter(|it| writer_of(it).is_some()) {
             remote.download(record, root, &mut Replace)?;
         }
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
 use mesos_batch_api::{Job, JobView, Output, Progress, ShipMode, Shipment, State};
 use mesos_batch_shipping::Remote;
-use mesos_batch_shipping::protocol::{RELEASED, worker_of};
+use mesos_batch_shipping::protocol::{RELEASED, worker_of, writer_of};
 
 use super::Marker;
 use super::merge::Merge;
@@ -206,8 +206,16 @@ impl<'a> Fetcher<'a> {
         let downloaded =
             records.iter().filter_map(|it| Some((it, worker_of(it)?))).try_for_each(|(record, worker)| {
                 if marker.fetched.get(worker) < Some(record) {
-                    let mut merge =
-                        Merge { job: self.job, output: &self.output, worker, marker, dirty: &mut dirty };
+                    let writer = writer_of(record)
+                        .with_context(|| format!("the result {record:?} names no attempt"))?;
+                    let mut merge = Merge {
+                        job: self.job,
+                        output: &self.output,
+                        worker,
+                        writer,
+                        marker,
+                        dirty: &mut dirty,
+                    };
                     remote.download(record, &self.root, &mut merge)?;
                     marker.fetched.insert(worker.to_owned(), record.clone());
                 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{Job, Shipment};
+use mesos_batch_shipping::protocol::Writer;
 use mesos_batch_shipping::{Incoming, Placement, Policy, Stamp};
 
 use super::Marker;
@@ -18,6 +19,7 @@ pub(super) struct Merge<'a> {
     /// The results directory, relative to the root.
     pub(super) output: &'a Path,
     pub(super) worker: &'a str,
+    pub(super) writer: Writer,
     pub(super) marker: &'a mut Marker,
     /// Collects the files and directories that need an fsync.
     pub(super) dirty: &'a mut BTreeSet<PathBuf>,
@@ -61,8 +63,14 @@ impl Policy for Merge<'_> {
         let Some(existing) = incoming.existing.filter(|_| !self.is_output(path)) else {
             return Placement::Replace;
         };
-        match self.marker.written.get(&*path.to_string_lossy()).filter(|(stamp, _)| *stamp == existing) {
-            Some((_, worker)) if worker == self.worker => Placement::Replace,
+        match self.marker.written.get(&*path.to_string_lossy()).filter(|(stamp, ..)| *stamp == existing) {
+            Some((_, worker, _)) if worker == self.worker => Placement::Replace,
+            Some(&(.., other)) if other.task == self.writer.task => {
+                match other.restarts > self.writer.restarts {
+                    true => self.divert(path, "was also written by an earlier attempt"),
+                    false => Placement::Replace,
+                }
+            }
             Some(_) if is_parallel(self.job) => {
                 self.divert(path, "was also written in another copy of the directory")
             }
@@ -78,7 +86,9 @@ impl Policy for Merge<'_> {
     fn placed(&mut self, path: &Path, stamp: Stamp) {
         self.dirty.extend(path.ancestors().map(Path::to_owned));
         if !self.is_output(path) {
-            self.marker.written.insert(path.to_string_lossy().into_owned(), (stamp, self.worker.to_owned()));
+            self.marker
+                .written
+                .insert(path.to_string_lossy().into_owned(), (stamp, self.worker.to_owned(), self.writer));
         }
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
-use mesos_batch_shipping::protocol::{Reply, Request, StoreError};
+use mesos_batch_shipping::protocol::{Reply, Request, StoreError, Writer};
 use mesos_batch_shipping::{ShipError, Stamp, Transport};
 use serde::{Deserialize, Serialize};
 
@@ -56,8 +56,8 @@ struct Marker {
     is_collected: bool,
     /// The latest fetched record of each worker.
     fetched: BTreeMap<String, String>,
-    /// The fetched files by path, each with the worker that wrote it.
-    written: BTreeMap<String, (Stamp, String)>,
+    /// The fetched files by path, each with the worker and the attempt that wrote it.
+    written: BTreeMap<String, (Stamp, String, Writer)>,
     /// The paths whose conflicts have been reported.
     conflicts: BTreeSet<String>,
 }

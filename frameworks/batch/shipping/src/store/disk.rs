@@ -22,7 +22,7 @@ use crate::tree::if_present;
 
 const CACHE: &str = "cache";
 const RECORD_SUFFIX: &str = ".record";
-const NAME_BYTES_MAX: usize = 60;
+const NAME_BYTES_MAX: usize = 80;
 /// How long a shipment is kept after its last write or active job, and an unreferenced chunk after its upload.
 const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// What each directory entry is charged in addition to its content, so that the quota bounds inodes too.
