@@ -20,6 +20,10 @@ use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, ExecutorNotificati
 /// updates may still be unread, and its finished tasks would otherwise be reported as failed.
 const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(1);
 
+/// A batch worker stops its job when the job may be running elsewhere. The worker gets this long to kill the job before the
+/// container gets SIGCONT.
+const BATCH_WAKE_DELAY: std::time::Duration = std::time::Duration::from_secs(10);
+
 impl Agent {
     pub(super) fn perform(&mut self, effects: Vec<Effect>, ctx: &mut Context<Self>) {
         let mut write_failed: Option<WriteFailed> = None;
@@ -125,7 +129,14 @@ impl Agent {
             && let Ok(executor) = self.workload.caller(&tell.framework_id, &tell.executor_id)
             && let Some(helpers) = &self.helpers
         {
-            helpers.containerizer.wake(&executor.container_id);
+            let container = executor.container_id.clone();
+            if crate::workload::is_batch_worker(&executor.info) {
+                ctx.delay(BATCH_WAKE_DELAY, move |agent, _| {
+                    agent.helpers.iter().for_each(|helpers| helpers.containerizer.wake(&container));
+                });
+            } else {
+                helpers.containerizer.wake(&container);
+            }
         }
         if let (ExecutorEvent::Registered { container_id, .. }, Some(helpers)) = (&tell.event, &self.helpers)
         {

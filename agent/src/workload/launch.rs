@@ -473,7 +473,7 @@ fn inject_allocation_info(run: &mut Launch) {
 }
 
 /// Returns whether the executor is the batch queue's worker.
-pub(super) fn is_batch_worker(info: &ExecutorInfo) -> bool {
+pub(crate) fn is_batch_worker(info: &ExecutorInfo) -> bool {
     info.command.as_ref().is_some_and(|it| !it.shell() && it.value() == mesos_executors::BATCH_WORKER_COMMAND)
 }
 

@@ -45,7 +45,9 @@ pub(crate) use self::environment::java_library;
 pub(crate) use self::executor::{Executor, ExecutorState};
 pub(crate) use self::executor_registration::{ExecutorCallError, Subscription};
 pub(crate) use self::framework::{Framework, FrameworkState};
-pub(crate) use self::launch::{BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, RunTask, staging_task};
+pub(crate) use self::launch::{
+    BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, RunTask, is_batch_worker, staging_task,
+};
 pub(crate) use self::record::Record;
 pub(crate) use self::recovery::RecoveredUpdates;
 pub(crate) use self::updates::describe;
