@@ -144,9 +144,10 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
         let missing = counted(item.count as f64, "instance");
         let wait = item.delay.time_left_seconds as f64;
         return Ok(match failed {
-            _ if wait <= 0.0 => {
+            failed if wait <= 0.0 => {
+                let failed = failed.map(|it| format!(" {it}")).unwrap_or_default();
                 let since = item.since.as_deref().and_then(seconds_of).unwrap_or_else(now);
-                format!("{name} has waited {} for offers that fit {missing}.", span(now() - since))
+                format!("{name} has waited {} for offers that fit {missing}.{failed}", span(now() - since))
             }
             Some(failed) => format!("{name} starts {missing} in {}. {failed}", span(wait)),
             None => format!("{name} starts {missing} in {}.", span(wait)),
