@@ -4,7 +4,7 @@ import { useEffect, useState } from './vendor/hooks.mjs'
 import { usePermissions } from './actions/change.js'
 import { poll } from './live.js'
 
-const prefixOf = path => path.startsWith('/queue') ? '/jobs' : path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'
+const prefixOf = path => path.startsWith('/queue/') ? '/jobs' : path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'
 
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
