@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -344,11 +345,17 @@ fn check_databases(dir: &Path) -> String {
 
 fn start_array(dir: &Path) -> Daemon {
     let log = File::create(dir.join("array.log")).expect("a log file");
+    // A backup has no shipped files, so the array has to share this directory. It runs as `nobody`.
+    fs::create_dir(dir.join("array.results")).expect("a directory");
+    for (path, mode) in [(dir, 0o755), (&dir.join("array.results"), 0o777)] {
+        fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our own directory");
+    }
     let mut command = mesos();
     command
         .args([
             "submit",
             "--name=array",
+            "--ship=never",
             &format!("--array=1-{ARRAY_STEPS}"),
             "--at_once=2",
             "--resources=cpus:0.1;mem:64",
