@@ -87,13 +87,13 @@ test('an app is run, scaled, updated, rolled back and deleted', async () => {
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
   await page.getByRole('link', { name: '/page' }).click()
   await heading(page, '/page')
-  await page.getByText('1 of 1').waitFor()
+  await page.getByText('1 of 1', { exact: true }).waitFor()
 
   await page.getByRole('button', { name: 'Scale…' }).click()
   await dialog.getByLabel('Instances').fill('2')
   await dialog.getByText('1 more instance will start.').waitFor()
   await dialog.getByRole('button', { name: 'Scale' }).click()
-  await page.getByText('2 of 2').waitFor()
+  await page.getByText('2 of 2', { exact: true }).waitFor()
 
   await running('/page', 2)
   await page.getByRole('button', { name: 'Change…' }).click()
