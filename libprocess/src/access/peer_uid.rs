@@ -30,6 +30,7 @@ pub(super) fn of(peer: SocketAddr, local: SocketAddr) -> Option<u32> {
 }
 
 /// Like [`of`], for an accepted connection.
+#[cfg(feature = "http")]
 pub(crate) fn of_stream(stream: &tokio::net::TcpStream) -> Option<u32> {
     of(stream.peer_addr().ok()?, stream.local_addr().ok()?)
 }
