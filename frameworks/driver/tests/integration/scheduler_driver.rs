@@ -218,7 +218,13 @@ fn a_message_goes_directly_to_an_agent_with_a_known_address() {
             );
         }
     }
-    let setup = Setup::registered();
+    // A driver on the master's own node always sends through the master.
+    let [master_node, node] = [(); 2].map(|()| Node::builder().listen("127.0.0.1:0").start().unwrap());
+    let master = master_node.spawn("master", FakeMaster::registering()).unwrap();
+    let driver =
+        SchedulerDriver::start(&node, Recorder::default(), FrameworkInfo::default(), master.upid().clone());
+    let setup = Setup { driver: driver.unwrap(), master, node };
+    setup.waits_for("registered f-0000 with m");
     let agent = setup.node.spawn("slave(1)", Agent(Vec::new())).unwrap();
     let pids = vec![agent.upid().to_string()];
     setup.master_sends(ResourceOffersMessage { offers: vec![offer("o1", "a", "cpus:1")], pids });
