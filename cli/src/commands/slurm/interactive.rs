@@ -139,7 +139,7 @@ pub(super) fn name(options: &Options) -> String {
         .to_owned()
 }
 
-/// Returns the variables of the job, without those of a node or a rank.
+/// Returns the job-wide variables, without the per-node and per-rank variables.
 pub(super) fn job_variables(allocation: &Allocation) -> anyhow::Result<Variables> {
     let (directory, host) = (std::env::current_dir()?, nix::unistd::gethostname()?);
     let mut all = environment::job_variables(&allocation.job, &allocation.cluster_name, &allocation.nodes);

@@ -254,7 +254,7 @@ impl Results {
     }
 }
 
-/// Creates a missing directory. The job may run as another user, so whoever could replace the directory may write to it.
+/// Creates a missing directory. The job may run as another user, so any user who could replace the directory may write to it.
 fn create_directory(path: &Path) -> io::Result<()> {
     match fs::create_dir(path) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),

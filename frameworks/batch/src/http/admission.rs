@@ -106,7 +106,7 @@ impl Identity {
         }
         // Outside teams, an image defines the UID of a user, so it needs the same permission as a privilege.
         if program.image.is_some() || !needs.privileges.is_empty() {
-            // An unprivileged job must not become root through its token, whoever has submitted it.
+            // An unprivileged job must not become root through its token, even if root submitted it.
             if self.proof != Proof::Account && self.user != "root" {
                 return Err(Denied::User("root".to_owned()));
             }
@@ -190,7 +190,7 @@ mod tests {
         assert_eq!(rights("alice"), [true; 3]);
         assert_eq!(rights("lead"), [true, true, false]);
         assert_eq!(rights("bob"), [true, false, false]);
-        assert_eq!(rights("stranger"), [false; 3]);
+        assert_eq!(rights("outsider"), [false; 3]);
     }
 
     #[test]

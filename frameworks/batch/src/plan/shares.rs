@@ -60,7 +60,7 @@ impl Shares {
         lineage(role).for_each(|role| *self.roles.entry(role.to_owned()).or_default() += used);
     }
 
-    /// Takes back a [`charge`](Shares::charge).
+    /// Reverts a [`charge`](Shares::charge).
     pub(super) fn refund(&mut self, account: &AccountId, used: &Quantities) {
         lineage(&account.role).for_each(|role| *self.roles.entry(role.to_owned()).or_default() -= used);
         *self.accounts.entry(account.clone()).or_default() -= used;

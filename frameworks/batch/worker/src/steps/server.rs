@@ -25,7 +25,7 @@ use super::messages::{Open, Purpose, Reply};
 use super::{Contact, StepRequest, ranks, tls};
 use crate::workspace::DirectoryMap;
 
-/// Past this, the oldest unauthenticated connection is closed, so that idle strangers cannot lock the job's user out.
+/// Past this, the oldest unauthenticated connection is closed, so that idle clients cannot lock the job's user out.
 const HANDSHAKES_MAX: usize = 256;
 /// How long a job without a main process waits for its client, which may be waiting for an election.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(60);

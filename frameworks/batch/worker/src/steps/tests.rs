@@ -160,8 +160,8 @@ async fn a_client_that_disconnects_frees_its_step_and_its_job() {
 #[tokio::test]
 async fn a_wrong_secret_and_an_earlier_attempt_are_refused() {
     let gang = Gang::start().await;
-    let stranger = Contact { endpoint: gang.servers[0].endpoint(), secret: "guess".into() };
-    assert!(matches!(stranger.describe().await, Err(ClientError::Connection { .. })));
+    let attacker = Contact { endpoint: gang.servers[0].endpoint(), secret: "guess".into() };
+    assert!(matches!(attacker.describe().await, Err(ClientError::Connection { .. })));
     gang.servers[0].end();
     gang.servers[0].begin(&Attempt { sequence: 2, ..Default::default() }, &[]);
     assert!(matches!(gang.client.create(StepRequest::default(), || ()).await, Err(ClientError::Ended)));
