@@ -121,7 +121,9 @@ impl History {
     pub fn record(&mut self, job: &Job, row: JobRow) {
         let Some(part) = self.write(job, Kind::Result, &row) else { return };
         part.end += 1;
-        row.index.into_iter().for_each(|index| _ = part.indices.insert(index));
+        if let Some(index) = row.index {
+            part.indices.insert(index);
+        }
         row.group.iter().for_each(|group| part.indices.insert_all(group));
     }
 
@@ -214,7 +216,9 @@ impl History {
 
     fn remove(&mut self, id: SegmentId) -> Option<Segment> {
         let segment = self.segments.remove(&id)?;
-        segment.parts.keys().for_each(|job| _ = self.by_job.remove(&(*job, id)));
+        for job in segment.parts.keys() {
+            self.by_job.remove(&(*job, id));
+        }
         self.dirty.insert(id);
         let log = self.logs.get_mut(&segment.owner)?;
         log.segments.remove(log.segments.binary_search(&id).ok()?);

@@ -56,10 +56,10 @@ impl Queue {
         let is_alive = matches!(status.state(), TaskStaging | TaskStarting | TaskRunning | TaskKilling);
         let Some((id, n)) = self.live_worker(task_id, agent_id) else {
             // The master would answer the kill of any other task with the same update, in an endless loop.
-            return agent_id
-                .filter(|_| is_alive)
-                .into_iter()
-                .for_each(|agent_id| self.kill_orphan(task_id, agent_id));
+            if is_alive && let Some(agent_id) = agent_id {
+                self.kill_orphan(task_id, agent_id);
+            }
+            return;
         };
         // These updates come from the master, and do not prove that the processes have exited.
         let is_unreachable =
@@ -240,10 +240,9 @@ impl Queue {
         self.settle(id, slot.last_sequence, now);
         let message = format!("cannot start on {host}: {cause}");
         if self.back_off_launches(job, host, failure, now) {
-            self.jobs
-                .get_mut(&job)
-                .into_iter()
-                .for_each(|record| record.backoff.message.clone_from(&message));
+            if let Some(record) = self.jobs.get_mut(&job) {
+                record.backoff.message.clone_from(&message);
+            }
         } else {
             self.fail_pending(job, &message, now);
         }

@@ -1,5 +1,7 @@
 //! The changes that users make to jobs.
 
+use std::collections::BTreeMap;
+
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Signal;
 use mesos_batch_api::{
@@ -8,7 +10,7 @@ use mesos_batch_api::{
 
 use super::dependencies::Change;
 use super::record::Backoff;
-use super::slot::{SlotId, Stop};
+use super::slot::{Slot, SlotId, Stop};
 use super::submit::stored_size;
 use super::tasks::{SINGLE, one, union};
 use super::{Caller, InvalidRequest, Queue, QueueError, validate};
@@ -63,7 +65,9 @@ impl Queue {
             match &control.action {
                 Action::Hold => self.hold(id, &indices, now),
                 Action::Release => {
-                    self.jobs.get_mut(&id).into_iter().for_each(|it| it.tasks.held.remove_all(&indices))
+                    if let Some(it) = self.jobs.get_mut(&id) {
+                        it.tasks.held.remove_all(&indices);
+                    }
                 }
                 Action::Cancel => self.cancel(id, &indices, caller.uid, now),
                 Action::Signal { signal, target } => self.signal(id, &indices, *signal, *target),
@@ -106,8 +110,7 @@ impl Queue {
                 *set = set.intersection(&selected);
                 !set.is_empty() && (filter.states.is_empty() || filter.states.contains(state))
             });
-            let indices =
-                union(by_state.iter().filter(|(state, _)| applies(action, **state)).map(|(_, set)| set));
+            let indices = self.affected_tasks(id, action, &by_state);
             if by_state.is_empty() {
                 continue;
             } else if !(caller.may_change)(found.job()) {
@@ -126,6 +129,26 @@ impl Queue {
             }
         }
         targets
+    }
+
+    /// Returns the tasks of `by_state` that the action applies to.
+    fn affected_tasks(&self, id: JobId, action: &Action, by_state: &BTreeMap<State, IndexSet>) -> IndexSet {
+        let indices =
+            union(by_state.iter().filter(|(state, _)| applies(action, **state)).map(|(_, set)| set));
+        let cancelling = || {
+            let slots = self.jobs.get(&id).into_iter().flat_map(|record| self.slots_of(record));
+            slots
+                .flat_map(Slot::cancelled_tasks)
+                .collect::<IndexSet>()
+                .intersection(&union(by_state.values()))
+        };
+        match action {
+            // A retry right after a cancellation also covers the tasks that are still terminating.
+            Action::Retry => union([&indices, &cancelling()]),
+            // Otherwise, a script that requeues itself on SIGTERM could never be cancelled.
+            Action::Requeue => indices.difference(&cancelling()),
+            _ => indices,
+        }
     }
 
     fn is_unsupported(&self, id: JobId, action: &Action, selects_tasks: bool) -> bool {
@@ -189,7 +212,9 @@ impl Queue {
 
     /// As in Slurm, the hold of a running task takes effect if the task is requeued.
     fn hold(&mut self, id: JobId, indices: &IndexSet, now: Timestamp) {
-        self.jobs.get_mut(&id).into_iter().for_each(|record| record.tasks.held.insert_all(indices));
+        if let Some(record) = self.jobs.get_mut(&id) {
+            record.tasks.held.insert_all(indices);
+        }
         self.stop_attempts(id, Stop::Recalled, now, |index, state| {
             state == State::Pending && indices.contains(index)
         });
@@ -239,7 +264,9 @@ impl Queue {
         self.wake_singleton(&old);
         self.wake_singleton(&new);
         for slot in slots {
-            self.slots.get_mut(&slot).into_iter().for_each(|slot| slot.notify());
+            if let Some(slot) = self.slots.get_mut(&slot) {
+                slot.notify();
+            }
             self.stale_slots.insert(slot);
             self.announce_slot(slot, now);
         }

@@ -5,13 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_batch_api::{Dependency, IndexSet, Job, JobId, JobRef, JobSpec, State};
+use mesos_batch_api::{Dependency, IndexSet, Job, JobId, JobRef, JobSpec, Origin, State};
 use serde::{Deserialize, Serialize};
 
-use super::Queue;
 use super::query::Found;
 use super::record::Record;
 use super::tasks::{self, union};
+use super::{InvalidRequest, Queue, QueueError};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -122,7 +122,9 @@ impl DependencyIndex {
     }
 
     pub(super) fn remove(&mut self, record: &Record) {
-        edges(record).for_each(|edge| _ = self.edges.remove(&edge));
+        for edge in edges(record) {
+            self.edges.remove(&edge);
+        }
         let key = name_key(&record.job);
         if self.namesakes.get_mut(&key).is_some_and(|ids| ids.remove(&record.job.id) && ids.is_empty()) {
             self.namesakes.remove(&key);
@@ -149,11 +151,14 @@ impl Queue {
         Conditions(job.spec.dependencies.iter().map(evaluate).collect())
     }
 
-    pub(super) fn dependency_warnings(&self, spec: &JobSpec) -> Vec<String> {
+    /// Refuses a dependency on an unknown job. Slurm counts it as satisfied, so Slurm's commands get a warning instead.
+    pub(super) fn check_dependencies(&self, spec: &JobSpec) -> Result<Vec<String>, QueueError> {
         let unknown = spec.dependencies.iter().filter_map(target_of).filter(|it| self.resolve(it).is_none());
-        unknown
-            .map(|job| format!("there is no job {job}, so the dependency on it counts as satisfied"))
-            .collect()
+        let judge = |job: &JobRef| match spec.origin {
+            Origin::Submit => Err(InvalidRequest::UnknownDependency(job.clone()).into()),
+            _ => Ok(format!("there is no job {job}, so the dependency on it counts as satisfied")),
+        };
+        unknown.map(judge).collect()
     }
 
     /// Returns whether job `id` would wait for itself with these dependencies.

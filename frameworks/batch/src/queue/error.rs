@@ -1,6 +1,6 @@
 //! Why the queue refuses a request.
 
-use mesos_batch_api::{JobId, State};
+use mesos_batch_api::{JobId, JobRef, State};
 
 use crate::plan::Infeasible;
 
@@ -38,6 +38,8 @@ pub enum InvalidRequest {
     EmptyFilter,
     #[error("job {0} would depend on itself")]
     DependencyCycle(JobId),
+    #[error("there is no job {0} to wait for; `mesos jobs` lists the jobs")]
+    UnknownDependency(JobRef),
     #[error("job {0} is a scheduled run, which has no steps")]
     NoSteps(JobId),
     #[error("job {0} is an array; select one task, as in {0}_1")]

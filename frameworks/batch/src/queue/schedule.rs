@@ -65,7 +65,9 @@ impl Queue {
         self.cancel_unstartable(id, now);
         let Some(record) = self.jobs.get_mut(&id) else { return };
         self.changed.insert(id);
-        record.wake_at.inspect(|at| _ = self.timers.remove(&(*at, id)));
+        if let Some(at) = record.wake_at {
+            self.timers.remove(&(at, id));
+        }
         record.wake_at = record.advance(now);
         self.timers.extend(record.wake_at.map(|at| (at, id)));
         record.job.spec.is_held = !record.tasks.held.is_empty();
@@ -158,7 +160,9 @@ impl Queue {
             let is_listening = slot.is_released && !slot.is_condemned;
             slot.kill_at = Some(if is_listening { now.after_secs(KILL_AFTER_SECS) } else { now });
             slot.notify();
-            self.jobs.get_mut(&slot.job).into_iter().for_each(|record| _ = record.slots.remove(&id));
+            if let Some(record) = self.jobs.get_mut(&slot.job) {
+                record.slots.remove(&id);
+            }
             self.stale.insert(slot.job);
             self.dirty.slots.insert(id);
         }
@@ -168,7 +172,9 @@ impl Queue {
             self.effects.extend(slot.live_workers().map(Worker::kill));
         }
         if slot.is_retired && slot.live_workers().next().is_none() {
-            slot.workers.iter().for_each(|worker| _ = self.workers.remove(&worker.node.task_id));
+            for worker in &slot.workers {
+                self.workers.remove(&worker.node.task_id);
+            }
             self.slots.remove(&id);
             self.planner.ended(id, now);
         }
@@ -234,7 +240,9 @@ impl Queue {
     pub(super) fn insert_slot(&mut self, id: SlotId, slot: Slot) {
         self.workers
             .extend(slot.workers.iter().enumerate().map(|(n, it)| (it.node.task_id.clone(), (id, n))));
-        self.jobs.get_mut(&slot.job).into_iter().for_each(|record| _ = record.slots.insert(id));
+        if let Some(record) = self.jobs.get_mut(&slot.job) {
+            record.slots.insert(id);
+        }
         self.slots.insert(id, slot);
     }
 

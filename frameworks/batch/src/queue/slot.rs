@@ -22,7 +22,8 @@ const LEASE_MARGIN_MS: u64 = 5000;
 /// Increases with each slot, and is never reused.
 pub(super) type SlotId = u64;
 
-/// Why the queue takes an attempt from its workers. A later variant overrides an earlier variant.
+/// Why the queue takes an attempt from its workers. A later variant overrides an earlier variant, and a retry
+/// overrides a cancellation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Stop {
@@ -163,6 +164,12 @@ impl Slot {
         })
     }
 
+    /// Iterates over the indices of the tasks that were cancelled, but have not terminated yet.
+    pub(super) fn cancelled_tasks(&self) -> impl Iterator<Item = u32> {
+        let cancelled = self.stops.iter().filter(|(_, stop)| matches!(stop, Stop::Cancelled(_)));
+        cancelled.filter_map(|(sequence, _)| self.attempts.get(sequence).copied())
+    }
+
     pub(super) fn assign(&mut self, index: u32) {
         self.last_sequence += 1;
         self.attempts.insert(self.last_sequence, index);
@@ -181,7 +188,9 @@ impl Slot {
 
     /// Returns whether this changes anything.
     pub(super) fn stop(&mut self, sequence: u64, stop: Stop, now: Timestamp) -> bool {
-        if self.stops.get(&sequence) >= Some(&stop) {
+        let current = self.stops.get(&sequence);
+        let is_retry = stop == Stop::Requeued && matches!(current, Some(Stop::Cancelled(_)));
+        if current >= Some(&stop) && !is_retry {
             return false;
         }
         self.stops.insert(sequence, stop);

@@ -68,7 +68,7 @@ impl Queue {
             // Another attempt would have no client.
             (spec.origin, spec.no_requeue, spec.retries) = (Origin::Interactive, true, 0);
         }
-        let warnings = self.dependency_warnings(&spec);
+        let warnings = self.check_dependencies(&spec)?;
         let mut job = self.new_job(spec, owner.clone(), display_command(&program), now);
         (job.directory, job.output) = (program.directory.clone(), program.output.clone());
         let program = EncodedProgram::new(owner.name(), program).map_err(InvalidRequest::from)?;
@@ -232,7 +232,9 @@ impl Queue {
             Some(n_jobs @ 2..) => *n_jobs -= 1,
             _ => _ = self.roles.remove(&spec.role),
         }
-        record.wake_at.inspect(|at| _ = self.timers.remove(&(*at, *id)));
+        if let Some(at) = record.wake_at {
+            self.timers.remove(&(at, *id));
+        }
         self.dependencies.remove(record);
     }
 
@@ -245,7 +247,9 @@ impl Queue {
         self.keys.insert(key.clone(), job.id);
         self.ended_keys.push_back(key);
         if self.ended_keys.len() > ENDED_KEYS_MAX {
-            self.ended_keys.pop_front().inspect(|oldest| _ = self.keys.remove(oldest));
+            if let Some(oldest) = self.ended_keys.pop_front() {
+                self.keys.remove(&oldest);
+            }
         }
     }
 }

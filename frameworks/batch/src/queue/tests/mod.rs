@@ -86,6 +86,28 @@ fn only_failed_tasks_are_retried() {
 }
 
 #[test]
+fn a_task_that_is_being_cancelled_can_be_retried_but_not_requeued() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(job(3000, 0));
+    cluster.run(1);
+    cluster.control(id, Action::Cancel);
+    assert_eq!(cluster.row(id).state, State::Completing);
+    assert_eq!(cluster.control(id, Action::Requeue).refused, [(id, Refusal::WrongState)]);
+    assert_eq!(cluster.control(id, Action::Retry).changed, [id]);
+    cluster.drain();
+    assert_eq!((cluster.row(id).state, cluster.row(id).restarts), (State::Completed, 1));
+}
+
+#[test]
+fn only_slurm_commands_may_depend_on_an_unknown_job() {
+    let Cluster { mut queue, now, .. } = Cluster::new(0);
+    let dependent = with(job(1, 0), |spec| spec.dependencies = vec![Dependency::AfterOk(99.into())]);
+    assert_eq!(queue.submit(dependent.clone(), alice(), now).unwrap().warnings.len(), 1);
+    let refusal = queue.submit(with(dependent, |spec| spec.origin = Origin::Submit), alice(), now);
+    assert!(matches!(refusal, Err(QueueError::Invalid(InvalidRequest::UnknownDependency(_)))));
+}
+
+#[test]
 fn dependencies_follow_their_target_also_through_a_retry() {
     let mut cluster = Cluster::new(0);
     let first = cluster.submit(array(job(3000, 0), "1-2"));
