@@ -178,7 +178,7 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
     let journal = Journal::read(&directory)?;
     let Some(indices) = journal.indices() else {
         let job = queue.resolve(word)?;
-        // The queue takes a dependency on an unknown job as satisfied.
+        // Report an unknown job before the directory is uploaded.
         queue.view(job.clone())?;
         return Ok(Some(Dependency::AfterOk(job)));
     };

@@ -246,10 +246,10 @@ impl Queue {
         let key = (job.owner.name().to_owned(), key.to_owned());
         self.keys.insert(key.clone(), job.id);
         self.ended_keys.push_back(key);
-        if self.ended_keys.len() > ENDED_KEYS_MAX {
-            if let Some(oldest) = self.ended_keys.pop_front() {
-                self.keys.remove(&oldest);
-            }
+        if self.ended_keys.len() > ENDED_KEYS_MAX
+            && let Some(oldest) = self.ended_keys.pop_front()
+        {
+            self.keys.remove(&oldest);
         }
     }
 }
