@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+use crate::batch::worker::{Run, Worker};
 use crate::disk::{Countdown, MemoryDisk};
 
 /// The resources of every agent.
@@ -26,6 +27,8 @@ pub const RESOURCES: &str = "cpus:4;mem:1024;disk:100";
 pub const CRASHES: &str = "crash";
 /// A task whose command starts with this word never passes its health check.
 pub const HANGS: &str = "hang";
+/// A task whose command starts with this word runs until it is killed.
+pub const SERVES: &str = "serve";
 
 const CHECK_GRACE: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,6 +51,10 @@ pub struct Tasks {
     running: BTreeMap<TaskId, f64>,
     /// Tasks whose executor was shut down.
     pub ended_early: Vec<TaskId>,
+    /// What batch workers have run, including before a reboot.
+    pub runs: Vec<Run>,
+    /// When each batch worker became ready, by task ID.
+    pub ready_at: BTreeMap<String, f64>,
     /// Violated invariants.
     pub broken: Vec<String>,
 }
@@ -55,6 +62,24 @@ pub struct Tasks {
 impl Tasks {
     pub fn running(&self) -> impl Iterator<Item = &TaskId> {
         self.running.keys()
+    }
+
+    pub fn start(&mut self, task: &TaskInfo) {
+        let cpus = task.resources.iter().filter(|it| it.name == "cpus").filter_map(|it| it.scalar.as_ref());
+        self.running.insert(task.task_id.clone(), cpus.map(|it| it.value).sum());
+        self.n_started += 1;
+        self.launches.push(task.clone());
+        if !self.started.insert(task.task_id.clone()) {
+            self.broken.push(format!("{} runs twice", task.task_id));
+        }
+        if self.running.values().sum::<f64>() > 4.0 {
+            let running: Vec<_> = self.running().map(TaskId::to_string).collect();
+            self.broken.push(format!("more tasks than there are cpus: {running:?}"));
+        }
+    }
+
+    pub fn stop(&mut self, id: &TaskId) {
+        self.running.remove(id);
     }
 }
 
@@ -78,8 +103,16 @@ impl Computer {
     /// Reboots the host, which kills every container.
     pub fn reboot(&mut self, sim: &mut Simulation, node: SimNode, rng: &mut StdRng) {
         self.disk.cut_power(rng);
-        let Tasks { run_forever, started, launches, .. } = std::mem::take(&mut *self.tasks.lock());
-        self.tasks = Arc::new(Mutex::new(Tasks { run_forever, started, launches, ..Tasks::default() }));
+        let Tasks { run_forever, started, launches, runs, ready_at, .. } =
+            std::mem::take(&mut *self.tasks.lock());
+        self.tasks = Arc::new(Mutex::new(Tasks {
+            run_forever,
+            started,
+            launches,
+            runs,
+            ready_at,
+            ..Tasks::default()
+        }));
         self.containers = Containers::start(sim, node, &self.tasks);
         self.n_boots += 1;
     }
@@ -174,7 +207,7 @@ impl Containerizer for Simulated {
 
 struct Containers {
     /// Each container's executor, and the callback that reports its termination to the agent.
-    running: BTreeMap<ContainerId, (Pid<ExecutorProcess<Sleeper>>, Deferred<Report>)>,
+    running: BTreeMap<ContainerId, (Upid, Deferred<Report>)>,
     tasks: Arc<Mutex<Tasks>>,
 }
 
@@ -188,11 +221,24 @@ impl Containers {
 
     fn launch(&mut self, config: ContainerConfig, report: Deferred<Report>, ctx: &mut Context<Self>) {
         let environment = ExecutorEnvironment::read(|name| config.environment.get(name).cloned());
+        let (environment, tasks) = (environment.expect("that of an executor"), self.tasks.clone());
+        if mesos_batch::queue::is_worker(environment.executor_id.as_str()) {
+            return self.spawn(Worker::new(tasks), environment, config.id, report, ctx);
+        }
         let life = Duration::from_millis(ctx.rng().random_range(500..15_000));
-        let sleeper = Sleeper { life, task: None, tasks: self.tasks.clone() };
-        let (executor, ended) = ExecutorProcess::new(sleeper, environment.expect("that of an executor"));
-        let executor = ctx.spawn(Id::prefix("executor"), executor).expect("an executor");
-        let container_id = config.id;
+        self.spawn(Sleeper { life, task: None, tasks }, environment, config.id, report, ctx);
+    }
+
+    fn spawn(
+        &mut self,
+        executor: impl Executor,
+        environment: ExecutorEnvironment,
+        container_id: ContainerId,
+        report: Deferred<Report>,
+        ctx: &mut Context<Self>,
+    ) {
+        let (executor, ended) = ExecutorProcess::new(executor, environment);
+        let executor = ctx.spawn(Id::prefix("executor"), executor).expect("an executor").upid().clone();
         report.call(Report {
             container_id: container_id.clone(),
             kind: ReportKind::Forked { pid: 1, networks: Vec::new() },
@@ -250,7 +296,7 @@ impl Sleeper {
 
     fn ends(&mut self, calls: &mut ExecutorCalls<'_, Self>, state: TaskState) {
         if let Some(task_id) = self.task.take() {
-            self.tasks.lock().running.remove(&task_id);
+            self.tasks.lock().stop(&task_id);
             calls.report(task_id, state, None).expect("a state that executors may report");
             calls.after(Duration::from_millis(100), |_, calls| calls.stop());
         }
@@ -259,21 +305,7 @@ impl Sleeper {
 
 impl Executor for Sleeper {
     fn launch_task(&mut self, calls: &mut ExecutorCalls<'_, Self>, task: TaskInfo) {
-        let cpus = task.resources.iter().filter(|it| it.name == "cpus").filter_map(|it| it.scalar.as_ref());
-        let cpus: f64 = cpus.map(|it| it.value).sum();
-        {
-            let mut tasks = self.tasks.lock();
-            tasks.running.insert(task.task_id.clone(), cpus);
-            tasks.n_started += 1;
-            tasks.launches.push(task.clone());
-            if !tasks.started.insert(task.task_id.clone()) {
-                tasks.broken.push(format!("{} runs twice", task.task_id));
-            }
-            if tasks.running.values().sum::<f64>() > 4.0 {
-                let running: Vec<_> = tasks.running.keys().map(TaskId::to_string).collect();
-                tasks.broken.push(format!("more tasks than there are cpus: {running:?}"));
-            }
-        }
+        self.tasks.lock().start(&task);
         self.task = Some(task.task_id.clone());
         let command = task.command.as_ref().map_or("", |it| it.value());
         if command.starts_with(CRASHES) {
@@ -285,7 +317,7 @@ impl Executor for Sleeper {
             calls.after(CHECK_INTERVAL, |sleeper, calls| sleeper.check(calls, None));
         }
         calls.report(task.task_id, TaskState::TaskRunning, None).expect("a state that executors may report");
-        if !self.tasks.lock().run_forever {
+        if !self.tasks.lock().run_forever && !command.starts_with(SERVES) {
             calls.after(self.life, |sleeper, calls| sleeper.ends(calls, TaskState::TaskFinished));
         }
     }
@@ -302,7 +334,7 @@ impl Executor for Sleeper {
 impl Drop for Sleeper {
     fn drop(&mut self) {
         if let Some(task_id) = &self.task {
-            self.tasks.lock().running.remove(task_id);
+            self.tasks.lock().stop(task_id);
         }
     }
 }

@@ -2,6 +2,7 @@
 //! `CLUSTER_SEEDS=10000 cargo test --test simulated` sets the number of seeds, `CLUSTER_SEED=17` runs only that one.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)] // A test.
 
+mod batch;
 mod clocks;
 mod containers;
 mod disk;

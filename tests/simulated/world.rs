@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use libprocess::http::{Body, HeaderValue, Method, StatusCode, header};
+use libprocess::http::{Body, HeaderValue, Method, Request, StatusCode, header};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Address, Pid, Time};
 use mesos_agent::Agent;
 use mesos_api::v1::{AgentId, FrameworkInfo};
+use mesos_batch::jobs;
 use mesos_detector::Masters;
 use mesos_driver::{SchedulerOptions, SchedulerProcess};
 use mesos_master::{Contender, Flags, Master, MemoryDisk, OperatorRequest, Reader, Storage};
@@ -79,6 +80,8 @@ pub struct SimulatedCluster {
     n_lives: u64,
     /// Whether the masters run the service scheduler.
     has_services: bool,
+    /// Whether they also run the batch queue.
+    has_queue: bool,
 }
 
 fn masters() -> Masters {
@@ -150,6 +153,7 @@ impl SimulatedCluster {
             n_leaders: 0,
             n_lives: 0,
             has_services: false,
+            has_queue: false,
         };
         for n in 0..N_MASTERS {
             // The clocks drift. The lease tolerates a rate difference of 10%.
@@ -163,15 +167,25 @@ impl SimulatedCluster {
 
     /// A cluster that runs only services, whose tasks never exit on their own.
     pub fn with_services(seed: u64) -> SimulatedCluster {
-        let mut world = SimulatedCluster::new(seed);
-        world.has_services = true;
-        for n in 0..N_MASTERS {
-            world.crash_master(n);
-            world.start_master(n);
-        }
-        world.with_framework(|framework| framework.want = 0);
+        let world = SimulatedCluster::new(seed).host_schedulers();
         world.agents.iter().for_each(|agent| agent.computer.tasks.lock().run_forever = true);
         world
+    }
+
+    /// A cluster that runs services and batch jobs.
+    pub fn with_queue(seed: u64) -> SimulatedCluster {
+        SimulatedCluster { has_queue: true, ..SimulatedCluster::new(seed) }.host_schedulers()
+    }
+
+    /// Restarts the masters with their schedulers, and makes the framework idle.
+    fn host_schedulers(mut self) -> SimulatedCluster {
+        self.has_services = true;
+        for n in 0..N_MASTERS {
+            self.crash_master(n);
+            self.start_master(n);
+        }
+        self.with_framework(|framework| framework.want = 0);
+        self
     }
 
     /// Returns the number of running tasks, and the number ever started.
@@ -187,20 +201,30 @@ impl SimulatedCluster {
         self.agents.iter().map(|agent| agent.computer.clone()).collect()
     }
 
-    fn start_services(&mut self, n: usize) {
+    fn start_schedulers(&mut self, n: usize) {
         let MasterNode { node, contender, .. } = &self.masters[n];
         let Some(contender) = contender.clone() else { return };
-        let reader = Reader::new(contender);
-        let store = reader.store(services::ID);
-        let options = Options {
-            ha_mode: HaMode::Embedded,
-            store,
-            url: String::new(),
-            admit: Box::new(move |request| reader.admit(request)),
-            on_event: Box::new(|_| {}),
+        let options = |owner, peer_uid| {
+            let reader = Reader::new(contender.clone());
+            Options {
+                ha_mode: HaMode::Embedded,
+                store: reader.store(owner),
+                url: String::new(),
+                admit: Box::new(move |mut request: Request| {
+                    request.peer_uid = peer_uid;
+                    reader.admit(request)
+                }),
+                on_event: Box::new(|_| {}),
+            }
         };
-        let host = Host::new(options, None);
-        self.sim.spawn(*node, services::ID, host).expect("a process");
+        self.sim.spawn(*node, services::ID, Host::new(options(services::ID, None), None)).expect("a process");
+        if self.has_queue {
+            let settings =
+                jobs::Settings { queue: Some(Default::default()), ..jobs::Settings::DEFINITIONS_ONLY };
+            // The client is root, who may submit for any user.
+            let host = jobs::Host::new(options(jobs::ID, Some(0)), settings);
+            self.sim.spawn(*node, jobs::ID, host).expect("a process");
+        }
     }
 
     fn start_master(&mut self, n: usize) {
@@ -213,7 +237,7 @@ impl SimulatedCluster {
         let prepared = mesos_master::prepare_with(address, id, flags(), storage).expect("good flags");
         *contender = self.sim.spawn(*node, mesos_detector::CONTENDER, prepared.contender).ok();
         if self.has_services {
-            self.start_services(n);
+            self.start_schedulers(n);
         }
     }
 

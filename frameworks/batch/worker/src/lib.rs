@@ -9,7 +9,8 @@
 //!
 //! The executor and the runner share the state machine in `attempts`, which does no I/O.
 
-mod attempts;
+#[doc(hidden)] // For simulated clusters.
+pub mod attempts;
 mod environment;
 mod error;
 mod executor;

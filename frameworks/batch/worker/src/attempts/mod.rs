@@ -25,7 +25,7 @@ const WARNING_DELAY: Duration = Duration::from_secs(15);
 
 /// Why an attempt ends. The first cause decides its state.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Cause {
+pub enum Cause {
     /// The main process has exited, or the client has released the allocation.
     Exited(Exit),
     /// The main process did not start, or its output cannot be written.
@@ -89,7 +89,7 @@ struct Ending {
 
 /// The attempts that the queue has sent to this worker.
 #[derive(Default)]
-pub(crate) struct Attempts {
+pub struct Attempts {
     is_follower: bool,
     warning: Option<Warning>,
     time_limit: Option<Duration>,
@@ -110,7 +110,7 @@ pub(crate) struct Attempts {
 }
 
 impl Attempts {
-    pub(crate) fn new(launch: &Launch, now: Duration) -> Attempts {
+    pub fn new(launch: &Launch, now: Duration) -> Attempts {
         Attempts {
             is_follower: launch.node_index > 0,
             warning: launch.program.warning.clone(),
@@ -121,7 +121,7 @@ impl Attempts {
     }
 
     /// Applies a message of the queue. Idempotent. Returns whether there is anything new to report.
-    pub(crate) fn receive(&mut self, message: ToWorker, now: Duration) -> bool {
+    pub fn receive(&mut self, message: ToWorker, now: Duration) -> bool {
         let before = (self.received, self.last_signal, self.unreported.len());
         self.set_time_limit(message.time_limit_secs.map(Duration::from_secs), now);
         if !message.endpoints.is_empty() {
@@ -194,7 +194,7 @@ impl Attempts {
         self.lease.map(|lease| self.renewed + lease)
     }
 
-    pub(crate) fn has_lease(&self, now: Duration) -> bool {
+    pub fn has_lease(&self, now: Duration) -> bool {
         self.lease_expiry().is_none_or(|expiry| now < expiry)
     }
 
@@ -207,7 +207,7 @@ impl Attempts {
     }
 
     /// Makes the next attempt current. The previous attempt must be [finished](Self::finish).
-    pub(crate) fn start_next(&mut self, now: Duration, started_at: Timestamp) -> Option<Attempt> {
+    pub fn start_next(&mut self, now: Duration, started_at: Timestamp) -> Option<Attempt> {
         let attempt = self.has_lease(now).then(|| self.waiting.pop_front())??;
         self.running = Some(Running {
             attempt: attempt.clone(),
@@ -223,7 +223,7 @@ impl Attempts {
     }
 
     /// Terminates the current attempt. A later call can only shorten the grace period.
-    pub(crate) fn end(&mut self, cause: Cause, grace: Duration, now: Duration) {
+    pub fn end(&mut self, cause: Cause, grace: Duration, now: Duration) {
         let kill_at = if self.has_lease(now) { now + grace } else { now };
         let Some(running) = &mut self.running else { return };
         match (&mut running.ending, cause) {
@@ -243,7 +243,7 @@ impl Attempts {
     }
 
     /// Terminates the current attempt, returns the others, and takes no more.
-    pub(crate) fn close(&mut self, grace: Duration, now: Duration) {
+    pub fn close(&mut self, grace: Duration, now: Duration) {
         self.is_closed = true;
         self.return_waiting(|_| true);
         self.end(Cause::Terminated(Termination::NodeFail), grace, now);
@@ -267,7 +267,7 @@ impl Attempts {
     }
 
     /// Sends the warning, or terminates the current attempt, if its time has come.
-    pub(crate) fn enforce_time_limit(&mut self, now: Duration) {
+    pub fn enforce_time_limit(&mut self, now: Duration) {
         let Some(limit) = self.limit_time().filter(|_| self.has_lease(now)) else { return };
         if let (Some(at), Some(warning), Some(running)) =
             (self.warning_time(), &self.warning, &mut self.running)
@@ -298,7 +298,7 @@ impl Attempts {
 
     /// Returns whether the current attempt is over once it has no processes. After the time limit, the other nodes of a gang
     /// wait for the first, whose outcome is the job's.
-    pub(crate) fn is_ending(&self, now: Duration) -> bool {
+    pub fn is_ending(&self, now: Duration) -> bool {
         self.ending()
             .is_some_and(|it| !(self.is_follower && it.cause == Cause::TimeLimit) || now >= it.kill_at)
     }
@@ -315,7 +315,7 @@ impl Attempts {
     }
 
     /// Records the outcome of the current attempt. `measured` has its exit, usage and steps.
-    pub(crate) fn finish(&mut self, measured: Outcome, now: Duration) {
+    pub fn finish(&mut self, measured: Outcome, now: Duration) {
         let Some(running) = self.running.take() else { return };
         let cause =
             running.ending.map_or_else(|| Cause::Exited(measured.exit.clone()), |ending| ending.cause);
@@ -340,12 +340,12 @@ impl Attempts {
     }
 
     /// Returns whether the worker waits for the queue, and so has to repeat its report.
-    pub(crate) fn awaits_queue(&self, now: Duration) -> bool {
+    pub fn awaits_queue(&self, now: Duration) -> bool {
         self.running.is_none() || !self.unstored.is_empty() || !self.has_lease(now)
     }
 
     /// Returns a report with the new outcomes, or with all unacknowledged outcomes if `repeats` is set.
-    pub(crate) fn take_report(&mut self, repeats: bool, now: Duration) -> Report {
+    pub fn take_report(&mut self, repeats: bool, now: Duration) -> Report {
         let new = std::mem::take(&mut self.unreported);
         self.unstored.extend(new.iter().map(|outcome| (outcome.sequence, outcome.clone())));
         Report {
