@@ -1,12 +1,12 @@
 //! Fuzzes the ACL parser. Two principals with the same ACL scope must have the same permissions.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use std::sync::Arc;
 
 use mesos_auth::Acls;
 use mesos_auth::Action;
 use mesos_auth::Permissions;
-use libfuzzer_sys::fuzz_target;
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let Ok(acls) = text.parse::<Acls>() else { return };

@@ -1,9 +1,9 @@
 //! Fuzzes HTTP decoding. Request framing must not depend on how the input is chunked, and decompression must
 //! stop at the size limit.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use libprocess::fuzzing::{http_decoding, http_framing};
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     let Some((size, stream)) = input.split_first() else { return };

@@ -1,10 +1,10 @@
 //! Fuzzes JSON decoding of API calls. Every call that decodes must survive a round trip.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use mesos_api::schema::Described;
 use mesos_api::json;
+use mesos_api::schema::Described;
 use mesos_api::v1;
-use libfuzzer_sys::fuzz_target;
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|text: &[u8]| {
     check::<v1::scheduler::Call>(text);

@@ -1,9 +1,9 @@
 //! Fuzzes link framing. The decoded frames must not depend on how the input is chunked. The first byte is the
 //! chunk size.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use libfuzzer_sys::fuzz_target;
 use libprocess::fuzzing::{frames, handshake};
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     let Some((size, stream)) = input.split_first() else { return };

@@ -1,10 +1,10 @@
 //! Fuzzes RecordIO decoding. The records must not depend on how the bytes are split. The first byte is the size of
 //! the chunks.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use mesos_api::recordio::Decoder;
 use mesos_api::recordio::RecordIoError;
-use libfuzzer_sys::fuzz_target;
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|input: &[u8]| {
     let Some((size, stream)) = input.split_first() else { return };

@@ -1,9 +1,9 @@
-//! Fuzzes the services and jobs APIs with request sequences, under time, stack and memory limits.
-#![no_main]
+//! Fuzzes the APIs of services, scheduled jobs and the batch queue with request sequences, under time, stack and memory limits.
+#![cfg_attr(fuzzing, no_main)]
 
 use mesos_batch::fuzzing::CountingAllocator;
 use mesos_batch::fuzzing::services_and_jobs;
-use libfuzzer_sys::fuzz_target;
+use mesos_fuzz::fuzz_target;
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator;

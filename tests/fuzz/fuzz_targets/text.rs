@@ -1,11 +1,11 @@
 //! Fuzzes the parsers of durations, sizes, ids and roles.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
 use mesos_api::byte_size;
 use mesos_api::duration;
 use mesos_api::ids;
 use mesos_api::roles;
-use libfuzzer_sys::fuzz_target;
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|text: &str| {
     if let Ok(parsed) = duration::parse(text) {

@@ -1,10 +1,10 @@
 //! Fuzzes token verification. A token without a valid signature must be rejected, whatever its claims.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
+use libprocess::Time;
 use mesos_auth::fuzzing;
 use mesos_auth::token::Key;
-use libfuzzer_sys::fuzz_target;
-use libprocess::Time;
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|text: &str| {
     let (key, now) = (Key::new("0123456789abcdef"), Time::from_secs_f64(1e9));

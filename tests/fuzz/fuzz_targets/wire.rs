@@ -1,12 +1,12 @@
 //! Fuzzes protobuf validation. A message that passes `wire::check` must decode, also after re-encoding.
-#![no_main]
+#![cfg_attr(fuzzing, no_main)]
 
-use mesos_api::schema::Described;
 use mesos_api::internal;
+use mesos_api::schema::Described;
 use mesos_api::v0;
 use mesos_api::v1;
 use mesos_api::wire;
-use libfuzzer_sys::fuzz_target;
+use mesos_fuzz::fuzz_target;
 
 fuzz_target!(|body: &[u8]| {
     check::<v1::scheduler::Call>(body);

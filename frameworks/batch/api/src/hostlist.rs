@@ -2,6 +2,8 @@
 
 /// The maximum number of hosts that a list expands to.
 const HOSTS_MAX: usize = 100_000;
+/// The maximum length of a DNS name. See RFC 1035, section 2.3.4.
+const HOST_LEN_MAX: usize = 255;
 
 /// Why a text is not a hostlist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -9,14 +11,15 @@ const HOSTS_MAX: usize = 100_000;
 pub enum HostlistError {
     #[error("`{0}` is not a hostlist; expected for example n1,n2 or n[1-3,7]")]
     Syntax(String),
-    #[error("a hostlist can have at most {HOSTS_MAX} hosts")]
+    #[error("a hostlist can have at most {HOSTS_MAX} hosts, with names of up to {HOST_LEN_MAX} bytes")]
     TooLong,
 }
 
 /// Returns the hosts of a list, in order. Commas or whitespace separate its entries.
 ///
 /// # Errors
-/// If brackets are unbalanced or contain anything but ascending ranges, or if there are more than 100,000 hosts.
+/// If brackets are unbalanced or contain anything but ascending ranges, if there are more than 100,000 hosts, or if
+/// a name has more than 255 bytes.
 pub fn expand(list: &str) -> Result<Vec<String>, HostlistError> {
     let mut is_in_brackets = false;
     let entries = list.split(|it: char| {
@@ -44,9 +47,15 @@ fn expand_entry(entry: &str) -> Result<Vec<String>, HostlistError> {
         let ranges: Vec<_> = ranges.split(',').map(Range::parse).collect::<Option<_>>().ok_or_else(syntax)?;
         let numbers = || ranges.iter().flat_map(|range| (range.first..=range.last).map(|it| range.pad(it)));
         let longer = hosts.iter().flat_map(|host| numbers().map(move |it| format!("{host}{literal}{it}")));
-        (hosts, rest) = (longer.take(HOSTS_MAX + 1).collect(), tail);
+        (hosts, rest) = (collect_bounded(longer)?, tail);
     }
-    Ok(hosts.into_iter().map(|host| host + rest).collect())
+    collect_bounded(hosts.into_iter().map(|host| host + rest))
+}
+
+fn collect_bounded(hosts: impl Iterator<Item = String>) -> Result<Vec<String>, HostlistError> {
+    let checked =
+        hosts.enumerate().map(|(n, host)| (n < HOSTS_MAX && host.len() <= HOST_LEN_MAX).then_some(host));
+    checked.collect::<Option<_>>().ok_or(HostlistError::TooLong)
 }
 
 /// Folds the trailing numbers of adjacent hosts, and keeps their order: `n[3,1-2],m[09-10],solo`.
@@ -115,6 +124,7 @@ mod tests {
         for list in ["a[1", "a]", "a[]", "a[2-1]", "a[x]", "a[0-99999999999]", "a[0-999]b[0-999]"] {
             assert!(expand(list).is_err(), "{list}");
         }
+        assert_eq!(expand(&format!("{}[0-99999]", "a".repeat(1 << 20))), Err(HostlistError::TooLong));
     }
 
     proptest! {

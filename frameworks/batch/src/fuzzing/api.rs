@@ -76,9 +76,8 @@ impl Api {
             }
         };
         simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
-        simulation
-            .spawn(node, jobs::ID, jobs::Host::new(options(), jobs::Settings::DEFINITIONS_ONLY))
-            .expect("the id is free");
+        let settings = jobs::Settings { queue: Some(Default::default()), ..jobs::Settings::DEFINITIONS_ONLY };
+        simulation.spawn(node, jobs::ID, jobs::Host::new(options(), settings)).expect("the id is free");
         simulation.settle();
         Api { store, acls, simulation, node }
     }

@@ -1,10 +1,12 @@
-//! Sends generated requests to the services and jobs APIs, for the `services` fuzz target. Not a public API.
+//! Sends generated requests to the APIs of services, scheduled jobs and the batch queue, for the `services` fuzz target.
+//! Not a public API.
 //!
 //! Each request must complete within a fixed stack size, and within CPU time and memory limits that are
 //! linear in the size of the request and the stored state. Afterwards a restarted scheduler must load that
 //! state and respond with JSON that a standard parser accepts.
 
 mod api;
+mod queue;
 mod requests;
 #[cfg(test)]
 mod tests;
@@ -80,6 +82,7 @@ fn run(input: &[u8]) {
     for path in READS {
         assert_eq!(measure(&mut api, Method::GET, path, String::new()), 200, "GET {path}");
     }
+    assert_eq!(measure(&mut api, Method::POST, "/queue/query", queue::query_all().to_string()), 200);
 }
 
 /// Sends a request, asserts that it stays within the limits, and returns the status code.

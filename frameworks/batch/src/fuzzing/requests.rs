@@ -5,7 +5,8 @@ use mesos_services::definition::length_of;
 use serde_json::{Value, json};
 
 /// Paths that together return all stored state.
-pub(super) const READS: [&str; 9] = [
+pub(super) const READS: [&str; 10] = [
+    "/queue/usage",
     "/v2/groups?embed=group.groups&embed=group.apps.tasks&embed=group.pods",
     "/v2/apps?embed=apps.taskStats",
     "/v2/pods/::status",
@@ -22,7 +23,9 @@ const GROWTH_MAX: usize = 1 << 17;
 const COUNTS: [usize; 10] = [1, 2, 3, 16, 31, 65, 101, 400, 1001, 5000];
 /// Strings are made of a prefix and a repeated piece.
 const PREFIXES: [&str; 8] = ["", "", "", "/", "(?i)", "R/", "0 0 ", "PT"];
-const PIECES: [&str; 22] = [
+const PIECES: [&str; 24] = [
+    "0-4294967295",
+    "1-9999999",
     "a",
     "a/",
     "../",
@@ -67,16 +70,20 @@ const FIELDS: [&str; 16] = [
 const PARAMETERS: [&str; 9] =
     ["label", "embed", "filter", "sort", "force", "dryRun", "partialUpdate", "arguments", "any"];
 
-pub(super) struct Generator<'a>(std::slice::Iter<'a, u8>);
+pub(super) struct Generator<'a> {
+    input: std::slice::Iter<'a, u8>,
+    /// The queue gets whole sequences, so that later requests find the jobs of earlier requests.
+    is_for_queue: bool,
+}
 
 impl<'a> Generator<'a> {
     pub(super) fn new(input: &'a [u8]) -> Generator<'a> {
-        Generator(input.iter())
+        Generator { input: input.iter(), is_for_queue: input.last().is_some_and(|byte| byte % 3 == 0) }
     }
 
     /// Returns a number below `n`, or 0 once the input is exhausted.
     fn below(&mut self, n: usize) -> usize {
-        self.0.next().map_or(0, |byte| usize::from(*byte) % n)
+        self.input.next().map_or(0, |byte| usize::from(*byte) % n)
     }
 
     fn pick<T: Copy>(&mut self, from: &[T]) -> T {
@@ -85,8 +92,9 @@ impl<'a> Generator<'a> {
 
     /// Returns the method, path and body of the next request, or `None` once the input is exhausted.
     pub(super) fn request(&mut self) -> Option<(Method, String, String)> {
-        self.0.as_slice().first()?;
-        let (method, path, mut body) = self.valid_request();
+        self.input.as_slice().first()?;
+        let (method, path, mut body) =
+            if self.is_for_queue { self.queue_request() } else { self.valid_request() };
         for _ in 0..self.below(3) {
             self.mutate(&mut body);
         }
@@ -101,6 +109,15 @@ impl<'a> Generator<'a> {
             _ => path.to_owned(),
         };
         Some((method, path, body.to_string()))
+    }
+
+    fn queue_request(&mut self) -> (Method, &'static str, Value) {
+        let mut requests = super::queue::requests();
+        if self.below(4) == 0 {
+            requests.retain(|(path, _)| *path == "/queue/submit");
+        }
+        let (path, body) = requests.swap_remove(self.below(requests.len()));
+        (Method::POST, path, body)
     }
 
     fn valid_request(&mut self) -> (Method, &'static str, Value) {
@@ -191,7 +208,7 @@ impl<'a> Generator<'a> {
     fn any_value(&mut self) -> Value {
         match self.below(6) {
             0 => Value::Null,
-            1 => self.pick(&[0, 1, 65_536, 100_000, u64::MAX]).into(),
+            1 => self.pick(&[0, 1, 65_536, 100_000, u32::MAX.into(), u64::MAX]).into(),
             2 => self.pick(&[-1.0, 1e-300, 0.5, 1e308]).into(),
             3 => (0..self.pick(&[1, 60, 124, 125, 126, 200]))
                 .fold(json!(1), |inner, _| Value::Array(vec![inner])),

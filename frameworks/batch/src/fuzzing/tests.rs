@@ -15,10 +15,19 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 /// Set `FUZZ_INPUTS` to the number of inputs for a longer run without a nightly compiler.
 #[test]
 fn generated_requests_stay_within_the_limits() {
-    for seed in 0..std::env::var("FUZZ_INPUTS").map_or(100, |n| n.parse().unwrap()) {
+    for seed in 0..std::env::var("FUZZ_INPUTS").map_or(150, |n| n.parse().unwrap()) {
         let mut input = [0; 256];
         Xoshiro256PlusPlus::seed_from_u64(seed).fill_bytes(&mut input);
         services_and_jobs(&input);
+    }
+}
+
+#[test]
+fn the_queue_accepts_the_requests_that_the_generator_starts_from() {
+    let mut api = Api::new();
+    for (path, body) in queue::requests() {
+        api.check(&format!("POST {path}"), body.clone(), 200);
+        api.check(&format!("POST {}", path.replace("/queue", "/nested")), body, 403);
     }
 }
 
