@@ -20,10 +20,6 @@ use crate::workload::{Effect, ExecutorAddress, ExecutorEvent, ExecutorNotificati
 /// updates may still be unread, and its finished tasks would otherwise be reported as failed.
 const CATCH_UP: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// A batch worker stops its job when the job may be running elsewhere. The worker gets this long to kill the job before the
-/// container gets SIGCONT.
-const BATCH_WAKE_DELAY: std::time::Duration = std::time::Duration::from_secs(10);
-
 impl Agent {
     pub(super) fn perform(&mut self, effects: Vec<Effect>, ctx: &mut Context<Self>) {
         let mut write_failed: Option<WriteFailed> = None;
@@ -109,6 +105,7 @@ impl Agent {
                 let timer = ctx.timeout(delay, move |agent, ctx| {
                     agent.act(ctx, |workload| match timeout {
                         Timeout::Registration => workload.registration_timeout(&container_id),
+                        Timeout::Kill => workload.kill_timeout(&container_id),
                         Timeout::Shutdown => workload.shutdown_timeout(&container_id),
                     });
                 });
@@ -127,16 +124,11 @@ impl Agent {
     pub(super) fn notify_executor(&mut self, tell: ExecutorNotification, ctx: &mut Context<Self>) {
         if matches!(tell.event, ExecutorEvent::Kill { .. } | ExecutorEvent::Shutdown)
             && let Ok(executor) = self.workload.caller(&tell.framework_id, &tell.executor_id)
+            // A batch worker suspends a job that may be running elsewhere.
+            && !crate::workload::is_batch_worker(&executor.info)
             && let Some(helpers) = &self.helpers
         {
-            let container = executor.container_id.clone();
-            if crate::workload::is_batch_worker(&executor.info) {
-                ctx.delay(BATCH_WAKE_DELAY, move |agent, _| {
-                    agent.helpers.iter().for_each(|helpers| helpers.containerizer.wake(&container));
-                });
-            } else {
-                helpers.containerizer.wake(&container);
-            }
+            helpers.containerizer.wake(&executor.container_id);
         }
         if let (ExecutorEvent::Registered { container_id, .. }, Some(helpers)) = (&tell.event, &self.helpers)
         {

@@ -10,6 +10,11 @@ use tracing::{info, warn};
 use super::framework::{dropped, state_or_lost};
 use super::{Effect, ExecutorEvent, ExecutorState, FrameworkState, Timeout, Workload};
 
+/// The grace period that a batch worker gives its job if the kill has no policy.
+const BATCH_GRACE: Duration = Duration::from_secs(30);
+/// How long after the grace period a batch worker has to report and exit.
+const BATCH_EXIT_TIMEOUT: Duration = Duration::from_secs(15);
+
 impl Workload {
     /// Kills a task at its framework's request.
     pub(crate) fn kill_task(
@@ -64,6 +69,11 @@ impl Workload {
                 self.effects.extend(
                     executor.notification(kill).map(|tell| Effect::ExecutorNotification(Box::new(tell))),
                 );
+                if super::is_batch_worker(&executor.info) {
+                    let nanos = kill_policy.and_then(|it| u64::try_from(it.grace_period?.nanoseconds).ok());
+                    let delay = nanos.map_or(BATCH_GRACE, Duration::from_nanos) + BATCH_EXIT_TIMEOUT;
+                    self.effects.push(Effect::After { delay, container_id, timeout: Timeout::Kill });
+                }
             }
             ExecutorState::Registering
             | ExecutorState::Recovering
@@ -190,6 +200,22 @@ impl Workload {
             info!(%container_id, "an executor did not exit within its grace period");
             self.effects.push(Effect::Destroy { container_id: container_id.clone() });
         }
+    }
+
+    /// Destroys the container of a batch worker that has ignored a kill. The job's user can keep the worker stopped.
+    pub(crate) fn kill_timeout(&mut self, container_id: &ContainerId) {
+        let Some(executor) = self.executor_mut(container_id) else { return };
+        if executor.state != ExecutorState::Running {
+            return;
+        }
+        warn!(%container_id, "a batch worker did not exit after its task was killed");
+        executor.state = ExecutorState::Terminating;
+        executor.pending_termination = Some(Termination {
+            state: Some(TaskState::TaskKilled),
+            message: "the worker did not respond, and the agent has destroyed its container".to_owned(),
+            ..Default::default()
+        });
+        self.effects.push(Effect::Destroy { container_id: container_id.clone() });
     }
 
     /// Destroys the container of an executor that did not register in time.

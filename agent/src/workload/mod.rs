@@ -117,6 +117,8 @@ pub(crate) struct ExecutorNotification {
 pub(crate) enum Timeout {
     /// [`Workload::registration_timeout`].
     Registration,
+    /// [`Workload::kill_timeout`].
+    Kill,
     /// [`Workload::shutdown_timeout`].
     Shutdown,
 }

@@ -37,15 +37,6 @@ impl ExecutorCommand {
         Ok(ExecutorCommand::installed(&std::env::current_exe()?.to_string_lossy(), argument))
     }
 
-    /// Makes an agent that does not have the [installed](Self::installed) program run `name` from its `PATH` instead.
-    #[must_use]
-    pub fn or_in_path(mut self, name: &str) -> ExecutorCommand {
-        const SCRIPT: &str = r#"[ -x "$1" ] && exec "$@"; shift; exec "$0" "$@""#;
-        self.info.value = Some("/bin/sh".to_owned());
-        self.info.arguments.splice(..0, ["sh", "-c", SCRIPT, name].map(str::to_owned));
-        self
-    }
-
     /// Sets the Unix user that runs the executor. `None` is the framework's user.
     #[must_use]
     pub fn with_user(mut self, user: Option<String>) -> ExecutorCommand {
@@ -67,20 +58,5 @@ pub(crate) fn delete_shipped_copy() {
     {
         // After a failure, the agent's garbage collector deletes the copy.
         let _ = std::fs::remove_file(program);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_path_is_searched_only_if_the_program_is_missing() {
-        let output = |program| {
-            let info = ExecutorCommand::installed(program, "a b").or_in_path("printf").info;
-            std::process::Command::new(info.value()).args(&info.arguments[1..]).output().unwrap().stdout
-        };
-        assert_eq!(output("/bin/echo"), b"a b\n");
-        assert_eq!(output("/no/such/program"), b"a b");
     }
 }

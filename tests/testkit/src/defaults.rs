@@ -25,7 +25,7 @@ pub(crate) fn apply(command: &mut Command) {
     command.env("MESOS_ISOLATION", "auto");
     if fs::metadata("/proc/self").is_ok_and(|process| process.uid() == 0) {
         command.env("MESOS_SERVICES_USER", task_user());
-        // The workers of `mesos submit` run the binary in place, which they cannot do below `/root`.
+        // Some tasks run the binary in place, which only root can do below `/root`.
         if crate::binary().ancestors().all(|path| fs::metadata(path).is_ok_and(|it| it.mode() & 0o001 != 0)) {
             command.env("MESOS_USER", task_user());
         }

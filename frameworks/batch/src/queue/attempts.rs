@@ -23,6 +23,8 @@ const FAILED_LAUNCHES_MAX: u32 = 3;
 const AVOID_SECS: u64 = 600;
 /// The backoff before a retry doubles from 1 s up to this.
 const RETRY_BACKOFF_MAX_SECS: u64 = 60;
+/// A healthy worker reports at least every 5 s.
+const SILENT_TICKS_MAX: u64 = 30;
 
 /// Why a worker did not become ready.
 #[derive(Clone, Copy, PartialEq)]
@@ -45,7 +47,7 @@ impl Queue {
                 self.accept_report(id, n, report, now);
                 self.release(id, now);
             }
-            None => self.kill_orphan(task_id, agent_id),
+            None => self.kill_orphan(task_id, agent_id, now),
         }
     }
 
@@ -57,7 +59,7 @@ impl Queue {
         let Some((id, n)) = self.live_worker(task_id, agent_id) else {
             // The master would answer the kill of any other task with the same update, in an endless loop.
             if is_alive && let Some(agent_id) = agent_id {
-                self.kill_orphan(task_id, agent_id);
+                self.kill_orphan(task_id, agent_id, now);
             }
             return;
         };
@@ -89,8 +91,9 @@ impl Queue {
         self.job(self.slots.get(&slot)?.job)
     }
 
-    fn kill_orphan(&mut self, task_id: &str, agent_id: &str) {
+    fn kill_orphan(&mut self, task_id: &str, agent_id: &str, now: Timestamp) {
         if self.live_worker(task_id, None).is_none() {
+            self.extend_fence(task_id, now);
             self.effects.push(Effect::Kill { task_id: task_id.to_owned(), agent_id: agent_id.to_owned() });
         }
     }
@@ -100,7 +103,7 @@ impl Queue {
         validate::trim_report(&mut report);
         let (mut outcomes, unusable) = (std::mem::take(&mut report.outcomes), report.unusable.take());
         let worker = &mut slot.workers[n];
-        (worker.renewed_at, worker.needs_message) = (now, true);
+        (worker.renewed_at, worker.n_silent_ticks, worker.needs_message) = (now, 0, true);
         worker.unacknowledged.extend(outcomes.iter().map(|outcome| outcome.sequence));
         if worker.report.as_ref().is_none_or(|old| old.endpoint != report.endpoint) {
             self.changed.insert(slot.job);
@@ -154,6 +157,7 @@ impl Queue {
                 .extend(unreceived.map(|&sequence| Outcome { sequence, ..Outcome::default() }));
             self.accept_report(id, n, last_report, now);
         }
+        let is_overdue = self.is_overdue(id, now);
         let Some(slot) = self.slots.get_mut(&id) else { return };
         let (state, code, signal) = match (status.state(), status.reason()) {
             (_, Reason::ContainerLimitationMemory) => (State::OutOfMemory, 0, nix::libc::SIGKILL),
@@ -162,6 +166,9 @@ impl Queue {
             }
             (TaskState::TaskFinished, _) if slot.is_plain => (State::Completed, 0, 0),
             (TaskState::TaskFailed | TaskState::TaskError, _) if slot.is_plain => (State::Failed, 1, 0),
+            (TaskState::TaskKilled, _) if is_overdue && slot.workers[n].n_silent_ticks > SILENT_TICKS_MAX => {
+                (State::Timeout, 0, nix::libc::SIGKILL)
+            }
             _ => (State::NodeFail, 0, 0),
         };
         let failure = match status.state() {
@@ -182,6 +189,26 @@ impl Queue {
             failure,
             now,
         );
+    }
+
+    /// Kills the workers that are silent beyond the time limit. All other workers enforce the limit themselves, and only they
+    /// know for how long the job was suspended.
+    pub(super) fn enforce_time_limit(&mut self, id: SlotId, now: Timestamp) {
+        let is_overdue = self.is_overdue(id, now);
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        for worker in slot.workers.iter_mut().filter(|worker| !worker.is_gone) {
+            worker.n_silent_ticks = if worker.is_unreachable { 0 } else { worker.n_silent_ticks + 1 };
+            if is_overdue && worker.n_silent_ticks > SILENT_TICKS_MAX {
+                self.effects.push(worker.kill());
+            }
+        }
+    }
+
+    fn is_overdue(&self, id: SlotId, now: Timestamp) -> bool {
+        self.slots.get(&id).filter(|slot| slot.is_released && !slot.is_plain).is_some_and(|slot| {
+            let limit = self.job(slot.job).and_then(|job| job.spec.time_limit_secs);
+            limit.is_some_and(|secs| now.secs_since(slot.busy_since) > secs)
+        })
     }
 
     pub(super) fn expire_leases(&mut self, id: SlotId, now: Timestamp) {

@@ -146,9 +146,18 @@ impl Queue {
             // A retry right after a cancellation also covers the tasks that are still terminating.
             Action::Retry => union([&indices, &cancelling()]),
             // Otherwise, a script that requeues itself on SIGTERM could never be cancelled.
-            Action::Requeue => indices.difference(&cancelling()),
+            Action::Requeue => {
+                let sent = self.sent_tasks(id).intersection(&union(by_state.values()));
+                union([&indices, &sent]).difference(&cancelling())
+            }
             _ => indices,
         }
+    }
+
+    /// Returns the tasks that workers have got. Reports lag behind tiny tasks, so any of them may be running.
+    fn sent_tasks(&self, id: JobId) -> IndexSet {
+        let slots = self.jobs.get(&id).into_iter().flat_map(|record| self.slots_of(record));
+        slots.filter(|slot| slot.is_released).flat_map(|slot| slot.attempts.values().copied()).collect()
     }
 
     fn is_unsupported(&self, id: JobId, action: &Action, selects_tasks: bool) -> bool {

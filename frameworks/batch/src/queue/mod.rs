@@ -15,6 +15,7 @@ mod error;
 mod programs;
 mod query;
 mod record;
+mod restore;
 mod schedule;
 mod slot;
 mod store;
@@ -83,6 +84,8 @@ pub struct Queue {
     counters: Counters,
     cluster_name: String,
     agent_timeout: Duration,
+    /// No orphan of a [restored](restore) job has got a lease or has reported since this time.
+    fenced_since: Timestamp,
 
     /// The slot and the node index of each Mesos task.
     workers: BTreeMap<String, (SlotId, usize)>,
@@ -136,6 +139,7 @@ impl Queue {
     /// Moves leases and timeouts along with the wall clock. The earliest start of a job is a date, and stays.
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.planner.clock_stepped(step);
+        step.apply(&mut self.fenced_since);
         self.slots.values_mut().for_each(|slot| slot.clock_stepped(step));
         for (id, record) in &mut self.jobs {
             record.timeouts().for_each(|at| step.apply(at));

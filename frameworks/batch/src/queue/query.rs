@@ -288,6 +288,15 @@ impl Queue {
         let expected_start = record.job.spec.begin.max(record.backoff.launch_at).filter(|at| *at > now);
         if is_placed {
             JobRow { message: "starting".to_owned(), expected_start: Some(now), ..row }
+        } else if let Some(until) = self.fenced_until(record.job.id) {
+            let message = "the queue was restored from a backup, and an earlier attempt may still be running"
+                .to_owned();
+            JobRow {
+                reason: Reason::BeginTime,
+                message,
+                expected_start: expected_start.max(Some(until)),
+                ..row
+            }
         } else if expected_start.is_some() {
             JobRow {
                 reason: Reason::BeginTime,

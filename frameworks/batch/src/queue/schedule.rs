@@ -31,8 +31,10 @@ impl Queue {
     pub fn tick(&mut self, now: Timestamp) {
         self.stale.extend(self.timers.range(..=(now, JobId::MAX)).map(|(_, id)| *id));
         self.programs.expire(now);
+        self.expire_fence(now);
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.expire_leases(id, now);
+            self.enforce_time_limit(id, now);
             let Some(slot) = self.slots.get_mut(&id) else { continue };
             if slot.awaits_workers() || slot.kill_at.is_some() {
                 slot.notify();
@@ -63,6 +65,7 @@ impl Queue {
 
     fn refresh_job(&mut self, id: JobId, now: Timestamp) {
         self.cancel_unstartable(id, now);
+        let is_fenced = self.fenced_until(id).is_some();
         let Some(record) = self.jobs.get_mut(&id) else { return };
         self.changed.insert(id);
         if let Some(at) = record.wake_at {
@@ -71,7 +74,7 @@ impl Queue {
         record.wake_at = record.advance(now);
         self.timers.extend(record.wake_at.map(|at| (at, id)));
         record.job.spec.is_held = !record.tasks.held.is_empty();
-        self.planner.set_demand(&record.job_to_place(), record.demand(now));
+        self.planner.set_demand(&record.job_to_place(), if is_fenced { 0 } else { record.demand(now) });
         if record.tasks.pending.is_empty() && record.slots.is_empty() {
             self.close(id, now);
             self.wake_dependents(id, Change::Membership);
@@ -203,6 +206,7 @@ impl Queue {
         secret: String,
         now: Timestamp,
     ) -> Option<&Slot> {
+        let lease_ms = self.lease_ms();
         let record = self.jobs.get_mut(&job)?;
         let index = record.ready(now).first()?;
         record.tasks.pending.remove(index);
@@ -221,7 +225,7 @@ impl Queue {
                 .map(|node| Worker { node: node.clone(), renewed_at: now, ..Worker::default() })
                 .collect(),
             secret,
-            lease_ms: (!spec.no_requeue).then_some(LEASE_MIN_MS.max(self.agent_timeout.as_millis() as u64)),
+            lease_ms: (!spec.no_requeue).then_some(lease_ms),
             launched_at: now,
             busy_since: now,
             is_reusable: spec.array.is_some() && nodes.len() == 1,
@@ -235,6 +239,10 @@ impl Queue {
         self.touch_tasks(job, &one(index));
         self.touch_slot(id);
         self.slots.get(&id)
+    }
+
+    pub(super) fn lease_ms(&self) -> u64 {
+        LEASE_MIN_MS.max(self.agent_timeout.as_millis() as u64)
     }
 
     pub(super) fn insert_slot(&mut self, id: SlotId, slot: Slot) {

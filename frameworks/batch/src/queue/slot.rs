@@ -17,7 +17,7 @@ const PREFETCH_MAX: u64 = 512;
 /// A worker that has not obeyed a termination or an exit by then is killed. Its own grace period is 30 s.
 pub(super) const KILL_AFTER_SECS: u64 = 90;
 /// Covers the drift between clocks, the time to stop processes, and a deposed leader's last renewals.
-const LEASE_MARGIN_MS: u64 = 5000;
+pub(super) const LEASE_MARGIN_MS: u64 = 5000;
 
 /// Increases with each slot, and is never reused.
 pub(super) type SlotId = u64;
@@ -69,6 +69,9 @@ pub(super) struct Worker {
     /// No lease was granted from a later time.
     #[serde(skip)]
     pub(super) renewed_at: Timestamp,
+    /// The ticks for which it has been silent on a reachable agent. Unlike a time, this ignores a stall of the leader.
+    #[serde(skip)]
+    pub(super) n_silent_ticks: u64,
     /// The outcomes to acknowledge with the next message.
     #[serde(skip)]
     pub(super) unacknowledged: Vec<u64>,

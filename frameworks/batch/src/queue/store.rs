@@ -8,15 +8,15 @@ use std::mem::take;
 
 use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, JobId};
-use mesos_services::host::{Consequence, Difference, Entry, Inventory, LoadError};
+use mesos_services::host::{Entry, LoadError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::Queue;
 use super::programs::Programs;
 use super::record::Record;
 use super::slot::{Slot, SlotId};
 use super::tasks::Tasks;
-use super::{Queue, is_worker, parse_worker_id};
 use crate::history::History;
 use crate::plan::Planner;
 
@@ -34,6 +34,9 @@ const LOADED_KEYS_MAX: usize = 2000;
 pub(super) struct Counters {
     pub(super) job: JobId,
     pub(super) slot: SlotId,
+    /// After a [restore](super::restore), the jobs up to this ID wait for their orphans. Otherwise 0.
+    #[serde(default)]
+    pub(super) fenced_job: JobId,
 }
 
 /// What differs from the store.
@@ -146,6 +149,7 @@ impl Queue {
 
     /// Starts all leases and timeouts. The previous leader may have renewed them until now.
     pub fn start(&mut self, now: Timestamp) {
+        self.fenced_since = now;
         self.jobs.values_mut().for_each(|record| record.keep_alive(now));
         self.slots.values_mut().for_each(|slot| slot.resume(now));
         let slots: Vec<SlotId> = self.slots.keys().copied().collect();
@@ -197,39 +201,5 @@ impl Queue {
             self.dirty.journals.insert(id, Journal { patches: Vec::new(), n_bytes_left });
         }
         obsolete.into_iter().map(|number| (format!("{PATCH_KEY}{number}"), None)).chain(entry)
-    }
-
-    /// Returns what a queue that was restored from a backup will do when it resumes, except to plain tasks. The caller must
-    /// store the changed entries before that.
-    pub fn compare(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
-        let all = inventory.tasks.values().chain(&inventory.terminated);
-        for (job, slot) in all.filter_map(|task| parse_worker_id(task.task_id.as_str())) {
-            self.counters = Counters { job: self.counters.job.max(job), slot: self.counters.slot.max(slot) };
-        }
-        let mut differences = Vec::new();
-        for (id, task) in inventory.tasks.iter().filter(|(id, _)| is_worker(id)) {
-            let detail = match self.workers.get(*id).and_then(|(id, _)| Some((*id, self.slots.get_mut(id)?)))
-            {
-                None => "its attempt is not in the backup; to let it finish, accept later",
-                Some((id, slot)) if slot.is_reusable => {
-                    slot.is_condemned = true;
-                    self.dirty.slots.insert(id);
-                    "its array may have advanced since the backup"
-                }
-                Some(_) => continue,
-            };
-            differences.push(Consequence::Kill.of(inventory.describe(task), detail));
-        }
-        let survives = |slot: &Slot| {
-            !slot.is_condemned
-                && slot.workers.iter().all(|it| inventory.tasks.contains_key(&*it.node.task_id))
-        };
-        for record in self.jobs.values().filter(|record| record.payload.program().is_some()) {
-            if !record.tasks.pending.is_empty() || !self.slots_of(record).all(survives) {
-                let detail = "it had not ended at the time of the backup, and may run again";
-                differences.push(Consequence::Start.of(format!("job {}", record.job.id), detail));
-            }
-        }
-        differences
     }
 }

@@ -12,6 +12,7 @@ use mesos_driver::{Executor, ExecutorCalls};
 use crate::attempts::{Cause, GRACE};
 use crate::error::WorkerError;
 use crate::runner::{self, Event, Shared, now};
+use crate::watchdog::Watchdog;
 use crate::{processes, steps};
 
 /// The interval at which unanswered reports are repeated.
@@ -36,6 +37,7 @@ struct Task {
     id: TaskId,
     shared: Arc<Shared>,
     lease: Option<Duration>,
+    watchdog: Watchdog,
     /// Set once the runner is ready.
     steps: Option<Arc<steps::Server>>,
     last_heartbeat: Duration,
@@ -168,6 +170,7 @@ impl Worker {
     fn tick(&mut self, calls: &mut Calls<'_>) {
         let Some(task) = &mut self.task else { return };
         task.enforce_lease();
+        task.watchdog.track_process_groups();
         if task.check_stuck() {
             task.shared.attempts.lock().finish(Outcome::default(), now());
             return self.finish(
@@ -214,9 +217,12 @@ impl Task {
     fn start(calls: &mut Calls<'_>, info: &TaskInfo) -> Result<Task, WorkerError> {
         let launch: Launch = serde_json::from_slice(info.data()).map_err(WorkerError::Launch)?;
         let ip = calls.context().upid().address().ip();
+        let mut watchdog = Watchdog::new().map_err(WorkerError::system("create a timer"))?;
+        watchdog.reset(None);
         Ok(Task {
             id: info.task_id.clone(),
             lease: launch.lease_ms.map(Duration::from_millis),
+            watchdog,
             shared: runner::start(launch, ip, calls.defer(Worker::handle))?,
             steps: None,
             last_heartbeat: now(),
@@ -260,13 +266,15 @@ impl Task {
     /// Keeps the processes stopped while there is no lease. The lock keeps the runner from starting the next attempt meanwhile.
     fn enforce_lease(&mut self) {
         let attempts = self.shared.attempts.lock();
-        let was_suspended = std::mem::replace(&mut self.is_suspended, !attempts.has_lease(now()));
+        let now = now();
+        let was_suspended = std::mem::replace(&mut self.is_suspended, !attempts.has_lease(now));
         if self.is_suspended {
             processes::stop_all();
-            if !was_suspended {
-                eprintln!("the lease has expired: the job is suspended until the queue responds");
-            }
-        } else if was_suspended && !attempts.is_being_killed(now()) {
+        }
+        self.watchdog.reset(attempts.lease_expiry().and_then(|at| at.checked_sub(now)));
+        if self.is_suspended && !was_suspended {
+            eprintln!("the lease has expired: the job is suspended until the queue responds");
+        } else if was_suspended && !self.is_suspended && !attempts.is_being_killed(now) {
             processes::continue_all();
             eprintln!("the lease was renewed: the job continues");
         }

@@ -21,6 +21,7 @@ mod program;
 mod runner;
 mod spawn;
 pub mod steps;
+mod watchdog;
 mod workspace;
 
 use std::error::Error;

@@ -13,6 +13,7 @@ use mesos_batch_api::{Exit, Usage};
 use mesos_containerizer::tracker::process_tree::{self, Stat};
 use nix::errno::Errno;
 use nix::libc;
+use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, SysconfVar, sysconf};
@@ -22,6 +23,8 @@ use crate::spawn::Limits;
 
 /// See F_SETSIG(2const). The `libc` crate lacks it for glibc.
 const F_SETSIG: libc::c_int = 10;
+/// The kernel counts resident pages per CPU, and sums them up lazily.
+const RSS_ERROR_KIB: libc::c_long = 1024;
 
 pub(crate) type OnExit = Box<dyn FnOnce(Exit, Usage) + Send>;
 
@@ -143,11 +146,14 @@ fn wait4() -> nix::Result<Option<(Pid, Exit, Usage)>> {
     let exit = Exit { code: status.code().unwrap_or(0), signal: status.signal().unwrap_or(0) };
     let micros = |time: libc::timeval| time.tv_sec as u64 * 1_000_000 + time.tv_usec as u64;
     let cpu_ms = (micros(used.ru_utime) + micros(used.ru_stime)) / 1000;
-    Ok((pid != 0).then_some((
-        Pid::from_raw(pid),
-        exit,
-        Usage { cpu_ms, peak_memory_kib: used.ru_maxrss as u64 },
-    )))
+    Ok((pid != 0)
+        .then(|| (Pid::from_raw(pid), exit, Usage { cpu_ms, peak_memory_kib: own_peak_kib(used.ru_maxrss) })))
+}
+
+/// Returns a child's `ru_maxrss`, or 0 if that may be the worker's size: Linux includes the time before execve(2).
+fn own_peak_kib(max_rss: libc::c_long) -> u64 {
+    let inherited = getrusage(UsageWho::RUSAGE_SELF).map_or(0, |worker| worker.max_rss());
+    if max_rss > inherited + RSS_ERROR_KIB { max_rss as u64 } else { 0 }
 }
 
 pub(crate) fn descendants() -> Vec<Pid> {

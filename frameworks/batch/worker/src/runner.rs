@@ -38,7 +38,7 @@ use crate::{environment, steps};
 /// The resolution of time limits, and the delay of the logs in the sandbox.
 const POLL_MILLIS: u8 = 250;
 /// Resident memory is sampled at doubling intervals between these bounds.
-const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(500);
+const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const SAMPLE_INTERVAL_MAX: Duration = Duration::from_secs(30);
 /// How long an exiting worker waits for the clients of steps to read the last output.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -108,6 +108,18 @@ impl Shared {
         for ready in polled.iter().take(notifiers.len()).filter(|fd| fd.any() == Some(true)) {
             let _ = rustix::io::read(ready, &mut [0; size_of::<nix::libc::signalfd_siginfo>()]);
         }
+    }
+
+    /// Blocks while there is no lease, which can expire during any call to a hung filesystem. Returns false if the attempt is
+    /// killed meanwhile.
+    fn wait_for_lease(&self) -> bool {
+        while !self.attempts.lock().has_lease(now()) {
+            if self.attempts.lock().is_being_killed(now()) {
+                return false;
+            }
+            self.wait([]);
+        }
+        true
     }
 
     fn end(&self, cause: Cause) {
@@ -286,8 +298,13 @@ impl Runner {
         let directory = &self.launch.program.directory;
         std::env::set_current_dir(directory)
             .map_err(WorkerError::file("enter the working directory", directory))?;
+        if !self.shared.wait_for_lease() {
+            return Ok(());
+        }
         let stdio = execution.streams.open(&self.launch, attempt, &mut self.logs)?;
-        execution.main = Some(program.spawn(&self.launch, attempt, stdio, &self.shared.limits)?);
+        if self.shared.wait_for_lease() {
+            execution.main = Some(program.spawn(&self.launch, attempt, stdio, &self.shared.limits)?);
+        }
         Ok(())
     }
 
@@ -340,7 +357,7 @@ impl Runner {
                 self.steps.signal(signal);
             }
             Action::Announce(cause) => {
-                let notice = self.notice(attempt, &cause);
+                let notice = cause.and_then(|cause| self.notice(attempt, &cause));
                 self.steps.terminate(notice.as_deref().unwrap_or_default());
                 notice.iter().for_each(|notice| execution.streams.write_notice(notice));
             }

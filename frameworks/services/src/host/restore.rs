@@ -117,7 +117,10 @@ impl<S: Hosted> Host<S> {
         let (stored_id, entries) = persistence::read(S::ID, list)?;
 
         let frameworks = state.get_frameworks.iter().flat_map(|it| &it.frameworks);
-        let is_own = |info: &&FrameworkInfo| info.name == S::FRAMEWORK && info.principal() == owner;
+        // In a master, the scheduler has a principal of its own, and its name depends on the master's flags.
+        let is_own = |info: &&FrameworkInfo| {
+            (owner == S::ID || info.name == S::FRAMEWORK) && info.principal() == owner
+        };
         // The scheduler may have registered for the first time after the backup.
         let newer = frameworks.filter(|it| !it.connected).map(|it| &it.framework_info).find(is_own);
         let framework_id = stored_id.or_else(|| newer?.id.clone());

@@ -19,6 +19,7 @@ pub(super) const N_NODES: usize = 3;
 pub(super) struct Worker {
     pub(super) launch: Launch,
     pub(super) signals: Vec<i32>,
+    pub(super) is_stopped: bool,
     report: Report,
     attempts: VecDeque<Attempt>,
     /// The run time of the first attempt, once it has started.
@@ -236,7 +237,7 @@ impl Cluster {
     }
 
     fn run_workers(&mut self) {
-        for (task, worker) in &mut self.workers {
+        for (task, worker) in self.workers.iter_mut().filter(|(_, it)| !it.is_stopped) {
             if worker.has_lease(self.time) {
                 worker.run(&mut self.runs);
             }

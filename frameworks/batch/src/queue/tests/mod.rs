@@ -61,6 +61,49 @@ fn a_gang_is_requeued_only_after_the_lease_of_its_lost_node() {
 }
 
 #[test]
+fn a_restored_queue_repeats_no_id_and_waits_for_an_unreachable_orphan() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(job(60_000, 0), |spec| spec.is_held = true));
+    let backup = cluster.store.clone();
+    cluster.control(id, Action::Release);
+    let lost = cluster.submit(job(1, 0));
+    cluster.run(2);
+    cluster.partitioned.insert(cluster.row(id).nodes[0].agent_id.clone());
+    cluster.store = backup;
+    cluster.fail_over();
+    cluster.queue.prepare_restore(std::iter::empty());
+    cluster.control(id, Action::Release);
+    cluster.fail_over();
+    let new = cluster.submit(job(1, 0));
+    assert!(new > lost);
+    cluster.run(14);
+    assert_eq!([id, new].map(|id| cluster.row(id).state), [State::Pending, State::Completed]);
+    cluster.run(4);
+    assert_eq!(cluster.row(id).state, State::Running);
+}
+
+#[test]
+fn a_worker_that_is_silent_beyond_the_time_limit_is_killed() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(with(job(600_000, 0), |spec| spec.time_limit_secs = Some(60)));
+    cluster.run(1);
+    cluster.workers.values_mut().for_each(|worker| worker.is_stopped = true);
+    cluster.run(58);
+    assert_eq!(cluster.row(id).state, State::Running);
+    cluster.run(5);
+    assert_eq!(cluster.row(id).state, State::Timeout);
+}
+
+#[test]
+fn a_prefetched_task_can_requeue_itself() {
+    let mut cluster = Cluster::new(0);
+    let id = cluster.submit(array(job(10, 0), "1-2000"));
+    cluster.run(2);
+    let index = *cluster.queue.slots.values().find_map(|slot| slot.attempts.values().nth(1)).unwrap();
+    assert_eq!(cluster.control(format!("{id}_{index}"), Action::Requeue).changed, [id]);
+}
+
+#[test]
 fn a_job_avoids_a_broken_node_and_a_gang_that_needs_it_never_starts() {
     let mut cluster = Cluster::new(0);
     cluster.broken = ["n0".to_owned(), "n2".to_owned()].into();

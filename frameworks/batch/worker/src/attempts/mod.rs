@@ -62,8 +62,9 @@ impl Cause {
 #[derive(Debug, PartialEq)]
 pub(crate) enum Action {
     Signal(i32, SignalTarget),
-    /// Refuse further steps, and tell the user why.
-    Announce(Cause),
+    /// Refuse further steps, and tell the user why. There is no cause without a lease, because the output files may then belong
+    /// to a later attempt.
+    Announce(Option<Cause>),
     /// Send SIGTERM and SIGCONT.
     Terminate,
     Kill,
@@ -235,7 +236,7 @@ impl Attempts {
             }
             (Some(ending), _) => ending.kill_at = ending.kill_at.min(kill_at),
             (None, cause) => {
-                running.actions.push(Action::Announce(cause.clone()));
+                running.actions.push(Action::Announce(Some(cause.clone())));
                 running.actions.extend((kill_at > now).then_some(Action::Terminate));
                 running.ending = Some(Ending { cause, kill_at });
             }
@@ -291,16 +292,22 @@ impl Attempts {
     /// Returns the actions that are due. [`Action::Kill`] repeats until the attempt is finished.
     pub(crate) fn take_actions(&mut self, now: Duration) -> Vec<Action> {
         self.enforce_time_limit(now);
-        let mut actions = self.running.as_mut().map(|it| std::mem::take(&mut it.actions)).unwrap_or_default();
-        actions.extend(self.is_being_killed(now).then_some(Action::Kill));
+        let (has_lease, kills) = (self.has_lease(now), self.is_being_killed(now));
+        let mut actions = match &mut self.running {
+            Some(running) if has_lease => std::mem::take(&mut running.actions),
+            // A signal could continue the suspended processes.
+            _ => Vec::from_iter(kills.then_some(Action::Announce(None))),
+        };
+        actions.extend(kills.then_some(Action::Kill));
         actions
     }
 
     /// Returns whether the current attempt is over once it has no processes. After the time limit, the other nodes of a gang
     /// wait for the first, whose outcome is the job's.
     pub fn is_ending(&self, now: Duration) -> bool {
-        self.ending()
-            .is_some_and(|it| !(self.is_follower && it.cause == Cause::TimeLimit) || now >= it.kill_at)
+        let awaits_first_node = |it: &Ending| self.is_follower && it.cause == Cause::TimeLimit;
+        self.is_being_killed(now)
+            || (self.has_lease(now) && self.ending().is_some_and(|it| !awaits_first_node(it)))
     }
 
     /// Records that the current attempt has no processes left.

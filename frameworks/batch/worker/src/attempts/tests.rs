@@ -60,7 +60,7 @@ fn the_time_limit_warns_terminates_and_kills_even_if_the_script_exits_zero() {
     let mut attempts = warned(10);
     assert_eq!(attempts.take_actions(at(89)), []);
     assert_eq!(attempts.take_actions(at(90)), [USR1]);
-    assert_eq!(attempts.take_actions(at(100)), [Action::Announce(Cause::TimeLimit), Action::Terminate]);
+    assert_eq!(attempts.take_actions(at(100)), [Action::Announce(Some(Cause::TimeLimit)), Action::Terminate]);
     attempts.end(Cause::Exited(Exit::default()), Duration::ZERO, at(101));
     assert_eq!(attempts.take_actions(at(129)), []);
     assert_eq!(attempts.take_actions(at(130)), [Action::Kill]);
@@ -102,9 +102,18 @@ fn a_suspension_does_not_count_against_the_time_limit() {
 fn a_suspended_attempt_is_killed_without_running_again() {
     let mut attempts = running(|it| it.lease_ms = Some(75_000));
     attempts.close(GRACE, at(80));
-    assert_eq!(attempts.take_actions(at(80))[1..], [Action::Kill]);
+    assert_eq!(attempts.take_actions(at(80)), [Action::Announce(None), Action::Kill]);
     attempts.finish(Outcome::default(), at(80));
     assert_eq!(outcomes(&mut attempts), [(1, State::NodeFail), (2, State::Pending)]);
+}
+
+#[test]
+fn a_suspended_attempt_gets_its_signals_after_the_renewal() {
+    let mut attempts = running(|it| it.lease_ms = Some(75_000));
+    attempts.close(GRACE, at(74));
+    assert_eq!(attempts.take_actions(at(76)), []);
+    attempts.receive(ToWorker { renews: 77_000, ..message() }, at(77));
+    assert!(attempts.take_actions(at(77)).contains(&Action::Terminate));
 }
 
 #[test]
