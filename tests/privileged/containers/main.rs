@@ -1,5 +1,6 @@
 //! End-to-end tests of the isolators that need root.
 
+mod batch;
 mod bridge;
 mod cgroups;
 mod defaults;

@@ -14,8 +14,8 @@ use crate::machine::{Machine, Role};
 use crate::workload::{Definition, FIRST_MARKER, Workload, service_processes};
 use crate::{SeededRng, log};
 
-/// Longer than the agent timeout.
-const LONG_FAULT: Duration = Duration::from_secs(14);
+/// Longer than the agent timeout, and than the queue waits for the lease of a job.
+const LONG_FAULT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fault {

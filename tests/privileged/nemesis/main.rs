@@ -15,6 +15,7 @@
 mod cluster;
 mod faults;
 mod machine;
+mod queue;
 mod workload;
 
 use std::time::{Duration, Instant};

@@ -6,6 +6,7 @@
 //! | apps | the last acknowledged definition is in effect, and exactly its processes run |
 //! | databases | a database never runs twice at once, and always starts with the same volume |
 //! | jobs | no run starts twice, every acknowledged run starts or fails, and the schedule continues |
+//! | batch jobs | every acknowledged job or gang completes under its own ID, and never runs twice at once |
 //! | array | every step has exactly one result |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, MASTERS, Outcome, apply, get, items, request, wait_for, wait_until_quiet};
 use crate::machine::{Machine, shell};
+use crate::queue::BatchJobs;
 use crate::{SeededRng, log};
 
 /// Every service runs `sleep MARKER`, with a marker of at least this value that identifies its definition.
@@ -34,7 +36,7 @@ const DATABASES: [(&str, u64, bool); 2] = [("orders", 900_001, false), ("users",
 const POD_MARKERS: [u64; 2] = [900_003, 900_004];
 const ARRAY_STEPS: u64 = 100;
 
-trait Client: Send {
+pub(crate) trait Client: Send {
     /// Makes one change.
     fn step(&mut self, rng: &mut SeededRng);
     /// Waits for the invariant, and returns a summary.
@@ -59,6 +61,7 @@ impl Workload {
     /// Tasks record their starts in `dir`.
     pub(crate) fn start(dir: &Path, seed: u64) -> Workload {
         start_databases(dir);
+        let array = start_array(dir);
         let pause = Arc::new(RwLock::new(()));
         let spawn = |mut client: Box<dyn Client>, mean_interval_ms: u64| {
             let ((stop, stopped), pause) = (channel(), pause.clone());
@@ -80,8 +83,9 @@ impl Workload {
             spawn(Box::new(Store::new("y")), 400),
             spawn(Box::new(Apps::new()), 4000),
             spawn(Box::new(Jobs::new(dir)), 3000),
+            spawn(Box::new(BatchJobs::new(dir)), 2000),
         ];
-        Workload { dir: dir.to_owned(), clients, pause, array: start_array(dir) }
+        Workload { dir: dir.to_owned(), clients, pause, array }
     }
 
     /// No client sends a request until the guard is dropped.
@@ -133,7 +137,7 @@ pub(crate) fn service_processes(cluster: &Cluster) -> BTreeMap<u32, u64> {
     sleeping.filter(|(_, marker)| *marker >= FIRST_MARKER).collect()
 }
 
-fn lines(file: PathBuf) -> Vec<String> {
+pub(crate) fn lines(file: PathBuf) -> Vec<String> {
     fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 

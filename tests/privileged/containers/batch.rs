@@ -1,0 +1,40 @@
+//! Batch jobs in images and cgroups.
+
+use mesos_testkit::{capture, shared_dir};
+
+use super::*;
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
+    let (test, images, dir) = ("batch_image", shared_dir(), shared_dir());
+    TestImage::new().save(&images.path().join("test:1.tar"));
+    let registry = format!("--docker_registry={}", images.path().display());
+    let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
+    let (cluster, _) = cluster(test, &[isolation, "--image_providers=docker", &registry]);
+    let run = |words: &str, last: &str| {
+        capture(
+            mesos().args(words.split(' ')).arg(last).current_dir(&dir).env("MESOS_MASTER", cluster.address()),
+        )
+    };
+    let wait_for = |id: &str, state: &str| {
+        eventually_is(SOON, "the job's state", format!("{state}\n"), || {
+            run("slurm sacct -nPX -o State -j", id).stdout
+        });
+    };
+
+    fs::write(dir.path().join("input"), "shipped ").expect("written");
+    let output = run("submit --image=test:1 --name=copy --", "cat input /etc/name > result; echo $COLOR");
+    assert_eq!((output.code, &*output.stdout), (Some(0), "of the image\n"), "{output:?}");
+    assert_eq!(fs::read_to_string(dir.path().join("result")).expect("it has come back"), "shipped two");
+
+    let script = "until [ -e $MESOS_SANDBOX/grow ]; do sleep 0.1; done; a=a; while :; do a=$a$a; done";
+    assert_eq!(run("submit --image=test:1 --name=grow --mem=64M --detach --", script).stdout, "2\n");
+    wait_for("2", "RUNNING");
+    let step = run("slurm srun --jobid=2 --chdir=/ /bin/cat", "/etc/name");
+    assert_eq!(step.stdout, "two", "{step:?}");
+    run("slurm srun --jobid=2 --chdir=/ /bin/sh -c", ": > $MESOS_SANDBOX/grow");
+    wait_for("2", "OUT_OF_MEMORY");
+    eventually_is(SOON, "no cgroup is left", 0, || groups(test).len());
+    remove_roots(test);
+}
