@@ -1,16 +1,16 @@
-//! Replays a trace through the batch queue's planner, and through first come, first served (FCFS).
+//! Replays a trace through the batch queue, and through first come, first served (FCFS).
 //!
 //! Offers and launches take no time, and each job runs as long as it did in the trace.
 
+mod cluster;
 mod plot;
 mod workload;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
-use mesos_api::Timestamp;
+use cluster::Cluster;
 use mesos_api::resources::Quantities;
-use mesos_batch::plan::model::Model;
-use mesos_batch::plan::{Infeasible, Planner};
+use mesos_batch::queue::QueueError;
 pub use plot::plot;
 pub use workload::{TracedJob, mixed_workload, read_trace};
 
@@ -28,17 +28,16 @@ impl Nodes {
         self.resources.get(&"cpus".into()).to_f64()
     }
 
-    fn start(&self) -> (Planner, Model) {
-        let (mut planner, mut model) = (Planner::default(), Model::default());
-        (1..=self.count).for_each(|n| model.add_agent(&format!("n{n}"), &self.resources));
-        planner.set_capacity(model.capacity.clone(), Timestamp(0));
-        (planner, model)
-    }
-
     /// Removes the jobs that the queue would refuse, and returns the reasons.
-    pub fn refuse_infeasible(&self, jobs: &mut Vec<TracedJob>) -> Vec<Infeasible> {
-        let ((planner, _), mut errors) = (self.start(), Vec::new());
-        jobs.retain(|it| planner.check(&it.job.spec).map_err(|error| errors.push(error)).is_ok());
+    pub fn refuse_infeasible(&self, jobs: &mut Vec<TracedJob>) -> Vec<QueueError> {
+        let (mut cluster, mut errors) = (Cluster::new(self, Default::default()), Vec::new());
+        jobs.retain(|job| match cluster.submit(job) {
+            Ok(()) | Err(QueueError::Limit(_)) => true,
+            Err(error) => {
+                errors.push(error);
+                false
+            }
+        });
         errors
     }
 }
@@ -110,49 +109,28 @@ impl Replay {
 
 /// Runs all jobs. They must be [feasible](Nodes::refuse_infeasible).
 pub fn replay(jobs: &[TracedJob], nodes: &Nodes, policy: Policy) -> Replay {
-    let mut jobs = jobs.to_vec();
-    jobs.sort_by_key(|it| it.job.submitted_at);
-    (0..).zip(&mut jobs).for_each(|(id, it)| it.job.id = id);
-    let origin = jobs.first().map(|it| it.job.submitted_at).unwrap_or_default();
-    let secs = |time: Timestamp| (time.0 - origin.0) as f64 / 1000.0;
-    let (mut planner, mut model) = nodes.start();
-    let mut arrivals: VecDeque<_> = jobs.iter().map(|it| &it.job).collect();
-    let (mut ends, mut runs, mut next) = (BTreeSet::new(), Vec::new(), Some(origin));
+    let mut arrivals: VecDeque<&TracedJob> = jobs.iter().collect();
+    arrivals.make_contiguous().sort_by_key(|it| it.job.submitted_at);
+    let mut next = arrivals.front().map(|it| it.job.submitted_at);
+    let mut cluster = Cluster::new(nodes, next.unwrap_or_default());
     while let Some(now) = next {
-        while let Some((end, id)) = ends.first().copied().filter(|(end, _)| *end <= now) {
-            ends.remove(&(end, id));
-            planner.ended(id, now);
+        cluster.advance_to(now);
+        loop {
+            // Under FCFS, the queue gets one waiting job at a time. A user who is at the queue's limit tries again later.
+            while let Some(job) = arrivals.front().filter(|it| it.job.submitted_at <= now)
+                && (policy == Policy::Queue || !cluster.has_waiting_jobs())
+                && cluster.submit(job).is_ok()
+            {
+                arrivals.pop_front();
+            }
+            if !cluster.start_jobs() {
+                break;
+            }
         }
-        // Under FCFS, the planner sees one waiting job at a time.
-        let n_started = runs.len();
-        let is_visible = |id| policy == Policy::Queue || id == n_started as u64;
-        while let Some(job) = arrivals.front().filter(|it| it.submitted_at <= now && is_visible(it.id)) {
-            planner.set_demand(job, 1);
-            arrivals.pop_front();
-        }
-        model.offer(&mut planner, "*", now);
-        for placement in planner.plan(now) {
-            let TracedJob { job, run_secs } = &jobs[placement.job as usize];
-            let (end, cpus) =
-                (now.after_secs(*run_secs), placement.nodes.iter().map(|it| it.cpus).sum::<f64>());
-            planner.started(job.id, job, &placement.nodes, now);
-            ends.insert((end, job.id));
-            let (share, n_nodes) = (cpus / nodes.cpus_each() / f64::from(nodes.count), placement.nodes.len());
-            runs.push(Run {
-                submitted: secs(job.submitted_at),
-                start: secs(now),
-                end: secs(end),
-                share,
-                n_nodes,
-            });
-        }
-        let arrival = arrivals.front().filter(|it| is_visible(it.id)).map(|it| it.submitted_at);
-        next = [(runs.len() > n_started).then_some(now), arrival, ends.first().map(|it| it.0)]
-            .into_iter()
-            .flatten()
-            .min();
+        let arrival = arrivals.front().map(|it| it.job.submitted_at).filter(|at| *at > now);
+        next = arrival.into_iter().chain(cluster.next_end()).min();
     }
-    Replay { policy, runs }
+    Replay { policy, runs: cluster.runs }
 }
 
 #[cfg(test)]
