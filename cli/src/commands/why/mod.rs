@@ -12,8 +12,8 @@ use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::apps::SchedulerFlags;
 use crate::commands::apps::why::{explain, pod_state};
+use crate::commands::jobs::queued;
 use crate::commands::jobs::session::{QueueSession, is_not_found};
-use crate::commands::jobs::{job_state, queued};
 use crate::error::CommandError;
 use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
@@ -104,13 +104,8 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
         }
         let is_json = flags.output.is_some();
         if let Some(name) = flags.of.strip_prefix("job:") {
-            return workload::explain(
-                &client,
-                &Workload::Job(name.to_owned()),
-                job_state(&client, name),
-                is_json,
-            )
-            .or_else(|error| if is_not_found(&error) { explain_queued(name) } else { Err(error) });
+            return workload::explain_job(&client, name, is_json)
+                .or_else(|error| if is_not_found(&error) { explain_queued(name) } else { Err(error) });
         }
         // A number such as 0003 is the end of a framework's ID.
         if flags.on.is_none()
