@@ -5,6 +5,7 @@ use std::f64::consts::LN_2;
 use std::sync::Arc;
 
 use mesos_api::Timestamp;
+use mesos_api::clock::ClockStep;
 use mesos_api::resources::{Name, Quantities};
 use mesos_batch_api::{Job, JobId};
 use serde::{Deserialize, Serialize};
@@ -60,6 +61,8 @@ pub(super) struct Account {
     pub(super) usage: DecayedUsage,
     /// Has been constant since `usage.at`.
     pub(super) running: Quantities,
+    /// When a job last started that was promoted for its age.
+    pub(super) promoted_at: Option<Timestamp>,
     /// Sorted. Unlike a tree, it yields a job's position by binary search, and jobs come and go near its ends.
     pub(super) waiting: VecDeque<Ticket>,
     /// The first job of each class.
@@ -68,6 +71,10 @@ pub(super) struct Account {
 }
 
 impl Account {
+    pub(super) fn clock_stepped(&mut self, step: ClockStep) {
+        self.promoted_at.iter_mut().chain([&mut self.usage.at]).for_each(|time| step.apply(time));
+    }
+
     pub(super) fn usage_at(&self, now: Timestamp) -> DecayedUsage {
         let DecayedUsage { cpu_secs, gpu_secs, at } = self.usage;
         let lifetime = HALF_LIFE_SECS / LN_2;

@@ -26,8 +26,10 @@ pub struct Explanation {
 }
 
 /// What the explanations of many jobs share. Computed at most once for each pass.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Summary {
+    /// See [`Planner::jobs_in_front`].
+    in_front: Vec<JobId>,
     /// The number of waiting jobs in accounts with a higher priority.
     n_ahead: BTreeMap<AccountId, usize>,
     /// By the key of the class.
@@ -56,16 +58,20 @@ impl Planner {
             let id = &it.class.account;
             Some((summary.n_ahead.get(id)? + self.accounts.get(id)?.n_before(it.ticket)) as u64)
         };
-        let (own, pinned) = (n_ahead(demand)?, self.pinned.and_then(|job| n_ahead(self.demands.get(&job)?)));
-        Some(if pinned == Some(own) { 1 } else { own + 1 + u64::from(pinned > Some(own)) })
+        if let Some(index) = summary.in_front.iter().position(|job| *job == demand.ticket.job) {
+            return Some(index as u64 + 1);
+        }
+        let own = n_ahead(demand)?;
+        let in_front = summary.in_front.iter().filter_map(|job| n_ahead(self.demands.get(job)?));
+        Some(own + 1 + in_front.filter(|it| *it > own).count() as u64)
     }
 
     fn summarize(&self, now: Timestamp) -> Summary {
         let shares = Shares::new(self);
         let mut accounts: Vec<_> = self.accounts.iter().filter(|(_, it)| !it.waiting.is_empty()).collect();
         accounts.sort_by_cached_key(|(id, it)| (shares.rank(self, id, now), it.waiting.front().copied()));
-        let (mut summary, mut n_ahead) =
-            (Summary { n_ahead: BTreeMap::new(), obstacles: BTreeMap::new() }, 0);
+        let in_front = self.jobs_in_front().filter(|job| self.demands.contains_key(job)).collect();
+        let (mut summary, mut n_ahead) = (Summary { in_front, ..Summary::default() }, 0);
         for (id, account) in accounts {
             summary.n_ahead.insert(id.clone(), n_ahead);
             n_ahead += account.waiting.len();

@@ -6,6 +6,7 @@
 
 mod account;
 mod check;
+mod claim;
 mod explain;
 pub mod model;
 mod node;
@@ -25,6 +26,7 @@ use std::time::Duration;
 
 use account::{Account, AccountId, Class, Ticket};
 pub use check::Infeasible;
+use claim::ClaimState;
 pub use explain::Explanation;
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
@@ -32,7 +34,7 @@ use mesos_api::resources::Name;
 use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{Offer, OfferId};
 use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, UserUsage};
-use mesos_capacity::{Availability, RoleCapacity, amounts};
+use mesos_capacity::RoleCapacity;
 pub use mesos_capacity::{Capacity, CapacityRequest};
 use mesos_services::host::{Entry, LoadError};
 use node::Node;
@@ -46,8 +48,6 @@ const KEY: &str = "usage/";
 const REVIVES_PER_CHANGE: u8 = 3;
 /// The master's limit for one framework.
 const OFFER_CONSTRAINTS_MAX: usize = 1000;
-/// How long services have to replace the instances of a lost agent. Marathon apps commonly wait 5 minutes first.
-const REPLACEMENT_SECS: u64 = 360;
 
 /// The nodes on which one slot of a job starts now.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,16 +75,17 @@ struct Demand {
     class: Arc<Class>,
     /// At least 1.
     n_slots: u64,
+    /// The submission, or the earliest start if that is later.
+    waits_since: Timestamp,
 }
 
-/// The scheduling policy of the batch queue. Only the users' past usage is persistent.
+/// The scheduling policy of the batch queue. Only the users' past usage and a contested claim are persistent.
 #[derive(Debug, Default)]
 pub struct Planner {
     /// By agent ID.
     nodes: BTreeMap<String, Node>,
     roles: BTreeMap<String, RoleCapacity>,
-    /// When each agent that is down was last known to have services. Claims would block their replacements.
-    lost_services: BTreeMap<String, Timestamp>,
+    claim: ClaimState,
     offers: OfferPool,
     accounts: BTreeMap<AccountId, Account>,
     dirty: BTreeSet<AccountId>,
@@ -105,12 +106,12 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// Removes the planner's entries from `entries`, and restores the usage.
+    /// Removes the planner's entries from `entries`, and restores its state.
     ///
     /// # Errors
     /// [`LoadError::Corrupt`] if an entry cannot be parsed.
     pub fn load(entries: &mut BTreeMap<String, String>) -> Result<Planner, LoadError> {
-        let mut planner = Planner::default();
+        let mut planner = Planner { claim: ClaimState::load(entries)?, ..Planner::default() };
         let keys: Vec<String> = entries.keys().filter(|key| key.starts_with(KEY)).cloned().collect();
         for (key, value) in keys.iter().filter_map(|key| entries.remove_entry(key)) {
             let (id, usage) =
@@ -127,14 +128,15 @@ impl Planner {
             // No component of a role starts with a dash.
             (format!("{KEY}{}/-{}", id.role, id.user), value)
         };
-        std::mem::take(&mut self.dirty).into_iter().map(entry).collect()
+        std::mem::take(&mut self.dirty).into_iter().map(entry).chain(self.claim.take_dirty()).collect()
     }
 
     /// Shifts the recorded times after the wall clock was set.
     pub fn clock_stepped(&mut self, step: ClockStep) {
         self.slots.values_mut().for_each(|slot| step.apply(&mut slot.since));
-        self.accounts.values_mut().for_each(|account| step.apply(&mut account.usage.at));
-        self.lost_services.values_mut().for_each(|at| step.apply(at));
+        self.accounts.values_mut().for_each(|account| account.clock_stepped(step));
+        self.demands.values_mut().for_each(|demand| step.apply(&mut demand.waits_since));
+        self.claim.clock_stepped(step);
         self.nodes.values_mut().for_each(|node| node.clock_stepped(step));
         self.dirty.extend(self.accounts.keys().cloned());
         self.note_change();
@@ -166,12 +168,14 @@ impl Planner {
         if was_waiting || !account.is_behind(self.outlook.bookings.len() + 1, ticket, &class) {
             self.note_change();
         }
-        self.demands.insert(job.id, Demand { ticket, class, n_slots });
+        let waits_since = job.submitted_at.max(job.spec.begin.unwrap_or_default());
+        self.demands.insert(job.id, Demand { ticket, class, n_slots, waits_since });
     }
 
     fn remove_demand(&mut self, job: JobId) -> bool {
         let Some(Demand { ticket, class, .. }) = self.demands.remove(&job) else { return false };
         self.pinned.take_if(|pinned| *pinned == job);
+        self.claim.release(job);
         if let Some(account) = self.accounts.get_mut(&class.account) {
             account.dequeue(ticket, &class);
         }
@@ -200,6 +204,11 @@ impl Planner {
         let mut placements = Vec::new();
         for start in starts {
             placements.extend(self.place(&start, &placements));
+            if outlook.promoted.contains(&start.ticket.job)
+                && let Some(account) = self.accounts.get_mut(&start.class.account)
+            {
+                account.promoted_at = Some(now);
+            }
         }
         let first = outlook.bookings.first();
         let has_freed_for = self.has_freed_for.take();
@@ -212,6 +221,13 @@ impl Planner {
         (self.outlook, self.summary) = (outlook, OnceLock::new());
         self.revive_if_needed();
         placements
+    }
+
+    /// Returns the jobs that come before the order of fair share.
+    fn jobs_in_front(&self) -> impl Iterator<Item = JobId> {
+        self.pinned
+            .into_iter()
+            .chain(self.outlook.promoted.iter().copied().filter(|it| Some(*it) != self.pinned))
     }
 
     fn revive_if_needed(&mut self) {
@@ -253,6 +269,7 @@ impl Planner {
             }
         }
         self.pinned.take_if(|pinned| *pinned == job);
+        self.claim.release(job);
         self.has_freed_for.take_if(|first| *first == job);
         match self.demands.get_mut(&job) {
             Some(demand) if demand.n_slots > 1 => demand.n_slots -= 1,
@@ -346,17 +363,8 @@ impl Planner {
 
     /// Returns the request to send to the master every second. It claims the nodes of the first waiting job.
     pub fn capacity_request(&self) -> CapacityRequest {
-        let parts = self
-            .outlook
-            .bookings
-            .first()
-            .filter(|_| self.lost_services.is_empty())
-            .into_iter()
-            .flat_map(|it| &it.parts);
-        let claimed = parts
-            .filter(|it| self.nodes.get(&it.agent_id).is_some_and(|it| it.is_claimable(self.outlook.at)));
         CapacityRequest {
-            claim: claimed.map(|it| (it.agent_id.clone(), amounts(&it.resources))).collect(),
+            claim: self.claimed(),
             offer_caps: self.offers.caps.clone(),
             ..CapacityRequest::default()
         }
@@ -364,12 +372,8 @@ impl Planner {
 
     /// Applies the master's response to a [`capacity_request`](Planner::capacity_request).
     pub fn set_capacity(&mut self, capacity: Capacity, now: Timestamp) {
-        let claim = self.capacity_request().claim;
-        let is_lost =
-            |id: &String| capacity.agents.get(id).is_none_or(|it| it.availability == Availability::Down);
-        let lost = self.nodes.iter().filter(|(id, node)| !node.services.is_empty() && is_lost(id));
-        self.lost_services.extend(lost.map(|(id, _)| (id.clone(), now)));
-        self.lost_services.retain(|id, at| is_lost(id) && now.secs_since(*at) < REPLACEMENT_SECS);
+        let claim = self.claimed();
+        self.update_claim(&capacity, now);
         self.nodes.retain(|id, _| capacity.agents.contains_key(id));
         for (id, agent) in capacity.agents {
             self.nodes.entry(id.clone()).or_default().update(&id, agent, claim.contains_key(&id), now);

@@ -26,6 +26,9 @@ const RESERVATIONS_PER_CLASS_MAX: usize = 8;
 const CLASSES_PER_ACCOUNT_MAX: usize = 200;
 /// A reservation costs time in proportion to nodes plus slots, so large clusters get fewer reservations.
 const RESERVATION_BUDGET: usize = 20_000;
+/// The age at which a job is promoted, and the time between the promotions of one account.
+const PROMOTION_SECS: u64 = 86_400;
+const PROMOTIONS_MAX: usize = 8;
 
 /// The nodes and the time at which one slot of a job is planned to start.
 #[derive(Debug)]
@@ -62,6 +65,8 @@ pub(super) struct Outlook {
     /// By priority. A booking that starts `at` the time of the pass only waits for offers.
     pub(super) bookings: Vec<Booking>,
     pub(super) obstacles: Vec<(Arc<Class>, Obstacle)>,
+    /// The jobs that were planned first for their age, oldest first.
+    pub(super) promoted: Vec<JobId>,
     /// Whether more jobs may be able to start.
     pub(super) is_truncated: bool,
 }
@@ -103,11 +108,41 @@ impl<'a> Pass<'a> {
             outlook: Outlook { at: now, ..Outlook::default() },
         };
         if let Some(demand) = planner.pinned.and_then(|job| planner.demands.get(&job)) {
-            pass.plan_slot(demand);
+            pass.plan_in_front(demand);
         }
+        pass.promote_old_jobs();
         while pass.n_immediate < STARTS_MAX && pass.plan_next() {}
         pass.outlook.is_truncated = pass.n_immediate >= STARTS_MAX;
         (pass.starts, pass.outlook)
+    }
+
+    /// Plans one old job of each account first. By fair share alone, a heavy user or role could wait forever.
+    fn promote_old_jobs(&mut self) {
+        let (planner, now) = (self.planner, self.now);
+        let is_old = |since| now.secs_since(since) >= PROMOTION_SECS;
+        let eligible =
+            self.cursors.iter().filter(|(id, _)| planner.accounts[**id].promoted_at.is_none_or(is_old));
+        let demands = eligible.flat_map(|(_, tickets)| tickets).map(|it| &planner.demands[&it.job]);
+        let mut old: Vec<_> = demands.filter(|it| is_old(it.waits_since)).collect();
+        old.sort_by_key(|it| (it.waits_since, it.ticket));
+        let mut served = BTreeSet::new();
+        for demand in old {
+            let account = &demand.class.account;
+            if served.len() < PROMOTIONS_MAX && !served.contains(account) && self.plan_in_front(demand) {
+                served.insert(account);
+                self.outlook.promoted.push(demand.ticket.job);
+            }
+        }
+    }
+
+    /// Plans a job's first slot out of order. Returns whether it fits.
+    fn plan_in_front(&mut self, demand: &'a Demand) -> bool {
+        let fits = self.n_planned.contains_key(&demand.ticket.job) || self.plan_slot(demand);
+        // A second visit would book the job's quota twice.
+        if !fits && let Some(tickets) = self.cursors.get_mut(&demand.class.account) {
+            tickets.remove(&demand.ticket);
+        }
+        fits
     }
 
     /// Visits jobs by priority until one slot is planned, which changes the priorities. Returns false at the end.

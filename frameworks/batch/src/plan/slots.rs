@@ -108,7 +108,8 @@ impl Planner {
         shares.refund(&slot.account, &slot.total);
         let own = (shares.rank(self, &slot.account, now), slot.ticket);
         delayed.all(|it| {
-            self.pinned != Some(it.ticket.job) && own < (shares.rank(self, &it.class.account, now), it.ticket)
+            self.jobs_in_front().all(|job| job != it.ticket.job)
+                && own < (shares.rank(self, &it.class.account, now), it.ticket)
         })
     }
 

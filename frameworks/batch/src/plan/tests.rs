@@ -49,7 +49,7 @@ impl Fixture {
     }
 
     fn add(&mut self, spec: Value) -> &mut Self {
-        let job = job(self.jobs.len() as JobId + 1, &spec);
+        let job = Job { submitted_at: self.now, ..job(self.jobs.len() as JobId + 1, &spec) };
         self.planner.set_demand(&job, 1);
         self.jobs.push(job);
         self
@@ -300,4 +300,48 @@ fn random_jobs_all_run_and_the_first_is_never_delayed() {
         }
         assert!(it.planner.demands.is_empty(), "seed {seed}: jobs wait in an empty cluster");
     }
+}
+
+#[test]
+fn a_contested_claim_yields_unless_the_job_starts_within_a_day() {
+    for (limit, n_claimed) in [(json!(null), 0), (json!(999_999), 0), (json!(86_400), 1)] {
+        let mut it = Fixture::new(&[SMALL]);
+        it.add(json!({"time_limit_secs": limit})).add(json!({"tasks": 2})).run();
+        it.agent("n1").is_contested = true;
+        for (secs, n_claimed) in [(1000, 1), (1299, 1), (1300, n_claimed), (2000, n_claimed)] {
+            it.at(secs).run();
+            assert_eq!(it.claimed().len(), n_claimed, "limit {limit}, at {secs}");
+        }
+        it.agent("n1").others = cpus(1.0);
+        assert_eq!((it.end(1).run(), it.claimed().len()), (vec![], 1));
+    }
+}
+
+#[test]
+fn a_contested_claim_waits_for_its_agents_to_reregister() {
+    let mut it = Fixture::new(&[SMALL; 2]);
+    it.add(json!({})).add(json!({"tasks": 4})).run();
+    it.agent("n1").is_contested = true;
+    it.agent("n2").availability = Availability::Down;
+    for (secs, n_claimed) in [(1, 2), (2, 2), (31, 2), (32, 0)] {
+        it.at(secs).run();
+        assert_eq!(it.claimed().len(), n_claimed, "at {secs}");
+    }
+}
+
+#[test]
+fn a_heavy_user_gets_one_job_a_day_past_an_endless_series_of_new_users() {
+    let mut it = Fixture::new(&[SMALL]);
+    // The second job never fits, and must not use up the promotion.
+    for tasks in [2, 3, 2, 2] {
+        it.add(json!({"user": "heavy", "tasks": tasks}));
+    }
+    let (mut running, mut starts) = (it.run()[0], Vec::new());
+    for hour in 1..=60 {
+        it.at(hour * 3600).add(json!({"user": hour.to_string(), "tasks": 2})).run();
+        assert!(hour != 24 || it.why(3).1 == 1);
+        running = it.end(running).run()[0];
+        starts.extend((running <= 4).then_some((running, hour)));
+    }
+    assert_eq!(starts, [(3, 24), (4, 48)]);
 }

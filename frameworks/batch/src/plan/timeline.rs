@@ -108,7 +108,6 @@ impl<'a> Timeline<'a> {
     /// Places a job on some of `lanes` by best fit, which keeps other nodes free for large jobs.
     pub(super) fn place(
         &self,
-
         class: &Class,
         source: Source,
         lanes: impl Iterator<Item = usize>,
