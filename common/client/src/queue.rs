@@ -68,6 +68,8 @@ impl QueueClient {
         while all.next.is_some() {
             let page = self.query(&Query { from: all.next, ..query.clone() })?;
             all.next = page.next;
+            all.unknown.retain(|job| !page.unknown.contains(job));
+            all.unknown.extend(page.unknown);
             for view in page.jobs {
                 match all.jobs.last_mut().filter(|last| last.job.id == view.job.id) {
                     Some(last) => last.rows.extend(view.rows),
@@ -78,11 +80,20 @@ impl QueueClient {
         Ok(all)
     }
 
-    /// Changes jobs. A signal, a requeue or a retry is not repeated if its response is lost.
+    /// Changes all selected jobs, page by page. After an error, the jobs of earlier pages stay changed. A signal, a requeue or
+    /// a retry is not repeated if its response is lost.
     pub fn control(&self, control: &Control) -> Result<Controlled, Error> {
         let is_idempotent =
             !matches!(control.action, Action::Signal { .. } | Action::Requeue | Action::Retry);
-        self.send("POST", "control", &mesos_api::json::to_string(control), is_idempotent)
+        let (mut control, mut all) = (control.clone(), Controlled::default());
+        loop {
+            let page: Controlled =
+                self.send("POST", "control", &mesos_api::json::to_string(&control), is_idempotent)?;
+            all.changed.extend(page.changed);
+            all.refused.extend(page.refused);
+            let Some(next) = page.next else { return Ok(all) };
+            control.from = Some(next);
+        }
     }
 
     /// Waits up to a few seconds for a job to change.

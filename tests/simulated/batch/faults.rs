@@ -48,7 +48,7 @@ impl Clients {
         let Some(&id) = self.acknowledged.iter().nth_back(it.world.draw(0..4) as usize) else { return };
         self.cancelled.extend((action == Action::Cancel).then_some(id));
         let filter = Filter { jobs: vec![id.into()], ..Filter::default() };
-        it.post::<Controlled>("control", &json!(Control { filter, action }));
+        it.post::<Controlled>("control", &json!(Control::new(filter, action)));
     }
 
     fn check_outcome(&self, view: &JobView, runs: &[Run]) {

@@ -85,7 +85,7 @@ impl QueueSession {
     }
 
     pub(crate) fn control(&self, jobs: Vec<JobRef>, action: Action) -> anyhow::Result<Controlled> {
-        self.api.control(&Control { filter: Filter { jobs, ..Filter::default() }, action })
+        self.api.control(&Control::new(Filter { jobs, ..Filter::default() }, action))
     }
 
     fn page(&self, query: &Query) -> anyhow::Result<Listing> {

@@ -46,9 +46,8 @@ impl InteractiveJob {
         let job = unless_busy(granted, busy, &mut signals).await;
         if job.is_err() {
             let filter = Filter { jobs: vec![id.into()], ..Default::default() };
-            let cancel = spawn_blocking(move || {
-                super::connect()?.control(&Control { filter, action: Action::Cancel })
-            });
+            let cancel =
+                spawn_blocking(move || super::connect()?.control(&Control::new(filter, Action::Cancel)));
             let _ = tokio::time::timeout(CANCEL_TIMEOUT, cancel).await;
         }
         Ok((job.context(ALLOCATION_FAILED)?, signals))

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
-use crate::{Dependency, Job, JobId, JobRef, JobRow, JobSpec, JobView, Owner, Program, SignalTarget, State};
+use crate::{Dependency, JobId, JobRef, JobRow, JobSpec, JobView, Owner, Program, SignalTarget, State};
 
 /// The prefix of the API's paths.
 pub const QUEUE_PATH: &str = "/jobs/queue";
@@ -100,13 +100,19 @@ pub struct Cursor {
     pub result: u64,
 }
 
+impl From<JobId> for Cursor {
+    fn from(job: JobId) -> Cursor {
+        Cursor { job, result: 0 }
+    }
+}
+
 /// A page of jobs. The rows of an array can continue on the next page.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Listing {
     /// The jobs that have matching rows.
     pub jobs: Vec<JobView>,
-    /// The entries of [`Filter::jobs`] that are neither in the queue nor in the history.
+    /// The entries of [`Filter::jobs`] that are neither in the queue nor in the history. Each is on at least one page.
     pub unknown: Vec<JobRef>,
     /// Set if more pages may follow.
     pub next: Option<Cursor>,
@@ -114,7 +120,7 @@ pub struct Listing {
     pub now: Timestamp,
 }
 
-/// Changes jobs.
+/// Changes one page of jobs.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Control {
@@ -122,6 +128,15 @@ pub struct Control {
     pub filter: Filter,
     /// What to do.
     pub action: Action,
+    /// [`Controlled::next`] of the previous page.
+    pub from: Option<JobId>,
+}
+
+impl Control {
+    /// Starts with the first page.
+    pub fn new(filter: Filter, action: Action) -> Control {
+        Control { filter, action, from: None }
+    }
 }
 
 /// A change to jobs.
@@ -174,6 +189,8 @@ pub struct Controlled {
     pub changed: Vec<JobId>,
     /// The other selected jobs.
     pub refused: Vec<(JobId, Refusal)>,
+    /// Set if more jobs may match. The client repeats the request from there.
+    pub next: Option<JobId>,
 }
 
 /// Why an [`Action`] did not apply to a job.
@@ -224,16 +241,20 @@ pub struct Progress {
 }
 
 impl Filter {
-    /// Returns whether the job matches `users`, `names` and `roles`. The queue resolves `is_mine`.
-    pub fn matches_job(&self, job: &Job) -> bool {
-        let owner = &job.owner;
+    /// Returns whether an owner matches `users` and `is_mine`, for the client with this [name](Owner::name).
+    pub fn matches_owner(&self, owner: &Owner, client: &str) -> bool {
         let is_owner = |user: &String| {
             *user == owner.user
                 || user == owner.name()
                 || user.parse().is_ok_and(|uid| owner.uid == Some(uid))
         };
         (self.users.is_empty() || self.users.iter().any(is_owner))
-            && (self.names.is_empty() || self.names.contains(&job.spec.name))
-            && (self.roles.is_empty() || self.roles.contains(&job.spec.role))
+            && (!self.is_mine || owner.name() == client)
+    }
+
+    /// Returns whether a job matches `names` and `roles`.
+    pub fn matches_spec(&self, spec: &JobSpec) -> bool {
+        (self.names.is_empty() || self.names.contains(&spec.name))
+            && (self.roles.is_empty() || self.roles.contains(&spec.role))
     }
 }

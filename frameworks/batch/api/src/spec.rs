@@ -288,7 +288,7 @@ pub enum SignalTarget {
 }
 
 /// Who submitted a job. The queue determines this from the authenticated request.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Owner {
     /// The account, in a cluster that authenticates.

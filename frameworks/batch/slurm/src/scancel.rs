@@ -70,6 +70,6 @@ impl Scancel {
         let signal =
             self.signal.filter(|it| *it != Signal::SIGKILL as i32 || self.target != SignalTarget::Steps);
         let action = signal.map_or(Action::Cancel, |signal| Action::Signal { signal, target: self.target });
-        self.selection.can_match().then(|| Control { filter: self.selection.filter.clone(), action })
+        self.selection.can_match().then(|| Control::new(self.selection.filter.clone(), action))
     }
 }

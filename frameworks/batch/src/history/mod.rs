@@ -67,8 +67,8 @@ pub struct History {
     last_id: SegmentId,
     bytes_max: usize,
     dirty: BTreeSet<SegmentId>,
-    /// The texts of recently decompressed segments.
-    cache: RefCell<VecDeque<(SegmentId, Arc<str>)>>,
+    /// The lines of recently decompressed segments.
+    cache: RefCell<VecDeque<(SegmentId, Arc<[String]>)>>,
 }
 
 impl Default for History {
@@ -136,6 +136,10 @@ impl History {
         let ended = Ended { job, indices, key, ended_at: now, state: state.unwrap_or(State::Cancelled) };
         if let Some(part) = self.write(&ended.job, Kind::Ended, &ended) {
             part.closed = Some(now.0);
+        }
+        if let Some(segment) = self.open.get(ended.job.owner.name()).and_then(|id| self.segments.get_mut(id))
+        {
+            segment.identities.insert(ended.job.owner);
         }
     }
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use mesos_api::Timestamp;
-use mesos_batch_api::{IndexSet, JobId, JobRow};
+use mesos_batch_api::{IndexSet, JobId, JobRow, Owner};
 use serde::de::DeserializeOwned;
 
 use super::{Ended, History, Kind, Part, SegmentId};
@@ -31,9 +31,9 @@ impl History {
         self.ended(id..=id, Timestamp(0)).next()
     }
 
-    /// Returns the ended job with the highest ID up to `id`.
-    pub fn at_or_before(&self, id: JobId) -> Option<Arc<Ended>> {
-        self.ended(0..=id, Timestamp(0)).next_back()
+    /// Returns the highest ID up to `id` of a job that has ended or has results.
+    pub fn at_or_before(&self, id: JobId) -> Option<JobId> {
+        self.by_job.range(..=(id, SegmentId::MAX)).next_back().map(|(job, _)| *job)
     }
 
     /// Iterates, by ID, over the jobs that left the queue at or after `since`. Each item is decoded on demand.
@@ -42,9 +42,22 @@ impl History {
         ids: RangeInclusive<JobId>,
         since: Timestamp,
     ) -> impl DoubleEndedIterator<Item = Arc<Ended>> {
+        self.ended_of(ids, since, |_| true)
+    }
+
+    /// Like [`ended`](Self::ended), but skips the segments that have no job of a wanted owner.
+    pub fn ended_of(
+        &self,
+        ids: RangeInclusive<JobId>,
+        since: Timestamp,
+        is_wanted: impl Fn(&Owner) -> bool,
+    ) -> impl DoubleEndedIterator<Item = Arc<Ended>> {
         let range = (!ids.is_empty()).then(|| (*ids.start(), 0)..=(*ids.end(), SegmentId::MAX));
         (range.into_iter().flat_map(|range| self.by_job.range(range)))
-            .filter(move |(job, segment)| self.segments[segment].parts[job].closed >= Some(since.0))
+            .filter(move |(job, segment)| {
+                let segment = &self.segments[segment];
+                segment.identities.iter().any(&is_wanted) && segment.parts[job].closed >= Some(since.0)
+            })
             .filter(|(job, segment)| self.parts(*job).next_back().is_some_and(|(last, _)| last == *segment))
             .filter_map(|(job, segment)| self.read(*segment, Kind::Ended, *job, 0).pop().map(Arc::new))
     }
@@ -119,7 +132,10 @@ impl History {
         let decode = || -> std::io::Result<Vec<T>> {
             let (segment, prefix) = (&self.segments[&id], kind.prefix(job));
             let decompressed = segment.is_compressed.then(|| self.decompressed(id)).transpose()?;
-            let lines = decompressed.as_deref().unwrap_or(&segment.text).lines();
+            let lines: &mut dyn Iterator<Item = &str> = match &decompressed {
+                Some(lines) => &mut lines.iter().map(String::as_str),
+                None => &mut segment.text.lines(),
+            };
             let records = lines.filter_map(|line| line.strip_prefix(&prefix)).skip(n_skipped as usize);
             Ok(records.map(serde_json::from_str).collect::<Result<_, _>>()?)
         };
@@ -128,16 +144,16 @@ impl History {
             .unwrap_or_default()
     }
 
-    fn decompressed(&self, id: SegmentId) -> std::io::Result<Arc<str>> {
+    fn decompressed(&self, id: SegmentId) -> std::io::Result<Arc<[String]>> {
         let mut cache = self.cache.borrow_mut();
-        if let Some((_, text)) = cache.iter().rfind(|(cached, _)| *cached == id) {
-            return Ok(text.clone());
+        if let Some((_, lines)) = cache.iter().rfind(|(cached, _)| *cached == id) {
+            return Ok(lines.clone());
         }
-        while cache.iter().map(|(_, text)| text.len()).sum::<usize>() > CACHE_BYTES {
+        while cache.iter().flat_map(|(_, lines)| lines.iter()).map(String::len).sum::<usize>() > CACHE_BYTES {
             cache.pop_front();
         }
-        let text: Arc<str> = self.segments[&id].decompress()?.into();
-        cache.push_back((id, text.clone()));
-        Ok(text)
+        let lines: Arc<[String]> = self.segments[&id].decompress()?.lines().map(str::to_owned).collect();
+        cache.push_back((id, lines.clone()));
+        Ok(lines)
     }
 }

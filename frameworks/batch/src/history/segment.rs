@@ -1,13 +1,13 @@
 //! A segment of the history: consecutive records of one owner, as lines of text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use flate2::Compression;
 use flate2::bufread::{ZlibDecoder, ZlibEncoder};
-use mesos_batch_api::{IndexSet, JobId};
+use mesos_batch_api::{IndexSet, JobId, Owner};
 use serde::{Deserialize, Serialize};
 
 /// The memory that the indexes need for each [`Part`], in bytes.
@@ -50,6 +50,8 @@ impl Kind {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Segment {
     pub(super) owner: String,
+    /// The Unix users under which the owner's ended jobs ran. A search for other users skips the segment.
+    pub(super) identities: BTreeSet<Owner>,
     pub(super) parts: BTreeMap<JobId, Part>,
     /// Whether `text` is in zlib format (RFC 1950) and base64.
     pub(super) is_compressed: bool,
@@ -66,6 +68,7 @@ impl Segment {
     /// Appends the owner's next segment. Neither may be compressed.
     pub(super) fn append(&mut self, next: Segment) {
         self.text += &next.text;
+        self.identities.extend(next.identities);
         for (job, later) in next.parts {
             let part = self.parts.entry(job).or_insert(Part { start: later.start, ..Part::default() });
             part.indices.insert_all(&later.indices);

@@ -65,7 +65,7 @@ fn a_reopened_job_is_not_ended_until_it_ends_again() {
     assert_eq!(history.reopen(5).unwrap().state, State::Failed);
     commit(&mut history, &mut store);
     let mut history = History::load(&mut store).unwrap();
-    assert_eq!(history.at_or_before(9), None);
+    assert_eq!(history.ended(0..=9, Timestamp(0)).next(), None);
     end(&mut history, job(5, "alice"), State::Completed);
     assert_eq!(history.ended(0..=9, Timestamp(5)).map(|it| it.state).collect::<Vec<_>>(), [State::Completed]);
     assert_eq!(history.ended(0..=9, Timestamp(6)).count(), 0);

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Signal;
 use mesos_batch_api::{
-    Action, Control, Controlled, Filter, IndexSet, JobId, JobSpec, Refusal, SignalTarget, State, Update,
+    Action, Control, Controlled, Filter, IndexSet, JobId, JobSpec, Query, Refusal, SignalTarget, State,
+    Update,
 };
 
 use super::dependencies::Change;
 use super::record::Backoff;
+use super::selection::Selection;
 use super::slot::{Slot, SlotId, Stop};
 use super::submit::stored_size;
 use super::tasks::{SINGLE, one, union};
@@ -17,6 +19,8 @@ use super::{Caller, InvalidRequest, Queue, QueueError, validate};
 
 /// The maximum number of undelivered signals for one slot.
 const SIGNALS_MAX: usize = 64;
+/// How many jobs one request changes.
+pub(super) const PAGE_JOBS: usize = 250;
 
 /// Returns whether an action applies to a task in this state.
 fn applies(action: &Action, state: State) -> bool {
@@ -43,7 +47,7 @@ fn updated(spec: &JobSpec, update: &Update) -> JobSpec {
 }
 
 impl Queue {
-    /// Applies an action to the selected jobs. Ended jobs are selected only by ID.
+    /// Applies an action to one page of the selected jobs. Ended jobs are selected only by ID.
     ///
     /// # Errors
     ///
@@ -58,8 +62,9 @@ impl Queue {
             return Err(InvalidRequest::EmptyFilter.into());
         }
         validate::check_filter(&control.filter)?;
-        let mut result = Controlled::default();
-        let targets = self.targets(control, caller, &mut result.refused);
+        let selection = self.select_for(control, caller);
+        let mut result = Controlled { next: selection.next, ..Controlled::default() };
+        let targets = self.targets(selection, control, caller, &mut result.refused);
         self.check_action(&control.action, targets.iter().map(|(id, _)| *id))?;
         for (id, indices) in targets {
             match &control.action {
@@ -89,22 +94,33 @@ impl Queue {
         }
     }
 
+    /// Pages that cancel or hold go from the newest job to the oldest. Otherwise the jobs of later pages would start, on
+    /// the freed resources or because their dependencies have ended.
+    fn select_for(&self, control: &Control, caller: &Caller<'_>) -> Selection<'_> {
+        let query = Query {
+            filter: control.filter.clone(),
+            is_newest_first: matches!(control.action, Action::Cancel | Action::Hold),
+            from: control.from.map(Into::into),
+            ..Query::default()
+        };
+        let mut selection = self.select(&query, PAGE_JOBS, caller);
+        selection.jobs.sort_by_key(|(found, _)| found.job().id);
+        selection
+    }
+
     /// Returns the tasks that the action applies to.
     fn targets(
         &self,
-        Control { filter, action }: &Control,
+        selection: Selection<'_>,
+        Control { filter, action, .. }: &Control,
         caller: &Caller<'_>,
         refused: &mut Vec<(JobId, Refusal)>,
     ) -> Vec<(JobId, IndexSet)> {
-        let (mut selection, unknown) = self.select(&filter.jobs, caller);
-        refused.extend(unknown.iter().map(|job| (job.id, Refusal::Unknown)));
-        if filter.jobs.is_empty() {
-            selection.extend(self.jobs.keys().map(|id| (*id, None)));
-        }
+        refused.extend(selection.unknown.iter().map(|job| (job.id, Refusal::Unknown)));
         let restarts = matches!(action, Action::Requeue | Action::Retry);
         let mut targets = Vec::new();
-        for (id, only) in selection {
-            let Some(found) = self.find(id).filter(|found| found.matches(filter, caller)) else { continue };
+        for (found, only) in selection.jobs {
+            let id = found.job().id;
             let (selected, mut by_state) = (found.selected(only.as_ref()), self.indices(&found));
             by_state.retain(|state, set| {
                 *set = set.intersection(&selected);
@@ -175,7 +191,7 @@ impl Queue {
         })
     }
 
-    /// Checks the action for all jobs before any job changes.
+    /// Checks the action for all jobs of a page before any job changes.
     fn check_action(&self, action: &Action, ids: impl Iterator<Item = JobId>) -> Result<(), QueueError> {
         let (mut n_jobs, mut n_bytes) = (0, 0);
         for found in ids.filter_map(|id| self.find(id)) {

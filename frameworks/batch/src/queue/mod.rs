@@ -17,12 +17,14 @@ mod query;
 mod record;
 mod restore;
 mod schedule;
+mod selection;
 mod slot;
 mod store;
 mod submit;
 mod tasks;
 #[cfg(test)]
 mod tests;
+mod usage;
 mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -97,6 +99,7 @@ pub struct Queue {
     ended_keys: VecDeque<(String, String)>,
     /// By owner.
     footprints: BTreeMap<String, Footprint>,
+    pending_counts: usage::PendingCounts,
     /// The number of jobs in each role.
     roles: BTreeMap<String, usize>,
     dependencies: DependencyIndex,

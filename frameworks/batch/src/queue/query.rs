@@ -2,30 +2,26 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{
-    Cursor, Filter, IndexSet, Job, JobId, JobRef, JobRow, JobView, Listing, Progress, Query, Reason, State,
-    UserUsage, Watch,
+    Cursor, IndexSet, Job, JobId, JobRef, JobRow, JobView, Listing, Progress, Query, Reason, State, Watch,
 };
 
 use super::record::Record;
+use super::selection::Selection;
 use super::slot::{self, Slot};
 use super::tasks::{self, SINGLE, one};
 use super::{Caller, InvalidRequest, Queue, QueueError};
 use crate::history::Ended;
 
-/// These bound the time that one request takes from other users.
+/// The default and the maximum size of a page. Other users' requests wait while a page is built.
+const PAGE_ROWS: usize = 500;
 const PAGE_ROWS_MAX: usize = 2000;
-const PAGE_JOBS_MAX: usize = 5000;
 /// The length of [`Progress::active`].
 const ACTIVE_ROWS_MAX: usize = 32;
-
-/// Jobs, each with the selected array tasks or `None` for all.
-type Selection = BTreeMap<JobId, Option<IndexSet>>;
 
 /// A job in the queue or in the history.
 pub(super) enum Found<'a> {
@@ -54,17 +50,17 @@ impl Found<'_> {
         only.cloned().unwrap_or_else(|| tasks::all_of(self.job()))
     }
 
-    /// Ignores the filter's IDs and states.
-    pub(super) fn matches(&self, filter: &Filter, caller: &Caller<'_>) -> bool {
+    /// Returns a reference that has the job's own ID and only indices that exist, or `None` if it names no task of the job.
+    pub(super) fn resolve(&self, JobRef { id, indices }: &JobRef) -> Option<JobRef> {
         let job = self.job();
-        filter.matches_job(job)
-            && (!filter.is_mine || job.owner.name() == caller.name)
-            && (caller.may_view)(job)
+        let indices = match (*id == job.id, indices) {
+            (true, None) => return Some(job.id.into()),
+            (true, Some(indices)) => job.spec.array.as_ref()?.indices.intersection(indices),
+            (false, None) => one(tasks::index_of_raw_id(job, *id)?),
+            (false, Some(_)) => return None,
+        };
+        (!indices.is_empty()).then_some(JobRef { id: job.id, indices: Some(indices) })
     }
-}
-
-fn directed<T>(mut items: impl DoubleEndedIterator<Item = T>, is_reversed: bool) -> impl Iterator<Item = T> {
-    std::iter::from_fn(move || if is_reversed { items.next_back() } else { items.next() })
 }
 
 impl Queue {
@@ -75,46 +71,16 @@ impl Queue {
             .or_else(|| self.history.get(id).map(Found::Ended))
     }
 
-    /// Returns the job, and a reference that has its own ID and only indices that exist.
-    pub(super) fn resolve(&self, JobRef { id, indices }: &JobRef) -> Option<(Found<'_>, JobRef)> {
-        let (found, indices) = match (self.find(*id), indices) {
-            (Some(found), None) => (found, None),
-            (found, Some(indices)) => {
-                let indices = found.as_ref()?.job().spec.array.as_ref()?.indices.intersection(indices);
-                (found.filter(|_| !indices.is_empty())?, Some(indices))
-            }
-            (None, None) => {
-                let active = self.jobs.range(..id).next_back().map(|(_, record)| Found::Active(record));
-                let nearest = active.into_iter().chain(self.history.at_or_before(*id).map(Found::Ended));
-                let found = nearest.max_by_key(|found| found.job().id)?;
-                let index = tasks::index_of_raw_id(found.job(), *id)?;
-                (found, Some(one(index)))
-            }
-        };
-        let id = found.job().id;
-        Some((found, JobRef { id, indices }))
+    /// Returns the job, and the [resolved](Found::resolve) reference.
+    pub(super) fn resolve(&self, job: &JobRef) -> Option<(Found<'_>, JobRef)> {
+        let found = self.find(self.nearest_job(job.id)?)?;
+        found.resolve(job).map(|resolved| (found, resolved))
     }
 
     fn resolve_visible(&self, job: &JobRef, caller: &Caller<'_>) -> Result<(Found<'_>, JobRef), QueueError> {
         self.resolve(job)
             .filter(|(found, _)| (caller.may_view)(found.job()))
             .ok_or(QueueError::Unknown(job.id))
-    }
-
-    /// Also returns the references that are unknown to the caller.
-    pub(super) fn select(&self, jobs: &[JobRef], caller: &Caller<'_>) -> (Selection, Vec<JobRef>) {
-        let (mut selection, mut unknown) = (Selection::new(), Vec::new());
-        for job in jobs {
-            match self.resolve_visible(job, caller) {
-                Err(_) => unknown.push(job.clone()),
-                Ok((_, JobRef { id, indices: None })) => _ = selection.insert(id, None),
-                Ok((_, JobRef { id, indices: Some(indices) })) => {
-                    let selected = selection.entry(id).or_insert_with(|| Some(IndexSet::default()));
-                    selected.iter_mut().for_each(|selected| selected.insert_all(&indices));
-                }
-            }
-        }
-        (selection, unknown)
     }
 
     /// Returns all tasks of a job by state.
@@ -136,46 +102,21 @@ impl Queue {
 
     /// Returns a page of the jobs that the caller may view.
     pub fn query(&self, query: &Query, caller: &Caller<'_>, now: Timestamp) -> Listing {
-        let (selection, unknown) = self.select(&query.filter.jobs, caller);
-        let ids = match &query.from {
-            Some(from) if query.is_newest_first => 0..=from.job,
-            from => from.as_ref().map_or(0, |from| from.job)..=JobId::MAX,
-        };
-        let named = directed(selection.range(ids.clone()), query.is_newest_first)
-            .filter_map(|(id, _)| self.find(*id));
-        let all = query.filter.jobs.is_empty().then(|| self.scan(ids, query));
-        let mut listing = Listing { unknown, now, ..Listing::default() };
-        let mut room = query.limit.unwrap_or(PAGE_ROWS_MAX).clamp(1, PAGE_ROWS_MAX);
-        for (n, found) in named.chain(all.into_iter().flatten()).enumerate() {
-            let job = found.job();
-            if room == 0 || n == PAGE_JOBS_MAX {
-                listing.next = Some(Cursor { job: job.id, result: 0 });
-            } else if found.matches(&query.filter, caller)
-                && query.submitted_until.is_none_or(|it| job.submitted_at <= it)
-            {
-                let only = selection.get(&job.id).and_then(Option::as_ref);
-                let (rows, next) = self.rows(&found, only, query, room, now);
-                (room, listing.next) = (room.saturating_sub(rows.len()), next);
-                listing.jobs.extend(self.view(&found, rows, query));
+        let mut room = query.limit.unwrap_or(PAGE_ROWS).clamp(1, PAGE_ROWS_MAX);
+        let Selection { jobs, unknown, next } = self.select(query, room, caller);
+        let mut listing = Listing { unknown, now, next: next.map(Cursor::from), ..Listing::default() };
+        for (found, only) in jobs {
+            if room == 0 {
+                return Listing { next: Some(found.job().id.into()), ..listing };
             }
-            if listing.next.is_some() {
-                break;
+            let (rows, next) = self.rows(&found, only.as_ref(), query, room, now);
+            room = room.saturating_sub(rows.len());
+            listing.jobs.extend(self.view(&found, rows, query));
+            if next.is_some() {
+                return Listing { next, ..listing };
             }
         }
         listing
-    }
-
-    /// Merges the queue and the history by ID.
-    fn scan(&self, ids: RangeInclusive<JobId>, query: &Query) -> impl Iterator<Item = Found<'_>> {
-        let is_reversed = query.is_newest_first;
-        let mut active = directed(self.jobs.range(ids.clone()), is_reversed).peekable();
-        let ended = query.ended_since.map(|since| directed(self.history.ended(ids, since), is_reversed));
-        let mut ended = ended.into_iter().flatten().peekable();
-        std::iter::from_fn(move || {
-            let next =
-                active.next_if(|(id, _)| ended.peek().is_none_or(|it| (**id < it.job.id) != is_reversed));
-            next.map(|(_, record)| Found::Active(record)).or_else(|| ended.next().map(Found::Ended))
-        })
     }
 
     /// Returns `None` if nothing of the job matches the query.
@@ -389,23 +330,5 @@ impl Queue {
                 secret: slot.secret.clone(),
             })
         }))
-    }
-
-    /// Returns the consumption of each user, by role and name. Takes time linear in the number of jobs.
-    pub fn usage(&self, now: Timestamp) -> Vec<UserUsage> {
-        let charged = self.planner.usage(now);
-        let mut users: BTreeMap<_, _> = (charged.iter())
-            .map(|it| ((&*it.role, &*it.user), UserUsage { running: 0, pending: 0, ..it.clone() }))
-            .collect();
-        for record in self.jobs.values() {
-            let (role, user) = (&*record.job.spec.role, record.job.owner.name());
-            let new = || UserUsage { role: role.to_owned(), user: user.to_owned(), ..UserUsage::default() };
-            let usage = users.entry((role, user)).or_insert_with(new);
-            usage.pending += record.tasks.pending.len();
-            for (_, _, state) in self.slots_of(record).flat_map(Slot::states) {
-                *(if state == State::Pending { &mut usage.pending } else { &mut usage.running }) += 1;
-            }
-        }
-        users.into_values().collect()
     }
 }

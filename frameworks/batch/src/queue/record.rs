@@ -57,6 +57,9 @@ pub(super) struct Record {
     /// What counts against the owner's limit.
     #[serde(skip)]
     pub(super) n_bytes: usize,
+    /// The job's part of the queue's [`PendingCounts`](super::usage::PendingCounts).
+    #[serde(skip)]
+    pub(super) n_counted: u64,
 }
 
 /// The consequences of recent failures. A new leader starts without them.
@@ -91,6 +94,7 @@ impl Record {
             abandoned_at: None,
             wake_at: None,
             n_bytes: 0,
+            n_counted: 0,
         }
     }
 

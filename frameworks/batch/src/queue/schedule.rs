@@ -68,6 +68,7 @@ impl Queue {
         let is_fenced = self.fenced_until(id).is_some();
         let Some(record) = self.jobs.get_mut(&id) else { return };
         self.changed.insert(id);
+        self.pending_counts.update(record);
         if let Some(at) = record.wake_at {
             self.timers.remove(&(at, id));
         }

@@ -91,7 +91,7 @@ fn filter(ids: &str) -> Result<Filter, UsageError> {
 }
 
 fn control(ids: &str, action: Action) -> Result<Command, UsageError> {
-    Ok(Command::Control(Control { filter: filter(ids)?, action }))
+    Ok(Command::Control(Control::new(filter(ids)?, action)))
 }
 
 fn hosts(text: &str) -> Result<Vec<String>, UsageError> {

@@ -167,7 +167,7 @@ impl Cluster {
     }
 
     pub(super) fn control(&mut self, job: impl ToString, action: Action) -> Controlled {
-        let result = self.queue.control(&Control { filter: filter(job), action }, &ANYONE, self.now).unwrap();
+        let result = self.queue.control(&Control::new(filter(job), action), &ANYONE, self.now).unwrap();
         self.commit();
         result
     }

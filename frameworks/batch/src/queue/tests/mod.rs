@@ -160,7 +160,7 @@ fn dependencies_follow_their_target_also_through_a_retry() {
         });
     assert_eq!(cluster.row(ok).reason, Reason::Dependency);
     let cycle = Update { dependencies: Some(vec![Dependency::AfterAny(ok.into())]), ..Update::default() };
-    let control = Control { filter: filter(first), action: Action::Update(cycle) };
+    let control = Control::new(filter(first), Action::Update(cycle));
     assert!(cluster.queue.control(&control, &ANYONE, cluster.now).is_err());
     cluster.control(format!("{first}_2"), Action::Cancel);
     cluster.run(6);
@@ -228,6 +228,41 @@ fn pages_merge_the_queue_and_the_history_in_both_directions() {
 }
 
 #[test]
+fn no_job_starts_between_the_pages_of_a_cancellation() {
+    let (mut cluster, n_jobs) = (Cluster::new(0), control::PAGE_JOBS as u64 + 10);
+    (0..n_jobs).for_each(|_| _ = cluster.submit(job(60_000, 0)));
+    cluster.run(2);
+    let counts = |it: &Cluster| it.queue.usage(it.now).pop().map(|usage| (usage.running, usage.pending));
+    assert_eq!(counts(&cluster), Some((6, n_jobs - 6)));
+    let mut control = Control::new(Filter { is_mine: true, ..Filter::default() }, Action::Cancel);
+    for expected in [(6, 4), (0, 0)] {
+        control.from = cluster.queue.control(&control, &ANYONE, cluster.now).unwrap().next;
+        cluster.run(2);
+        assert_eq!(counts(&cluster), Some(expected));
+    }
+    assert_eq!(control.from, None);
+    assert!((7..=n_jobs).all(|id| cluster.row(id).started_at.is_none()));
+}
+
+#[test]
+fn named_jobs_are_paged_together_with_their_raw_ids() {
+    let mut cluster = Cluster::new(0);
+    assert_eq!([array(job(1, 0), "1-3"), job(1, 0)].map(|it| cluster.submit(it)), [1, 4]);
+    cluster.drain();
+    let filter = Filter { jobs: [99, 4, 3, 2].map(JobRef::from).into(), ..Filter::default() };
+    let mut query = Query { filter, limit: Some(1), ended_since: Some(Timestamp(0)), ..Query::default() };
+    let (mut raw_ids, mut unknown) = (Vec::new(), Vec::new());
+    while raw_ids.is_empty() || query.from.is_some() {
+        let page = cluster.queue.query(&query, &ANYONE, cluster.now);
+        raw_ids.extend(page.jobs.iter().flat_map(|view| &view.rows).map(|row| row.raw_id));
+        unknown.extend(page.unknown);
+        query.from = page.next;
+    }
+    raw_ids.sort_unstable();
+    assert_eq!((raw_ids, unknown), (vec![2, 3, 4], vec![99.into()]));
+}
+
+#[test]
 fn other_users_can_neither_control_nor_attach() {
     let mut cluster = Cluster::new(0);
     let id = cluster.submit(job(1000, 0));
@@ -235,7 +270,7 @@ fn other_users_can_neither_control_nor_attach() {
     for (caller, refusal) in
         [(viewer, Refusal::Forbidden), (Caller { may_view: &|_| false, ..viewer }, Refusal::Unknown)]
     {
-        let control = Control { filter: filter(id), action: Action::Cancel };
+        let control = Control::new(filter(id), Action::Cancel);
         assert_eq!(cluster.queue.control(&control, &caller, cluster.now).unwrap().refused, [(id, refusal)]);
         assert!(cluster.queue.attach(&id.into(), &caller, cluster.now).is_err());
     }
