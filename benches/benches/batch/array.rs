@@ -24,17 +24,22 @@ with LocalCluster(worker_config=WorkerConfig(cores=2)) as cluster:
 pub(crate) fn bench() -> Result<()> {
     let (cluster, n) = (Cluster::start(1, 2)?, sized(100_000u32));
     let shell = &cluster.shell;
+    // The machine's speed drifts, so xargs runs before and after.
+    let n_sample = n / 10;
+    let xargs = || shell.time(&format!("seq {n_sample} | xargs -n1 -P2 true"));
+    let xargs_before = xargs()?;
     let ours = shell.time(&format!("mesos submit --array=1-{n} -- true"))? / f64::from(n);
     let n_results = shell.run(r#"grep -c '"exit":0' true.results/results.jsonl"#)?;
     assert_eq!(n_results, n.to_string(), "each task has one result");
     note("an array of 100,000 `true`: time per task", ours, "ms");
-    let xargs = shell.time(&format!("seq {n} | xargs -n1 -P2 true"))? / f64::from(n);
-    note("  with `xargs -P2`", xargs, "ms");
+    note("  the master's memory afterwards", cluster.masters.leader().resident_bytes()? as f64 / 1e6, "MB");
+    let xargs = (xargs_before + xargs()?) / f64::from(2 * n_sample);
+    note("  with `xargs -P2`, for 20,000 tasks", xargs, "ms");
     row("  speed against xargs", xargs / ours, "x", Target::AtLeast(1.0));
-    // The full array would take a quarter of an hour.
-    match is_full().then(|| hyperqueue(shell, n / 50)) {
+    // The full array would take several minutes.
+    match is_full().then(|| hyperqueue(shell, n / 20)) {
         Some(Ok(each)) => {
-            note("  with HyperQueue, for 2,000 tasks", each, "ms");
+            note("  with HyperQueue, for 5,000 tasks", each, "ms");
             row("  speed against HyperQueue", each / ours, "x", Target::AtLeast(3.0));
         }
         Some(Err(error)) => println!("HyperQueue cannot be compared: {error}"),

@@ -4,28 +4,31 @@
 //! - `jobs`: `srun true`, and 1,000 separate jobs. The same commands run on Slurm, which needs root and Debian's `slurmctld`,
 //!   `slurmd` and `munge`.
 //! - `array`: 100,000 array tasks, beside `xargs -P` and HyperQueue from PyPI.
-//! - `backlog`: `squeue -j` and a failover, while a million array tasks and 50,000 jobs wait.
+//! - `backlog`: `squeue -j` and a failover, while a million array tasks and 50,000 jobs wait. As root, it also
+//!   times another user's commands while these jobs are submitted, listed and cancelled.
 //! - `utilization`: a simulated mix of small jobs and gangs, beside first come, first served. Writes `queue.svg` next to
 //!   the binary.
 
 mod array;
+mod backlog;
 mod shell;
 mod slurm;
 
-use std::time::Duration;
+use std::os::unix::fs::PermissionsExt;
 
 use mesos_api::resources::Resources;
 use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
 use mesos_benches::emulated::Group;
 use mesos_benches::peers::is_installed;
-use mesos_benches::{Result, Target, daemons, is_full, ms, note, percentile, print_load, row, runs, sized};
+use mesos_benches::{Result, Target, daemons, is_full, note, print_load, row, runs, sized};
 use mesos_simulate::queue::{self, Nodes, Policy};
 
 use crate::shell::Shell;
 use crate::slurm::Slurm;
 
-/// The CPUs that the node declares for separate jobs.
-const SLOTS: u32 = 12;
+/// The number of separate jobs, and the CPUs that the node declares for them. Even when tuned, Slurm refills a freed CPU only
+/// about once per second, so a node with fewer CPUs would measure that interval.
+const N_JOBS: u32 = 1000;
 
 fn main() {
     daemons::run(|| {
@@ -33,7 +36,7 @@ fn main() {
         let parts = [
             ("jobs", jobs as fn() -> _),
             ("array", array::bench),
-            ("backlog", backlog),
+            ("backlog", backlog::bench),
             ("utilization", utilization),
         ];
         parts.into_iter().filter(|(name, _)| runs(name)).try_for_each(|(_, part)| part())
@@ -52,13 +55,21 @@ impl Cluster {
         let (masters, directory, links) = (Group::of(n_masters, &[])?, scratch()?, scratch()?);
         let (list, work_dir) =
             (format!("--master={}", masters.list()), format!("--work_dir={}", scratch()?.display()));
-        let resources = format!("--resources=cpus:{cpus};mem:8192");
+        let resources = format!("--resources=cpus:{cpus};mem:{}", 1024 * cpus);
         let agent = Daemon::start(&["agent", &list, &work_dir, &resources], free_port()?)?;
         eventually("the agent is registered", || masters.count("agents", "") == Some(1))?;
-        std::os::unix::fs::symlink(daemons::binary()?, links.join("mesos"))?;
+        // The build directory may be closed to other users.
+        let (binary, link) = (daemons::binary()?, links.join("mesos"));
+        std::fs::hard_link(&binary, &link).or_else(|_| std::fs::copy(&binary, &link).map(drop))?;
+        for path in [&directory, &links] {
+            std::fs::set_permissions(path, PermissionsExt::from_mode(0o755))?;
+        }
         let path = format!("{}:/usr/bin:/bin", links.display());
-        let shell =
-            Shell { directory, env: vec![("PATH", path), ("MESOS_MASTER", masters.list().to_string())] };
+        let shell = Shell {
+            directory,
+            uid: None,
+            env: vec![("PATH", path), ("MESOS_MASTER", masters.list().to_string())],
+        };
         shell.run(&format!("mesos slurm install '{}'", links.display()))?;
         Ok(Cluster { masters, agent, shell })
     }
@@ -69,18 +80,9 @@ impl Cluster {
     }
 }
 
-/// Returns the median milliseconds of a command on an idle cluster.
-fn latency(shell: &Shell, command: &str) -> Result<f64> {
-    let once = |_| {
-        std::thread::sleep(Duration::from_millis(100));
-        shell.time(command)
-    };
-    Ok(percentile(&mut (0..sized(31)).map(once).collect::<Result<Vec<_>>>()?, 0.5))
-}
-
 /// Returns the milliseconds of `srun true`, and the seconds from the first of 1,000 submissions to the last end.
 fn measure_jobs(name: &str, shell: &Shell) -> Result<(f64, f64)> {
-    let (srun, n) = (latency(shell, "srun true")?, sized(1000));
+    let (srun, n) = (shell.latency("srun true")?, sized(N_JOBS as usize));
     let all = shell.time(&format!(
         r#"for i in $(seq {n}); do sbatch -Q -J many -o /dev/null --wrap true; done
         while [ -n "$(squeue -h -o %i)" ]; do sleep 0.1; done"#
@@ -92,7 +94,7 @@ fn measure_jobs(name: &str, shell: &Shell) -> Result<(f64, f64)> {
 }
 
 fn jobs() -> Result<()> {
-    let cluster = Cluster::start(1, SLOTS)?;
+    let cluster = Cluster::start(1, N_JOBS)?;
     let (srun, all) = measure_jobs("Mesos", &cluster.shell)?;
     cluster.stop();
     if is_full() && is_installed("/usr/sbin/slurmctld") {
@@ -100,32 +102,6 @@ fn jobs() -> Result<()> {
         row("`srun true`: speed against Slurm", their_srun / srun, "x", Target::AtLeast(2.0));
         row("1,000 jobs: speed against Slurm", their_all / all, "x", Target::AtLeast(5.0));
     }
-    Ok(())
-}
-
-fn backlog() -> Result<()> {
-    let mut cluster = Cluster::start(3, 1)?;
-    let (shell, n_jobs) = (&cluster.shell, if is_full() { 50_000 } else { 20 });
-    // The first job holds the only CPU, so that all others are eligible and wait.
-    shell.run("mkfifo gate; sbatch --wrap 'touch blocks; cat gate'")?;
-    eventually("the first job runs", || shell.directory.join("blocks").exists())?;
-    let job = "'touch started; sleep 999'";
-    shell.run(&format!("mesos submit --detach --array=1-1000000 -- sh -c {job}"))?;
-    let ids = shell.run(&format!("seq {n_jobs} | xargs -P8 -I@ sbatch --parsable -J job-@ --wrap {job}"))?;
-    let squeue = format!("squeue -j {}", ids.lines().last().unwrap_or_default());
-    row(
-        "a million tasks and 50,000 jobs wait: `squeue -j`",
-        latency(shell, &squeue)?,
-        "ms",
-        Target::AtMost(50.0),
-    );
-    note("  the leader's memory", cluster.masters.leader().resident_bytes()? as f64 / 1e6, "MB");
-    let killed = cluster.masters.kill_leader();
-    shell.run("echo >gate")?;
-    eventually("the next job starts", || shell.directory.join("started").exists())?;
-    row("  from killing the leader until the next job starts", ms(killed) / 1e3, "s", Target::AtMost(3.0));
-    assert_eq!(shell.run("squeue -h -o %j | grep -c ^job-")?, n_jobs.to_string(), "no job is lost");
-    cluster.stop();
     Ok(())
 }
 

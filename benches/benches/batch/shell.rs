@@ -1,18 +1,29 @@
 //! Runs the same command lines against either queue.
 
+use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use mesos_benches::{Result, ms};
+use mesos_benches::{Result, ms, percentile, sized};
+
+const NOBODY: u32 = 65_534;
 
 /// A directory, and the environment that selects a cluster and its commands.
+#[derive(Clone)]
 pub(crate) struct Shell {
     pub(crate) directory: PathBuf,
     pub(crate) env: Vec<(&'static str, String)>,
+    /// `None` for the benchmark's own user.
+    pub(crate) uid: Option<u32>,
 }
 
 impl Shell {
+    /// Returns `None` unless the benchmark runs as root.
+    pub(crate) fn of_other_user(&self) -> Option<Shell> {
+        nix::unistd::geteuid().is_root().then(|| Shell { uid: Some(NOBODY), ..self.clone() })
+    }
+
     pub(crate) fn command(&self, script: &str) -> Command {
         let mut command = Command::new("/bin/sh");
         command
@@ -22,6 +33,9 @@ impl Shell {
             .stdin(Stdio::null());
         // Cargo's library path slows down the start of every program.
         command.env_remove("LD_LIBRARY_PATH");
+        if let Some(uid) = self.uid {
+            command.uid(uid).gid(uid).env("HOME", &self.directory);
+        }
         command
     }
 
@@ -38,5 +52,14 @@ impl Shell {
     pub(crate) fn time(&self, script: &str) -> Result<f64> {
         let start = Instant::now();
         self.run(script).map(|_| ms(start))
+    }
+
+    /// Returns the median milliseconds of a command. The cluster gets time to become idle between runs.
+    pub(crate) fn latency(&self, command: &str) -> Result<f64> {
+        let once = |_| {
+            std::thread::sleep(Duration::from_millis(100));
+            self.time(&format!("exec {command}"))
+        };
+        Ok(percentile(&mut (0..sized(31)).map(once).collect::<Result<Vec<_>>>()?, 0.5))
     }
 }

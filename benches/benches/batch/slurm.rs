@@ -5,7 +5,7 @@ use std::process::{Child, Stdio};
 use mesos_benches::Result;
 use mesos_benches::daemons::{eventually, free_port, scratch};
 
-use crate::SLOTS;
+use crate::N_JOBS;
 use crate::shell::Shell;
 
 /// The daemons are killed on drop.
@@ -29,18 +29,20 @@ impl Slurm {
             SlurmdSpoolDir={dir}/spool
             SlurmctldPidFile={dir}/slurmctld.pid
             SlurmdPidFile={dir}/slurmd.pid
+            SlurmctldDebug=error
+            SlurmdDebug=error
             ProctrackType=proctrack/pgid
             SelectType=select/cons_tres
             SelectTypeParameters=CR_CPU
             SchedulerParameters=batch_sched_delay=0,sched_min_interval=0,sched_interval=1
             SlurmdParameters=config_overrides
-            NodeName=node NodeHostname=localhost NodeAddr=127.0.0.1 CPUs={SLOTS}
+            NodeName=node NodeHostname=localhost NodeAddr=127.0.0.1 CPUs={N_JOBS}
             PartitionName=main Nodes=node Default=YES\n"
         );
         std::fs::write(directory.join("slurm.conf"), configuration)?;
         let env =
             vec![("SLURM_CONF", format!("{dir}/slurm.conf")), ("PATH", "/usr/bin:/usr/sbin".to_owned())];
-        let mut slurm = Slurm { shell: Shell { directory, env }, daemons: Vec::new() };
+        let mut slurm = Slurm { shell: Shell { directory, env, uid: None }, daemons: Vec::new() };
         slurm.shell.run("mkdir state spool; mungekey --keyfile=key")?;
         slurm.spawn("munged -Ff --socket=$PWD/munge --key-file=key --pid-file=munge.pid --seed-file=seed")?;
         eventually("munged listens", || slurm.shell.directory.join("munge").exists())?;
