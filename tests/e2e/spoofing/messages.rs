@@ -185,9 +185,10 @@ impl KnownIds {
             }
             "mesos.raft.SnapshotPieceReceived" => encode(&(7u64, 1u64, 1u64), &mut out),
             "mesos.shipping.Replicate" => encode(
-                &("user:root", Request { shipment: 1, operation: Operation::PutChunk(Data(vec![1])) }),
+                &(1u128, Request { shipment: 1, operation: Operation::PutChunk(Data(vec![1])) }, None::<()>),
                 &mut out,
             ),
+            "mesos.shipping.Summarize" => encode(&Some((1u128, 1u64)), &mut out),
             "mesos.shipping.Sweep" => encode(&vec![("user:root", 1u64)], &mut out),
             _ => panic!("add a body for the new message `{name}` here"),
         }

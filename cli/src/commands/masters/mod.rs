@@ -3,6 +3,7 @@
 mod backup;
 mod review;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -17,6 +18,8 @@ use serde::Deserialize;
 
 use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, authorized, classify, known};
+use crate::commands::jobs::session::QueueSession;
+use crate::commands::submit::repair_shipments;
 use crate::error::CommandError;
 use crate::http::{self, Response};
 use crate::lists::ListFlags;
@@ -197,6 +200,9 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     };
     let client = cluster.client()?;
     let masters = client.masters();
+    // The files of batch jobs are not in the Raft log. A master hands them over while it is still a member.
+    let queue = QueueSession::of(&client);
+    let handed_over = (change == "remove").then(|| repair_shipments(&queue));
     // Membership changes are idempotent, so retrying is safe.
     let path = format!("/master/masters/{change}?master={changed}");
     let is_final = |response: &Response| response.status != 503;
@@ -204,11 +210,28 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     if response.status != 200 {
         bail!("{}", response.body.trim());
     }
+    let name = changed.to_string();
+    if let Some(lagging) = handed_over {
+        warn_of_missing_files(lagging.map(|all| all.into_iter().filter(|it| *it != name).collect()));
+    } else if change == "add" {
+        warn_of_missing_files(retry(|| repair_shipments(&queue), |lagging| !lagging.contains(&name)));
+    }
     // A removed master no longer knows the membership.
     let others: Vec<HostPort> = masters.iter().filter(|master| **master != changed).cloned().collect();
     let masters = if change == "remove" && !others.is_empty() { &others[..] } else { masters };
     let _ = retry(|| group(masters), Group::is_from_leader);
     list(masters)
+}
+
+fn warn_of_missing_files(lagging: anyhow::Result<BTreeSet<String>>) {
+    let problem = match lagging {
+        Ok(masters) if masters.is_empty() => return,
+        Ok(masters) => {
+            format!("files of batch jobs could not be copied to {}", Vec::from_iter(masters).join(", "))
+        }
+        Err(error) => format!("cannot check that all masters have the files of batch jobs ({error:#})"),
+    };
+    eprintln!("warning: {problem}; keep `shipping/` in the work directories of replaced masters");
 }
 
 fn restore(

@@ -150,6 +150,7 @@ impl SubmitFlags {
             command: Command::Argv(command.to_vec()),
             sweep: Sweep { parameters, env, is_shell: self.task.shell_line(true).is_some() },
             directory: self.chdir.clone().unwrap_or(own.directory),
+            requires_user: self.tenancy.user.is_some(),
             image: self.image.clone(),
             volumes: self.task.task_volumes()?,
             secret_env: self.task.secrets.variables().collect(),

@@ -11,7 +11,7 @@ use tokio::signal::unix::SignalKind;
 use super::array_tasks;
 use super::output::LiveOutput;
 use super::results::{Results, local_directory};
-use super::shipping::{Fetcher, mention_unfetched};
+use super::shipping::{Fetcher, mention_unfetched, recreate_results};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::signalled;
@@ -24,12 +24,26 @@ const FAILURES_SHOWN_MAX: usize = 10;
 const QUIET_SECS: f64 = 1.0;
 /// The pause between requests while many tasks remain, so that results arrive in batches.
 const BATCH_INTERVAL: Duration = Duration::from_millis(50);
+const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// A response with more results than this indicates a backlog.
 const BATCH_SIZE: usize = 200;
 
 /// Waits for a job, and returns its exit code. Records the results if the job was submitted from this machine.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for another process")]
 pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
-    let mut results = local_directory(job).map(|it| Results::lock(&it)).transpose()?.flatten();
+    recreate_results(job)?;
+    let mut report_at = Some(now() + QUIET_SECS);
+    // The files are not here until another follower has finished, and that follower may be killed.
+    let mut results = loop {
+        let Some(directory) = local_directory(job) else { break None };
+        if let Some(results) = Results::lock(&directory)? {
+            break local_directory(job).and(Some(results));
+        }
+        if report_at.take_if(|at| now() > *at).is_some() {
+            eprintln!("waiting: another process is writing results to `{}`", directory.display());
+        }
+        std::thread::sleep(LOCK_INTERVAL);
+    };
     let mut follower = Follower::new(queue, job, results.as_mut());
     let view = follower.collect()?;
     outln!("{}", follower.summary(&view));
@@ -83,8 +97,8 @@ impl<'a> Follower<'a> {
         let mut display = Display::new(self.job);
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
-            let progress = self.queue.watch(&watch)?;
-            fetcher.as_mut().map(|it| it.update(&progress)).transpose()?;
+            let mut progress = self.queue.watch(&watch)?;
+            fetcher.as_mut().map(|it| it.update(&mut progress)).transpose()?;
             self.record(&progress)?;
             display.update(&progress);
             if progress.is_done {
@@ -97,8 +111,9 @@ impl<'a> Follower<'a> {
             (watch.cursor, watch.counts) = (progress.cursor, progress.counts);
         }
         drop(display);
-        let view = self.queue.view(self.job.id.into())?;
+        let mut view = self.queue.view(self.job.id.into())?;
         if let Some(results) = &mut self.results {
+            fetcher.as_mut().map(|it| it.correct(&mut view, &results.journal.succeeded)).transpose()?;
             record_expired(results, &view)?;
             results.close()?;
         } else {

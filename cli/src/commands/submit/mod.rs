@@ -7,8 +7,9 @@ mod results;
 mod shipping;
 mod sweep;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::bail;
 use mesos_batch_api::{Dependency, IndexSet, JobView, Output, State, Submission};
@@ -17,8 +18,8 @@ pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::wait;
 pub(crate) use self::output::print_output;
-use self::results::{Inputs, Journal, Receipt, Results};
-pub(crate) use self::shipping::{FetchFlags, fetch};
+use self::results::{Inputs, Journal, RECEIPT, Receipt, Results};
+pub(crate) use self::shipping::{FetchFlags, fetch, repair_shipments};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
 use crate::error::CommandError;
@@ -31,13 +32,16 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     submission.spec.name = name(&flags, &inputs)?;
     let queue = QueueSession::of(&flags.cluster.client()?).with_timeout(MASTER_TIMEOUT);
     let directory = results_directory(&submission.spec.name);
+    let is_new = !directory.exists();
     let Some(mut results) = Results::lock(&directory)? else {
         bail!("another process is writing results to `{}`; choose another --name", directory.display());
     };
     results.check(&inputs)?;
     let indices = submission.spec.array.as_ref().map_or_else(|| (1..=1).into(), |it| it.indices.clone());
     let earlier = resume(&queue, &mut results, &inputs, &indices, flags.detach)?;
-    if earlier.is_none() && submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1) {
+    let is_single = submission.spec.array.is_none() && results.journal.succeeded.last() <= Some(1);
+    // A journal that `mesos jobs wait` has recreated does not say which command has succeeded.
+    if earlier.is_none() && (is_single || results.journal.inputs().is_none()) {
         results.clear()?;
     }
     let rest = indices.difference(&results.journal.succeeded);
@@ -56,7 +60,8 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
                 array.indices = rest;
             }
             results.begin(inputs, &indices)?;
-            submit(&queue, &flags, submission, &results)?
+            submit(&queue, &flags, submission, &results)
+                .inspect_err(|_| clean_up(&queue, &directory, is_new))?
         }
     };
     if flags.detach {
@@ -155,10 +160,15 @@ fn submit(
     submission.program.output = Output::Directory(results.directory.display().to_string());
     submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission, &results.directory)?);
     let unanswered = Receipt::read(&results.directory)?.filter(|it| it.id.is_none());
+    let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(Receipt::new);
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
-    let submitted = queue.submit(submission)?;
+    let submitted = queue.submit(submission);
+    if is_first_try && submitted.as_ref().is_err_and(|it| !crate::queue::is_unavailable(it)) {
+        std::fs::remove_file(results.directory.join(RECEIPT))?;
+    }
+    let submitted = submitted?;
     submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let view = queue.view(submitted.id.into())?;
     Receipt {
@@ -168,8 +178,20 @@ fn submit(
         ..receipt
     }
     .write(&results.directory)?;
-    shipping::release_earlier(queue, &view.job, &results.directory)?;
+    shipping::release_unused(queue, view.job.spec.shipment.as_ref(), &results.directory)?;
     Ok(view)
+}
+
+/// Removes what a failed submission has created, unless a receipt says that there may be a job.
+fn clean_up(queue: &QueueSession, directory: &Path, is_new: bool) {
+    if directory.join(RECEIPT).exists() {
+        return;
+    }
+    // The caller reports the submission's error. A shipment that is not released expires.
+    let _ = shipping::release_unused(&queue.with_timeout(Duration::ZERO), None, directory);
+    if is_new && let Err(error) = std::fs::remove_dir_all(directory) {
+        eprintln!("warning: cannot remove {}: {error}", directory.display());
+    }
 }
 
 /// Resolves a word of `--after`, preferring results in this directory. Returns `None` if they are complete.

@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use mesos_batch_api::{Job, JobRef, JobRow, Origin};
+use mesos_batch_api::{Job, JobRef, JobRow, Origin, State};
 
 use super::results::{local_directory, open_if_present};
 use crate::commands::jobs::describe;
@@ -64,6 +64,10 @@ impl LiveOutput {
             match updates.recv_timeout(POLL_INTERVAL) {
                 Ok(row) => reader.update(row),
                 Err(RecvTimeoutError::Timeout) => reader.poll()?,
+                // The output of a job that could not return its files is only in the sandbox.
+                Err(RecvTimeoutError::Disconnected) if reader.row.state == State::Failed => {
+                    return reader.poll();
+                }
                 Err(RecvTimeoutError::Disconnected) => return reader.print_local().map(drop),
             }
         };
@@ -109,6 +113,7 @@ impl Reader {
     }
 
     fn update(&mut self, row: JobRow) {
+        self.row.state = row.state;
         if row.nodes.is_empty() || (row.restarts, &row.nodes) == (self.row.restarts, &self.row.nodes) {
             return;
         }

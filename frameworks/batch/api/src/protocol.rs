@@ -198,6 +198,9 @@ pub struct Outcome {
     /// How the main process ended.
     #[serde(skip_serializing_if = "is_default")]
     pub exit: Exit,
+    /// 1 if this node has returned files. See [`JobRow::n_archives`](crate::JobRow::n_archives).
+    #[serde(skip_serializing_if = "is_default")]
+    pub n_archives: u32,
     /// On this node.
     #[serde(skip_serializing_if = "is_default")]
     pub usage: Usage,

@@ -144,6 +144,9 @@ pub struct JobRow {
     /// Over all nodes.
     #[serde(skip_serializing_if = "is_default")]
     pub usage: Usage,
+    /// How many nodes have returned files to the masters. A client that finds fewer archives knows that files are lost.
+    #[serde(skip_serializing_if = "is_default")]
+    pub n_archives: u32,
     /// The UID of the user who cancelled it.
     #[serde(skip_serializing_if = "is_default")]
     pub cancelled_by: Option<u32>,

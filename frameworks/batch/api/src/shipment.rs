@@ -23,6 +23,12 @@ pub struct Shipment {
     /// The shipments of the job's dependencies, oldest first. A copy includes the files that those jobs have written.
     #[serde(skip_serializing_if = "is_default")]
     pub after: Vec<u64>,
+    /// Whether the directory was uploaded before the submission.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_uploaded: bool,
+    /// Whether a dependency had not ended at the submission, and so may have written to the directory afterwards.
+    #[serde(skip_serializing_if = "is_default")]
+    pub predates_dependencies: bool,
 }
 
 /// When a worker uses a copy of the submitter's directory.

@@ -202,6 +202,9 @@ pub struct Program {
     /// The submitter's hostname.
     #[serde(skip_serializing_if = "is_default")]
     pub submit_host: String,
+    /// Keeps the job off agents that cannot switch to its user. They run other jobs as their own user.
+    #[serde(skip_serializing_if = "is_default")]
+    pub requires_user: bool,
     /// A filename pattern for stdin. By default, stdin is empty.
     #[serde(skip_serializing_if = "is_default")]
     pub input: Option<String>,

@@ -21,11 +21,20 @@ pub(crate) struct ChunkWriter<'a> {
     buffer: Vec<u8>,
     pub(crate) hashes: Vec<Hash>,
     pub(crate) n_bytes_sent: u64,
+    /// `tar::Builder` writes a trailer when it is dropped, which must not wait for the masters again.
+    has_failed: bool,
 }
 
 impl<'a> ChunkWriter<'a> {
     pub(crate) fn new(remote: Remote<'a>, progress: &'a dyn Fn(u64)) -> ChunkWriter<'a> {
-        ChunkWriter { remote, progress, buffer: Vec::new(), hashes: Vec::new(), n_bytes_sent: 0 }
+        ChunkWriter {
+            remote,
+            progress,
+            buffer: Vec::new(),
+            hashes: Vec::new(),
+            n_bytes_sent: 0,
+            has_failed: false,
+        }
     }
 
     /// Sends chunks until at most `n_kept` bytes are buffered.
@@ -49,8 +58,14 @@ impl<'a> ChunkWriter<'a> {
 
 impl Write for ChunkWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.has_failed {
+            return Err(io::ErrorKind::BrokenPipe.into());
+        }
         self.buffer.extend_from_slice(bytes);
-        self.drain(BYTES_MAX).map(|()| bytes.len()).map_err(io::Error::other)
+        self.drain(BYTES_MAX)
+            .inspect_err(|_| self.has_failed = true)
+            .map(|()| bytes.len())
+            .map_err(io::Error::other)
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -13,6 +13,13 @@ pub enum ShipError {
     File { action: &'static str, path: PathBuf, cause: io::Error },
     #[error("the files exceed the limit of {} MiB at `{}`", limit >> 20, path.display())]
     TooLarge { limit: u64, path: PathBuf },
+    #[error("`{}` is not readable", .0.display())]
+    Unreadable(PathBuf),
+    #[error(
+        "the job's dependencies wrote different versions of `{}` in separate copies; give each task its own file, or run \
+         `mesos jobs wait` for them, choose a version, and submit again", .0.display()
+    )]
+    Conflict(PathBuf),
     #[error("the masters no longer have the job's files")]
     Missing,
     #[error("the masters sent corrupt data")]

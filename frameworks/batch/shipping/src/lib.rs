@@ -16,8 +16,10 @@ pub mod store;
 mod tests;
 mod tree;
 mod unpack;
+mod versions;
 
 pub use error::ShipError;
 pub use remote::{ARCHIVE_BYTES_MAX, Remote, Transport};
 pub use tree::{Stamp, Tree};
-pub use unpack::{Incoming, Placement, Policy, Replace};
+pub use unpack::{Incoming, Placement, Policy};
+pub use versions::Versions;

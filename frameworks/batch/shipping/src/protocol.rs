@@ -1,5 +1,8 @@
 //! The requests that submitters and workers send to the leading master. All are idempotent.
 
+use std::collections::BTreeSet;
+use std::fmt;
+
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::{DeserializeOwned, Error};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -13,6 +16,12 @@ pub const NAMES_MAX: usize = 4096;
 pub const INPUT: &str = "input";
 /// An empty record by which a worker asks the submitter for [`INPUT`].
 pub const WANTED: &str = "wanted";
+/// An empty record by which the submitter says that it cannot upload [`INPUT`].
+pub const WITHHELD: &str = "withheld";
+/// An empty record that says that the job has run in the submitter's directory, so its results lack some of its files.
+pub const SHARED: &str = "shared";
+/// An empty record from the submitter of a dependent job. It tells a job that wrote no files from one whose files are lost.
+pub const REQUIRED: &str = "required";
 /// An empty record by which the submitter allows the masters to delete the shipment once no active job needs it.
 pub const RELEASED: &str = "released";
 
@@ -25,30 +34,50 @@ pub(crate) fn hash(bytes: &[u8]) -> Hash {
     Sha256::digest(bytes).into()
 }
 
-/// The attempt that wrote a result.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Writer {
-    /// The array index, and the node's place in the gang.
-    pub task: (u32, u32),
-    /// How many attempts of that task came before.
+/// The name of the record with the files that one attempt wrote on one node. Earlier attempts sort first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ResultName {
+    /// How many attempts of the task came before.
     pub restarts: u32,
+    /// See [`worker_id`].
+    pub worker: u64,
+    /// How many results the worker has stored before.
+    pub sequence: u32,
+    /// The array index, or 1.
+    pub index: u32,
+    /// The node's place in the gang.
+    pub node: u32,
 }
 
-/// Names the record of a result. Names sort by the start of their worker, and then by the attempt's sequence number.
-pub fn result_name(worker_started_ms: u64, task_id: &str, sequence: u64, writer: Writer) -> String {
-    let (worker, Writer { task: (index, node), restarts }) = (hex(&hash(task_id.as_bytes())[..4]), writer);
-    format!("result-{worker_started_ms:014}-{worker}-{sequence:010}-{index}-{node}-{restarts}")
+impl ResultName {
+    /// Returns `None` if the record is not a result.
+    pub fn parse(record: &str) -> Option<ResultName> {
+        let mut parts = record.strip_prefix("result-")?.split('-');
+        let worker = u64::from_str_radix(parts.next()?, 16).ok()?;
+        let mut next = || parts.next()?.parse().ok();
+        let name = ResultName { worker, sequence: next()?, index: next()?, node: next()?, restarts: next()? };
+        (name.to_string() == record).then_some(name)
+    }
+
+    /// Returns whether this result was written later in the same copy, or by a later attempt of the same task.
+    pub fn follows(&self, other: &ResultName) -> bool {
+        match self.worker == other.worker {
+            true => self.sequence > other.sequence,
+            false => self.index == other.index && self.restarts > other.restarts,
+        }
+    }
 }
 
-/// Returns the attempt that wrote a record, or `None` if the record is not a result.
-pub fn writer_of(record: &str) -> Option<Writer> {
-    let mut numbers = record.strip_prefix("result-")?.split('-').skip(3).map_while(|it| it.parse().ok());
-    Some(Writer { task: (numbers.next()?, numbers.next()?), restarts: numbers.next()? })
+impl fmt::Display for ResultName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let ResultName { worker, sequence, index, node, restarts } = self;
+        write!(f, "result-{worker:x}-{sequence}-{index}-{node}-{restarts}")
+    }
 }
 
-/// Returns a short name for the worker that wrote a record, or `None` if the record is not a result.
-pub fn worker_of(record: &str) -> Option<&str> {
-    record.strip_prefix("result-")?.split('-').nth(1)
+/// Derives a 48-bit ID for a worker, and so for its copy of the directory, from text that is unique to the worker.
+pub fn worker_id(unique: &str) -> u64 {
+    hash(unique.as_bytes())[..6].iter().fold(0, |id, byte| id << 8 | u64::from(*byte))
 }
 
 pub(crate) fn hex(bytes: &[u8]) -> String {
@@ -64,7 +93,7 @@ pub struct Request {
     pub operation: Operation,
 }
 
-/// Record names have up to 60 ASCII letters, digits and hyphens.
+/// Record names have up to 80 ASCII letters, digits and hyphens.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Operation {
@@ -74,12 +103,21 @@ pub enum Operation {
     PutChunk(Data),
     /// Reads a chunk.
     GetChunk(Hash),
-    /// Adds a record, unless it exists.
+    /// Adds a record, unless it exists. Replies [`Reply::Missing`] unless a quorum has all its chunks.
     PutRecord(String, Data),
     /// Reads a record.
     GetRecord(String),
     /// Lists the first [`NAMES_MAX`] records whose names sort after this name.
     ListAfter(String),
+    /// Makes the masters copy all shipments to each other. Repeat it with the pass from [`Reply::Repairing`].
+    Repair(Option<RepairPass>),
+}
+
+/// Identifies one comparison of the masters' disks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RepairPass {
+    pub(crate) term: u64,
+    pub(crate) number: u64,
 }
 
 /// The reply to a [`Request`].
@@ -94,6 +132,10 @@ pub enum Reply {
     Data(Data),
     /// Sorted names of records.
     Names(Vec<String>),
+    /// This pass has not finished yet.
+    Repairing(RepairPass),
+    /// The pass has finished. These masters, as `host:port`, may still lack files.
+    Repaired(BTreeSet<String>),
     /// A write may have reached some masters.
     Failed(StoreError),
 }

@@ -6,17 +6,20 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use tar::{Builder, Header};
 
 use crate::gitignore::Rules;
-use crate::{ARCHIVE_BYTES_MAX, ShipError};
+use crate::protocol::{Hash, hex};
+use crate::versions::ANCESTORS;
+use crate::{ARCHIVE_BYTES_MAX, ShipError, Versions};
 
 const TAR_BLOCK_BYTES: u64 = 512;
-/// Never shipped in either direction: a job must not install Git hooks, and Python rebuilds its cache.
-pub(crate) const NEVER_SHIPPED: [&str; 2] = [".git", "__pycache__"];
+/// Not shipped in either direction, because Python rebuilds it.
+const PYTHON_CACHE: &str = "__pycache__";
 
-/// Identifies a version of a file without reading it. All directories have the default stamp.
+/// Identifies a version of a file without reading it. Readable directories have the default stamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     inode: u64,
@@ -28,9 +31,6 @@ pub struct Stamp {
 impl Stamp {
     /// Takes the result of lstat(2).
     pub fn of(file: &Metadata) -> Stamp {
-        if file.is_dir() {
-            return Stamp::default();
-        }
         Stamp { inode: file.ino(), size: file.len(), ctime: (file.ctime(), file.ctime_nsec()) }
     }
 
@@ -52,7 +52,7 @@ impl Tree {
     /// Lists everything below `root`.
     ///
     /// # Errors
-    /// `File` if a directory is unreadable.
+    /// `File` if `root` is unreadable.
     pub fn all(root: &Path) -> Result<Tree, ShipError> {
         Tree::scan(root, None, Path::new(""), u64::MAX)
     }
@@ -60,7 +60,7 @@ impl Tree {
     /// Lists what is below the absolute path `root`, except for ignored files and the relative path `excluded`.
     ///
     /// # Errors
-    /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if a directory or its rules are unreadable.
+    /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
     pub fn unignored(root: &Path, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
         Tree::scan(root, Some(Rules::above(root)?), excluded, limit)
     }
@@ -78,17 +78,20 @@ impl Tree {
                 };
                 if !(file.is_file() || file.is_dir() || file.is_symlink())
                     || path == excluded
-                    || NEVER_SHIPPED.iter().any(|name| path.ends_with(name))
+                    || path.ends_with(PYTHON_CACHE)
+                    || rules.is_some() && path.ends_with(".git")
                     || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
                 {
                     continue;
                 }
-                n_bytes = n_bytes.saturating_add(Stamp::of(&file).archive_bytes());
+                let descends = file.is_dir() && !is_unreadable(&entry.path());
+                let stamp = if descends { Stamp::default() } else { Stamp::of(&file) };
+                n_bytes = n_bytes.saturating_add(stamp.archive_bytes());
                 if n_bytes > limit {
                     return Err(ShipError::TooLarge { limit, path });
                 }
-                pending.extend(file.is_dir().then(|| (path.clone(), rules.clone())));
-                tree.0.insert(path, Stamp::of(&file));
+                pending.extend(descends.then(|| (path.clone(), rules.clone())));
+                tree.0.insert(path, stamp);
             }
         }
         Ok(tree)
@@ -98,6 +101,29 @@ impl Tree {
     pub fn changed_since(&self, earlier: &Tree) -> Tree {
         let changed = self.0.iter().filter(|(path, stamp)| earlier.0.get(*path) != Some(stamp));
         Tree(changed.map(|(path, stamp)| (path.clone(), *stamp)).collect())
+    }
+
+    /// Removes the unreadable entries, and the largest files until the rest fits into an archive. Returns an error for each.
+    pub fn remove_unshippable(&mut self, root: &Path) -> Vec<ShipError> {
+        let mut by_size = Vec::from_iter(std::mem::take(&mut self.0));
+        by_size.sort_by_key(|(_, stamp)| stamp.size);
+        let (mut room, mut removed) = (ARCHIVE_BYTES_MAX, Vec::new());
+        for (path, stamp) in by_size {
+            if is_unreadable(&root.join(&path)) {
+                removed.push(ShipError::Unreadable(path));
+            } else if stamp.archive_bytes() > room {
+                removed.push(ShipError::TooLarge { limit: ARCHIVE_BYTES_MAX, path });
+            } else {
+                room -= stamp.archive_bytes();
+                self.0.insert(path, stamp);
+            }
+        }
+        removed
+    }
+
+    /// Removes an entry, but not the entries below it.
+    pub fn remove(&mut self, path: &Path) {
+        self.0.remove(path);
     }
 
     /// Returns the sorted paths. A directory precedes its entries.
@@ -110,33 +136,46 @@ impl Tree {
         self.0.values().map(Stamp::archive_bytes).fold(0, u64::saturating_add)
     }
 
-    pub(crate) fn pack(&self, root: &Path, to: impl Write) -> Result<(), ShipError> {
-        if self.archive_bytes() > ARCHIVE_BYTES_MAX
-            && let Some((largest, _)) = self.0.iter().max_by_key(|(_, stamp)| stamp.size)
-        {
-            return Err(ShipError::TooLarge { limit: ARCHIVE_BYTES_MAX, path: largest.clone() });
-        }
+    pub(crate) fn pack(&self, root: &Path, ancestors: &Versions, to: impl Write) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
         for path in self.paths() {
-            if_present(append(&mut archive, &root.join(path), path))
+            if_present(append(&mut archive, &root.join(path), path, ancestors.of(path)))
                 .map_err(ShipError::file("read", path))?;
         }
         archive.finish().map_err(ShipError::archive)
     }
 }
 
-fn append(archive: &mut Builder<impl Write>, source: &Path, name: &Path) -> io::Result<()> {
+fn is_unreadable(path: &Path) -> bool {
+    path.symlink_metadata().is_ok_and(|file| {
+        let needed = if file.is_dir() { Access::READ_OK | Access::EXEC_OK } else { Access::READ_OK };
+        !file.is_symlink() && access(path, needed).is_err()
+    })
+}
+
+/// Writes nothing if the source has disappeared.
+fn append(
+    archive: &mut Builder<impl Write>,
+    source: &Path,
+    name: &Path,
+    ancestors: &[Hash],
+) -> io::Result<()> {
     let (file, mut header) = (source.symlink_metadata()?, Header::new_gnu());
+    let link = file.is_symlink().then(|| source.read_link()).transpose()?;
+    let content = file.is_file().then(|| File::open(source)).transpose()?;
+    if !ancestors.is_empty() {
+        let list = Vec::from_iter(ancestors.iter().map(|it| hex(it))).join(" ");
+        archive.append_pax_extensions([(ANCESTORS, list.as_bytes())])?;
+    }
     header.set_metadata(&file);
-    if !file.is_file() {
+    let Some(mut content) = content.map(|it| it.take(file.len())) else {
         // The mtime of a directory changes with its ignored entries, and would change the chunk.
         header.set_mtime(0);
-        return match file.is_symlink() {
-            true => archive.append_link(&mut header, name, source.read_link()?),
-            false => archive.append_data(&mut header, name, io::empty()),
+        return match link {
+            Some(link) => archive.append_link(&mut header, name, link),
+            None => archive.append_data(&mut header, name, io::empty()),
         };
-    }
-    let mut content = File::open(source)?.take(file.len());
+    };
     archive.append_data(&mut header, name, &mut content)?;
     if content.limit() > 0 { Err(io::Error::other("it was truncated meanwhile")) } else { Ok(()) }
 }

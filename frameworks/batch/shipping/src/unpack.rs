@@ -1,159 +1,202 @@
 //! Unpacks an archive that may be hostile: a job's results are written on the submitter's machine.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, DirBuilder, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use tar::{Archive, Entry, EntryType};
 use tempfile::TempPath;
 
-use crate::tree::{NEVER_SHIPPED, if_present};
+use crate::protocol::{Hash, hex};
+use crate::tree::if_present;
+use crate::versions::{ANCESTORS, version_of};
 use crate::{ARCHIVE_BYTES_MAX, ShipError, Stamp};
 
-const COMPARED_BYTES: u64 = 64 << 10;
+const DIRECTORY_MODE: u32 = 0o777;
 
-/// A file or symlink of an archive that differs from what is at its path.
+/// An entry of an archive that differs from what is at its path. A parent directory counts as an entry.
 pub struct Incoming<'a> {
     /// Relative to the root, without `.` and `..`.
     pub path: &'a Path,
+    /// A regular file, a symlink or a directory.
+    pub kind: EntryType,
     /// What is there now, unless it is a directory.
     pub existing: Option<Stamp>,
     /// Whether a directory is there now.
     pub is_blocked: bool,
-    /// Whether the entry is a symlink.
-    pub is_symlink: bool,
+    /// Whether the entry's writer had started from the content that is there now.
+    pub supersedes: bool,
 }
 
 /// Where an entry goes. Paths are relative to the root.
 #[derive(Debug, PartialEq)]
 pub enum Placement {
-    /// To its own path.
+    /// To its own path. Whatever is there is deleted.
     Replace,
     /// To its own path, after the existing file is moved to this path.
     BackUpTo(PathBuf),
     /// To this path.
     Divert(PathBuf),
+    /// Nowhere, because a newer version is there.
+    Skip,
 }
 
 /// Decides what happens to existing files.
 pub trait Policy {
+    /// Returns the path to use for an entry.
+    fn rename(&mut self, path: PathBuf) -> PathBuf {
+        path
+    }
+
     /// Called before an entry is moved into place.
     fn place(&mut self, incoming: &Incoming<'_>) -> Placement;
 
-    /// Called once the entry's own path has the entry's content.
-    fn placed(&mut self, _path: &Path, _stamp: Stamp) {}
+    /// Called once the path of a file or symlink has the entry's content, whose hash is `version`.
+    fn placed(&mut self, path: &Path, stamp: Stamp, version: Hash);
 }
 
-/// The policy that overwrites every file.
-pub struct Replace;
-
-impl Policy for Replace {
-    fn place(&mut self, _: &Incoming<'_>) -> Placement {
-        Placement::Replace
-    }
+pub(crate) struct Unpacker<'a> {
+    pub(crate) root: &'a Path,
+    pub(crate) policy: &'a mut dyn Policy,
+    /// The name of an incomplete file. It is fixed, so that a download removes what a killed one has left.
+    pub(crate) staging_name: String,
 }
 
-pub(crate) fn unpack(archive: impl Read, root: &Path, policy: &mut dyn Policy) -> Result<(), ShipError> {
-    for entry in Archive::new(archive).entries().map_err(ShipError::archive)? {
-        let mut entry = entry.map_err(ShipError::archive)?;
-        let path: PathBuf = entry.path().map_err(ShipError::archive)?.components().collect();
-        unpack_entry(&mut entry, root, &path, policy).map_err(ShipError::file("write", &path))?;
-    }
-    Ok(())
-}
-
-fn unpack_entry(
-    entry: &mut Entry<impl Read>,
-    root: &Path,
-    path: &Path,
-    policy: &mut dyn Policy,
-) -> io::Result<()> {
-    let (target, kind) = (resolve(root, path)?, entry.header().entry_type());
-    if kind.is_dir() {
-        return create_directory(&target);
-    }
-    let staged = stage(entry, target.parent().unwrap_or(root))?;
-    let existing = if_present(target.symlink_metadata())?;
-    if existing.is_none() || !is_identical(&staged, &target)? {
-        let is_blocked = existing.as_ref().is_some_and(fs::Metadata::is_dir);
-        let existing = existing.as_ref().filter(|_| !is_blocked).map(Stamp::of);
-        match policy.place(&Incoming { path, existing, is_blocked, is_symlink: kind.is_symlink() }) {
-            Placement::Replace => {}
-            Placement::BackUpTo(backup) => fs::rename(&target, resolve(root, &backup)?)?,
-            Placement::Divert(other) => return Ok(staged.persist(resolve(root, &other)?)?),
+impl Unpacker<'_> {
+    /// Continues after an entry that cannot be written, and returns the first such error.
+    pub(crate) fn unpack(&mut self, archive: impl Read) -> Result<(), ShipError> {
+        let mut result = Ok(());
+        for entry in Archive::new(archive).entries().map_err(ShipError::archive)? {
+            let mut entry = entry.map_err(ShipError::archive)?;
+            let path = self.policy.rename(entry.path().map_err(ShipError::archive)?.components().collect());
+            match self.entry(&mut entry, &path).map_err(ShipError::file("write", &path)) {
+                failed @ Err(ShipError::File { .. }) => result = result.and(failed),
+                other => other?,
+            }
         }
-        staged.persist(&target)?;
+        result
     }
-    policy.placed(path, Stamp::of(&target.symlink_metadata()?));
-    Ok(())
+
+    /// Enters the parents one by one, so that nothing is written through a symlink.
+    fn entry(&mut self, entry: &mut Entry<impl Read>, path: &Path) -> io::Result<()> {
+        let is_inside = path.components().all(|part| matches!(part, Component::Normal(_)));
+        let name = path.file_name().filter(|_| is_inside);
+        let name = name.ok_or_else(|| io::Error::other("the path is outside the directory"))?;
+        let mut parent = PathBuf::new();
+        for part in path.parent().into_iter().flatten() {
+            let Some(entered) = self.directory(&parent.join(part), DIRECTORY_MODE, "")? else {
+                return Ok(());
+            };
+            parent = entered;
+        }
+        let (path, ancestors) = (parent.join(name), ancestors(entry)?);
+        if entry.header().entry_type().is_dir() {
+            return self
+                .directory(&path, entry.header().mode()? & DIRECTORY_MODE | 0o700, &ancestors)
+                .map(drop);
+        }
+        let staged = self.stage(entry, &self.root.join(parent))?;
+        self.file(staged, &path, entry.header().entry_type(), &ancestors)
+    }
+
+    /// Returns where the directory is, or `None` if it is skipped.
+    fn directory(&mut self, path: &Path, mode: u32, ancestors: &str) -> io::Result<Option<PathBuf>> {
+        if self.root.join(path).symlink_metadata().is_ok_and(|it| it.is_dir()) {
+            return Ok(Some(path.to_owned()));
+        }
+        let Some(path) = self.make_room(path, EntryType::Directory, ancestors)? else { return Ok(None) };
+        create_directory(&self.root.join(&path), mode).map(|()| Some(path))
+    }
+
+    fn file(&mut self, staged: TempPath, path: &Path, kind: EntryType, ancestors: &str) -> io::Result<()> {
+        let (target, version) = (self.root.join(path), version_of(&staged)?);
+        let summary = |path: &Path| {
+            path.symlink_metadata().ok().map(|it| (it.file_type(), it.len(), it.mode() & 0o100))
+        };
+        if summary(&staged) != summary(&target) || version_of(&target).ok() != Some(version) {
+            let Some(destination) = self.make_room(path, kind, ancestors)? else { return Ok(()) };
+            staged.persist(self.root.join(&destination))?;
+            if destination != path {
+                return Ok(());
+            }
+        }
+        self.policy.placed(path, Stamp::of(&target.symlink_metadata()?), version);
+        Ok(())
+    }
+
+    /// Carries out the policy's decision. Returns where the entry goes.
+    fn make_room(&mut self, path: &Path, kind: EntryType, ancestors: &str) -> io::Result<Option<PathBuf>> {
+        let target = self.root.join(path);
+        let found = if_present(target.symlink_metadata())?;
+        let is_blocked = found.as_ref().is_some_and(Metadata::is_dir);
+        let existing = found.as_ref().filter(|_| !is_blocked).map(Stamp::of);
+        let supersedes =
+            !ancestors.is_empty() && version_of(&target).is_ok_and(|it| ancestors.contains(&hex(&it)));
+        match self.policy.place(&Incoming { path, kind, existing, is_blocked, supersedes }) {
+            Placement::Replace if is_blocked => fs::remove_dir_all(target)?,
+            Placement::Replace if kind.is_dir() && existing.is_some() => fs::remove_file(target)?,
+            Placement::Replace => {}
+            Placement::BackUpTo(backup) => self.back_up(&target, &backup)?,
+            Placement::Divert(other) => return Ok(Some(other)),
+            Placement::Skip => return Ok(None),
+        }
+        Ok(Some(path.to_owned()))
+    }
+
+    /// Appends `~` to the names that earlier backups have taken for another type of file.
+    fn back_up(&self, file: &Path, backup: &Path) -> io::Result<()> {
+        let (mut path, mut parts) = (self.root.to_owned(), backup.iter().peekable());
+        while let Some(part) = parts.next() {
+            let is_parent = parts.peek().is_some();
+            path.push(part);
+            while path.symlink_metadata().is_ok_and(|it| it.is_dir() != is_parent) {
+                path.as_mut_os_string().push("~");
+            }
+            if is_parent {
+                create_directory(&path, DIRECTORY_MODE)?;
+            }
+        }
+        fs::rename(file, path)
+    }
+
+    /// Writes an entry under the staging name. Drops its owner and its setuid and setgid bits.
+    fn stage(&self, entry: &mut Entry<impl Read>, directory: &Path) -> io::Result<TempPath> {
+        if_present(fs::remove_file(directory.join(&self.staging_name)))?;
+        let (mut name, header) = (tempfile::Builder::new(), entry.header().clone());
+        name.prefix(&self.staging_name).rand_bytes(0);
+        if let (EntryType::Symlink, Some(target)) = (header.entry_type(), entry.link_name()?) {
+            return Ok(name.make_in(directory, |path| symlink(&target, path))?.into_temp_path());
+        }
+        if header.entry_type() != EntryType::Regular || entry.size() > ARCHIVE_BYTES_MAX {
+            return Err(io::Error::other("the type or the size of the entry is not supported"));
+        }
+        let mode = header.mode()? & 0o777 | 0o400;
+        let mut file = name.make_in(directory, |path| {
+            OpenOptions::new().write(true).create_new(true).mode(mode).open(path)
+        })?;
+        if io::copy(entry, file.as_file_mut())? != entry.size() {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        if let Some(mtime) = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)) {
+            file.as_file().set_modified(mtime)?;
+        }
+        Ok(file.into_temp_path())
+    }
 }
 
-/// Joins the paths, and creates the parent directories. No entry can replace a directory, so the result stays below `root`.
-fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
-    let is_allowed = |part| matches!(part, Component::Normal(name) if !NEVER_SHIPPED.iter().any(|it| name.eq_ignore_ascii_case(it)));
-    if path.as_os_str().is_empty() || !path.components().all(is_allowed) {
-        return Err(io::Error::other("a job may not write to this path"));
-    }
-    let mut parent = root.to_owned();
-    for part in path.parent().into_iter().flatten() {
-        parent.push(part);
-        create_directory(&parent)?;
-    }
-    Ok(root.join(path))
+fn ancestors(entry: &mut Entry<impl Read>) -> io::Result<String> {
+    let found = entry.pax_extensions()?.into_iter().flatten().flatten().find(|it| it.key() == Ok(ANCESTORS));
+    Ok(found.and_then(|it| it.value().ok()).unwrap_or_default().to_owned())
 }
 
-fn create_directory(path: &Path) -> io::Result<()> {
-    match fs::create_dir(path) {
+fn create_directory(path: &Path, mode: u32) -> io::Result<()> {
+    match DirBuilder::new().mode(mode).create(path) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         Err(_) if !path.symlink_metadata()?.is_dir() => {
             Err(io::Error::other(format!("`{}` is a symlink or a file, not a directory", path.display())))
         }
         _ => Ok(()),
-    }
-}
-
-/// Writes an entry under a temporary name. Drops its owner and its setuid and setgid bits.
-fn stage(entry: &mut Entry<impl Read>, directory: &Path) -> io::Result<TempPath> {
-    let (names, header) = (tempfile::Builder::new(), entry.header().clone());
-    if let (EntryType::Symlink, Some(target)) = (header.entry_type(), entry.link_name()?) {
-        return Ok(names.make_in(directory, |path| symlink(&target, path))?.into_temp_path());
-    }
-    if header.entry_type() != EntryType::Regular || entry.size() > ARCHIVE_BYTES_MAX {
-        return Err(io::Error::other("the type or the size of the entry is not supported"));
-    }
-    let mode = header.mode()? & 0o777 | 0o400;
-    let mut file = names
-        .make_in(directory, |path| OpenOptions::new().write(true).create_new(true).mode(mode).open(path))?;
-    if io::copy(entry, file.as_file_mut())? != entry.size() {
-        return Err(ErrorKind::UnexpectedEof.into());
-    }
-    if let Some(mtime) = UNIX_EPOCH.checked_add(Duration::from_secs(header.mtime()?)) {
-        file.as_file().set_modified(mtime)?;
-    }
-    Ok(file.into_temp_path())
-}
-
-fn is_identical(new: &Path, old: &Path) -> io::Result<bool> {
-    let summary =
-        |path: &Path| path.symlink_metadata().map(|it| (it.file_type(), it.len(), it.mode() & 0o100));
-    if summary(new)? != summary(old)? {
-        return Ok(false);
-    }
-    if new.is_symlink() {
-        return Ok(new.read_link()? == old.read_link()?);
-    }
-    let (new, old) = (File::open(new)?, File::open(old)?);
-    let next_block = |file: &File| {
-        let mut block = Vec::new();
-        file.take(COMPARED_BYTES).read_to_end(&mut block).map(|_| block)
-    };
-    loop {
-        match (next_block(&new)?, next_block(&old)?) {
-            (new, old) if new != old => return Ok(false),
-            (new, _) if new.is_empty() => return Ok(true),
-            _ => {}
-        }
     }
 }

@@ -411,7 +411,8 @@ fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>, returns_files: bool) -> Out
     // For example, a node could not return its files.
     let cause = cause.or_else(|| outcomes.iter().find(|it| it.state == State::Failed));
     let cause = cause.map(|it| (it.state, it.message.clone()));
-    let mut main = Outcome { usage, ..outcomes.into_iter().next().unwrap_or_default() };
+    let n_archives = outcomes.iter().map(|it| it.n_archives.min(1)).sum();
+    let mut main = Outcome { usage, n_archives, ..outcomes.into_iter().next().unwrap_or_default() };
     if let Some((state, message)) = cause
         && match (main.state, state) {
             (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed) => true,
@@ -429,13 +430,24 @@ fn result_row(row: JobRow, slot: &Slot, outcome: Outcome, now: Timestamp) -> Job
     if outcome.state == State::Pending {
         return JobRow { ended_at: Some(now), ..row };
     }
-    let Outcome { state, message, exit, usage, steps, started_at, elapsed_ms, .. } = outcome;
+    let Outcome { state, message, exit, usage, n_archives, steps, started_at, elapsed_ms, .. } = outcome;
     // The worker's clock may be wrong, but the run time is not.
     let ended_at =
         started_at.0.saturating_add(elapsed_ms).max(slot.launched_at.0.saturating_add(elapsed_ms)).min(now.0);
     let (started_at, ended_at) =
         (Some(Timestamp(ended_at.saturating_sub(elapsed_ms))), Some(Timestamp(ended_at)));
-    JobRow { state, message, exit, usage, steps, started_at, ended_at, nodes: slot.nodes(), ..row }
+    JobRow {
+        state,
+        message,
+        exit,
+        usage,
+        n_archives,
+        steps,
+        started_at,
+        ended_at,
+        nodes: slot.nodes(),
+        ..row
+    }
 }
 
 /// Returns whether a task runs again after an attempt that ended in `state`, and charges that to the task's budgets.

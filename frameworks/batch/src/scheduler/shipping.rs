@@ -6,7 +6,9 @@ use std::time::Duration;
 use libprocess::Future;
 use mesos_api::v1::{AgentId, ExecutorId};
 use mesos_batch_api::Job;
-use mesos_batch_shipping::protocol::{Frame, Operation, Reply, Request, StoreError, WANTED, worker_of};
+use mesos_batch_shipping::protocol::{
+    Frame, Operation, Reply, Request, ResultName, SHARED, StoreError, WANTED,
+};
 use mesos_batch_shipping::store;
 
 use super::{Calls, JobScheduler};
@@ -34,7 +36,10 @@ fn is_allowed(job: &Job, request: &Request) -> bool {
             shipments(job).any(|id| id == request.shipment)
         }
         Operation::LinkChunk(_) | Operation::PutChunk(_) => is_own,
-        Operation::PutRecord(name, _) => is_own && (name == WANTED || worker_of(name).is_some()),
+        Operation::PutRecord(name, _) => {
+            is_own && (name == WANTED || name == SHARED || ResultName::parse(name).is_some())
+        }
+        Operation::Repair(_) => false,
     }
 }
 

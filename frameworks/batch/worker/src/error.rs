@@ -13,12 +13,21 @@ pub(crate) enum WorkerError {
     #[error("the script does not start with `#!` and the path of an interpreter")]
     NoInterpreter,
     #[error(
-        "the node cannot write to the submitter's `{0}`, and the masters have no copy; submit with --ship=always"
+        "the node cannot write to the submitter's `{0}`, and the masters have no copy of it; submit the job again with --ship=always"
     )]
     NotShared(String),
+    #[error(
+        "the job would miss files of its dependencies, because only some jobs run in copies of the directory; run \
+         `mesos jobs wait` for the dependencies and submit again, or pass --ship=always to all jobs"
+    )]
+    SplitPipeline,
+    #[error("the masters no longer have the files of the job's dependencies; submit it again")]
+    DependencyFilesGone,
+    #[error("the agent cannot run the job as `{0}`: that requires root and --switch_user")]
+    WrongUser(String),
     #[error("cannot copy the submitter's directory: {0}")]
-    Download(mesos_batch_shipping::ShipError),
-    #[error("cannot return the job's files, which remain in its sandbox: {0}")]
+    Download(#[from] mesos_batch_shipping::ShipError),
+    #[error("some of the job's files were not returned, and remain in `work/` of its sandbox: {0}")]
     Upload(mesos_batch_shipping::ShipError),
     #[error("the command is empty")]
     NoCommand,
@@ -31,6 +40,11 @@ pub(crate) enum WorkerError {
 }
 
 impl WorkerError {
+    /// Returns whether another worker on this node would fail in the same way.
+    pub(crate) fn rules_out_node(&self) -> bool {
+        matches!(self, Self::NotShared(_) | Self::SplitPipeline | Self::WrongUser(_))
+    }
+
     pub(crate) fn file(
         action: &'static str,
         path: impl AsRef<Path>,

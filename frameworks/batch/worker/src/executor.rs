@@ -154,7 +154,7 @@ impl Worker {
                     calls.send_framework_message(message);
                 }
             }
-            Event::Failed(error @ WorkerError::NotShared(_)) => {
+            Event::Failed(error) if error.rules_out_node() => {
                 task.unusable = Some(error.to_string());
                 self.finish(calls, TaskState::TaskFailed, &error.to_string());
             }

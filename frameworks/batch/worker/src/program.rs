@@ -12,7 +12,7 @@ use std::path::Path;
 use mesos_batch_api::protocol::{Attempt, Launch};
 use mesos_batch_api::{Command, Origin};
 use nix::libc::{ENOENT, ENOEXEC};
-use nix::unistd::{AccessFlags, access};
+use nix::unistd::{AccessFlags, User, access, geteuid};
 
 use crate::environment;
 use crate::error::WorkerError;
@@ -106,6 +106,17 @@ impl MainProgram {
             }
         }
     }
+}
+
+/// Fails if the submitter has named a user, and the agent has not switched to it.
+pub(crate) fn check_user(launch: &Launch) -> Result<(), WorkerError> {
+    let name = &launch.job.owner.user;
+    let uid = || User::from_name(name).ok().flatten().map(|it| it.uid.as_raw()).or(name.parse().ok());
+    // The user database of an image may differ from the agent's.
+    if launch.program.requires_user && launch.program.image.is_none() && uid() != Some(geteuid().as_raw()) {
+        return Err(WorkerError::WrongUser(name.clone()));
+    }
+    Ok(())
 }
 
 fn encode(variables: BTreeMap<String, String>) -> Result<BTreeMap<String, CString>, NulError> {

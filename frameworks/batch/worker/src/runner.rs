@@ -207,6 +207,7 @@ struct Execution {
 impl Runner {
     fn new(mut launch: Launch, ip: IpAddr, shared: Arc<Shared>) -> Result<Runner, WorkerError> {
         let sandbox = sandbox().map_err(WorkerError::system("open the sandbox"))?;
+        crate::program::check_user(&launch)?;
         let workspace = Workspace::prepare(&mut launch, &sandbox, shared.events.clone())?;
         let node = launch.nodes.get(launch.node_index).ok_or(WorkerError::NodeIndex(launch.node_index))?;
         let (gpus, mut container) = (environment::gpus(node), environment::of_container());
@@ -241,7 +242,6 @@ impl Runner {
             self.shared.request_report();
         }
         self.steps.flush(FLUSH_TIMEOUT);
-        self.workspace.into_iter().for_each(Workspace::remove);
     }
 
     /// Returns the next attempt and the step servers of its gang, or `None` if the worker has to exit.
@@ -268,16 +268,12 @@ impl Runner {
         self.supervise(attempt, &mut execution);
         self.shared.fail_on_error(execution.streams.finish(&mut self.logs));
         self.shared.attempts.lock().mark_exited(now());
+        let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
-            self.shared.fail_on_error(workspace.return_files(attempt, self.launch.node_index));
+            self.shared.fail_on_error(workspace.return_files(attempt, &mut outcome));
         }
         self.await_oom_verdict(&execution.exit);
-        Outcome {
-            exit: execution.exit,
-            usage: execution.usage,
-            steps: self.steps.end(),
-            ..Outcome::default()
-        }
+        Outcome { exit: execution.exit, usage: execution.usage, steps: self.steps.end(), ..outcome }
     }
 
     /// With cgroups v1, the OOM killer spares the worker, and the agent then destroys the container with the right reason. An

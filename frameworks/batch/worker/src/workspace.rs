@@ -1,6 +1,7 @@
 //! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -8,12 +9,13 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
-use mesos_batch_api::protocol::{Attempt, Launch};
-use mesos_batch_api::{Output, ShipMode, Shipment};
+use mesos_batch_api::protocol::{Attempt, Launch, Outcome};
+use mesos_batch_api::{Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
-    Frame, INPUT, Reply, Request, StoreError, WANTED, Writer, result_name, writer_of,
+    Frame, INPUT, RELEASED, REQUIRED, Reply, Request, ResultName, SHARED, StoreError, WANTED, WITHHELD,
+    worker_id,
 };
-use mesos_batch_shipping::{Remote, Replace, ShipError, Transport, Tree};
+use mesos_batch_shipping::{Remote, ShipError, Transport, Tree, Versions};
 use nix::time::ClockId;
 use nix::unistd::{AccessFlags, access};
 
@@ -35,11 +37,13 @@ pub(crate) struct Workspace {
     shipment: u64,
     root: PathBuf,
     output: PathBuf,
-    task_id: String,
-    started_ms: u64,
+    /// The name of the next result, except for its attempt.
+    next: ResultName,
+    versions: Versions,
     /// The files after the previous attempt.
     known: Tree,
-    has_unreturned_files: bool,
+    /// The files that exist only here, by the array index of their writer.
+    unreturned: BTreeMap<u32, Vec<PathBuf>>,
 }
 
 impl Workspace {
@@ -50,69 +54,103 @@ impl Workspace {
         events: Deferred<Event>,
     ) -> Result<Option<Workspace>, WorkerError> {
         let Launch { job, program, nodes, node_index, .. } = launch;
-        let (Some(shipment), Output::Directory(output)) = (&job.spec.shipment, &mut program.output) else {
+        let (Some(shipment), Output::Directory(output)) = (&job.spec.shipment, &program.output) else {
             return Ok(None);
         };
-        let original = Path::new(&program.submit_directory).join(&output);
-        if shipment.mode != ShipMode::Always && is_shared(shipment, &original) {
-            *output = original.display().to_string();
+        let (root, link) = (sandbox.join(COPY), QueueLink { events, n_requests: Cell::new(0) });
+        let original = Path::new(&program.submit_directory).join(output);
+        if !needs_copy(&link, shipment, &original)? {
+            program.output = Output::Directory(original.display().to_string());
             return Ok(None);
         }
-        let (root, link) = (sandbox.join(COPY), QueueLink { events, n_requests: Cell::new(0) });
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
-        if shipment.mode != ShipMode::OutputOnly {
-            if !download(&link, shipment, job.spec.array.is_none(), &root).map_err(WorkerError::Download)? {
-                return Err(WorkerError::NotShared(program.submit_directory.clone()));
-            }
-            program.directory = root.display().to_string();
-            program.submit_directory.clone_from(&program.directory);
-        }
-        let copy = root.join(&output);
-        fs::create_dir_all(&copy).map_err(WorkerError::file("create", &copy))?;
-        *output = copy.display().to_string();
-        let known = Tree::all(&root).map_err(WorkerError::Download)?;
-        wait_for_next_timestamp();
-        Ok(Some(Workspace {
+        // Task IDs can repeat after a restore.
+        let worker = worker_id(&format!(
+            "{:?} {:?}",
+            nodes.get(*node_index).map(|it| &it.task_id),
+            UNIX_EPOCH.elapsed()
+        ));
+        let mut workspace = Workspace {
             link,
             shipment: shipment.id,
+            output: root.join(output),
             root,
-            output: copy,
-            task_id: nodes.get(*node_index).map(|node| node.task_id.clone()).unwrap_or_default(),
-            started_ms: UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64,
-            known,
-            has_unreturned_files: false,
-        }))
+            next: ResultName { worker, node: *node_index as u32, ..ResultName::default() },
+            versions: Versions::default(),
+            known: Tree::default(),
+            unreturned: BTreeMap::new(),
+        };
+        if shipment.mode != ShipMode::OutputOnly {
+            if shipment.mode == ShipMode::Never || !wait_for_input(Remote::new(&workspace.link, shipment.id))?
+            {
+                return Err(WorkerError::NotShared(program.submit_directory.clone()));
+            }
+            workspace.download(&shipment.after, job.spec.array.is_none())?;
+            relocate(program, &workspace.root);
+        }
+        fs::create_dir_all(&workspace.output).map_err(WorkerError::file("create", &workspace.output))?;
+        program.output = Output::Directory(workspace.output.display().to_string());
+        workspace.known = Tree::all(&workspace.root)?;
+        wait_for_next_timestamp();
+        Ok(Some(workspace))
     }
 
-    /// Uploads what an attempt has written. Blocks until the masters have stored it.
-    pub(crate) fn return_files(&mut self, attempt: &Attempt, node: usize) -> Result<(), WorkerError> {
-        let index = attempt.index.unwrap_or(1);
-        let writer = Writer { task: (index, node as u32), restarts: attempt.restarts };
-        if let Err(error) = self.upload(attempt.sequence, writer) {
-            self.has_unreturned_files = true;
-            return Err(WorkerError::Upload(error));
-        }
+    /// Unpacks the input, the results of dependencies, and if the job `resumes` the results of its earlier attempts.
+    fn download(&mut self, dependencies: &[u64], resumes: bool) -> Result<(), ShipError> {
+        let own = Remote::new(&self.link, self.shipment);
+        own.download(INPUT, &self.root, &mut self.versions)?;
+        let dependencies = Vec::from_iter(dependencies.iter().map(|id| Remote::new(&self.link, *id)));
+        self.versions.merge(&dependencies, &self.root)?;
+        let mut earlier = if resumes { own.results()? } else { Vec::new() };
+        // If several nodes of a gang wrote a file, each gets its own version back.
+        earlier.sort_by_key(|it| (it.restarts, it.node == self.next.node));
+        earlier.iter().try_for_each(|it| own.download(&it.to_string(), &self.root, &mut self.versions))
+    }
+
+    /// Uploads what an attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
+    pub(crate) fn return_files(
+        &mut self,
+        attempt: &Attempt,
+        outcome: &mut Outcome,
+    ) -> Result<(), WorkerError> {
+        let name = ResultName { index: attempt.index.unwrap_or(1), restarts: attempt.restarts, ..self.next };
+        let uploaded = self.upload(name).map_err(WorkerError::Upload);
+        outcome.n_archives = self.next.sequence - name.sequence;
+        uploaded.inspect_err(|error| outcome.message = error.to_string())?;
+        self.unreturned.remove(&name.index);
         for suffix in ["out", "err"] {
             // Only keeps the scans of a large array short.
-            let _ = fs::remove_file(self.output.join(format!("{index}.{suffix}")));
+            let _ = fs::remove_file(self.output.join(format!("{}.{suffix}", name.index)));
         }
         Ok(())
     }
 
-    fn upload(&mut self, sequence: u64, writer: Writer) -> Result<(), ShipError> {
+    /// If a file cannot be shipped, uploads the others before it fails.
+    fn upload(&mut self, name: ResultName) -> Result<(), ShipError> {
+        // A retry may find the files of its failed attempt, and not write them again.
+        let unreturned = self.unreturned.entry(name.index).or_default();
+        unreturned.iter().for_each(|path| self.known.remove(path));
         let earlier = std::mem::replace(&mut self.known, Tree::all(&self.root)?);
-        let changed = self.known.changed_since(&earlier);
-        if changed.paths().len() > 0 {
-            let record = result_name(self.started_ms, &self.task_id, sequence, writer);
-            Remote::new(&self.link, self.shipment).upload(&record, &self.root, &changed, &drop)?;
-            wait_for_next_timestamp();
+        let mut changed = self.known.changed_since(&earlier);
+        *unreturned = changed.paths().map(Path::to_owned).collect();
+        if unreturned.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        let left_out = changed.remove_unshippable(&self.root);
+        let remote = Remote::new(&self.link, self.shipment);
+        let uploaded = remote.upload(&name.to_string(), &self.root, &changed, &self.versions, &drop);
+        wait_for_next_timestamp();
+        uploaded?;
+        self.next.sequence += 1;
+        left_out.into_iter().next().map_or(Ok(()), Err)
     }
+}
 
+impl Drop for Workspace {
     /// Deletes the copy, unless it has files that exist nowhere else.
-    pub(crate) fn remove(self) {
-        if !self.has_unreturned_files
+    fn drop(&mut self) {
+        if self.unreturned.is_empty()
+            && !std::thread::panicking()
             && let Err(error) = fs::remove_dir_all(&self.root)
         {
             eprintln!("cannot remove {}: {error}", self.root.display());
@@ -150,36 +188,62 @@ fn is_shared(shipment: &Shipment, output: &Path) -> bool {
         && access(output, AccessFlags::W_OK).is_ok()
 }
 
-/// Unpacks the input, the results of dependencies, and if the job `resumes` the results of its earlier attempts.
-/// Returns false if there is no input.
-fn download(link: &QueueLink, shipment: &Shipment, resumes: bool, root: &Path) -> Result<bool, ShipError> {
-    if shipment.mode == ShipMode::Never || !download_input(Remote::new(link, shipment.id), root)? {
-        return Ok(false);
+/// Chooses between the submitter's directory and a copy, so that the job finds all files of its dependencies.
+fn needs_copy(link: &QueueLink, shipment: &Shipment, output: &Path) -> Result<bool, WorkerError> {
+    let (mut is_original_stale, mut is_copy_stale, mut is_gone) = (false, false, false);
+    for id in &shipment.after {
+        let records = Remote::new(link, *id).records()?;
+        let has = |name| records.iter().any(|it| it == name);
+        is_original_stale |= !has(RELEASED) && records.iter().any(|it| ResultName::parse(it).is_some());
+        is_copy_stale |= has(SHARED) && shipment.is_uploaded && shipment.predates_dependencies;
+        is_gone |= !has(REQUIRED);
     }
-    for id in shipment.after.iter().chain(resumes.then_some(&shipment.id)) {
-        let remote = Remote::new(link, *id);
-        let mut records = Vec::from_iter(remote.records()?);
-        // A retry may have run on an older worker.
-        records.sort_by_key(|it| writer_of(it).map(|writer| writer.restarts));
-        for record in records.iter().filter(|it| writer_of(it).is_some()) {
-            remote.download(record, root, &mut Replace)?;
+    if shipment.mode != ShipMode::Always && !is_original_stale && is_shared(shipment, output) {
+        // Masters without disk space must not stop a job that needs none.
+        if shipment.is_uploaded
+            && let Err(error) = Remote::new(link, shipment.id).mark(SHARED)
+        {
+            eprintln!("cannot record that the job runs in the submitter's directory: {error}");
         }
+        Ok(false)
+    } else if is_copy_stale || is_original_stale && shipment.mode == ShipMode::Never {
+        Err(WorkerError::SplitPipeline)
+    } else if is_gone {
+        Err(WorkerError::DependencyFilesGone)
+    } else {
+        Ok(true)
     }
-    Ok(true)
 }
 
-fn download_input(remote: Remote<'_>, root: &Path) -> Result<bool, ShipError> {
-    let (deadline, mut has_asked) = (now() + INPUT_TIMEOUT, false);
-    while now() < deadline {
-        if remote.has(INPUT)? {
-            return remote.download(INPUT, root, &mut Replace).map(|()| true);
+/// Asks the submitter for the directory if the masters lack it. Returns false if it does not arrive.
+fn wait_for_input(remote: Remote<'_>) -> Result<bool, ShipError> {
+    let deadline = now() + INPUT_TIMEOUT;
+    while !remote.has(INPUT)? {
+        if now() >= deadline || remote.has(WITHHELD)? {
+            return Ok(false);
         }
-        if !std::mem::replace(&mut has_asked, true) {
+        if !remote.has(WANTED)? {
             remote.mark(WANTED)?;
         }
         sleep(RETRY_INTERVAL);
     }
-    Ok(false)
+    Ok(true)
+}
+
+/// Moves the program to the copy, along with search paths such as `PATH`, so that an activated virtualenv stays active.
+fn relocate(program: &mut Program, root: &Path) {
+    let in_copy = |entry: &str| {
+        let path = root.join(Path::new(entry).strip_prefix(&program.submit_directory).ok()?);
+        path.exists().then(|| path.display().to_string())
+    };
+    for (_, value) in
+        program.env.iter_mut().filter(|(name, _)| name.ends_with("PATH") || *name == "VIRTUAL_ENV")
+    {
+        *value =
+            Vec::from_iter(value.split(':').map(|it| in_copy(it).unwrap_or_else(|| it.to_owned()))).join(":");
+    }
+    program.directory = root.display().to_string();
+    program.submit_directory.clone_from(&program.directory);
 }
 
 /// File times come from the coarse clock. A write in the same tick as the last scan would go unnoticed.

@@ -7,22 +7,24 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
-use mesos_batch_api::{Job, JobView, Output, Progress, ShipMode, Shipment, State};
-use mesos_batch_shipping::Remote;
-use mesos_batch_shipping::protocol::{RELEASED, worker_of, writer_of};
+use mesos_batch_api::{IndexSet, Job, JobRow, JobView, Output, Progress, ShipMode, Shipment, State, Watch};
+use mesos_batch_shipping::protocol::{INPUT, RELEASED, ResultName};
+use mesos_batch_shipping::{Remote, ShipError};
 
-use super::Marker;
 use super::merge::Merge;
 use super::upload::{OnDemand, Upload};
+use super::{Marker, repair_shipments};
 use crate::client::ClusterFlags;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::{MASTER_TIMEOUT, QueueSession};
-use crate::commands::submit::results::{Results, local_directory};
+use crate::commands::submit::results::{Receipt, Results, local_directory};
 use crate::error::CommandError;
 use crate::output::{counted, outln};
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
+const LOST: &str =
+    "the masters no longer have its files: they were released, have expired, or were lost in a restore";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct FetchFlags {
@@ -71,6 +73,7 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
     let mut fetcher = Fetcher::new(&queue, job, shipment, &directory, marker)?;
     let n_files = fetcher.fetch()?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), fetcher.root.display());
+    fetcher.verify()?;
     if flags.release {
         release(&queue, shipment.id, &fetcher.marker_path)?;
     }
@@ -86,7 +89,7 @@ pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
         .as_ref()
         .and_then(|it| Remote::new(queue, it.id).records().ok())
         .unwrap_or_default();
-    if records.iter().any(|it| worker_of(it).is_some()) && !records.iter().any(|it| it == RELEASED) {
+    if records.iter().any(|it| ResultName::parse(it).is_some()) && !records.iter().any(|it| it == RELEASED) {
         eprintln!(
             "the job's files were not fetched by this command; `mesos jobs fetch {} --to=DIR` does that",
             job.id
@@ -94,12 +97,37 @@ pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
     }
 }
 
-/// Releases the shipments of the jobs that had the results directory before `job`, and of failed submissions.
-pub(crate) fn release_earlier(queue: &QueueSession, job: &Job, directory: &Path) -> anyhow::Result<()> {
-    let own = job.spec.shipment.as_ref().map(|it| it.id);
+/// Creates the results directory again if the job was submitted from the current directory, and it has been removed.
+pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
+    let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else { return Ok(()) };
+    let directory = Path::new(name);
+    // The job may be another user's, who must not choose where this user writes.
+    let is_here = directory.file_name() == Some(name.as_ref())
+        && name.ends_with(".results")
+        && std::env::current_dir().is_ok_and(|it| it == Path::new(&job.directory));
+    if is_here
+        && !directory.exists()
+        && let Some(_lock) = Results::lock(directory)?
+    {
+        eprintln!("warning: {name:?} was removed; only output that the masters still have is restored");
+        Marker::default().write(&shipment.marker(directory))?;
+        Receipt { id: Some(job.id), submitted_at: job.submitted_at, ..Receipt::new() }.write(directory)?;
+    }
+    Ok(())
+}
+
+/// Releases the shipments of failed submissions, and of the collected jobs that had the results directory before `current`.
+pub(crate) fn release_unused(
+    queue: &QueueSession,
+    current: Option<&Shipment>,
+    directory: &Path,
+) -> anyhow::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
-        if let Some(id) = Shipment::id_of_marker(&path).filter(|id| Some(*id) != own) {
+        if let Some(id) = Shipment::id_of_marker(&path).filter(|id| current.is_none_or(|it| it.id != *id))
+            && (Marker::read(&path)?.is_some_and(|it| it.is_collected)
+                || Remote::new(queue, id).results()?.is_empty())
+        {
             release(queue, id, &path)?;
         }
     }
@@ -108,7 +136,9 @@ pub(crate) fn release_earlier(queue: &QueueSession, job: &Job, directory: &Path)
 
 /// The marker goes first: a marker without a shipment means that files have expired.
 fn release(queue: &QueueSession, shipment: u64, marker: &Path) -> anyhow::Result<()> {
-    fs::remove_file(marker).with_context(|| format!("cannot remove {}", marker.display()))?;
+    if marker.exists() {
+        fs::remove_file(marker).with_context(|| format!("cannot remove {}", marker.display()))?;
+    }
     Ok(Remote::new(queue, shipment).mark(RELEASED)?)
 }
 
@@ -116,14 +146,15 @@ fn release(queue: &QueueSession, shipment: u64, marker: &Path) -> anyhow::Result
 pub(crate) struct Fetcher<'a> {
     queue: &'a QueueSession,
     job: &'a Job,
-    shipment: u64,
+    shipment: &'a Shipment,
     root: PathBuf,
     /// The results directory, relative to `root`.
     output: PathBuf,
     marker_path: PathBuf,
     marker: Marker,
     n_records: u32,
-    upload: Option<OnDemand>,
+    /// Dropping it stops the uploads.
+    _upload: Option<OnDemand>,
 }
 
 impl<'a> Fetcher<'a> {
@@ -139,7 +170,7 @@ impl<'a> Fetcher<'a> {
         if matches!(shipment.mode, ShipMode::Auto | ShipMode::Always) {
             let (root, output) = (fetcher.root.clone(), fetcher.output.clone());
             let upload = Upload { shipment: shipment.id, root, output, limit: fetcher.marker.limit };
-            fetcher.upload = Some(upload.on_demand(queue.clone())?);
+            fetcher._upload = Some(upload.on_demand(queue.clone(), shipment.is_uploaded)?);
         }
         Ok(Some(fetcher))
     }
@@ -147,7 +178,7 @@ impl<'a> Fetcher<'a> {
     fn new(
         queue: &'a QueueSession,
         job: &'a Job,
-        shipment: &Shipment,
+        shipment: &'a Shipment,
         results: &Path,
         marker: Marker,
     ) -> anyhow::Result<Fetcher<'a>> {
@@ -157,77 +188,127 @@ impl<'a> Fetcher<'a> {
         Ok(Fetcher {
             queue,
             job,
-            shipment: shipment.id,
+            shipment,
             root: root.to_owned(),
             output: output.into(),
             marker_path: shipment.marker(&results),
             marker,
             n_records: 0,
-            upload: None,
+            _upload: None,
         })
     }
 
-    /// Fetches the files of the tasks that have ended. Call it before recording them, because a recorded success never runs again.
+    /// Fetches the files of the tasks that have ended. A task whose files are lost becomes a failure.
+    /// Call it before recording the tasks, because a recorded success never runs again.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
-    pub(crate) fn update(&mut self, progress: &Progress) -> anyhow::Result<()> {
-        self.upload.as_mut().map(OnDemand::check).transpose()?;
-        if progress.is_done || !progress.results.is_empty() {
+    pub(crate) fn update(&mut self, progress: &mut Progress) -> anyhow::Result<()> {
+        if progress.is_done || progress.results.iter().any(|row| !self.marker.has_files_of(row)) {
             if !progress.active.is_empty() {
                 std::thread::sleep(PAUSE_PER_RECORD * self.n_records);
             }
-            self.fetch().context("cannot fetch the job's files")?;
+            self.fetch()?;
         }
+        if self.marker.lost.is_empty() && progress.results.iter().any(|row| !self.marker.has_files_of(row)) {
+            // The listing may have come from a master that has just joined.
+            repair_shipments(self.queue)?;
+            self.fetch()?;
+        }
+        for row in &mut progress.results {
+            let index = row.index.unwrap_or(1);
+            if self.marker.has_files_of(row) {
+                self.marker.lost.remove(index);
+            } else if row.state == State::Completed {
+                self.marker.lost.insert(index);
+                mark_lost(row);
+            } else if row.index.is_none() {
+                eprintln!("warning: job {}: {LOST}", self.job.id);
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the files of all tasks that have succeeded so far are here.
+    fn verify(&mut self) -> anyhow::Result<()> {
+        let mut watch = Watch { id: self.job.id, ..Watch::default() };
+        loop {
+            let mut progress = self.queue.watch(&watch)?;
+            self.update(&mut progress)?;
+            watch.cursor = progress.cursor;
+            if progress.is_done || progress.results.is_empty() {
+                anyhow::ensure!(
+                    self.marker.lost.is_empty(),
+                    "job {}, task {}: {LOST}",
+                    watch.id,
+                    self.marker.lost
+                );
+                return Ok(());
+            }
+        }
+    }
+
+    /// Turns the successes whose files are lost into failures. `recorded` has the successes that have passed `update`.
+    pub(crate) fn correct(&mut self, view: &mut JobView, recorded: &IndexSet) -> anyhow::Result<()> {
+        let lost = &mut self.marker.lost;
+        if let Some(completed) = view.indices.get_mut(&State::Completed) {
+            // The history has dropped the rows of these tasks, so only the loss of the whole shipment shows.
+            let unchecked = completed.difference(recorded);
+            if !unchecked.is_empty()
+                && self.shipment.is_uploaded
+                && !Remote::new(self.queue, self.shipment.id).has(INPUT)?
+            {
+                lost.insert_all(&unchecked);
+            }
+            completed.remove_all(lost);
+            view.indices.entry(State::Failed).or_default().insert_all(lost);
+        }
+        view.rows.iter_mut().filter(|row| lost.contains(row.index.unwrap_or(1))).for_each(mark_lost);
         Ok(())
     }
 
     /// Releases the shipment of a job that has succeeded. Any other job may be retried.
     pub(crate) fn finish(self, view: &JobView) -> anyhow::Result<()> {
         match overall_state(view) {
-            State::Completed => release(self.queue, self.shipment, &self.marker_path),
+            State::Completed => release(self.queue, self.shipment.id, &self.marker_path),
             _ => Marker { is_collected: true, ..self.marker }.write(&self.marker_path),
         }
     }
 
-    /// Returns the number of new files, once they are fsynced.
+    /// Returns the number of new files, once they are fsynced. If a file cannot be written, fetches the others before it fails.
     fn fetch(&mut self) -> anyhow::Result<usize> {
-        let (remote, marker) = (Remote::new(self.queue, self.shipment), &mut self.marker);
-        let records = remote.records()?;
-        if records.is_empty() {
-            if marker.is_stored && !marker.is_collected {
-                bail!(
-                    "they have expired, or belong to another user; remove {} to run the job again",
-                    self.output.display()
-                );
-            }
+        let (remote, marker) = (Remote::new(self.queue, self.shipment.id), &mut self.marker);
+        let mut results = remote.results()?;
+        self.n_records = results.len() as u32;
+        results.retain(|it| !marker.has_result(it));
+        if results.is_empty() {
             return Ok(0);
         }
-        (marker.is_stored, self.n_records) = (true, records.len() as u32);
-        let mut dirty = BTreeSet::new();
-        let downloaded =
-            records.iter().filter_map(|it| Some((it, worker_of(it)?))).try_for_each(|(record, worker)| {
-                if marker.fetched.get(worker) < Some(record) {
-                    let writer = writer_of(record)
-                        .with_context(|| format!("the result {record:?} names no attempt"))?;
-                    let mut merge = Merge {
-                        job: self.job,
-                        output: &self.output,
-                        worker,
-                        writer,
-                        marker,
-                        dirty: &mut dirty,
-                    };
-                    remote.download(record, &self.root, &mut merge)?;
-                    marker.fetched.insert(worker.to_owned(), record.clone());
+        let (mut dirty, mut downloaded) = (BTreeSet::new(), Ok(()));
+        for result in results {
+            let mut merge =
+                Merge { job: self.job.id, output: &self.output, result, marker, dirty: &mut dirty };
+            match remote.download(&result.to_string(), &self.root, &mut merge) {
+                Ok(()) => marker.add_result(&result),
+                // `update` reports the loss.
+                Err(ShipError::Missing) => {}
+                failed @ Err(ShipError::File { .. }) => downloaded = downloaded.and(failed),
+                failed => {
+                    downloaded = failed;
+                    break;
                 }
-                anyhow::Ok(())
-            });
+            }
+        }
         let paths = dirty.iter().map(|path| self.root.join(path));
-        for path in paths.clone().filter(|path| !path.is_symlink()) {
+        for path in paths.clone().filter(|path| path.symlink_metadata().is_ok_and(|it| !it.is_symlink())) {
             File::open(&path)
                 .and_then(|it| it.sync_all())
                 .with_context(|| format!("cannot fsync {}", path.display()))?;
         }
-        marker.write(&self.marker_path)?;
-        downloaded.map(|()| paths.filter(|path| !path.is_dir()).count())
+        let saved = marker.write(&self.marker_path);
+        downloaded.context("cannot fetch all of the job's files, which stay on the masters").and(saved)?;
+        Ok(paths.filter(|path| !path.is_dir()).count())
     }
+}
+
+fn mark_lost(row: &mut JobRow) {
+    (row.state, row.message) = (State::Failed, LOST.to_owned());
 }

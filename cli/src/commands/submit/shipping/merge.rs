@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use mesos_batch_api::{Job, Shipment};
-use mesos_batch_shipping::protocol::Writer;
+use mesos_batch_api::{JobId, Shipment};
+use mesos_batch_shipping::protocol::{Hash, ResultName};
 use mesos_batch_shipping::{Incoming, Placement, Policy, Stamp};
 
 use super::Marker;
@@ -15,11 +15,10 @@ const REPLACED: &str = "replaced";
 
 /// Merges one result into the submitter's directory.
 pub(super) struct Merge<'a> {
-    pub(super) job: &'a Job,
+    pub(super) job: JobId,
     /// The results directory, relative to the root.
     pub(super) output: &'a Path,
-    pub(super) worker: &'a str,
-    pub(super) writer: Writer,
+    pub(super) result: ResultName,
     pub(super) marker: &'a mut Marker,
     /// Collects the files and directories that need an fsync.
     pub(super) dirty: &'a mut BTreeSet<PathBuf>,
@@ -38,62 +37,61 @@ impl Merge<'_> {
         })
     }
 
-    fn divert(&mut self, path: &Path, reason: &str) -> Placement {
+    /// Returns another name for the job's version of a path, and warns once.
+    fn set_aside(&mut self, path: &Path, reason: &str) -> PathBuf {
         let mut other = path.to_owned();
-        other.as_mut_os_string().push(format!(".job-{}-{}", self.job.id, self.worker));
+        other.as_mut_os_string().push(format!(".job-{}-{:x}", self.job, self.result.worker));
         if self.marker.conflicts.insert(path.to_string_lossy().into_owned()) {
             // Quoted, because the job chooses the name.
-            eprintln!("warning: {path:?} {reason}; the job's versions are in {path:?}.job-{}-*", self.job.id);
+            eprintln!("warning: {path:?} {reason}; the job's versions are in {path:?}.job-{}-*", self.job);
         }
         self.dirty.extend(other.ancestors().map(Path::to_owned));
-        Placement::Divert(other)
+        other
+    }
+
+    fn divert(&mut self, path: &Path, reason: &str) -> Placement {
+        Placement::Divert(self.set_aside(path, reason))
     }
 }
 
 impl Policy for Merge<'_> {
+    fn rename(&mut self, path: PathBuf) -> PathBuf {
+        path.iter().fold(PathBuf::new(), |parent, name| match name.eq_ignore_ascii_case(".git") {
+            true => self.set_aside(&parent.join(name), "could make Git run the job's hooks"),
+            false => parent.join(name),
+        })
+    }
+
     fn place(&mut self, incoming: &Incoming<'_>) -> Placement {
         let path = incoming.path;
         if incoming.is_blocked {
             return self.divert(path, "is a directory here");
         }
         // The output is printed, so it must not lead to another local file.
-        if self.is_reserved(path) || self.is_output(path) && incoming.is_symlink {
+        if self.is_reserved(path) || self.is_output(path) && !incoming.kind.is_file() {
             return self.divert(path, "is reserved");
         }
         let Some(existing) = incoming.existing.filter(|_| !self.is_output(path)) else {
             return Placement::Replace;
         };
-        match self.marker.written.get(&*path.to_string_lossy()).filter(|(stamp, ..)| *stamp == existing) {
-            Some((_, worker, _)) if worker == self.worker => Placement::Replace,
-            Some(&(.., other)) if other.task == self.writer.task => {
-                match other.restarts > self.writer.restarts {
-                    true => self.divert(path, "was also written by an earlier attempt"),
-                    false => Placement::Replace,
-                }
-            }
-            Some(_) if is_parallel(self.job) => {
-                self.divert(path, "was also written in another copy of the directory")
-            }
-            // A later attempt has started from the files of the earlier attempt.
-            Some(_) => Placement::Replace,
+        let back_up = Placement::BackUpTo(self.output.join(REPLACED).join(path));
+        match self.marker.written.get(&*path.to_string_lossy()).filter(|(stamp, _)| *stamp == existing) {
+            Some((_, other)) if other.follows(&self.result) => Placement::Skip,
+            Some((_, other)) if self.result.follows(other) || incoming.supersedes => Placement::Replace,
+            Some(_) => self.divert(path, "was also written in another copy of the directory"),
+            None if incoming.supersedes => back_up,
+            None if incoming.kind.is_dir() => self.divert(path, "is a file or a symlink here"),
             None if existing.is_newer_than(&self.marker.submitted) => {
                 self.divert(path, "has changed here too")
             }
-            None => Placement::BackUpTo(self.output.join(REPLACED).join(path)),
+            None => back_up,
         }
     }
 
-    fn placed(&mut self, path: &Path, stamp: Stamp) {
+    fn placed(&mut self, path: &Path, stamp: Stamp, _: Hash) {
         self.dirty.extend(path.ancestors().map(Path::to_owned));
         if !self.is_output(path) {
-            self.marker
-                .written
-                .insert(path.to_string_lossy().into_owned(), (stamp, self.worker.to_owned(), self.writer));
+            self.marker.written.insert(path.to_string_lossy().into_owned(), (stamp, self.result));
         }
     }
-}
-
-/// Returns whether the job may run in several copies at once.
-fn is_parallel(job: &Job) -> bool {
-    job.spec.array.is_some() || job.spec.request.nodes.max(job.spec.request.tasks) > Some(1)
 }

@@ -3,27 +3,31 @@
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::bail;
 use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use libprocess::Upid;
 use mesos_api::flag::Bytes;
-use mesos_batch_api::{Dependency, ShipMode, Shipment, Submission};
-use mesos_batch_shipping::protocol::{INPUT, WANTED};
-use mesos_batch_shipping::{ARCHIVE_BYTES_MAX, Remote, ShipError, Stamp, Tree};
+use mesos_batch_api::{Dependency, ShipMode, Shipment, State, Submission};
+use mesos_batch_shipping::protocol::{INPUT, RELEASED, REQUIRED, SHARED, WANTED, WITHHELD};
+use mesos_batch_shipping::{ARCHIVE_BYTES_MAX, Remote, ShipError, Stamp, Tree, Versions};
 
 use super::Marker;
+use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::SubmitFlags;
 use crate::commands::submit::results::local_directory;
+use crate::error::CommandError;
 use crate::output::counted;
 
 /// The types in statfs(2) of NFS, Lustre, GPFS, CephFS, BeeGFS, CIFS and SMB2.
 const NETWORK_FILESYSTEMS: [u32; 7] =
     [0x6969, 0x0bd0_0bd0, 0x4750_4653, 0x00c3_6400, 0x1983_0326, 0xff53_4d42, 0xfe53_4d42];
+const LIMIT_DEFAULT: Bytes = Bytes(256 << 20);
+const TOO_LARGE_ADVICE: &str = "list large files in .gitignore or .mesosignore, or raise --ship_max";
+const SHARED_ONLY: &str = "the job runs only on agents that share this directory";
 /// Nobody can upload on demand for a detached job, so a directory up to this size is uploaded as a precaution.
 const PRECAUTION_BYTES_MAX: u64 = 8 << 20;
 /// The masters are asked whether a worker wants the directory at doubling intervals between these bounds.
@@ -36,8 +40,8 @@ pub(crate) struct ShipFlags {
     #[arg(long = "ship", value_name = "WHEN", default_value = "auto", conflicts_with = "chdir")]
     ship: When,
     /// Maximum size of that copy, up to 2GB.
-    #[arg(long = "ship_max", value_name = "SIZE", default_value = "256MB", value_parser = limit)]
-    ship_max: u64,
+    #[arg(long = "ship_max", value_name = "SIZE", default_value_t = LIMIT_DEFAULT, value_parser = limit)]
+    ship_max: Bytes,
 }
 
 #[derive(ValueEnum, Debug, Clone, Copy)]
@@ -50,10 +54,10 @@ enum When {
     Never,
 }
 
-fn limit(text: &str) -> anyhow::Result<u64> {
+fn limit(text: &str) -> anyhow::Result<Bytes> {
     let Bytes(limit) = text.parse()?;
     anyhow::ensure!(limit <= ARCHIVE_BYTES_MAX, "the maximum is {}", Bytes(ARCHIVE_BYTES_MAX));
-    Ok(limit)
+    Ok(Bytes(limit))
 }
 
 /// Writes the marker to the directory `output`, and uploads the working directory unless all agents seem to share it.
@@ -70,45 +74,70 @@ pub(crate) fn prepare(
         When::Always => ShipMode::Always,
         When::Never => ShipMode::Never,
     };
-    let shipment = Shipment {
-        id: rand::random(),
-        mode,
-        after: unfetched(queue, &submission.spec.dependencies)?,
-        ..Shipment::default()
-    };
-    let (path, limit) = (shipment.marker(output), flags.shipping.ship_max);
-    let created = std::fs::write(&path, "{}").and_then(|()| path.metadata());
-    let submitted = Stamp::of(&created.with_context(|| format!("cannot create {}", path.display()))?);
+    let mut shipment = Shipment { id: rand::random(), mode, ..Shipment::default() };
+    if mode != ShipMode::OutputOnly {
+        submission.spec.dependencies.iter().try_for_each(|it| add_dependency(queue, &mut shipment, it))?;
+    }
+    let (path, limit) = (shipment.marker(output), Some(flags.shipping.ship_max.0));
+    crate::output_file::write(&path, "{}")?;
+    Marker { limit, submitted: Stamp::of(&path.metadata()?), ..Marker::default() }.write(&path)?;
     let upload =
         Upload { shipment: shipment.id, root: std::env::current_dir()?, output: output.to_owned(), limit };
-    let is_stored = match mode {
-        ShipMode::Never | ShipMode::OutputOnly => false,
-        ShipMode::Auto if submission.program.image.is_none() && seems_shared(queue, &upload.root) => {
-            flags.detach && Upload { limit: limit.min(PRECAUTION_BYTES_MAX), ..upload }.send(queue).is_ok()
+    let may_share = mode == ShipMode::Auto && submission.program.image.is_none();
+    match mode {
+        ShipMode::Never | ShipMode::OutputOnly => {}
+        _ if may_share && seems_shared(queue, &upload.root) => {
+            let small = Upload { limit: limit.min(Some(PRECAUTION_BYTES_MAX)), ..upload };
+            shipment.is_uploaded =
+                flags.detach && small.scan().and_then(|tree| small.send(queue, &tree)).is_ok();
         }
-        ShipMode::Auto | ShipMode::Always => upload.run(queue).map(|()| true)?,
-    };
-    Marker { limit, submitted, is_stored, ..Marker::default() }.write(&path)?;
+        _ => match upload.run(queue) {
+            Ok(()) => shipment.is_uploaded = true,
+            // This machine may export the directory to the agents.
+            Err(error @ ShipError::TooLarge { .. }) if may_share => {
+                eprintln!("warning: {SHARED_ONLY}: {}", upload.explain(&error));
+                shipment.mode = ShipMode::Never;
+            }
+            Err(error) => bail!(upload.explain(&error)),
+        },
+    }
     Ok(shipment)
 }
 
-/// Returns the shipments of the dependencies whose files have not come back yet, and of their dependencies.
-fn unfetched(queue: &QueueSession, dependencies: &[Dependency]) -> anyhow::Result<Vec<u64>> {
-    let mut ids = Vec::new();
-    for dependency in dependencies {
-        let Dependency::AfterOk(job) = dependency else { continue };
-        let job = queue.view(job.clone())?.job;
-        // A relative path means that the job is from this directory.
-        if let Some((shipment, output)) = job.spec.shipment.as_ref().zip(local_directory(&job))
-            && output.is_relative()
-            && shipment.marker(&output).exists()
+/// Adds the shipments of a dependency and of its dependencies, unless their files have come back to this directory.
+fn add_dependency(
+    queue: &QueueSession,
+    shipment: &mut Shipment,
+    dependency: &Dependency,
+) -> anyhow::Result<()> {
+    let Dependency::AfterOk(job) = dependency else { return Ok(()) };
+    let view = queue.view(job.clone())?;
+    // A relative path means that the job is from this directory.
+    let output = local_directory(&view.job).filter(|it| it.is_relative());
+    let Some((earlier, output)) = view.job.spec.shipment.as_ref().zip(output) else { return Ok(()) };
+    let Some(marker) = Marker::read(&earlier.marker(&output))? else { return Ok(()) };
+    let remote = Remote::new(queue, earlier.id);
+    if !marker.lost.is_empty() || earlier.is_uploaded && !remote.has(INPUT)? {
+        bail!(CommandError::Conflict(format!(
+            "the masters no longer have the files of job {job}; see `mesos jobs wait {job}`"
+        )));
+    }
+    let expects_sharing = !earlier.is_uploaded && earlier.mode != ShipMode::OutputOnly;
+    if let Err(error) =
+        [REQUIRED].into_iter().chain(expects_sharing.then_some(SHARED)).try_for_each(|it| remote.mark(it))
+    {
+        eprintln!("warning: {SHARED_ONLY}: {error}");
+    }
+    for id in earlier.after.iter().chain([&earlier.id]) {
+        let remote = Remote::new(queue, *id);
+        if !shipment.after.contains(id)
+            && (*id == earlier.id || remote.has(REQUIRED)? && !remote.has(RELEASED)?)
         {
-            let new: Vec<u64> =
-                shipment.after.iter().copied().chain([shipment.id]).filter(|id| !ids.contains(id)).collect();
-            ids.extend(new);
+            shipment.after.push(*id);
         }
     }
-    Ok(ids)
+    shipment.predates_dependencies |= overall_state(&view) != State::Completed;
+    Ok(())
 }
 
 /// A guess that only postpones the upload. Each worker looks for the marker.
@@ -132,19 +161,18 @@ pub(super) struct Upload {
     pub(super) root: PathBuf,
     /// The results directory, relative to `root`. It is not shipped.
     pub(super) output: PathBuf,
-    pub(super) limit: u64,
+    /// `None` is the default of `--ship_max`.
+    pub(super) limit: Option<u64>,
 }
 
 impl Upload {
-    fn run(&self, queue: &QueueSession) -> anyhow::Result<()> {
-        let sent = self.send(queue).map_err(|error| match error {
-            ShipError::TooLarge { .. } => anyhow!(
-                "{error}; list large files in .gitignore or .mesosignore, raise --ship_max, or pass --ship=never if the agents \
-                 share this directory"
-            ),
-            error => error.into(),
-        });
-        let (tree, n_sent) = sent.with_context(|| format!("cannot ship {}", self.root.display()))?;
+    fn run(&self, queue: &QueueSession) -> Result<(), ShipError> {
+        let mut tree = self.scan()?;
+        for error in tree.remove_unshippable(&self.root) {
+            eprintln!("warning: {error}, so it is not shipped");
+        }
+        self.check_search_path(&tree);
+        let n_sent = self.send(queue, &tree)?;
         let (files, size) = (counted(tree.paths().len() as f64, "file"), tree.archive_bytes());
         eprintln!(
             "shipped {files} ({}, of which {} had to be sent)",
@@ -154,48 +182,68 @@ impl Upload {
         Ok(())
     }
 
-    /// Returns the files, and how many bytes were sent.
-    fn send(&self, queue: &QueueSession) -> Result<(Tree, u64), ShipError> {
-        let tree = Tree::unignored(&self.root, &self.output, self.limit)?;
-        let style = ProgressStyle::with_template("shipping {wide_bar} {bytes}/{total_bytes}, {eta} left");
-        let bar = ProgressBar::new(tree.archive_bytes()).with_style(style.expect("the template is valid"));
-        let n_sent = Remote::new(queue, self.shipment).upload(INPUT, &self.root, &tree, &|n| bar.inc(n))?;
-        Ok((tree, n_sent))
+    fn explain(&self, error: &ShipError) -> String {
+        let text = format!("cannot ship {}: {error}", self.root.display());
+        if matches!(error, ShipError::TooLarge { .. }) { format!("{text}; {TOO_LARGE_ADVICE}") } else { text }
     }
 
-    /// Starts a thread that uploads once a worker asks for the directory.
-    pub(super) fn on_demand(self, queue: QueueSession) -> std::io::Result<OnDemand> {
+    fn scan(&self) -> Result<Tree, ShipError> {
+        Tree::unignored(&self.root, &self.output, self.limit.unwrap_or(LIMIT_DEFAULT.0))
+    }
+
+    /// Without its virtualenv, for example, the job would run the node's `python`.
+    fn check_search_path(&self, tree: &Tree) {
+        for entry in std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()) {
+            if let Ok(path) = entry.strip_prefix(&self.root)
+                && entry.is_dir()
+                && !tree.paths().any(|it| it.starts_with(path))
+            {
+                eprintln!(
+                    "warning: `{}` is in PATH, but is ignored and not shipped; see docs/shipping.md#python",
+                    path.display()
+                );
+            }
+        }
+    }
+
+    /// Returns how many bytes were sent.
+    fn send(&self, queue: &QueueSession, tree: &Tree) -> Result<u64, ShipError> {
+        let style = ProgressStyle::with_template("shipping {wide_bar} {bytes}/{total_bytes}, {eta} left");
+        let bar = ProgressBar::new(tree.archive_bytes()).with_style(style.expect("the template is valid"));
+        Remote::new(queue, self.shipment)
+            .upload(INPUT, &self.root, tree, &Versions::default(), &|n| bar.inc(n))
+    }
+
+    /// Starts a thread that uploads whenever a worker asks for the directory. After a restore, workers ask again.
+    pub(super) fn on_demand(self, queue: QueueSession, mut is_uploaded: bool) -> std::io::Result<OnDemand> {
         let (stop, stopped) = channel();
         let run = move || {
-            let mut interval = POLL_MIN;
+            let (remote, mut interval) = (Remote::new(&queue, self.shipment), POLL_MIN);
             while stopped.recv_timeout(interval) == Err(RecvTimeoutError::Timeout) {
+                interval = POLL_MAX.min(2 * interval);
                 // The follower reports an outage of the masters.
-                let records = Remote::new(&queue, self.shipment).records().unwrap_or_default();
-                match [INPUT, WANTED].map(|name| records.iter().any(|it| it == name)) {
-                    [true, _] => break,
-                    [_, true] => return self.run(&queue),
-                    _ => interval = POLL_MAX.min(2 * interval),
+                if remote.has(INPUT).unwrap_or(true) || !remote.has(WANTED).unwrap_or(false) {
+                    continue;
+                }
+                if std::mem::replace(&mut is_uploaded, true) {
+                    eprintln!(
+                        "warning: the masters have lost the job's directory, so it is shipped again as it is now"
+                    );
+                }
+                if let Err(error) = self.run(&queue) {
+                    eprintln!("warning: {SHARED_ONLY}: {}", self.explain(&error));
+                    // Without this record, the workers time out.
+                    let _ = remote.mark(WITHHELD);
+                    return;
                 }
             }
-            Ok(())
         };
-        Ok(OnDemand {
-            thread: Some(std::thread::Builder::new().name("upload".to_owned()).spawn(run)?),
-            _stop: stop,
-        })
+        std::thread::Builder::new().name("upload".to_owned()).spawn(run)?;
+        Ok(OnDemand { _stop: stop })
     }
 }
 
 /// Dropping it stops the thread.
 pub(super) struct OnDemand {
-    thread: Option<JoinHandle<anyhow::Result<()>>>,
     _stop: Sender<()>,
-}
-
-impl OnDemand {
-    /// Returns the error of an upload that has failed by now.
-    pub(super) fn check(&mut self) -> anyhow::Result<()> {
-        let Some(thread) = self.thread.take_if(|it| it.is_finished()) else { return Ok(()) };
-        thread.join().map_err(|_| anyhow!("the upload thread panicked"))?
-    }
 }

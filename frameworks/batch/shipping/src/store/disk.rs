@@ -5,6 +5,8 @@
 //! OWNER/SHIPMENT/HASH              a hard link to the chunk, so that the filesystem counts the references
 //! OWNER/SHIPMENT/NAME.record
 //! ```
+//!
+//! A disk that has a record also has all its chunks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, Metadata};
@@ -13,10 +15,12 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use serde::{Deserialize, Serialize};
 use tempfile::{NamedTempFile, TempDir};
 
+use super::Replicate;
 use crate::protocol::{
-    Data, Hash, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED, Reply, Request, StoreError, hash, hex,
+    Data, Hash, NAMES_MAX, OBJECT_BYTES_MAX, Operation, RELEASED, Reply, StoreError, hash, hex,
 };
 use crate::tree::if_present;
 
@@ -29,6 +33,36 @@ const RETENTION: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const ENTRY_BYTES: u64 = 4096;
 /// The free space that is left for the registry, which shares the filesystem.
 const FREE_BYTES_MIN: u64 = 512 << 20;
+/// The maximum number of summaries in a reply.
+pub(crate) const SUMMARIES_MAX: usize = 256;
+
+/// Returns the hash that stands for an owner on the disks.
+pub(crate) fn owner_key(owner: &str) -> u128 {
+    hash(owner.as_bytes())[..16].iter().fold(0, |key, byte| key << 8 | u128::from(*byte))
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ShipmentKey {
+    pub(crate) owner: u128,
+    pub(crate) id: u64,
+}
+
+impl ShipmentKey {
+    fn of(directory: &Path) -> Option<ShipmentKey> {
+        let mut numbers = directory.iter().rev().map_while(|it| u128::from_str_radix(it.to_str()?, 16).ok());
+        Some(ShipmentKey { id: numbers.next()?.try_into().ok()?, owner: numbers.next()? })
+    }
+}
+
+/// What the masters compare of a shipment.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Summary {
+    pub(crate) key: ShipmentKey,
+    /// The hash of the names of its records.
+    pub(crate) digest: Hash,
+    /// The start of its retention.
+    pub(crate) modified: SystemTime,
+}
 
 impl From<io::Error> for StoreError {
     fn from(error: io::Error) -> StoreError {
@@ -52,8 +86,8 @@ struct Paths {
 }
 
 impl Paths {
-    fn new(root: &Path, owner: &str, shipment: u64) -> Paths {
-        let owner = root.join(hex(&hash(owner.as_bytes())));
+    fn new(root: &Path, owner: u128, shipment: u64) -> Paths {
+        let owner = root.join(format!("{owner:032x}"));
         Paths { shipment: owner.join(format!("{shipment:016x}")), owner }
     }
 
@@ -68,15 +102,23 @@ impl Disk {
     }
 
     /// A write is fsynced when this returns.
-    pub(crate) fn perform(&mut self, owner: &str, request: &Request) -> Result<Reply, StoreError> {
-        let paths = Paths::new(&self.root()?, owner, request.shipment);
+    pub(crate) fn perform(&mut self, message: &Replicate) -> Result<Reply, StoreError> {
+        let paths = Paths::new(&self.root()?, message.owner, message.request.shipment);
+        let reply = self.apply(&paths, &message.request.operation)?;
+        if let (Reply::Stored, Some(modified)) = (&reply, message.modified) {
+            if_present(File::open(&paths.shipment).and_then(|it| it.set_modified(modified)))?;
+        }
+        Ok(reply)
+    }
+
+    fn apply(&mut self, paths: &Paths, operation: &Operation) -> Result<Reply, StoreError> {
         let found = |bytes: Option<Vec<u8>>| bytes.map_or(Reply::Missing, |bytes| Reply::Data(Data(bytes)));
-        match &request.operation {
-            Operation::LinkChunk(hash) => self.link(&paths, hash),
+        match operation {
+            Operation::LinkChunk(hash) => self.link(paths, hash),
             Operation::PutChunk(Data(bytes)) => {
                 let hash = hash(bytes);
-                self.put(&paths, &paths.cached(&hash), bytes)?;
-                link_durably(&paths, &hash)
+                self.put(paths, &paths.cached(&hash), bytes)?;
+                link_durably(paths, &hash)
             }
             Operation::GetChunk(expected) => {
                 let bytes = if_present(fs::read(paths.shipment.join(hex(expected))))?;
@@ -89,11 +131,14 @@ impl Disk {
             }
             Operation::PutRecord(name, Data(bytes)) => {
                 let path = record_path(&paths.shipment, name)?;
+                if !bytes.chunks(size_of::<Hash>()).all(|chunk| paths.shipment.join(hex(chunk)).exists()) {
+                    return Ok(Reply::Missing);
+                }
                 // A release has to work when the quota is exhausted.
                 if name == RELEASED {
                     if_present(File::create(path))?;
                 } else {
-                    self.put(&paths, &path, bytes)?;
+                    self.put(paths, &path, bytes)?;
                 }
                 if_present(sync(&paths.shipment))?;
                 Ok(Reply::Stored)
@@ -102,20 +147,39 @@ impl Disk {
                 Ok(found(if_present(fs::read(record_path(&paths.shipment, name)?))?))
             }
             Operation::ListAfter(after) => {
-                let files = entries(&paths.shipment)?;
-                let names =
-                    files.iter().filter_map(|path| path.file_name()?.to_str()?.strip_suffix(RECORD_SUFFIX));
-                let names = BTreeSet::from_iter(names.filter(|name| *name > after.as_str()));
-                Ok(Reply::Names(names.into_iter().take(NAMES_MAX).map(str::to_owned).collect()))
+                let names = record_names(&paths.shipment)?.into_iter().filter(|name| name > after);
+                Ok(Reply::Names(names.take(NAMES_MAX).collect()))
             }
+            Operation::Repair(_) => Err(StoreError::Invalid),
         }
+    }
+
+    /// Describes the first [`SUMMARIES_MAX`] shipments whose keys sort after `after`.
+    pub(crate) fn summaries(&self, after: Option<ShipmentKey>) -> io::Result<Vec<Summary>> {
+        let Some(root) = &self.root else { return Ok(Vec::new()) };
+        let mut shipments = BTreeMap::new();
+        for owner in entries(root)? {
+            shipments.extend(
+                entries(&owner)?.into_iter().filter_map(|path| Some((ShipmentKey::of(&path)?, path))),
+            );
+        }
+        let summarize = |(key, path): (_, PathBuf)| {
+            let digest = hash(record_names(&path)?.join(" ").as_bytes());
+            Ok(Summary { key, digest, modified: path.metadata()?.modified()? })
+        };
+        shipments
+            .into_iter()
+            .filter(|(key, _)| Some(*key) > after)
+            .take(SUMMARIES_MAX)
+            .map(summarize)
+            .collect()
     }
 
     /// Deletes the released and expired shipments, except for those in `active`, which has owners and IDs.
     pub(crate) fn sweep(&mut self, active: &[(String, u64)], now: SystemTime) -> Result<(), StoreError> {
         let Some(root) = &self.root else { return Ok(()) };
         let active: BTreeSet<_> =
-            active.iter().map(|(owner, id)| Paths::new(root, owner, *id).shipment).collect();
+            active.iter().map(|(owner, id)| Paths::new(root, owner_key(owner), *id).shipment).collect();
         let is_expired = |file: &Metadata| file.modified().is_ok_and(|at| at + RETENTION < now);
         self.usage = None;
         for owner in entries(root)? {
@@ -203,6 +267,13 @@ fn record_path(shipment: &Path, name: &str) -> Result<PathBuf, StoreError> {
     let is_valid =
         name.len() <= NAME_BYTES_MAX && name.bytes().all(|it| it.is_ascii_alphanumeric() || it == b'-');
     is_valid.then(|| shipment.join(format!("{name}{RECORD_SUFFIX}"))).ok_or(StoreError::Invalid)
+}
+
+fn record_names(shipment: &Path) -> io::Result<Vec<String>> {
+    let name = |path: &PathBuf| Some(path.file_name()?.to_str()?.strip_suffix(RECORD_SUFFIX)?.to_owned());
+    let mut names: Vec<_> = entries(shipment)?.iter().filter_map(name).collect();
+    names.sort_unstable();
+    Ok(names)
 }
 
 fn link_durably(paths: &Paths, hash: &Hash) -> Result<Reply, StoreError> {

@@ -5,23 +5,29 @@
 
 pub(crate) mod disk;
 mod quorum;
+pub(crate) mod repair;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use libprocess::{Address, Context, Future, Message, Pid, Process, Promise, Upid};
+use libprocess::{Address, Ask, Context, Future, Message, Pid, Process, Promise, Upid};
 use mesos_detector::{CONTENDER, HostPort, LeaderIs, WatchLeader};
 use serde::{Deserialize, Serialize};
 
-use self::disk::Disk;
+use self::disk::{Disk, ShipmentKey, Summary, owner_key};
 use self::quorum::Tally;
-use crate::protocol::{Reply, Request, StoreError};
+use self::repair::Replica;
+use crate::protocol::{Operation, RepairPass, Reply, Request, StoreError};
 
 /// The process ID of the [`ShipmentStore`].
 pub const ID: &str = "shipping";
 /// How long the leader waits for another master.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Shorter, because the removal of a dead master waits for it.
+const SUMMARY_TIMEOUT: Duration = Duration::from_secs(5);
+/// The minimum pause between repair passes, which any submitter can request.
+const REPAIR_PAUSE: Duration = Duration::from_millis(500);
 /// Bounds on the requests in progress, and so on memory. Clients repeat a rejected request.
 const PENDING_MAX: usize = 64;
 const PENDING_PER_OWNER_MAX: usize = 16;
@@ -30,14 +36,27 @@ const UNAVAILABLE: Reply = Reply::Failed(StoreError::Unavailable);
 /// From the leader's store to the store of each master.
 #[derive(Clone, Serialize, Deserialize, Message)]
 #[message(name = "mesos.shipping.Replicate", reply = Performed, codec = libprocess::codec::bincode)]
-struct Replicate {
-    owner: String,
-    request: Request,
+pub(crate) struct Replicate {
+    pub(crate) owner: u128,
+    pub(crate) request: Request,
+    /// Backdates a write, so that a copy expires together with its original.
+    pub(crate) modified: Option<SystemTime>,
 }
 
 #[derive(Serialize, Deserialize, Message)]
 #[message(name = "mesos.shipping.Performed", codec = libprocess::codec::bincode)]
-struct Performed(Reply);
+pub(crate) struct Performed(Reply);
+
+/// From the leader's store to the store of each master.
+#[derive(Serialize, Deserialize, Message)]
+#[message(name = "mesos.shipping.Summarize", reply = Summarized, codec = libprocess::codec::bincode)]
+struct Summarize {
+    after: Option<ShipmentKey>,
+}
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(name = "mesos.shipping.Summarized", codec = libprocess::codec::bincode)]
+struct Summarized(Option<Vec<Summary>>);
 
 /// From the leader's store to the store of each master.
 #[derive(Clone, Serialize, Deserialize, Message)]
@@ -49,12 +68,15 @@ struct Sweep {
 /// Performs a request of the authenticated `owner`. The store must be the leading master's.
 pub fn perform(store: &Pid<ShipmentStore>, owner: String, request: Request) -> Future<Reply> {
     let (promise, reply) = Promise::new();
-    store.call(move |store, ctx| store.coordinate(Replicate { owner, request }, promise, ctx));
+    store.call(move |store, ctx| match request.operation {
+        Operation::Repair(pass) => promise.set(store.repair(pass, ctx)),
+        _ => store.coordinate(Replicate { owner: owner_key(&owner), request, modified: None }, promise, ctx),
+    });
     reply.outcome().map(|reply| reply.unwrap_or(UNAVAILABLE))
 }
 
-/// Deletes released and expired shipments on all masters. `active` has the owners and IDs of the shipments that jobs need.
-/// Call it regularly with the leading master's store.
+/// Deletes released and expired shipments on all masters, and repairs the others. `active` has the owners and IDs of the
+/// shipments that jobs need. Call it regularly with the leading master's store.
 pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
     store.call(move |store, ctx| {
         let addresses = store.masters.values().filter_map(|peer| peer.address).chain([ctx.address()]);
@@ -62,6 +84,7 @@ pub fn sweep(store: &Pid<ShipmentStore>, active: Vec<(String, u64)>) {
             ctx.send(Upid::new(ID, address), Sweep { active: active.clone() });
         }
         store.resolve(ctx);
+        store.repair(None, ctx);
     });
 }
 
@@ -77,6 +100,11 @@ pub struct ShipmentStore {
     masters: BTreeMap<String, Peer>,
     pending: BTreeMap<u64, Pending>,
     n_requests: u64,
+    /// The current term, and the number of the latest pass that has started.
+    pass: RepairPass,
+    is_repairing: bool,
+    /// The latest pass that has finished, with the masters that it could not repair.
+    repaired: (RepairPass, BTreeSet<String>),
 }
 
 #[derive(Default)]
@@ -86,9 +114,33 @@ struct Peer {
 }
 
 struct Pending {
-    owner: String,
+    owner: u128,
     client: Promise<Reply>,
     tally: Tally,
+}
+
+/// Reaches a master from the thread of a repair pass. Masters accept requests only from the leader's store.
+struct PeerLink {
+    store: Pid<ShipmentStore>,
+    address: Option<Address>,
+}
+
+impl PeerLink {
+    fn ask<M: Ask>(&self, request: M, timeout: Duration) -> Option<M::Reply> {
+        let (to, (promise, reply)) = (Upid::new(ID, self.address?), Promise::new());
+        self.store.call(move |_, ctx| promise.follow(ctx.ask(to, request, timeout)));
+        reply.wait(timeout).ok()
+    }
+}
+
+impl Replica for PeerLink {
+    fn summaries(&self, after: Option<ShipmentKey>) -> Option<Vec<Summary>> {
+        self.ask(Summarize { after }, SUMMARY_TIMEOUT)?.0
+    }
+
+    fn perform(&self, message: Replicate) -> Option<Reply> {
+        self.ask(message, TIMEOUT).map(|Performed(reply)| reply)
+    }
 }
 
 impl Process for Disk {}
@@ -97,6 +149,7 @@ impl Process for ShipmentStore {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::leader_is);
         ctx.install(Self::replicate);
+        ctx.install(Self::summarize);
         ctx.install(Self::sweep);
         ctx.send(Upid::new(CONTENDER, ctx.address()), WatchLeader {});
     }
@@ -114,6 +167,9 @@ impl ShipmentStore {
             masters: BTreeMap::new(),
             pending: BTreeMap::new(),
             n_requests: 0,
+            pass: RepairPass::default(),
+            is_repairing: false,
+            repaired: Default::default(),
         }
     }
 
@@ -122,6 +178,7 @@ impl ShipmentStore {
             return;
         }
         self.leader = message.leader.map(|leader| leader.pid);
+        self.pass.term = message.term;
         let mut known = std::mem::take(&mut self.masters);
         if message.masters.len() > 1 {
             self.masters
@@ -165,7 +222,7 @@ impl ShipmentStore {
         self.n_requests += 1;
         let (number, tally) =
             (self.n_requests, Tally::new(self.masters.len().max(1), &message.request.operation));
-        self.pending.insert(number, Pending { owner: message.owner.clone(), client, tally });
+        self.pending.insert(number, Pending { owner: message.owner, client, tally });
         if self.masters.is_empty() {
             return self.on_disk(message, ctx, move |store, reply, _| store.count(number, reply));
         }
@@ -202,9 +259,45 @@ impl ShipmentStore {
         self.on_disk(message, ctx, move |_, reply, ctx| ctx.send(leader, Performed(reply)));
     }
 
+    /// Returns the outcome of the `awaited` pass, by default the next one. Starts a pass if that is necessary and possible.
+    fn repair(&mut self, awaited: Option<RepairPass>, ctx: &mut Context<Self>) -> Reply {
+        if !self.is_leader(ctx.upid()) {
+            return UNAVAILABLE;
+        }
+        let next = RepairPass { number: self.pass.number + 1, ..self.pass };
+        let awaited = awaited.filter(|it| it.term == next.term).unwrap_or(next);
+        if self.repaired.0 >= awaited {
+            return Reply::Repaired(self.repaired.1.clone());
+        }
+        if !std::mem::replace(&mut self.is_repairing, true) {
+            self.pass = next;
+            let link = |peer: &Peer| PeerLink { store: ctx.pid(), address: peer.address };
+            let masters = self.masters.iter().map(|(name, peer)| (name.clone(), link(peer))).collect();
+            let lagging = ctx.blocking(move || repair::repair(&masters));
+            ctx.then(lagging, move |store, lagging, ctx| {
+                store.repaired = (next, lagging.unwrap_or_else(|_| store.masters.keys().cloned().collect()));
+                ctx.delay(REPAIR_PAUSE, |store, _| store.is_repairing = false);
+            });
+        }
+        Reply::Repairing(awaited)
+    }
+
+    fn summarize(&mut self, from: &Upid, Summarize { after }: Summarize, ctx: &mut Context<Self>) {
+        let Some(disk) = self.is_leader(from).then(|| self.disk(ctx)).flatten() else {
+            return ctx.reply(Summarized(None));
+        };
+        let listed = ctx.dispatch(&disk, move |disk, _| {
+            disk.summaries(after)
+                .inspect_err(|error| tracing::warn!(%error, "cannot list shipped files"))
+                .ok()
+        });
+        let leader = from.clone();
+        ctx.then(listed, move |_, listed, ctx| ctx.send(leader, Summarized(listed.ok().flatten())));
+    }
+
     fn on_disk(
         &mut self,
-        Replicate { owner, request }: Replicate,
+        message: Replicate,
         ctx: &mut Context<Self>,
         then: impl FnOnce(&mut Self, Reply, &mut Context<Self>) + Send + 'static,
     ) {
@@ -213,7 +306,7 @@ impl ShipmentStore {
         };
         self.n_disk_requests += 1;
         let performed =
-            ctx.dispatch(&disk, move |disk, _| disk.perform(&owner, &request).unwrap_or_else(Reply::Failed));
+            ctx.dispatch(&disk, move |disk, _| disk.perform(&message).unwrap_or_else(Reply::Failed));
         ctx.then(performed, move |store, reply, ctx| {
             store.n_disk_requests -= 1;
             if let Ok(Reply::Failed(StoreError::Disk(error))) = &reply {

@@ -37,7 +37,7 @@ impl Tally {
         let (quorum, is_listing) = (self.n_masters / 2 + 1, matches!(reply, Reply::Names(_)));
         self.n_replies += 1;
         match reply {
-            Reply::Data(_) => return Some(reply),
+            Reply::Data(_) | Reply::Repairing(_) | Reply::Repaired(_) => return Some(reply),
             // The client then sends the chunk, which also repairs that master.
             Reply::Missing if self.is_link => return Some(reply),
             Reply::Missing => self.n_missing += 1,
@@ -53,7 +53,7 @@ impl Tally {
             let names = || Reply::Names(self.names.iter().take(NAMES_MAX).cloned().collect());
             return Some(if is_listing { names() } else { Reply::Stored });
         }
-        (self.n_replies == self.n_masters).then(|| match self.n_missing >= quorum {
+        (self.n_replies == self.n_masters).then(|| match self.n_missing + self.n_successes >= quorum {
             true => Reply::Missing,
             false if self.n_successes + self.n_unavailable >= quorum => {
                 Reply::Failed(StoreError::Unavailable)
@@ -80,6 +80,7 @@ mod tests {
             (vec![Stored], None),
             (vec![Stored, Stored], Some(Stored)),
             (vec![Stored, DOWN, FULL], Some(DOWN)),
+            (vec![Stored, DOWN, Missing], Some(Missing)),
             (vec![Stored, FULL, FULL], Some(FULL)),
             (vec![Missing, Missing, data()], Some(data())),
             (vec![Missing, DOWN, DOWN], Some(DOWN)),

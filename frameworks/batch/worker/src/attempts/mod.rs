@@ -329,7 +329,7 @@ impl Attempts {
         self.unreported.push(Outcome {
             sequence: running.attempt.sequence,
             state: cause.state(),
-            message: cause.message().to_owned(),
+            message: if measured.message.is_empty() { cause.message().to_owned() } else { measured.message },
             started_at: running.started_at,
             elapsed_ms: running.exited.unwrap_or(now).saturating_sub(running.started).as_millis() as u64,
             exit: match cause {
