@@ -210,14 +210,14 @@ pub(crate) fn label(name: Option<&str>) -> String {
 
 /// Returns the masters of the named context, the current context, the enclosing job, or this host, in that order.
 pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
-    let config = Config::read()?;
-    let name = name.or(config.context.as_deref());
-    if name.is_none()
-        && let Some(masters) = crate::queue::enter_job_cluster()?
-    {
+    let config = Config::read();
+    // A job inherits `HOME`, but may run as a user who cannot read it.
+    let has_context = name.is_some() || config.as_ref().is_ok_and(|it| it.context.is_some());
+    if !has_context && let Some(masters) = crate::queue::enter_job_cluster()? {
         return Ok(masters);
     }
-    let master = match name {
+    let config = config?;
+    let master = match name.or(config.context.as_deref()) {
         Some(name) => {
             let cluster = config.find(name)?;
             cluster.install_credentials()?;

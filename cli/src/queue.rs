@@ -60,6 +60,11 @@ impl Queue {
         self.0.submit(&Submission { key, spec, program, client_user, user }).map_err(classify)
     }
 
+    /// See [`QueueClient::has_job_token`].
+    pub(crate) fn has_job_token(&self) -> bool {
+        self.0.has_job_token()
+    }
+
     pub(crate) fn query(&self, query: &Query) -> anyhow::Result<Listing> {
         self.0.query(query).map_err(classify)
     }

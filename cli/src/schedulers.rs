@@ -142,6 +142,7 @@ pub(crate) fn queue_settings(
         cluster_key: flags.security.http.managed.as_ref().map(|it| it.key.clone()),
         ca,
         roles: flags.roles.clone(),
+        metrics: None,
     })
 }
 
@@ -171,6 +172,7 @@ pub(crate) fn start(
     let shipments =
         ShipmentStore::new(master.work_dir.as_ref().map(|dir| dir.join("shipping")), *shipping_size);
     let shipments = Some(node.spawn(store::ID, shipments)?);
+    let queue = jobs::QueueSettings { metrics: Some(jobs::QueueMetrics::new(node.metrics())), ..queue };
     let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue), shipments };
     let jobs = jobs::Host::new(options(jobs::ID), settings).with_webui_url(webui_url(jobs::ID));
     let jobs = node.spawn(jobs::ID, jobs.with_user(user.clone()))?;

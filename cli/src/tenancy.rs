@@ -44,6 +44,15 @@ impl TenancyFlags {
         Ok(self.choose(teams.as_deref())?)
     }
 
+    /// Returns the role of a batch job. An empty role selects the role of the enclosing job.
+    pub(crate) fn role_of_job(&self, client: &Client) -> anyhow::Result<String> {
+        if client.queue().has_job_token() {
+            return Ok(self.role.clone().unwrap_or_default());
+        }
+        let teams = if is_signed_in() { wait_for_teams(client)? } else { None };
+        Ok(self.choose(teams.as_deref())?.role)
+    }
+
     fn choose(&self, teams: Option<&[TeamRow]>) -> Result<Tenancy, CommandError> {
         let role = match (&self.role, &memberships(teams.unwrap_or_default())[..]) {
             (Some(role), _) => role.clone(),

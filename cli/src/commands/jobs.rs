@@ -190,7 +190,9 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
         Some(JobsCommand::Show { name, cluster }) => {
             let client = cluster.client()?;
             match show(&client, &name) {
-                Err(error) if is_not_found(&error) => queued::show(&QueueSession::of(&client), &name)?,
+                Err(error) if is_not_found(&error) || client.queue().has_job_token() => {
+                    queued::show(&QueueSession::of(&client), &name)?
+                }
                 shown => shown?,
             }
         }
@@ -250,22 +252,27 @@ pub(crate) fn run(flags: JobsFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+fn scheduled_rows(client: &Client) -> anyhow::Result<Vec<JobRow>> {
+    let jobs: Vec<Job> = match JobsClient::of(client) {
+        // Without services, a cluster has only the queue.
+        Err(error) if is_not_found(&error) => Vec::new(),
+        api => api?.all()?,
+    };
+    let absent = on_absent_agents(client)?;
+    let apps = schedule::apps(client)?.into_iter().filter_map(app_row);
+    Ok(jobs.iter().map(|job| row(job, &absent)).chain(apps).collect())
+}
+
 fn list(flags: &JobsFlags) -> anyhow::Result<()> {
     if let Some(term) = flags.filter.iter().find(|word| word.contains(':')) {
         let why = format!("`{term}` is unknown; this filter only matches parts of names");
         return Err(CommandError::Usage(why).into());
     }
     let client = flags.cluster.client()?;
-    let jobs: Vec<Job> = match JobsClient::of(&client) {
-        // Without services, a cluster has only the queue.
-        Err(error) if is_not_found(&error) => Vec::new(),
-        api => api?.all()?,
-    };
-    let absent = on_absent_agents(&client)?;
     let is_wanted =
         |job: &JobRow| without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()));
-    let apps = schedule::apps(&client)?.into_iter().filter_map(app_row);
-    let mut rows: Vec<_> = jobs.iter().map(|job| row(job, &absent)).chain(apps).filter(is_wanted).collect();
+    let mut rows = if client.queue().has_job_token() { Vec::new() } else { scheduled_rows(&client)? };
+    rows.retain(is_wanted);
     let mut submitted = queued::rows(&QueueSession::of(&client), flags.all)?;
     submitted.retain(is_wanted);
     // Programs read one list, and people read a table of each kind.

@@ -52,6 +52,11 @@ impl QueueClient {
         QueueClient { client: client.with_authorization(format!("Bearer {token}")), prefix: NESTED_PATH }
     }
 
+    /// Returns whether the client uses a job's token, which no other API accepts.
+    pub fn has_job_token(&self) -> bool {
+        self.prefix == NESTED_PATH
+    }
+
     /// Returns once the job is durable. A submission whose response is lost is repeated only if it has a key.
     pub fn submit(&self, submission: &Submission) -> Result<Submitted, Error> {
         self.send("POST", "submit", &mesos_api::json::to_string(submission), !submission.key.is_empty())

@@ -95,6 +95,12 @@ pub struct Readable {
     pub client: Option<Principal>,
 }
 
+/// Returns whether a file is marked as a task's credentials. Permission to read a sandbox must not include permission to act as
+/// its task.
+fn is_private(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "mesos-private")
+}
+
 /// Resolves a virtual path to its canonical real path, checking authorization and confinement.
 fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
     let shown = || quoted(path).to_string();
@@ -108,7 +114,10 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
         Err(error) => Err(FileError::Failed(shown(), error)),
     };
     let (root, real) = (resolve(&place.root)?, resolve(&place.path)?);
-    if real.starts_with(&root) { Ok(real) } else { Err(FileError::Outside(shown())) }
+    if !real.starts_with(&root) {
+        return Err(FileError::Outside(shown()));
+    }
+    if is_private(&real) { Err(FileError::Forbidden) } else { Ok(real) }
 }
 
 /// Lists a directory, sorted by path. Returns an empty list for a file. Performs blocking I/O.
@@ -129,6 +138,10 @@ pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> 
     let failed = |error| FileError::Failed(quoted(path).to_string(), error);
     for entry in entries {
         let entry = entry.map_err(failed)?;
+        // A listed file that cannot be read would fail every copy of its directory.
+        if is_private(entry.file_name().as_ref()) {
+            continue;
+        }
         let own = match entry.metadata() {
             // It was removed meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -425,6 +438,11 @@ mod tests {
             assert!(matches!(read(&files, outside, 0, None), Err(FileError::Outside(_))), "{outside}");
         }
         assert!(matches!(read(&files, "/none", 0, None), Err(FileError::NotFound(_))));
+        fs::write(root.join(".token.mesos-private"), "x").unwrap();
+        std::os::unix::fs::symlink(".token.mesos-private", root.join("token")).unwrap();
+        for private in ["/.token.mesos-private", "/.token.mesos-private/", "/token"] {
+            assert!(matches!(read(&files, private, 0, None), Err(FileError::Forbidden)), "{private}");
+        }
         // A FIFO without a writer.
         nix::unistd::mkfifo(&root.join("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
         assert!(matches!(read(&files, "/pipe", 0, None), Err(FileError::Failed(..))));
@@ -433,6 +451,6 @@ mod tests {
         assert!(list(&root.join("cycle")).is_err(), "a directory that has become a symlink is not listed");
         assert!(format_mode(browse(&files, "").unwrap()[0].mode()).starts_with('l'));
         let paths: Vec<_> = browse(&files, "/").unwrap().into_iter().map(|info| info.path).collect();
-        assert_eq!(paths, ["/cycle", "/link", "/pipe", "/stdout"]);
+        assert_eq!(paths, ["/cycle", "/link", "/pipe", "/stdout", "/token"]);
     }
 }

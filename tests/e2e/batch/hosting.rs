@@ -27,6 +27,7 @@ fn a_plain_master_registers_the_queue_on_first_use_and_ignores_a_claimed_user() 
     eventually(SOON, "the queue has registered", || {
         get_json(cluster.port, "/frameworks")["frameworks"][0]["name"] == "batch"
     });
+    assert_eq!(get_json(cluster.port, "/metrics/snapshot")["batch/tasks_running"], 0.0);
 }
 
 #[test]
@@ -44,7 +45,10 @@ fn a_job_submits_with_its_token_until_it_ends() {
 #[test]
 fn a_job_reaches_the_queue_of_a_tls_cluster_without_the_login_of_its_owner() {
     let (cluster, dir) = (ManagedCluster::start(), shared_dir());
-    let script = format!("{} slurm squeue -h -o %j", binary().display());
+    let script = format!(
+        "{0} slurm squeue -h -o %j && ({0} submit --detach --hold -- true && {0} jobs) > inner 2>&1",
+        binary().display()
+    );
     let args = ["slurm", "sbatch", "-W", "-J", "outer", "--export=NONE", "--wrap", &script];
     let output = capture(cluster.admin().command().args(args).current_dir(&dir));
     assert_eq!(output.code, Some(0), "{output:?}");

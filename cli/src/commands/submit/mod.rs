@@ -153,7 +153,7 @@ fn submit(
     mut submission: Submission,
     results: &Results,
 ) -> anyhow::Result<JobView> {
-    submission.spec.role = flags.tenancy.resolve(Some(&flags.cluster.masters()?))?.role;
+    submission.spec.role = flags.tenancy.role_of_job(&queue.master)?;
     for word in &flags.after {
         submission.spec.dependencies.extend(dependency(queue, word)?);
     }

@@ -107,13 +107,14 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
             return workload::explain_job(&client, name, is_json)
                 .or_else(|error| if is_not_found(&error) { explain_queued(name) } else { Err(error) });
         }
+        let mut unknown_job = None;
         // A number such as 0003 is the end of a framework's ID.
         if flags.on.is_none()
             && !flags.of.starts_with('0')
             && flags.of.parse::<mesos_batch_api::JobRef>().is_ok()
         {
             match explain_queued(&flags.of) {
-                Err(error) if is_not_found(&error) => {}
+                Err(error) if is_not_found(&error) => unknown_job = Some(error),
                 explained => return explained,
             }
         }
@@ -129,7 +130,10 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
             Err(error)
                 if flags.on.is_none() && matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) =>
             {
-                return task::explain(&client, &flags.of, is_json).ok().flatten().ok_or(error);
+                return task::explain(&client, &flags.of, is_json)
+                    .ok()
+                    .flatten()
+                    .ok_or(unknown_job.unwrap_or(error));
             }
             answer => answer? + "\n",
         };

@@ -210,7 +210,7 @@ pub enum Refusal {
     NoRequeue,
 }
 
-/// Waits up to a few seconds for news of a job.
+/// Waits up to a few seconds for a job to change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Watch {
@@ -218,11 +218,11 @@ pub struct Watch {
     pub id: JobId,
     /// [`Progress::cursor`] of the previous response, or 0.
     pub cursor: u64,
-    /// [`Progress::counts`] of the previous response. Any difference is news.
+    /// [`Progress::counts`] of the previous response. Any difference ends the wait.
     pub counts: BTreeMap<State, u64>,
 }
 
-/// News of a job.
+/// The changes to a job since the previous [`Watch`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {

@@ -13,7 +13,7 @@ const MARKER_PREFIX: &str = ".shipment-";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Shipment {
-    /// Names the job's files among the files of its submitter, who chooses it at random.
+    /// Names the job's files among the files of its submitter, who chooses it at random. Listings show others 0.
     pub id: u64,
     /// Identifies the submitter, who may differ from the job's user. The queue overwrites it at the submission.
     pub namespace: String,

@@ -57,7 +57,7 @@ pub struct JobSpec {
     /// Only displayed.
     #[serde(skip_serializing_if = "is_default")]
     pub comment: String,
-    /// Slurm's `--account`. Only displayed.
+    /// Slurm's `--account`. If it names a team and `role` is empty, it selects that team's role.
     #[serde(skip_serializing_if = "is_default")]
     pub account: String,
     /// Without it, the job runs in [`Program::directory`] of each node.
@@ -177,7 +177,7 @@ pub enum Dependency {
     Singleton,
 }
 
-/// What the workers of a job run. Only the job's owner and administrators may read it.
+/// What the workers of a job run. No route of the queue returns it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Program {

@@ -32,14 +32,34 @@ impl Identity {
             self.check_privileges(&directory, role, &user, &submission.program)?;
             check_secrets(&directory, role, &submission.program).map_err(Denied::from)?;
         }
-        let is_expected =
-            submission.user.is_some() || [user.as_str(), ""].contains(&submission.client_user.as_str());
-        let warning = (!is_expected).then(|| {
-            format!("the job runs as the Unix user `{user}`; see docs/batch-admin.md#who-a-job-runs-as")
-        });
+        let is_expected = submission.user.is_some()
+            || self.permissions.name() == Some(&user)
+            || [user.as_str(), ""].contains(&submission.client_user.as_str());
+        let warning = (!is_expected).then(|| self.explain_user(&user, role));
         let look_up = || Some(User::from_name(&user).ok()??.uid.as_raw());
         let uid = self.uid.filter(|_| user == self.user).or_else(look_up);
         Ok((Owner { principal: self.permissions.name().map(str::to_owned), user, uid }, warning))
+    }
+
+    /// Says why a job does not run as its submitter, and what to do about it.
+    fn explain_user(&self, user: &str, role: &str) -> String {
+        let reason = match self.proof {
+            Proof::None => {
+                "the masters cannot verify who you are. Others without an account can cancel it and fetch its files. \
+                 To run as yourself, ask an administrator for an account"
+            }
+            Proof::Socket => "that user owns your connection to the master",
+            Proof::Job { .. } => "the enclosing job does",
+            Proof::Account
+                if self.permissions.directory().is_some_and(|it| it.team_of_role(role).is_some()) =>
+            {
+                "that is your user in this team. An administrator can add users with `mesos teams allow`"
+            }
+            Proof::Account => "you have not selected a user with `mesos submit --user`",
+        };
+        format!(
+            "the job runs as the Unix user `{user}`, because {reason}; see docs/batch-admin.md#who-a-job-runs-as"
+        )
     }
 
     fn role_for(&self, spec: &JobSpec) -> Result<String, ApiError> {
@@ -67,7 +87,8 @@ impl Identity {
     fn user_for(&self, submission: &Submission) -> Result<String, ApiError> {
         let has_account = self.proof == Proof::Account;
         match submission.user.clone() {
-            Some(wanted) if wanted == self.user || has_account || self.is_operator() => Ok(wanted),
+            Some(wanted) if wanted == self.user || has_account || self.is_operator => Ok(wanted),
+            Some(wanted) if self.proof == Proof::None => Err(ApiError::Unidentified(wanted)),
             Some(wanted) => Err(ApiError::OtherUser { wanted, own: self.user.clone() }),
             None if has_account => Ok(self.user_of_account(&submission.spec.role, &submission.client_user)),
             None => Ok(self.user.clone()),
@@ -135,9 +156,10 @@ mod tests {
 
     use mesos_auth::directory::SharedDirectory;
     use mesos_auth::{Acls, Permissions};
-    use mesos_batch_api::Job;
+    use mesos_batch_api::{Job, Shipment};
 
     use super::*;
+    use crate::http::identity::{Socket, share_machine};
 
     /// A client of a cluster whose team `eng` has the Unix users `shared` and `alice`.
     fn account(name: &str) -> Identity {
@@ -152,7 +174,7 @@ mod tests {
         let shared = SharedDirectory::default();
         shared.set(Arc::new(directory));
         let acls = "{}".parse::<Acls>().unwrap().with_teams(shared);
-        Identity::of_client(Permissions::named(Some(Arc::new(acls)), Some(name)), None, None)
+        Identity::of_client(Permissions::named(Some(Arc::new(acls)), Some(name)), Socket::default(), None)
     }
 
     fn submit(client: &Identity, claimed: &str, user: Option<&str>) -> Result<Job, ApiError> {
@@ -167,7 +189,13 @@ mod tests {
 
     #[test]
     fn without_an_account_a_claim_has_no_effect() {
-        let client = |uid| Identity::of_client(Permissions::default(), uid, Some("guest"));
+        let client = |uid| {
+            Identity::of_client(
+                Permissions::default(),
+                Socket { uid, is_same_for_all_masters: true },
+                Some("guest"),
+            )
+        };
         let of_root = submit(&client(Some(0)), "root", None).unwrap();
         for (uid, user) in [(Some(4_123_456), "4123456"), (None, "guest")] {
             let job = submit(&client(uid), "root", None).unwrap();
@@ -175,6 +203,39 @@ mod tests {
             assert!(submit(&client(uid), "root", Some("root")).is_err());
             assert!(client(uid).may_change(&job) && client(Some(0)).may_change(&job));
             assert!(client(uid).may_view(&of_root) && !client(uid).may_change(&of_root));
+        }
+    }
+
+    #[test]
+    fn a_client_keeps_its_jobs_when_the_leader_moves_to_another_machine() {
+        let shares = |masters: [&str; 2]| share_machine(&masters.map(str::to_owned));
+        assert!(shares(["127.0.0.1:1", "127.0.0.2:1"]) && shares(["m1:1", "m1:2"]));
+        let is_same_for_all_masters = shares(["m1:1", "m2:1"]);
+        let clients = [Some(4_123_456), None].map(|uid| {
+            Identity::of_client(Permissions::default(), Socket { uid, is_same_for_all_masters }, None)
+        });
+        for submitter in &clients {
+            let job = submit(submitter, "alice", None).unwrap();
+            assert!(
+                clients.iter().all(
+                    |it| it.may_change(&job) && it.shipping_namespace() == submitter.shipping_namespace()
+                )
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_submitter_sees_the_id_of_a_shipment() {
+        let admin = account("admin");
+        let mut of_root = submit(&admin, "", Some("root")).unwrap();
+        of_root.spec.shipment =
+            Some(Shipment { id: 7, namespace: admin.shipping_namespace(), ..Shipment::default() });
+        let token = |job: &Job| Identity::of_job(job, &admin.permissions);
+        let unprivileged = token(&submit(&admin, "", None).unwrap());
+        for (client, id) in [(&admin, 7), (&token(&of_root), 7), (&unprivileged, 0), (&account("bob"), 0)] {
+            let mut job = of_root.clone();
+            client.redact(&mut job);
+            assert_eq!(job.spec.shipment.unwrap().id, id);
         }
     }
 

@@ -25,6 +25,11 @@ pub(crate) enum ApiError {
     Token,
     #[error("not authorized to run a job as `{}`: you are `{own}`", quoted(wanted))]
     OtherUser { wanted: String, own: String },
+    #[error(
+        "not authorized to run a job as `{}`: the masters cannot verify who you are without an account; \
+         see docs/batch-admin.md#who-a-job-runs-as", quoted(.0)
+    )]
+    Unidentified(String),
     #[error("a job can submit jobs only in its own role, `{0}`")]
     OtherRole(String),
     #[error("not authorized to run jobs in the role `{}`; `mesos teams` shows your teams", quoted(.0))]
@@ -60,9 +65,12 @@ impl From<ApiError> for Response {
             Route | Queue(QueueError::Unknown(_)) => StatusCode::NOT_FOUND,
             Body(BodyError::TooLong(_) | BodyError::TooManyValues) => StatusCode::PAYLOAD_TOO_LARGE,
             Denied(denied) if denied.status() == 403 => StatusCode::FORBIDDEN,
-            Token | OtherUser { .. } | OtherRole(_) | Role(_) | Queue(QueueError::Forbidden(_)) => {
-                StatusCode::FORBIDDEN
-            }
+            Token
+            | Unidentified(_)
+            | OtherUser { .. }
+            | OtherRole(_)
+            | Role(_)
+            | Queue(QueueError::Forbidden(_)) => StatusCode::FORBIDDEN,
             Held | RoleLimit | Queue(QueueError::Limit(..) | QueueError::Ended { .. }) => {
                 StatusCode::CONFLICT
             }

@@ -22,7 +22,8 @@ use serde::de::DeserializeOwned;
 
 pub(crate) use self::error::ApiError;
 use self::fair_queue::FairQueue;
-pub(crate) use self::identity::Identity;
+use self::identity::Socket;
+pub(crate) use self::identity::{Identity, share_machine};
 use self::routes::Reply;
 use crate::scheduler::{CAPACITY_TIMEOUT, Calls, JobScheduler};
 
@@ -133,11 +134,11 @@ impl JobScheduler {
             // The socket of a proxied request belongs to the proxy, such as a standby that runs as root.
             let is_proxied =
                 ["via", "forwarded", "x-forwarded-for"].iter().any(|it| request.headers.contains_key(*it));
-            Identity::of_client(
-                permissions.clone(),
-                request.peer_uid.filter(|_| !is_proxied),
-                self.default_user.as_deref(),
-            )
+            let socket = Socket {
+                uid: request.peer_uid.filter(|_| !is_proxied),
+                is_same_for_all_masters: self.masters_share_machine,
+            };
+            Identity::of_client(permissions.clone(), socket, self.default_user.as_deref())
         };
         // An ACL file may hide the framework, which runs as the master's user, from users who may still run jobs.
         if identity.permissions.directory().is_some() || !identity.may_run_jobs() {

@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
 use super::{ApiError, Call, Event, parse};
 use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError, check_filter};
-use crate::scheduler::{Calls, JobScheduler, shipping};
+use crate::scheduler::{Calls, JobScheduler};
 
 pub(super) enum Reply {
     Now(Response),
@@ -44,11 +44,13 @@ impl JobScheduler {
             ("GET", "ping") => ok(&()),
             ("GET", "cluster") => self.cluster(call, calls),
             ("GET", "usage") => self.usage(call, now),
-            ("POST", "submit") => self.submit(call, now),
+            ("POST", "submit") => self.submit(call, &caller, now),
             ("POST", "query") => {
                 let query: Query = parse(&request.body)?;
                 check_filter(&query.filter)?;
-                ok(&self.queue.query(&query, &caller, now))
+                let mut listing = self.queue.query(&query, &caller, now);
+                listing.jobs.iter_mut().for_each(|view| identity.redact(&mut view.job));
+                ok(&listing)
             }
             ("POST", "control") => self.control(call, &caller, now),
             ("POST", "watch") => self.watch(call, &caller, now),
@@ -60,18 +62,18 @@ impl JobScheduler {
 
     fn files(&self, Call { identity, request, .. }: &Call) -> Handled {
         identity.check_may_run_jobs()?;
-        let owner = shipping::namespace(identity.permissions.name(), &identity.user);
-        let reply = self.access_shipment(owner, parse(&request.body)?);
+        let reply = self.access_shipment(identity.shipping_namespace(), parse(&request.body)?);
         Ok(Reply::Later(reply.map(|reply| response(StatusCode::OK, &reply))))
     }
 
-    fn submit(&mut self, call: &Call, now: Timestamp) -> Handled {
+    fn submit(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         call.identity.check_may_run_jobs()?;
         let mut submission: Submission = parse(&call.request.body)?;
         let (owner, warning) = call.identity.admit(&mut submission)?;
         if let Some(shipment) = &mut submission.spec.shipment {
-            shipment.namespace = shipping::namespace(call.identity.permissions.name(), &call.identity.user);
+            shipment.namespace = call.identity.shipping_namespace();
         }
+        self.queue.check_visible(&submission.spec.dependencies, caller)?;
         self.check_role(&submission.spec.role)?;
         self.check_not_held()?;
         self.check_room(call)?;
@@ -97,6 +99,9 @@ impl JobScheduler {
     fn control(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         call.identity.check_may_run_jobs()?;
         let control: Control = parse(&call.request.body)?;
+        if let Action::Update(update) = &control.action {
+            self.queue.check_visible(update.dependencies.as_deref().unwrap_or_default(), caller)?;
+        }
         if matches!(control.action, Action::Retry | Action::Requeue | Action::Update(_)) {
             self.check_room(call)?;
         }

@@ -10,7 +10,7 @@ pub(crate) mod api;
 pub(crate) mod core;
 pub mod responses;
 
-pub use crate::scheduler::{QueueSettings, Settings};
+pub use crate::scheduler::{QueueMetrics, QueueSettings, Settings};
 
 /// The ID of the process that hosts the scheduler, and the path prefix of its APIs.
 pub const ID: &str = "jobs";

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::query::Found;
 use super::record::Record;
 use super::tasks::{self, union};
-use super::{InvalidRequest, Queue, QueueError};
+use super::validate::DEPENDENCIES_MAX;
+use super::{Caller, InvalidRequest, Queue, QueueError};
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -171,6 +172,19 @@ impl Queue {
             }
         }
         visited.contains(&id)
+    }
+
+    /// Refuses dependencies on jobs that the caller may not see, which would reveal when and how they end.
+    pub(crate) fn check_visible(
+        &self,
+        dependencies: &[Dependency],
+        caller: &Caller<'_>,
+    ) -> Result<(), QueueError> {
+        let is_hidden =
+            |job: &&JobRef| self.resolve(job).is_some_and(|(found, _)| !(caller.may_view)(found.job()));
+        // Validation refuses a longer list.
+        let mut targets = dependencies.iter().take(DEPENDENCIES_MAX).filter_map(target_of);
+        targets.find(is_hidden).map_or(Ok(()), |job| Err(QueueError::Forbidden(job.id)))
     }
 
     fn verdict(&self, job: &Job, dependency: &Dependency, found: &Found<'_>, target: &JobRef) -> Verdict {

@@ -25,6 +25,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 mod usage;
+mod totals;
 mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -42,6 +43,7 @@ use self::record::Record;
 use self::slot::{Slot, SlotId};
 use self::store::{Counters, Dirty};
 use self::submit::Footprint;
+pub(crate) use self::totals::Totals;
 pub use self::validate::{ARRAY_SIZE_MAX, check_filter};
 use crate::history::History;
 use crate::plan::{Placement, Planner};

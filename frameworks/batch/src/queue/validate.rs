@@ -2,7 +2,7 @@
 
 use mesos_batch_api::protocol::Report;
 use mesos_batch_api::{
-    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
+    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Output, Request, StepRow, Submission,
 };
 
 use super::{InvalidRequest, QueueError};
@@ -17,6 +17,7 @@ const TIME_LIMIT_MAX_SECS: u64 = 100 * 365 * 86_400;
 /// The maximum length of a name, a comment or a message, in bytes.
 pub(super) const TEXT_MAX: usize = 1024;
 const PATH_MAX: usize = 4096;
+pub(super) const DEPENDENCIES_MAX: usize = 1000;
 const RANGES_MAX: usize = 10_000;
 /// The maximum size of an attempt's steps. The latest steps are kept.
 const STEPS_BYTES_MAX: usize = 256 << 10;
@@ -28,6 +29,15 @@ fn within(what: &'static str, value: impl Into<f64>, min: f64, max: f64) -> Resu
 
 pub(super) fn at_most(what: &'static str, value: usize, max: usize) -> Result<(), InvalidRequest> {
     within(what, value as f64, 0.0, max as f64)
+}
+
+/// Checks texts that reach the terminals of other users.
+fn printable<'a>(
+    what: &'static str,
+    texts: impl IntoIterator<Item = &'a String>,
+) -> Result<(), InvalidRequest> {
+    let has_control = texts.into_iter().any(|text| text.contains(char::is_control));
+    if has_control { Err(InvalidRequest::ControlCharacter(what)) } else { Ok(()) }
 }
 
 /// Bounds the work of evaluating a filter. Check this before a [query](super::Queue::query).
@@ -59,6 +69,14 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
     at_most("the length of the idempotency key", key.len(), 128)?;
     at_most("the length of the directory", program.directory.len(), PATH_MAX)?;
     at_most("the length of the output paths", serde_json::to_string(&program.output)?.len(), 2 * PATH_MAX)?;
+    printable("the directory", [&program.directory])?;
+    match &program.output {
+        Output::Discard => {}
+        Output::Patterns { stdout, stderr, .. } => {
+            printable("an output path", stderr.iter().chain([stdout]))?
+        }
+        Output::Directory(path) => printable("an output path", [path])?,
+    }
     program.warning.iter().try_for_each(|warning| signal(warning.signal))?;
     request(&spec.request)?;
     settings(spec)
@@ -72,10 +90,7 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
         ("the account", "the length of the account", &spec.account),
     ] {
         at_most(length, text.len(), TEXT_MAX)?;
-        // These texts reach the terminals of other users.
-        if text.contains(char::is_control) {
-            return Err(InvalidRequest::ControlCharacter(what));
-        }
+        printable(what, [text])?;
     }
     if let Some(array) = &spec.array {
         within("the number of array tasks", array.indices.len() as f64, 1.0, ARRAY_SIZE_MAX as f64)?;
@@ -84,7 +99,7 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
     }
     let n_correlated = spec.dependencies.iter().filter(|it| matches!(it, Dependency::AfterCorr(_))).count();
     at_most("the number of aftercorr dependencies", n_correlated, 16)?;
-    at_most("the number of dependencies", spec.dependencies.len(), 1000)?;
+    at_most("the number of dependencies", spec.dependencies.len(), DEPENDENCIES_MAX)?;
     at_most(
         "the number of unfetched jobs before this job",
         spec.shipment.as_ref().map_or(0, |it| it.after.len()),
@@ -102,6 +117,8 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
 
 /// Keeps the planner's arithmetic in range. The planner checks the rest.
 fn request(request: &Request) -> Result<(), InvalidRequest> {
+    printable("a hostname", request.required_nodes.iter().chain(&request.excluded_nodes))?;
+    printable("a feature or resource", request.features.iter().flatten().chain(request.other.keys()))?;
     let nodes = request.nodes.unwrap_or(1);
     within("the number of nodes", nodes, 1.0, COUNT_MAX)?;
     within("the maximum number of nodes", request.nodes_max.unwrap_or(nodes), nodes.into(), COUNT_MAX)?;

@@ -4,11 +4,13 @@
 //! client gets a response only after its change is stored.
 
 pub(crate) mod launch;
+mod metrics;
 mod settings;
 pub(crate) mod shipping;
 mod tokens;
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -32,6 +34,7 @@ use mesos_services::host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
 
+pub use self::metrics::QueueMetrics;
 pub use self::settings::{QueueSettings, Settings};
 use self::tokens::Tokens;
 use crate::http::{self, Requests};
@@ -62,8 +65,10 @@ pub struct JobScheduler {
     /// `None` until the master has reported its agents.
     pub(crate) cluster_name: Option<String>,
     pub(crate) settings: Settings,
-    /// `HOST:PORT,…`
+    /// `HOST:PORT,…`, the leader first.
     masters: String,
+    /// Whether every master would see the same owner of a client's socket.
+    pub(crate) masters_share_machine: bool,
     /// See [`Hosted::set_user`].
     pub(crate) default_user: Option<String>,
     /// The `FrameworkInfo` as last sent to the master.
@@ -105,6 +110,7 @@ impl Hosted for JobScheduler {
             cluster_name: None,
             settings: Settings::DEFINITIONS_ONLY,
             masters: String::new(),
+            masters_share_machine: true,
             default_user: None,
             framework: FrameworkInfo::default(),
             constraints: OfferConstraints::default(),
@@ -137,8 +143,10 @@ impl Hosted for JobScheduler {
         self.default_user = Some(user.to_owned());
     }
 
-    fn set_masters(&mut self, masters: &[String]) {
-        self.masters = masters.join(",");
+    fn set_masters(&mut self, own: SocketAddr, masters: &[String]) {
+        let own = own.to_string();
+        self.masters = masters.iter().filter(|it| **it != own).fold(own.clone(), |list, it| list + "," + it);
+        self.masters_share_machine = http::share_machine(masters);
     }
 
     /// Clients find the Metronome API by the framework's name, and `mesos service` may serve it instead of this master.
@@ -156,7 +164,9 @@ impl Hosted for JobScheduler {
         self.framework = framework.clone();
     }
 
-    fn on_stopped(_: &Settings) {}
+    fn on_stopped(settings: &Settings) {
+        metrics::reset(settings);
+    }
 
     fn pending_writes(&mut self) -> &mut PendingWrites<JobScheduler> {
         &mut self.pending_writes
@@ -229,6 +239,7 @@ impl Scheduler for JobScheduler {
         self.jobs.set_seed(calls.uuid().as_u64_pair().0);
         self.tick(calls);
         Self::schedule_sweep(calls);
+        self.publish_metrics(calls);
     }
 
     fn reregistered(&mut self, calls: &mut Calls<'_>, _: &MasterInfo) {

@@ -26,6 +26,8 @@ pub struct QueueSettings {
     pub roles: Vec<String>,
     /// The key of a managed cluster.
     pub cluster_key: Option<Key>,
+    /// Where the queue reports its size.
+    pub metrics: Option<super::QueueMetrics>,
 }
 
 impl Settings {

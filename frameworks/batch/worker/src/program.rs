@@ -42,7 +42,8 @@ impl MainProgram {
             Command::Allocation => return Ok(None),
             Command::Argv(argv) => argv.clone(),
             Command::Script { text, arguments } => {
-                let path = sandbox.join("script");
+                // Scripts often contain passwords. The agent serves no file with this extension.
+                let path = sandbox.join("script.mesos-private");
                 let file = OpenOptions::new().write(true).create_new(true).mode(0o700).open(&path);
                 file.and_then(|mut file| file.write_all(text.as_bytes()))
                     .map_err(WorkerError::file("write", &path))?;

@@ -131,8 +131,8 @@ pub trait Hosted: Scheduler {
     /// Sets the user that new workloads outside teams get if they name none. It becomes part of their definition.
     fn set_user(&mut self, user: &str);
 
-    /// Sets the addresses of all masters, as `HOST:PORT`, the leader first. Empty unless the scheduler runs in a master.
-    fn set_masters(&mut self, _masters: &[String]) {}
+    /// Sets the address of this daemon, and the `HOST:PORT` of each master. The list is empty unless the scheduler runs in a master.
+    fn set_masters(&mut self, _own: std::net::SocketAddr, _masters: &[String]) {}
 
     /// Returns the name that the framework registers with.
     fn framework_name(_listener: &Self::Listener) -> &'static str {
@@ -282,13 +282,11 @@ impl<S: Hosted> Host<S> {
         if !from.is_on_same_node(ctx.upid()) {
             return;
         }
-        let own = ctx.address().to_string();
-        let others = message.masters.into_iter().filter(|it| *it != own);
-        self.master_addresses = std::iter::once(own.clone()).chain(others).collect();
+        self.master_addresses = message.masters;
         if let Some(scheduler) = &self.scheduler {
-            let masters = self.master_addresses.clone();
+            let (own, masters) = (ctx.address(), self.master_addresses.clone());
             scheduler.call(move |process, ctx| {
-                process.with(ctx, |hosted: &mut S, _| hosted.set_masters(&masters))
+                process.with(ctx, |hosted: &mut S, _| hosted.set_masters(own, &masters))
             });
         }
         let other = message.leader.as_ref().filter(|leader| !leader.pid.is_on_same_node(ctx.upid()));
@@ -377,7 +375,7 @@ impl<S: Hosted> Host<S> {
             hosted.set_role(role);
         }
         hosted.set_subnet(self.subnet);
-        hosted.set_masters(&self.master_addresses);
+        hosted.set_masters(ctx.address(), &self.master_addresses);
         if let Some(user) = &self.user {
             hosted.set_user(user);
         }
