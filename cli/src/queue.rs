@@ -17,6 +17,10 @@ use crate::{flags, http, keys};
 #[derive(Debug, Clone)]
 pub(crate) struct Queue(QueueClient);
 
+#[derive(Debug, thiserror::Error)]
+#[error("the leading master has no batch queue; it may be an older version, or Apache Mesos")]
+pub(crate) struct NoQueue;
+
 /// Returns the masters of the job that this process is part of, and trusts their CA.
 pub(crate) fn enter_job_cluster() -> anyhow::Result<Option<Masters>> {
     let Ok(masters) = std::env::var(QueueAccess::MASTERS) else { return Ok(None) };
@@ -102,11 +106,7 @@ impl Queue {
 fn classify(error: Error) -> anyhow::Error {
     match error {
         Error::Unreachable(_) => crate::client::classify(error),
-        Error::Api { code: ErrorCode::UnknownEndpoint, .. } => {
-            anyhow::anyhow!(
-                "the leading master has no batch queue; it may be an older version, or Apache Mesos"
-            )
-        }
+        Error::Api { code: ErrorCode::UnknownEndpoint, .. } => NoQueue.into(),
         _ if mesos_client::queue::is_unavailable(&error) => {
             CommandError::QueueUnavailable(with_causes(&error)).into()
         }

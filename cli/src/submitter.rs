@@ -5,21 +5,10 @@ use std::path::Path;
 
 use anyhow::Context;
 use mesos_batch_api::Program;
-use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+use mesos_batch_worker::RLIMITS;
+use nix::sys::resource::{RLIM_INFINITY, getrlimit};
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{Uid, User, gethostname};
-
-const RLIMITS: [(&str, Resource); 9] = [
-    ("AS", Resource::RLIMIT_AS),
-    ("CORE", Resource::RLIMIT_CORE),
-    ("CPU", Resource::RLIMIT_CPU),
-    ("DATA", Resource::RLIMIT_DATA),
-    ("FSIZE", Resource::RLIMIT_FSIZE),
-    ("MEMLOCK", Resource::RLIMIT_MEMLOCK),
-    ("NOFILE", Resource::RLIMIT_NOFILE),
-    ("NPROC", Resource::RLIMIT_NPROC),
-    ("STACK", Resource::RLIMIT_STACK),
-];
 
 /// Returns a program with this process's environment, directory, umask and soft limits, and without a command.
 pub(crate) fn program() -> anyhow::Result<Program> {

@@ -87,3 +87,11 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the cluster is in use."
           description: "`mesos roles` shows by whom, and `mesos why cpus:4` whether a task would still fit."
+
+      - alert: MesosQueueIsStalled
+        expr: max(batch_tasks_ready) > 0 and max(batch_tasks_running) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} batch tasks wait for resources, and none has run for 30 minutes."
+          description: "`mesos jobs` lists the jobs, and `mesos why ID` explains why one waits."

@@ -78,21 +78,21 @@ enum JobsCommand {
     },
     /// Add a scheduled job, or replace its command, resources, schedule and dependencies.
     Add(Box<AddFlags>),
-    /// Run the named jobs now.
+    /// Run scheduled jobs now.
     Run {
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Stop the jobs' active runs. Future runs start as scheduled.
+    /// Stop the active runs of scheduled jobs. Future runs start as scheduled.
     Stop {
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
         #[command(flatten)]
         flags: ChangeFlags,
     },
-    /// Remove jobs and stop their active runs.
+    /// Remove scheduled jobs and stop their active runs.
     Remove {
         #[arg(value_name = "NAME", required = true)]
         names: Vec<String>,
@@ -273,7 +273,13 @@ fn list(flags: &JobsFlags) -> anyhow::Result<()> {
         |job: &JobRow| without_list(&flags.filter).iter().all(|word| job.name.contains(word.as_str()));
     let mut rows = if client.queue().has_job_token() { Vec::new() } else { scheduled_rows(&client)? };
     rows.retain(is_wanted);
-    let mut submitted = queued::rows(&QueueSession::of(&client), flags.all)?;
+    let mut submitted = match queued::rows(&QueueSession::of(&client), flags.all) {
+        Err(error) if error.is::<crate::queue::NoQueue>() => {
+            eprintln!("warning: {error}");
+            Vec::new()
+        }
+        submitted => submitted?,
+    };
     submitted.retain(is_wanted);
     // Programs read one list, and people read a table of each kind.
     if submitted.is_empty() || flags.form.output().is_some_and(|form| form != "wide") {

@@ -14,6 +14,8 @@ tests:
       - {series: 'master_tasks_failed{instance="m1"}', values: '0+1x60'}
       - {series: 'master_cpus_percent{instance="m1"}', values: '0.5x60'}
       - {series: 'slave_registered{instance="a1"}', values: '1x60'}
+      - {series: 'batch_tasks_ready{instance="m1"}', values: '900x60'}
+      - {series: 'batch_tasks_running{instance="m1"}', values: '8x60'}
     promql_expr_test:
       - {expr: 'ALERTS', eval_time: 50m, exp_samples: []}
 
@@ -35,6 +37,8 @@ tests:
       - {series: 'master_slaves_unhealthy{instance="m2"}', values: '1x60'}
       - {series: 'slave_cannot_checkpoint{instance="a1"}', values: '1x60'}
       - {series: 'slave_container_launch_errors{instance="a1"}', values: '0+1x60'}
+      - {series: 'batch_tasks_ready{instance="m1"}', values: '900x60'}
+      - {series: 'batch_tasks_running{instance="m1"}', values: '0x60'}
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 50m
@@ -50,3 +54,4 @@ tests:
           - {labels: '{alertname="MesosContainersDoNotStart"}', value: 1}
           - {labels: '{alertname="MesosTasksFail"}', value: 1}
           - {labels: '{alertname="MesosIsFull"}', value: 1}
+          - {labels: '{alertname="MesosQueueIsStalled"}', value: 1}

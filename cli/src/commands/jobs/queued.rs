@@ -41,7 +41,7 @@ pub(super) enum QueueCommand {
     },
     /// Cancel submitted jobs or array tasks.
     Cancel(Selection),
-    /// Run the jobs or array tasks again that have ended without success.
+    /// Rerun the jobs or array tasks that did not succeed.
     Retry(Selection),
     /// Keep pending jobs from starting.
     Hold(Selection),

@@ -115,6 +115,7 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
         {
             match explain_queued(&flags.of) {
                 Err(error) if is_not_found(&error) => unknown_job = Some(error),
+                Err(error) if error.is::<crate::queue::NoQueue>() => {}
                 explained => return explained,
             }
         }

@@ -110,11 +110,13 @@ fn quote_after(code: &str, value: &str) -> String {
         }
     }
     let escaped = value.replace('\'', r"'\''");
-    match open.last() {
+    let quoted = match open.last() {
         Some('\'') => escaped,
         Some('"') => format!("\"'{escaped}'\""),
         _ => format!("'{escaped}'"),
-    }
+    };
+    // A shell finds the end of a backquoted command, and removes backslashes in it, before it looks at quotes.
+    if open.contains(&'`') { quoted.replace('\\', r"\\").replace('`', r"\`") } else { quoted }
 }
 
 #[cfg(test)]
@@ -137,10 +139,10 @@ mod tests {
 
     #[test]
     fn a_shell_reads_values_literally() {
-        let value = r#"it's  "$HOME"; \ *"#;
+        let value = r#"it's  "$HOME"; \ \\ `id` *"#;
         let sweep = Sweep { parameters: vec![parameter("", &[value])], ..Sweep::default() };
-        let code = sweep.expand(r#"printf '%s|' {} "{}" '{}' "$(printf %s {})""#, 1, true);
+        let code = sweep.expand(r#"printf '%s|' {} "{}" '{}' "$(printf %s {})" "`printf %s {}`""#, 1, true);
         let output = std::process::Command::new("sh").args(["-c", &code]).output().unwrap();
-        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{value}|").repeat(4));
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{value}|").repeat(5));
     }
 }

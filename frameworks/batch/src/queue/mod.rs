@@ -24,8 +24,8 @@ mod submit;
 mod tasks;
 #[cfg(test)]
 mod tests;
-mod usage;
 mod totals;
+mod usage;
 mod validate;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

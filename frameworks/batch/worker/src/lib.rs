@@ -24,6 +24,8 @@ pub mod steps;
 mod watchdog;
 mod workspace;
 
+pub use self::spawn::RLIMITS;
+
 use std::error::Error;
 use std::process::ExitCode;
 

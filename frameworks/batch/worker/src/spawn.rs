@@ -21,7 +21,7 @@ use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, setpgid};
 const STACK_BYTES: usize = 64 << 10;
 
 /// The limits that sbatch(1) propagates.
-const RESOURCES: [(&str, Resource); 10] = [
+pub const RLIMITS: [(&str, Resource); 10] = [
     ("AS", Resource::RLIMIT_AS),
     ("CORE", Resource::RLIMIT_CORE),
     ("CPU", Resource::RLIMIT_CPU),
@@ -41,7 +41,7 @@ pub(crate) struct Limits(Vec<(Resource, libc::rlim_t, libc::rlim_t)>);
 impl Limits {
     /// Caps the submitter's soft limits at the container's hard limits.
     pub(crate) fn new(requested: &BTreeMap<String, Option<u64>>) -> Limits {
-        let changes = RESOURCES.into_iter().filter_map(|(name, resource)| {
+        let changes = RLIMITS.into_iter().filter_map(|(name, resource)| {
             let wanted = requested.get(name)?.unwrap_or(libc::RLIM_INFINITY);
             let (soft, hard) = getrlimit(resource).ok()?;
             if wanted > hard {

@@ -3,9 +3,9 @@
 import { useEffect, useState } from '../vendor/hooks.mjs'
 import { BatchJobActions } from '../actions/batch-job.js'
 import { poll } from '../live.js'
-import { Empty, Facts, Page, html, useAddress } from '../parts.js'
+import { Empty, Facts, Page, address, html, useAddress } from '../parts.js'
 import { Grid } from '../queue/grid.js'
-import { EVER, JobState, exitOf, hostsOf, isActive, nameOfState, ownerOf, requestOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
+import { EVER, JobState, isActive, linkTo, nameOfState, ownerOf, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
 import { browse, nameOf } from '../relay.js'
 import { at, request } from '../services.js'
 import { Log } from '../task/log.js'
@@ -35,11 +35,17 @@ function Output({ job, row }) {
   return files && html`<section class="fill inside"><${Log} key=${files.length} files=${files} end=${hasEnded && nameOfState(row.state)} label="Log of job ${job.id}" mark=${() => {}} /></section>`
 }
 
+/** Takes `[text, href]` pairs. */
+const links = all => all.length > 0 && all.map(([text, to], n) => html`${n > 0 && ', '}<a class="within" href=${to}>${text}</a>`)
+/** A dependency is `{ KIND: { id } }` or `"singleton"`. */
+const dependenciesOf = ({ spec }) => (spec.dependencies ?? []).filter(it => it !== 'singleton').flatMap(Object.values)
+const memoryOf = ({ per_node, per_cpu } = {}) => per_node === 0 ? 'all of each node' : per_node ? `${number(per_node)} MB per node` : per_cpu && `${number(per_cpu)} MB per CPU`
+
 function Attempt({ job, row, now }) {
   if (stateOfRow(row) === 'pending') return
   return html`<${Facts} of=${[
-    ['Nodes', hostsOf([row])], ['Started', row.started_at && day(at(row.started_at))], ['Run time', runTime(row, now)], ['Restarts', row.restarts],
-    ['CPU time', row.usage && `${number((row.usage.cpu_ms ?? 0) / 1000)} s`], ['Peak memory', row.usage?.peak_memory_kib && `${number(row.usage.peak_memory_kib / 1024)} MB`], ['Result', row.message ?? exitOf(row)],
+    ['Nodes', row.nodes && links(row.nodes.map(node => [node.host, address(`agents/${node.agent_id}`)]))], ['Started', row.started_at && day(at(row.started_at))], ['Run time', runTime(row, now)], ['Restarts', row.restarts],
+    ['CPU time', row.usage && `${number((row.usage.cpu_ms ?? 0) / 1000)} s`], ['Peak memory', row.usage?.peak_memory_kib && `${number(row.usage.peak_memory_kib / 1024)} MB`], ['Result', resultOf(job, row)],
   ]} />
     ${row.nodes && html`<${Output} key=${row.nodes[0].task_id} job=${job} row=${row} />`}`
 }
@@ -60,7 +66,8 @@ export default function BatchJob({ path: [, id] }) {
   const pending = rows.find(row => stateOfRow(row) === 'pending')
   return html`<${Page} title="${job.id} ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${BatchJobActions} view=${view} />`} command="mesos jobs show ${job.id}">
     <${Facts} of=${[
-      ['User', ownerOf(job)], ['Role', job.spec.role], ['Submitted', day(at(job.submitted_at))], ['Request', requestOf(job)], ['Time limit', job.spec.time_limit_secs && span(job.spec.time_limit_secs)],
+      ['User', ownerOf(job)], ['Role', job.spec.role], ['Submitted', day(at(job.submitted_at))], ['Request', requestOf(job)], ['Memory', memoryOf(job.spec.request?.memory)],
+      ['After', links(dependenciesOf(job).map(it => [`job ${it.id}`, linkTo(it)]))], ['Time limit', job.spec.time_limit_secs && span(job.spec.time_limit_secs)],
       ['Command', job.command], ['Directory', job.directory], ['Comment', job.spec.comment], ['Pending', pending && whyPending(pending)],
     ]} />
     ${job.spec.array ? html`<${Grid} view=${view} zoom=${zoom} task=${Number(task)} />${task && html`<${ArrayTask} key=${task} job=${job} index=${task} />`}`

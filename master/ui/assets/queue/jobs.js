@@ -34,9 +34,16 @@ const reasons = {
 }
 
 export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`].filter(Boolean).join(' · ')
-export const hostsOf = rows => [...new Set(rows.flatMap(row => row.nodes ?? []).map(node => node.host))].join(', ')
-export const exitOf = ({ exit }) => exit?.signal ? `signal ${exit.signal}` : exit?.code ? `exit status ${exit.code}` : undefined
+const exitOf = ({ exit }) => exit?.signal ? `signal ${exit.signal}` : exit?.code ? `exit status ${exit.code}` : undefined
+export const resultOf = (job, row) => row.state === 'timeout' && job.spec.time_limit_secs ? `time limit of ${span(job.spec.time_limit_secs)}` : row.message ?? exitOf(row)
 export const runTime = (row, now) => row?.started_at && span(at(row.ended_at ?? now) - at(row.started_at))
+
+const HOSTS_MAX = 3
+
+export function hostsOf(rows) {
+  const hosts = [...new Set(rows.flatMap(row => row.nodes ?? []).map(node => node.host))]
+  return hosts.length > HOSTS_MAX ? plural(hosts.length, 'node') : hosts.join(', ')
+}
 
 export function requestOf({ spec: { request: { nodes, tasks, tasks_per_node, cpus_per_task = 1, gpus, is_exclusive } = {} } }) {
   const ranks = tasks ?? (nodes ?? 1) * (tasks_per_node ?? 1)

@@ -4,7 +4,7 @@ import { useState } from '../vendor/hooks.mjs'
 import { Age, Empty, address, html } from '../parts.js'
 import { at } from '../services.js'
 import { number } from '../words.js'
-import { EVER, JobState, STATES, exitOf, hostsOf, isActive, linkTo, ownerOf, requestOf, size, stateOf, stateOfRow, toneOf, useJobs, whyPending } from './jobs.js'
+import { EVER, JobState, STATES, hostsOf, isActive, linkTo, ownerOf, requestOf, resultOf, size, stateOf, stateOfRow, toneOf, useJobs, whyPending } from './jobs.js'
 
 const PAGE_ROWS = 200
 
@@ -12,17 +12,22 @@ function Progress({ indices }) {
   const count = states => number(states.reduce((sum, state) => sum + size(indices[state]), 0))
   const ended = STATES.filter(state => !isActive(state)).reverse()
   return html`<span class="progress">${[...ended, ...STATES.filter(isActive)].map(state => indices[state] && html`<i class=${toneOf(state)} style=${{ flexGrow: size(indices[state]) }}></i>`)}</span>
-    ${' '}${count(ended)} of ${count(STATES)}`
+    ${' '}${count(ended)} of ${count(STATES)} ended`
+}
+
+function detailOf({ job, rows }, state) {
+  if (state === 'pending') return whyPending(rows.find(row => stateOfRow(row) === state) ?? {})
+  return !isActive(state) && rows[0] && resultOf(job, rows[0]) || hostsOf(rows)
 }
 
 function Row({ view }) {
-  const { job, rows, indices } = view
+  const { job, indices } = view
   const state = stateOf(view)
-  const detail = state === 'pending' ? whyPending(rows.find(row => stateOfRow(row) === state) ?? {}) : rows[0] && !isActive(state) && (rows[0].message ?? exitOf(rows[0])) || hostsOf(rows)
+  const detail = detailOf(view, state)
   return html`<tr><th scope="row"><a href=${linkTo(job)}>${job.id} ${job.spec.name}</a></th><td><${JobState} of=${state} /></td>
     <td class="wide"><a href=${address('queue', { user: ownerOf(job) })}>${ownerOf(job)}</a></td><td class="wide">${requestOf(job)}</td>
-    <td class="n wide"><${Age} at=${at(job.submitted_at)} /></td><td class="wide">${job.spec.array && html`<${Progress} indices=${indices} />`}</td>
-    <td class="rest muted" title=${detail}>${detail}</td></tr>`
+    <td class="n wide"><${Age} at=${at(job.submitted_at)} /></td>
+    <td class="rest details">${job.spec.array && html`<${Progress} indices=${indices} />`} <span class="muted">${job.spec.array && detail && '· '}${detail}</span></td></tr>`
 }
 
 /** The active jobs, oldest first. With `hasEnded`, all jobs, newest first. */
@@ -33,7 +38,7 @@ export function JobTable({ hasEnded, user }) {
   if (reply.jobs.length === 0 && !reply.next && cursors.length === 0) return html`<${Empty} title=${hasEnded ? 'There are no jobs.' : 'No job is running or pending.'}>Submit one: <code>mesos submit --master=${location.host} -- python3 train.py</code><//>`
   return html`<div class="scroll"><table>
     <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="wide">User</th><th scope="col" class="wide">Request</th>
-      <th scope="col" class="n wide">Age</th><th scope="col" class="wide">Array tasks ended</th><th scope="col" class="rest">Nodes or reason</th></tr></thead>
+      <th scope="col" class="n wide">Age</th><th scope="col" class="rest">Details</th></tr></thead>
     <tbody>${reply.jobs.map(view => html`<${Row} key=${view.job.id} view=${view} />`)}</tbody></table></div>
     <div class="actions">${cursors.length > 0 && html`<button onClick=${() => turn(cursors.slice(0, -1))}>Previous page</button>`}
       ${reply.next && html`<button onClick=${() => turn([...cursors, reply.next])}>Next page</button>`}</div>`
