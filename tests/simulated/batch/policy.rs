@@ -56,7 +56,8 @@ fn neither_backfill_nor_a_service_delays_the_first_job() {
         };
         let mut deadline = it.now() + expected.secs_since(now) as f64 + START_SLACK_SECS;
         let short = it.submit_small(3..8);
-        it.pause(2_000);
+        // The queue sends its claim once per second.
+        it.world.run_for(Duration::from_millis(1100));
         it.deploy_service(1);
         it.world.with_framework(|framework| framework.want = 4);
         it.world.run_for(Duration::from_secs(4));

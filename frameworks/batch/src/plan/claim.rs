@@ -61,6 +61,11 @@ impl ClaimState {
         times.chain(self.contested.as_mut().map(|it| &mut it.since)).for_each(|time| step.apply(time));
     }
 
+    /// Returns whether other frameworks are being kept off the agent.
+    pub(super) fn is_contested(&self, agent_id: &str) -> bool {
+        self.contested.as_ref().is_some_and(|it| it.resources.contains_key(agent_id))
+    }
+
     /// Notes that a job has started, or no longer waits.
     pub(super) fn release(&mut self, job: JobId) {
         self.contested.take_if(|it| it.job == job);

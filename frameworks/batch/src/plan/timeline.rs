@@ -116,9 +116,11 @@ impl<'a> Timeline<'a> {
             lanes.filter_map(|index| self.largest_part(class, index, source)).collect();
         let is_later = matches!(source, Source::FreeAt(time) if time > self.now);
         candidates.sort_by_cached_key(|(part, free)| {
-            // A reservation prefers the nodes that are busy until then anyway.
-            let idle = is_later.then(|| self.lanes[part.index].idle_cpus(self.now));
-            (class.shape.strands_gpus(part.node), idle, free.get(&Name::CPUS))
+            // A reservation prefers the nodes that are busy until then anyway. But it stays on the nodes that its claim is
+            // emptying, or other frameworks would refill them forever.
+            let is_new = !self.planner.claim.is_contested(part.node.id());
+            let waste = is_later.then(|| (is_new, self.lanes[part.index].idle_cpus(self.now)));
+            (class.shape.strands_gpus(part.node), waste, free.get(&Name::CPUS))
         });
         class.shape.divide(candidates.into_iter().map(|(part, _)| part).collect())
     }
