@@ -8,8 +8,9 @@ use super::Site;
 fn srun_connects_the_streams_of_ranks_on_two_nodes() {
     let site = Site::start();
     let rank = "echo $(cat) $SLURM_NODEID $SLURM_LOCALID; echo e$SLURM_PROCID >&2; exit $SLURM_PROCID";
-    let script =
-        format!("echo in | srun -J io -N2 -n4 -l -e err%t sh -c '{rank}' >out; echo $?; sort out; cat err2");
+    let script = format!(
+        "echo in | srun -J io -N2 --tasks-per-node=2 -l -e err%t sh -c '{rank}' >out; echo $?; sort out; cat err2"
+    );
     assert_eq!(site.run(&script), "3\n0: in 0 0\n1: in 0 1\n2: in 1 0\n3: in 1 1\n2: e2\n");
     site.wait_for_results("io", "FAILED|3:0\nFAILED|3:0\n");
 }
@@ -53,4 +54,17 @@ fn a_signal_to_srun_ends_its_ranks_and_its_job() {
 fn one_failure_can_terminate_all_ranks() {
     let script = "srun -N2 -K sh -c '[ $SLURM_PROCID = 0 ] && exit 3; exec sleep 100'; echo $?";
     assert_eq!(Site::start().run(script), "143\n");
+}
+
+#[test]
+fn a_step_has_the_limits_of_srun_and_can_be_cancelled_alone() {
+    let (site, sleep) = (Site::start(), unique_sleep());
+    let script = format!("ulimit -Sn 222; srun --overlap {sleep} & srun --overlap {sleep}");
+    site.run(&format!("sbatch -o out --wrap '{script}; wait; srun sh -c \"ulimit -n\"'"));
+    eventually_is(SOON, "the ranks run", 2, || sleepers(&sleep).len());
+    for (running, next) in [("1.0\n1.1\n1.batch\n", "1.1"), ("1.0\n1.batch\n", "1.0")] {
+        eventually_is(SOON, "the steps", running.to_owned(), || site.run("squeue -hs -o %i"));
+        site.run(&format!("scancel {next}"));
+    }
+    eventually_is(SOON, "the script continues", "222\n".to_owned(), || site.run("tail -n1 out"));
 }

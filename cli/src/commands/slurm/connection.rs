@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use clap::{Args, FromArgMatches};
-use mesos_batch_api::{Listing, Query};
+use mesos_batch_api::{ClusterView, Listing, Query};
 
 use crate::client::{Client, ClusterFlags};
 use crate::queue::enter_job_cluster;
@@ -45,6 +45,14 @@ pub(super) fn check_clusters(queue: &Queue, clusters: &[String]) -> anyhow::Resu
             *name == own,
             "--clusters: this cluster is `{own}`, not `{name}`; MESOS_CONTEXT selects another"
         );
+    }
+    Ok(())
+}
+
+pub(super) fn check_hosts(cluster: &ClusterView, hosts: &[String]) -> anyhow::Result<()> {
+    for host in hosts {
+        let is_known = cluster.nodes.iter().any(|it| it.host == *host);
+        ensure!(is_known, "Invalid node name specified: {host}; `sinfo -N` lists the nodes");
     }
     Ok(())
 }

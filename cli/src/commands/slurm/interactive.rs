@@ -1,7 +1,6 @@
 //! What `srun` and `salloc` share: a job without a main process, which lasts as long as the command.
 
-use std::fmt::Display;
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -10,10 +9,11 @@ use mesos_batch_api::environment::{self, Variables};
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{Action, Command, Control, Exit, Filter, JobId, Output, State, Watch};
 use mesos_batch_worker::steps::{Client, ClientError, Hold};
-use mesos_slurm::options::{Options, Tool};
+use mesos_slurm::options::Options;
 use tokio::task::spawn_blocking;
 
 use super::connection::Queue;
+use super::notices::Notices;
 use super::signals::Signals;
 use super::submission;
 
@@ -31,11 +31,12 @@ impl InteractiveJob {
     /// Submits the job and waits for its nodes. After an error, the job is cancelled.
     pub(super) async fn allocate(
         options: &Options,
+        default_name: &str,
         notices: Notices,
     ) -> anyhow::Result<(InteractiveJob, Signals)> {
         let queue = super::connect().context(ALLOCATION_FAILED)?;
-        let submitted =
-            submission::submit(&queue, options, &name(options), Command::Allocation, Output::Discard);
+        let program = submission::program(options, Command::Allocation, Output::Discard)?;
+        let submitted = submission::send(&queue, options, default_name, program, notices);
         let id = submitted.context(ALLOCATION_FAILED)?.id;
         let mut signals = Signals::catch()?;
         let granted = async {
@@ -128,16 +129,6 @@ pub(super) fn block_on(command: impl Future<Output = anyhow::Result<Exit>>) -> a
     Ok(outcome?.status().into())
 }
 
-/// Returns the name of the job or step.
-pub(super) fn name(options: &Options) -> String {
-    let program = options.command.first().and_then(|path| path.rsplit('/').next());
-    Some(options.spec.name.as_str())
-        .filter(|it| !it.is_empty())
-        .or(program)
-        .unwrap_or("interactive")
-        .to_owned()
-}
-
 /// Returns the job-wide variables, without the per-node and per-rank variables.
 pub(super) fn job_variables(allocation: &Allocation) -> anyhow::Result<Variables> {
     let (directory, host) = (std::env::current_dir()?, nix::unistd::gethostname()?);
@@ -145,29 +136,4 @@ pub(super) fn job_variables(allocation: &Allocation) -> anyhow::Result<Variables
     all.extend(environment::attempt_variables(&allocation.attempt));
     all.extend(environment::submit_variables(&directory.to_string_lossy(), &host.to_string_lossy()));
     Ok(all)
-}
-
-/// Prints a command's own messages to stderr.
-#[derive(Clone, Copy)]
-pub(super) struct Notices {
-    prefix: &'static str,
-    is_quiet: bool,
-}
-
-impl Notices {
-    pub(super) fn new(tool: Tool, options: &Options) -> Notices {
-        Notices { prefix: if tool == Tool::Salloc { "salloc" } else { "srun" }, is_quiet: options.is_quiet }
-    }
-
-    pub(super) fn info(self, message: impl Display) {
-        if !self.is_quiet {
-            self.warn(message);
-        }
-    }
-
-    /// Prints even with `--quiet`. Makes one write, because concurrent steps share the job's stderr.
-    pub(super) fn warn(self, message: impl Display) {
-        let end = if crossterm::terminal::is_raw_mode_enabled().unwrap_or(false) { "\r\n" } else { "\n" };
-        let _ = std::io::stderr().write_all(format!("{}: {message}{end}", self.prefix).as_bytes());
-    }
 }

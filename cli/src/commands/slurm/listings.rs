@@ -1,5 +1,6 @@
 //! The read-only commands.
 
+use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 use mesos_slurm::accounts;
@@ -11,19 +12,30 @@ use super::connection::{connect_to, load_jobs};
 use super::{clock, finish};
 use crate::submitter::{environment, user};
 
+#[expect(clippy::disallowed_methods, reason = "not an actor")]
 pub(super) fn squeue(args: &[String]) -> anyhow::Result<ExitCode> {
-    let command = Squeue::parse(args, &environment(), clock())?;
-    finish(&command.render(&load_jobs(&command.clusters, &command.query())?))
+    loop {
+        let command = Squeue::parse(args, &environment(), clock())?;
+        let text = command.render(&load_jobs(&command.clusters, &command.query())?);
+        let Some(interval) = command.interval else { return finish(&text) };
+        match writeln!(std::io::stdout(), "{text}") {
+            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
+            written => written?,
+        }
+        std::thread::sleep(interval);
+    }
 }
 
 pub(super) fn sacct(args: &[String]) -> anyhow::Result<ExitCode> {
     let command = Sacct::parse(args, &environment(), clock())?;
     let query = command.query(nix::unistd::geteuid().is_root());
-    finish(&command.render(&connect_to(&command.clusters)?.query_all(&query)?))
+    let listing = connect_to(&command.clusters)?.query_all(&query)?;
+    command.warning(&listing).iter().for_each(|warning| eprintln!("sacct: warning: {warning}"));
+    finish(&command.render(&listing))
 }
 
 pub(super) fn sinfo(args: &[String]) -> anyhow::Result<ExitCode> {
-    let command = Sinfo::parse(args, &environment())?;
+    let command = Sinfo::parse(args, &environment(), clock())?;
     finish(&command.render(&connect_to(&command.clusters)?.cluster()?))
 }
 

@@ -6,6 +6,7 @@ mod connection;
 mod install;
 mod interactive;
 mod listings;
+mod notices;
 mod salloc;
 mod sbatch;
 mod scancel;

@@ -12,7 +12,8 @@ use nix::libc::{SIGINT, SIGQUIT, SIGWINCH};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::interactive::{self, InteractiveJob, Notices};
+use super::interactive::{self, InteractiveJob};
+use super::notices::Notices;
 use super::signals::Signals;
 use super::submission;
 
@@ -20,7 +21,7 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
     let options = submission::parse(Tool::Salloc, args)?;
     let notices = Notices::new(Tool::Salloc, &options);
     interactive::block_on(async {
-        let (mut job, mut signals) = InteractiveJob::allocate(&options, notices).await?;
+        let (mut job, mut signals) = InteractiveJob::allocate(&options, "interactive", notices).await?;
         notices.info(format_args!("Granted job allocation {}", job.id()));
         let outcome = supervise(&options, &mut job, &mut signals, notices).await;
         notices.info(format_args!("Relinquishing job allocation {}", job.id()));

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use mesos_batch_api::{Command, JobId, JobRow, Output, State, Watch};
-use mesos_slurm::options::{Options, check_script};
+use mesos_slurm::options::{Options, Tool, check_script};
 
 use super::connection::{Queue, is_unavailable};
+use super::notices::Notices;
 use super::{clock, connect, submission};
 use crate::output::outln;
 use crate::submitter::environment;
@@ -28,12 +29,14 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
     let command =
         Command::Script { text: script.text, arguments: options.command.iter().skip(1).cloned().collect() };
     let mut program = submission::program(&options, command, output(&options))?;
+    program.env.insert("ENVIRONMENT".to_owned(), "BATCH".to_owned());
     program.label = script.label;
     program.input = options.input.as_deref().map(filename);
     let queue = connect().context(FAILED)?;
     // Fetched first, so that nothing can fail between the submission and the printing of its ID.
     let cluster = (!options.clusters.is_empty()).then(|| queue.cluster()).transpose().context(FAILED)?;
-    let id = submission::send(&queue, &options, &script.name, program).context(FAILED)?.id;
+    let notices = Notices::new(Tool::Sbatch, &options);
+    let id = submission::send(&queue, &options, &script.name, program, notices).context(FAILED)?.id;
     let (prefix, separator) =
         if options.is_parsable { ("", ";") } else { ("Submitted batch job ", " on cluster ") };
     if !options.is_quiet {
@@ -103,15 +106,19 @@ fn filename(pattern: &str) -> String {
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait(queue: &Queue, id: JobId) -> anyhow::Result<ExitCode> {
     let (mut watch, mut highest) = (Watch { id, ..Watch::default() }, 1);
+    let mut is_outage_reported = false;
     loop {
         let progress = match queue.watch(&watch) {
             Err(error) if is_unavailable(&error) => {
-                eprintln!("sbatch: still waiting for job {id}: {error:#}");
+                if !std::mem::replace(&mut is_outage_reported, true) {
+                    eprintln!("sbatch: still waiting for job {id}: {error:#}");
+                }
                 std::thread::sleep(RETRY_INTERVAL);
                 continue;
             }
             outcome => outcome?,
         };
+        is_outage_reported = false;
         let code = |row: &JobRow| u8::try_from(row.exit.code).unwrap_or(1);
         highest = progress.results.iter().map(code).fold(highest, u8::max);
         if progress.is_done {

@@ -3,13 +3,12 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
 use mesos_api::v1::master::call;
-use mesos_batch_api::{Action, ClusterView, NodeState, Refusal};
-use mesos_slurm::scontrol::{Command, Scontrol, show};
+use mesos_batch_api::{Action, ClusterView, JobId, NodeState, Refusal};
+use mesos_slurm::scontrol::{Command, JobUpdate, Scontrol, show};
 use nix::sys::signal::{SigSet, Signal};
 
-use super::connection::{connect_to, load_jobs, master};
+use super::connection::{check_hosts, connect_to, load_jobs, master};
 use super::{clock, finish};
 use crate::client::Client;
 use crate::commands::agents::current_state;
@@ -35,11 +34,24 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
                 // When a job requeues itself, its SIGTERM can overtake the response. submitit would take that for a failure.
                 SigSet::from(Signal::SIGTERM).thread_block()?;
             }
-            let refused = connect_to(&clusters)?.control(&control)?.refused;
-            refused.iter().for_each(|(id, refusal)| eprintln!("{} for job {id}", explain(*refusal)));
-            Ok(if refused.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+            Ok(report(&connect_to(&clusters)?.control(&control)?.refused))
+        }
+        Command::UpdateJobs(jobs, update) => {
+            let (queue, mut refused) = (connect_to(&clusters)?, Vec::new());
+            // All jobs are checked before any job changes.
+            let resolve =
+                |job| Ok(update.control(job, &queue.query_all(&JobUpdate::query(job))?, clock())?);
+            for control in jobs.iter().map(resolve).collect::<anyhow::Result<Vec<_>>>()? {
+                refused.extend(queue.control(&control)?.refused);
+            }
+            Ok(report(&refused))
         }
     }
+}
+
+fn report(refused: &[(JobId, Refusal)]) -> ExitCode {
+    refused.iter().for_each(|(id, refusal)| eprintln!("{} for job {id}", explain(*refusal)));
+    if refused.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 pub(super) fn explain(refusal: Refusal) -> &'static str {
@@ -55,10 +67,7 @@ pub(super) fn explain(refusal: Refusal) -> &'static str {
 /// Fetches the cluster's nodes, and checks that `hosts` are among them.
 fn cluster_with(clusters: &[String], hosts: &[String]) -> anyhow::Result<ClusterView> {
     let cluster = connect_to(clusters)?.cluster()?;
-    if let Some(host) = hosts.iter().find(|host| cluster.nodes.iter().all(|it| it.host != **host)) {
-        bail!("Invalid node name specified: {host}; `sinfo -N` lists the nodes");
-    }
-    Ok(cluster)
+    check_hosts(&cluster, hosts).map(|()| cluster)
 }
 
 /// Slurm's DRAIN lets running jobs finish, which Mesos calls deactivation. Its DOWN kills them, which Mesos calls draining.

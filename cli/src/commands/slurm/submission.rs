@@ -6,26 +6,16 @@ use mesos_slurm::Environment;
 use mesos_slurm::options::{Options, Tool};
 
 use super::clock;
-use super::connection::{Queue, check_clusters};
+use super::connection::{Queue, check_clusters, check_hosts};
+use super::notices::Notices;
 use crate::submitter;
-pub(super) use crate::submitter::environment;
+use crate::submitter::environment;
 
 /// The `PATH` of a job that does not inherit one.
 const LOGIN_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub(super) fn parse(tool: Tool, args: &[String]) -> anyhow::Result<Options> {
     Ok(Options::parse(tool, args, &environment(), clock())?)
-}
-
-/// Submits the [`program`] of the options as it is.
-pub(super) fn submit(
-    queue: &Queue,
-    options: &Options,
-    default_name: &str,
-    command: Command,
-    output: Output,
-) -> anyhow::Result<Submitted> {
-    send(queue, options, default_name, program(options, command, output)?)
 }
 
 /// Applies the options to what the job inherits from this process.
@@ -38,13 +28,30 @@ pub(super) fn program(options: &Options, command: Command, output: Output) -> an
     if !options.export.is_all() {
         program.env = login_environment()?.into_iter().chain(program.env).collect();
     }
+    set_default_tmpdir(&mut program.env);
     // The job's steps default to these. The values of an enclosing job must not apply.
     let open_mode = options.appends.map(|appends| if appends { "a" } else { "t" }.to_owned());
-    for (name, value) in [("SLURM_OPEN_MODE", open_mode), ("SLURM_EXPORT_ENV", options.export.0.clone())] {
+    let distribution = options.is_cyclic.then(|| "cyclic".to_owned());
+    for (name, value) in [
+        ("SLURM_DISTRIBUTION", distribution),
+        ("SLURM_OPEN_MODE", open_mode),
+        ("SLURM_EXPORT_ENV", options.export.0.clone()),
+    ] {
         program.env.remove(name);
         program.env.extend(value.map(|it| (name.to_owned(), it)));
     }
     Ok(program)
+}
+
+/// Slurm always sets `TMPDIR`, so scripts use it unchecked, as in `rm -r $TMPDIR/work`.
+pub(super) fn set_default_tmpdir(env: &mut Environment) {
+    env.entry("TMPDIR".to_owned()).or_insert_with(|| "/tmp".to_owned());
+}
+
+/// Returns Slurm's warning if there are fewer tasks than nodes.
+pub(super) fn unused_nodes_warning(nodes: Option<u32>, tasks: Option<u32>) -> Option<String> {
+    let (nodes, tasks) = nodes.zip(tasks).filter(|(nodes, tasks)| nodes > tasks)?;
+    Some(format!("Warning: can't run {tasks} processes on {nodes} nodes, setting nnodes to {tasks}"))
 }
 
 /// Submits a job, and prints the queue's warnings.
@@ -53,6 +60,7 @@ pub(super) fn send(
     options: &Options,
     default_name: &str,
     program: Program,
+    notices: Notices,
 ) -> anyhow::Result<Submitted> {
     check_clusters(queue, &options.clusters)?;
     let mut spec = options.spec.clone();
@@ -60,17 +68,19 @@ pub(super) fn send(
         let max = queue.cluster()?.array_size_max;
         ensure!(u64::from(last) <= max, "Invalid job array specification: the highest index is {max}");
     }
-    if let Some((nodes, tasks)) =
-        spec.request.nodes.zip(spec.request.tasks).filter(|(nodes, tasks)| nodes > tasks)
-    {
-        eprintln!("warning: can't run {tasks} processes on {nodes} nodes, setting nnodes to {tasks}");
-        (spec.request.nodes, spec.request.nodes_max) = (Some(tasks), None);
+    let hosts = [&spec.request.required_nodes[..], &spec.request.excluded_nodes].concat();
+    if !hosts.is_empty() {
+        check_hosts(&queue.cluster()?, &hosts)?;
+    }
+    if let Some(warning) = unused_nodes_warning(spec.request.nodes, spec.request.tasks) {
+        notices.info(warning);
+        (spec.request.nodes, spec.request.nodes_max) = (spec.request.tasks, None);
     }
     if spec.name.is_empty() {
         default_name.clone_into(&mut spec.name);
     }
     let submitted = queue.submit(spec, program)?;
-    submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    submitted.warnings.iter().for_each(|warning| notices.warn(format_args!("warning: {warning}")));
     Ok(submitted)
 }
 

@@ -26,7 +26,7 @@ pub fn job_variables(job: &Job, cluster_name: &str, nodes: &[NodeShare]) -> Vari
         slurm("NNODES", nodes.len()),
         slurm("JOB_PARTITION", "main"),
         slurm("CLUSTER_NAME", cluster_name),
-        slurm("TASKS_PER_NODE", fold_counts(nodes.iter().map(|node| node.tasks))),
+        slurm("TASKS_PER_NODE", fold_counts(nodes.iter().map(|node| task_slots(job, node)))),
         slurm("JOB_CPUS_PER_NODE", fold_counts(nodes.iter().map(|node| whole_cpus(node.cpus)))),
     ];
     all.extend(requested_variables(job, nodes));
@@ -40,6 +40,16 @@ pub fn job_variables(job: &Job, cluster_name: &str, nodes: &[NodeShare]) -> Vari
         ]);
     }
     all
+}
+
+/// Returns how many ranks `mpirun` starts on a node. Unless the user has counted the ranks, they fill an exclusive node.
+fn task_slots(job: &Job, node: &NodeShare) -> u32 {
+    let request = &job.spec.request;
+    if request.is_exclusive && request.tasks.or(request.tasks_per_node).is_none() {
+        node.tasks.max((node.cpus / request.cpus_per_task.unwrap_or(1.0)) as u32)
+    } else {
+        node.tasks
+    }
 }
 
 /// Returns the variables that exist only if the user gave the matching option.

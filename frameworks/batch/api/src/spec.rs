@@ -284,6 +284,8 @@ pub enum SignalTarget {
     /// The ranks of all steps.
     #[default]
     Steps,
+    /// The ranks of the step with this ID.
+    Step(u32),
     /// Only the main process.
     Main,
     /// The main process, its descendants, and all steps.

@@ -1,13 +1,16 @@
 //! The columns of `squeue` and `sinfo`: `--format=%.18i` and `--Format=jobid:.18`.
 
-use crate::ValueError;
 use crate::values::{list, number};
+use crate::{UsageError, ValueError};
 
 /// A field: its letter for `--format`, its name for `--Format`, its header, and the function that computes it.
 pub(crate) struct Field<F>(pub char, pub &'static str, pub &'static str, pub F);
 
 /// The letter of a field that only `--Format` can select.
 pub(crate) const NO_LETTER: char = '\0';
+
+/// The units of sizes, each 1024 times the previous.
+pub(crate) const UNITS: &str = "KMGTP";
 
 struct Column<F: 'static> {
     field: &'static Field<F>,
@@ -17,6 +20,15 @@ struct Column<F: 'static> {
     is_fitted: bool,
     is_right_aligned: bool,
     suffix: String,
+}
+
+/// A format as the user gave it. Which fields it can name depends on other options.
+#[derive(Clone)]
+pub(crate) enum Format {
+    /// `--format`.
+    Letters(String),
+    /// `--Format`.
+    Names(String),
 }
 
 /// A parsed format.
@@ -61,8 +73,24 @@ fn split_size(text: &str) -> (&str, &str) {
 }
 
 impl<F> Layout<F> {
+    /// Parses the user's format, or else the letters of `preset`.
+    pub(crate) fn new(
+        fields: &'static [Field<F>],
+        format: Option<Format>,
+        preset: &str,
+    ) -> Result<Layout<F>, UsageError> {
+        match format.unwrap_or_else(|| Format::Letters(preset.to_owned())) {
+            Format::Letters(text) => {
+                Layout::of_letters(fields, &text).map_err(|it| UsageError::invalid("--format", &text, it))
+            }
+            Format::Names(text) => {
+                Layout::of_names(fields, &text).map_err(|it| UsageError::invalid("--Format", &text, it))
+            }
+        }
+    }
+
     /// Parses text with `%[.][WIDTH]LETTER` in it.
-    pub(crate) fn of_letters(fields: &'static [Field<F>], text: &str) -> Result<Layout<F>, ValueError> {
+    fn of_letters(fields: &'static [Field<F>], text: &str) -> Result<Layout<F>, ValueError> {
         let mut parts = text.split('%');
         let prefix = parts.next().unwrap_or_default().to_owned();
         let columns =
@@ -71,7 +99,7 @@ impl<F> Layout<F> {
     }
 
     /// Parses a list of `NAME[:[.][WIDTH][SUFFIX]]`.
-    pub(crate) fn of_names(fields: &'static [Field<F>], text: &str) -> Result<Layout<F>, ValueError> {
+    fn of_names(fields: &'static [Field<F>], text: &str) -> Result<Layout<F>, ValueError> {
         let column = |item: &String| {
             let (name, rest) = item.split_once(':').unwrap_or((item, "20"));
             let field = fields.iter().find(|it| it.1.eq_ignore_ascii_case(name)).ok_or_else(|| {
@@ -85,10 +113,6 @@ impl<F> Layout<F> {
             prefix: String::new(),
             columns: list(text)?.iter().map(column).collect::<Result<_, _>>()?,
         })
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.prefix.is_empty() && self.columns.is_empty()
     }
 
     pub(crate) fn fields(&self) -> impl Iterator<Item = &'static Field<F>> {
@@ -146,6 +170,16 @@ pub(crate) fn or(value: &str, absent: &str) -> String {
 
 pub(crate) fn or_null(value: &str) -> String {
     or(value, "(null)")
+}
+
+/// Formats a size in `unit`, which is one of [`UNITS`]: `1500M`, `1.46G`.
+pub(crate) fn size_in(kib: u64, unit: char) -> String {
+    let divisor = 1_u64 << (10 * UNITS.find(unit).unwrap_or(0));
+    match (kib / divisor, kib % divisor) {
+        (0, 0) => "0".to_owned(),
+        (whole, 0) => format!("{whole}{unit}"),
+        _ => format!("{:.2}{unit}", kib as f64 / divisor as f64),
+    }
 }
 
 /// Formats a size in the largest unit of which it is a whole or half multiple: `100M`, `1G`, `1.50G`.

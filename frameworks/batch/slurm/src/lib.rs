@@ -15,6 +15,7 @@ pub mod scancel;
 pub mod scontrol;
 pub mod sinfo;
 pub mod squeue;
+mod step;
 mod table;
 #[cfg(test)]
 mod tests;

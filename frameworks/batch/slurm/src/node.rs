@@ -4,16 +4,19 @@ use mesos_batch_api::{ClusterView, NodeRow, NodeState};
 
 use crate::layout::or_null;
 
+/// Returns a sort key by which `n9` comes before `n10`.
+pub(crate) fn host_order(host: &str) -> (&str, usize, &str) {
+    (host.trim_end_matches(|it: char| it.is_ascii_digit()), host.len(), host)
+}
+
 #[derive(Clone, Copy)]
 pub(crate) struct Node<'a>(pub &'a NodeRow);
 
 impl<'a> Node<'a> {
-    /// Returns the nodes in the order of hostlists: `n9` comes before `n10`.
+    /// Returns the nodes in [`host_order`].
     pub(crate) fn all(cluster: &'a ClusterView) -> Vec<Node<'a>> {
         let mut nodes: Vec<_> = cluster.nodes.iter().map(Node).collect();
-        nodes.sort_by_key(|it| {
-            (it.host().trim_end_matches(|it: char| it.is_ascii_digit()), it.host().len(), it.host())
-        });
+        nodes.sort_by_key(|it| host_order(it.host()));
         nodes
     }
 

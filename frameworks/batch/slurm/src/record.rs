@@ -5,7 +5,7 @@ use mesos_batch_api::{
     Dependency, Exit, Filter, Gpus, Job, JobRow, Listing, Memory, Reason, State, hostlist,
 };
 
-use crate::layout::{or_null, size};
+use crate::layout::{or_null, size, size_in};
 use crate::values::list;
 use crate::{Clock, PARTITION, ValueError};
 
@@ -132,7 +132,7 @@ impl<'a> Record<'a> {
         match self.row.state {
             // The variants have Slurm's names.
             State::Pending => return format!("{:?}", self.row.reason),
-            State::Failed if self.row.exit.code == 0 => "JobLaunchFailure",
+            State::Failed if self.row.exit.code == 0 || !self.row.message.is_empty() => "JobLaunchFailure",
             State::Failed => "NonZeroExitCode",
             State::Timeout => "TimeLimit",
             State::NodeFail => "NodeDown",
@@ -233,24 +233,26 @@ impl<'a> Record<'a> {
         )
     }
 
-    pub(crate) fn total_memory(&self) -> String {
-        size(match self.job.spec.request.memory {
+    /// Without a `unit`, chooses one that suits the amount.
+    pub(crate) fn total_memory(&self, unit: Option<char>) -> String {
+        let mib = match self.job.spec.request.memory {
             Some(Memory::PerNode(0)) => self.row.nodes.iter().map(|it| it.mem_mib).sum(),
             Some(Memory::PerNode(mib)) => mib.saturating_mul(self.n_nodes()),
             Some(Memory::PerCpu(mib)) => mib.saturating_mul(self.n_cpus()),
             None => DEFAULT_MEM_PER_CPU.saturating_mul(self.n_cpus()),
-        })
+        };
+        unit.map_or_else(|| size(mib), |unit| size_in(mib.saturating_mul(1024), unit))
     }
 
     /// The trackable resources: `cpu=2,gres/gpu=1,mem=1G,node=1`.
-    pub(crate) fn tres(&self) -> String {
+    pub(crate) fn tres(&self, unit: Option<char>) -> String {
         let gpus = self.job.spec.request.gpus.as_ref().map(|gpus| match *gpus {
             Gpus::Total(count) => count.into(),
             Gpus::PerNode(count) => self.n_nodes().saturating_mul(count.into()),
             Gpus::PerTask(count) => self.n_tasks().saturating_mul(count.into()),
         });
         let gpus = gpus.map(|it| format!("gres/gpu={it},")).unwrap_or_default();
-        format!("cpu={},{gpus}mem={},node={}", self.n_cpus(), self.total_memory(), self.n_nodes())
+        format!("cpu={},{gpus}mem={},node={}", self.n_cpus(), self.total_memory(unit), self.n_nodes())
     }
 
     pub(crate) fn tres_per_node(&self) -> String {

@@ -1,14 +1,15 @@
 //! `sacct`: current and past jobs, with their steps.
 
 use mesos_api::Timestamp;
-use mesos_batch_api::{Listing, Origin, Query, State, StepRow, hostlist};
+use mesos_batch_api::{Listing, Query, State, StepRow, hostlist};
 
 use crate::getopt::{Flag, Syntax, add, set};
-use crate::layout::or;
+use crate::layout::{UNITS, or, size_in};
 use crate::record::{Record, Selection, exit_code, state_names};
+use crate::step::{Step, StepFilter};
 use crate::table::{Style, Table, name_and_width};
 use crate::time::{cpu_time, duration};
-use crate::values::{jobs, list};
+use crate::values::list;
 use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
 
 /// A field: its name, its default width (negative aligns left), and the function that computes it.
@@ -16,16 +17,19 @@ use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
 struct Field(&'static str, i16, fn(&Line) -> String);
 
 const DEFAULT_FORMAT: &str = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode";
+const LONG_FORMAT: &str = "JobID,JobIDRaw,JobName,Partition,MaxRSS,AveCPU,NTasks,AllocCPUS,Elapsed,State,ExitCode,ReqMem,ReqTRES,AllocTRES";
 
 #[rustfmt::skip]
 const FIELDS: &[Field] = &[
     Field("Account", 10, |l| l.record.job.spec.account.clone()),
     Field("AllocCPUS", 10, |l| l.n_cpus().to_string()),
     Field("AllocNodes", 10, |l| l.n_nodes().to_string()),
-    Field("AllocTRES", 10, |l| l.of_job(|r| r.started_at().map(|_| r.tres()).unwrap_or_default())),
+    Field("AllocTRES", 10, |l| l.of_job(|r| r.started_at().map(|_| r.tres(l.unit)).unwrap_or_default())),
+    Field("AveCPU", 10, |l| l.of_ended_step(|it| duration(it.usage.cpu_ms / 1000 / u64::from(it.tasks.max(1))))),
     Field("Comment", 14, |l| l.of_job(|r| r.job.spec.comment.clone())),
     Field("CPUTime", 10, |l| duration(l.n_cpus() * l.elapsed_secs())),
     Field("CPUTimeRAW", 10, |l| (l.n_cpus() * l.elapsed_secs()).to_string()),
+    Field("DerivedExitCode", 15, |l| l.of_job(|r| r.row.steps.iter().map(|it| &it.exit).max_by_key(|it| it.status()).map_or("0:0".into(), exit_code))),
     Field("Elapsed", 10, |l| duration(l.elapsed_secs())),
     Field("ElapsedRaw", 10, |l| l.elapsed_secs().to_string()),
     Field("End", 19, |l| l.time(l.ended_at())),
@@ -33,19 +37,20 @@ const FIELDS: &[Field] = &[
     Field("JobID", -12, |l| l.record.id() + l.suffix),
     Field("JobIDRaw", -12, |l| l.record.row.raw_id.to_string() + l.suffix),
     Field("JobName", 10, |l| l.step.map_or(&l.record.job.spec.name, |it| &it.name).clone()),
-    Field("MaxRSS", 10, |l| l.step.filter(|it| it.ended_at.is_some()).map(|it| format!("{}K", it.usage.peak_memory_kib)).unwrap_or_default()),
+    Field("MaxRSS", 10, |l| l.of_ended_step(|it| size_in(it.usage.peak_memory_kib, l.unit.unwrap_or('K')))),
     Field("NCPUS", 10, |l| l.n_cpus().to_string()),
     Field("NNodes", 8, |l| l.n_nodes().to_string()),
     Field("NodeList", 15, |l| l.step.map_or_else(|| or(&l.record.node_list(), "None assigned"), |it| hostlist::fold(&it.hosts))),
     Field("NTasks", 8, |l| l.step.map(|it| it.tasks.to_string()).unwrap_or_default()),
     Field("Partition", 10, |l| l.of_job(|_| PARTITION.into())),
+    Field("Priority", 10, |l| l.of_job(|r| r.priority().to_string())),
     Field("QOS", 10, |l| l.of_job(|_| "normal".into())),
     Field("Reason", 22, |l| l.of_job(|r| format!("{:?}", r.row.reason))),
     Field("ReqCPUS", 8, |l| l.n_cpus().to_string()),
-    Field("ReqMem", 10, |l| l.of_job(|r| r.total_memory())),
+    Field("ReqMem", 10, |l| l.of_job(|r| r.total_memory(l.unit))),
     Field("ReqNodes", 8, |l| l.n_nodes().to_string()),
-    Field("ReqTRES", 10, |l| l.of_job(|r| r.tres())),
-    Field("Start", 19, |l| l.time(l.started_at())),
+    Field("ReqTRES", 10, |l| l.of_job(|r| r.tres(l.unit))),
+    Field("Start", 19, |l| l.record.clock.format(l.started_at(), if l.ended_at().is_some() { "None" } else { "Unknown" })),
     Field("State", 10, |l| l.state()),
     Field("Submit", 19, |l| l.time(Some(l.step.map_or(l.record.job.submitted_at, |it| it.started_at)))),
     Field("Timelimit", 10, |l| l.of_job(|r| r.time_limit(duration))),
@@ -54,13 +59,19 @@ const FIELDS: &[Field] = &[
     Field("UID", 6, |l| l.of_job(|r| r.uid())),
     Field("User", 9, |l| l.of_job(|r| r.job.owner.user.clone())),
     Field("WorkDir", 20, |l| l.of_job(|r| r.job.directory.clone())),
+    // Common in formats that users copy. They are not measured, and blank as in a Slurm that has no sample of them.
+    Field("AveRSS", 10, |_| String::new()),
+    Field("AveVMSize", 10, |_| String::new()),
+    Field("MaxDiskRead", 12, |_| String::new()),
+    Field("MaxDiskWrite", 12, |_| String::new()),
+    Field("MaxVMSize", 10, |_| String::new()),
 ];
 
 #[rustfmt::skip]
 const SYNTAX: Syntax<Sacct> = Syntax {
     usage: "sacct [OPTIONS]\n\nLists jobs and their steps: by default, your own since midnight.",
     flags: &[&[
-        Flag("-j --jobs --job=IDS", "only these jobs or steps, however old", Sacct::add_jobs),
+        Flag("-j --jobs --job=IDS", "only these jobs or steps, however old", |o, v| add(&mut o.selection.filter.jobs, o.steps.add(v)?)),
         Flag("-u --user --uid=USERS", "jobs of these users", |o, v| add(&mut o.selection.filter.users, list(v)?)),
         Flag("-a --allusers", "jobs of all users (default for root)", |o, _| set(&mut o.is_for_all_users, true)),
         Flag("--name=NAMES", "only jobs with these names", |o, v| add(&mut o.selection.filter.names, list(v)?)),
@@ -74,6 +85,9 @@ const SYNTAX: Syntax<Sacct> = Syntax {
         Flag("-X --allocations", "omit steps", |o, _| set(&mut o.omits_steps, true)),
         Flag("-o --format --fields=FIELDS", "fields, as in JobID,State%20", |o, v| add(&mut o.fields, fields(v)?)),
         Flag("-b --brief", "the same as -o JobID,State,ExitCode", |o, _| add(&mut o.fields, fields("JobID,State,ExitCode")?)),
+        Flag("-l --long", "show resources and usage too", |o, _| add(&mut o.fields, fields(LONG_FORMAT)?)),
+        Flag("--units=K|M|G|T|P", "the unit of sizes", |o, v| set(&mut o.unit, Some(unit(v)?))),
+        Flag("-D --duplicates", "warn of jobs whose earlier attempts are not kept", |o, _| set(&mut o.wants_all_attempts, true)),
         Flag("-e --helpformat", "list the fields", |o, _| set(&mut o.lists_fields, true)),
         Flag("-n --noheader", "omit the header", |o, _| set(&mut o.table.omits_header, true)),
         Flag("-P --parsable2", "separate fields by |", |o, _| set(&mut o.table.style, Style::Separated)),
@@ -81,8 +95,8 @@ const SYNTAX: Syntax<Sacct> = Syntax {
         Flag("--delimiter=TEXT", "use this instead of |", |o, v| set(&mut o.table.delimiter, Some(v.into()))),
     ]],
     ignored: &["-L --allclusters", "--local", "-v --verbose"],
-    unsupported: "-B --batch-script, -c --completion, -D --duplicates, --env-vars, -g --group, --json, -l --long, --noconvert, \
-        -q --qos, -T --truncate, --units, -W --wckeys, --yaml",
+    unsupported: "-B --batch-script, -c --completion, --env-vars, -g --group, --json, --noconvert, \
+        -q --qos, -T --truncate, -W --wckeys, --yaml",
     permutes: true,
 };
 
@@ -92,8 +106,9 @@ pub struct Sacct {
     /// `--clusters`.
     pub clusters: Vec<String>,
     selection: Selection,
-    /// The values of `--jobs`, each split into the job and a suffix such as `.batch`.
-    named: Vec<(String, String)>,
+    steps: StepFilter,
+    unit: Option<char>,
+    wants_all_attempts: bool,
     is_for_all_users: bool,
     start: Option<Timestamp>,
     end: Option<Timestamp>,
@@ -140,41 +155,32 @@ impl Sacct {
     /// Returns the command's output.
     pub fn render(&self, listing: &Listing) -> String {
         let mut text = self.table.header(self.fields.iter().map(|it| (it.0, it.1)));
-        let mut print = |line: Line| {
-            if self.is_named(&line) {
+        for record in &self.records(listing) {
+            let steps: Vec<_> = if self.omits_steps { Vec::new() } else { Step::all(*record).collect() };
+            let parts = [(None, "")].into_iter().chain(steps.iter().map(|it| (Some(&it.row), &*it.suffix)));
+            for (step, suffix) in parts.filter(|(_, suffix)| self.steps.matches(record, suffix)) {
+                let line = Line { record, step, suffix, unit: self.unit };
                 text += &self.table.line(self.fields.iter().map(|it| (it.2(&line), it.1)));
-            }
-        };
-        for record in Record::all(listing, self.clock).iter().filter(|it| self.selection.matches(it)) {
-            print(Line { record, step: None, suffix: "" });
-            if self.omits_steps || record.started_at().is_none() {
-                continue;
-            }
-            if let Some(step) = batch_step(record) {
-                print(Line { record, step: Some(&step), suffix: ".batch" });
-            }
-            for step in &record.row.steps {
-                print(Line { record, step: Some(step), suffix: &format!(".{}", step.id) });
             }
         }
         text
     }
 
-    fn add_jobs(&mut self, text: &str) -> Result<(), ValueError> {
-        for item in list(text)? {
-            let (job, suffix) = item.split_at(item.find('.').unwrap_or(item.len()));
-            self.selection.filter.jobs.extend(jobs(job)?);
-            self.named.push((job.to_owned(), suffix.to_owned()));
-        }
-        Ok(())
+    /// Returns a line for stderr if the output lacks attempts that `--duplicates` asks for.
+    pub fn warning(&self, listing: &Listing) -> Option<String> {
+        let records = self.wants_all_attempts.then(|| self.records(listing))?;
+        let count = records.iter().filter(|it| it.row.restarts > 0).count();
+        (count > 0).then(|| format!("only the latest attempt of {count} requeued job(s) is kept"))
     }
 
-    /// Returns false if `--jobs` names only other steps of the line's job.
-    fn is_named(&self, line: &Line) -> bool {
-        let ids = [line.record.id(), line.record.job.id.to_string(), line.record.row.raw_id.to_string()];
-        let mut suffixes = self.named.iter().filter(|it| ids.contains(&it.0)).map(|it| &it.1).peekable();
-        suffixes.peek().is_none() || suffixes.any(|it| it.is_empty() || it == line.suffix)
+    fn records<'a>(&self, listing: &'a Listing) -> Vec<Record<'a>> {
+        Record::all(listing, self.clock).into_iter().filter(|it| self.selection.matches(it)).collect()
     }
+}
+
+fn unit(text: &str) -> Result<char, ValueError> {
+    let letter = text.to_ascii_uppercase().trim_end_matches('B').parse().ok();
+    letter.filter(|it: &char| UNITS.contains(*it)).ok_or(ValueError::Expected("K, M, G, T or P"))
 }
 
 fn field_names(separator: &str) -> String {
@@ -194,42 +200,25 @@ fn fields(text: &str) -> Result<Vec<Field>, ValueError> {
     list(text)?.iter().map(field).collect()
 }
 
-/// Describes the job's main process as a step. Jobs of `srun` and `salloc` have none.
-fn batch_step(record: &Record) -> Option<StepRow> {
-    let row = record.row;
-    let node = row.nodes.first().filter(|_| record.job.spec.origin != Origin::Interactive)?;
-    let mut usage = row.usage.clone();
-    usage.cpu_ms = usage.cpu_ms.saturating_sub(row.steps.iter().map(|it| it.usage.cpu_ms).sum());
-    Some(StepRow {
-        name: "batch".to_owned(),
-        state: if matches!(row.state, State::Timeout | State::NodeFail) {
-            State::Cancelled
-        } else {
-            row.state
-        },
-        hosts: vec![node.host.clone()],
-        tasks: 1,
-        cpus: node.cpus,
-        started_at: row.started_at?,
-        ended_at: row.ended_at,
-        exit: row.exit.clone(),
-        usage,
-        ..StepRow::default()
-    })
-}
-
 /// A job, or one of its steps.
 struct Line<'a> {
     record: &'a Record<'a>,
     step: Option<&'a StepRow>,
     /// What follows the job's ID.
     suffix: &'a str,
+    /// `--units`.
+    unit: Option<char>,
 }
 
 impl Line<'_> {
     /// Computes a field that is blank for steps.
-    fn of_job(&self, get: fn(&Record) -> String) -> String {
+    fn of_job(&self, get: impl Fn(&Record) -> String) -> String {
         if self.step.is_some() { String::new() } else { get(self.record) }
+    }
+
+    /// Computes a field that is blank for jobs and for running steps.
+    fn of_ended_step(&self, get: impl Fn(&StepRow) -> String) -> String {
+        self.step.filter(|it| it.ended_at.is_some()).map(get).unwrap_or_default()
     }
 
     fn state(&self) -> String {
@@ -251,7 +240,7 @@ impl Line<'_> {
     }
 
     fn started_at(&self) -> Option<Timestamp> {
-        self.step.map(|it| it.started_at).or(self.record.started_at()).or(self.record.row.ended_at)
+        self.step.map(|it| it.started_at).or(self.record.started_at())
     }
 
     fn ended_at(&self) -> Option<Timestamp> {

@@ -1,16 +1,16 @@
 //! `scancel`: cancels or signals jobs.
 
-use mesos_batch_api::{Action, Control, Filter, SignalTarget, State};
-use nix::sys::signal::Signal;
+use mesos_batch_api::{Action, Control, Filter, JobRef, SignalTarget, State};
+use nix::libc::SIGKILL;
 
-use crate::UsageError;
 use crate::getopt::{Flag, Syntax, set};
 use crate::record::Selection;
-use crate::values::{jobs, list, signal};
+use crate::values::{jobs, list, number, signal};
+use crate::{UsageError, ValueError};
 
 #[rustfmt::skip]
 const SYNTAX: Syntax<Scancel> = Syntax {
-    usage: "scancel [OPTIONS] [ID...]\n\nCancels or signals the jobs that match all filters. An ID is 12, 12_3 or 12_[4-5].",
+    usage: "scancel [OPTIONS] [ID...]\n\nCancels or signals the jobs that match all filters. An ID is 12, 12_3, 12_[4-5], or 12.0 for a step.",
     flags: &[&[
         Flag("-u --user=USER", "jobs of this user", |o, v| set(&mut o.selection.filter.users, list(v)?)),
         Flag("--me", "your own jobs", |o, _| set(&mut o.selection.filter.is_mine, true)),
@@ -33,6 +33,7 @@ pub struct Scancel {
     /// `--clusters`.
     pub clusters: Vec<String>,
     selection: Selection,
+    steps: Vec<(Vec<JobRef>, SignalTarget)>,
     signal: Option<i32>,
     target: SignalTarget,
 }
@@ -45,17 +46,10 @@ impl Scancel {
     pub fn parse(args: &[String]) -> Result<Scancel, UsageError> {
         let mut command = Scancel::default();
         for id in SYNTAX.parse(&mut command, args)? {
-            if id.contains('.') {
-                return Err(UsageError::Unsupported(format!("cancelling a single step ({id})")));
-            }
-            command
-                .selection
-                .filter
-                .jobs
-                .extend(jobs(&id).map_err(|it| UsageError::invalid("job id", &id, it))?);
+            command.add_ids(&id).map_err(|it| UsageError::invalid("job id", &id, it))?;
         }
         let selection = &mut command.selection;
-        if selection.can_match() && selection.filter == Filter::default() {
+        if selection.can_match() && selection.filter == Filter::default() && command.steps.is_empty() {
             if selection.partitions.is_empty() {
                 return Err(UsageError::Incomplete("No job identification provided"));
             }
@@ -64,12 +58,28 @@ impl Scancel {
         Ok(command)
     }
 
-    /// Returns the request, or `None` if no job can match the filters.
-    pub fn control(&self) -> Option<Control> {
+    /// Returns a request for each step, and one for all whole jobs. Returns none if no job can match the filters.
+    pub fn controls(&self) -> Vec<Control> {
+        let (filter, signal) = (&self.selection.filter, self.signal.unwrap_or(SIGKILL));
+        let of_steps = self.steps.iter().cloned().map(|(jobs, target)| {
+            Control::new(Filter { jobs, ..filter.clone() }, Action::Signal { signal, target })
+        });
         // In scancel(1), SIGKILL is the default signal, and stands for cancellation.
-        let signal =
-            self.signal.filter(|it| *it != Signal::SIGKILL as i32 || self.target != SignalTarget::Steps);
-        let action = signal.map_or(Action::Cancel, |signal| Action::Signal { signal, target: self.target });
-        self.selection.can_match().then(|| Control::new(self.selection.filter.clone(), action))
+        let cancels = self.signal.is_none() || (signal == SIGKILL && self.target != SignalTarget::Main);
+        let action = if cancels { Action::Cancel } else { Action::Signal { signal, target: self.target } };
+        let of_jobs =
+            (self.steps.is_empty() || !filter.jobs.is_empty()).then(|| Control::new(filter.clone(), action));
+        of_steps.chain(of_jobs).filter(|_| self.selection.can_match()).collect()
+    }
+
+    fn add_ids(&mut self, text: &str) -> Result<(), ValueError> {
+        for id in list(&text.replace(char::is_whitespace, ","))? {
+            match id.split_once('.') {
+                Some((job, "batch")) => self.steps.push((jobs(job)?, SignalTarget::Main)),
+                Some((job, step)) => self.steps.push((jobs(job)?, SignalTarget::Step(number(step)?))),
+                None => self.selection.filter.jobs.extend(jobs(&id)?),
+            }
+        }
+        Ok(())
     }
 }

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 use mesos_batch_api::{ClusterView, NodeState, hostlist};
 
 use crate::getopt::{Flag, Syntax, set};
-use crate::layout::{Field, Layout, NO_LETTER};
+use crate::layout::{Field, Format, Layout, NO_LETTER};
 use crate::node::Node;
 use crate::record::includes_partition;
 use crate::values::list;
-use crate::{Environment, PARTITION, UsageError, ValueError};
+use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
 use Getter::{Group, Partition, Shared};
+
+const STATE_ORDER: [&str; 6] = ["drng", "drain", "mix", "alloc", "idle", "down"];
 
 enum Getter {
     /// A property of the partition.
@@ -24,13 +26,18 @@ enum Getter {
 #[rustfmt::skip]
 const FIELDS: &[Field<Getter>] = &[
     Field('a', "Available", "AVAIL", Partition("up")),
+    Field('A', "NodeAI", "NODES(A/I)", Group(|g| slashed(&by_use(g, whole_node)[..2]))),
+    Field('b', "features_act", "ACTIVE_FEATURES", Shared(|n| n.features())),
     Field('c', "CPUs", "CPUS", Shared(|n| n.total("cpus").to_string())),
-    Field('C', "CPUsState", "CPUS(A/I/O/T)", Group(|g| by_use(g, |n| (n.used("cpus"), n.total("cpus"))))),
+    Field('C', "CPUsState", "CPUS(A/I/O/T)", Group(|g| slashed(&by_use(g, |n| (n.used("cpus"), n.total("cpus")))))),
     Field('d', "Disk", "TMP_DISK", Shared(|n| n.total("disk").to_string())),
     Field('D', "Nodes", "NODES", Group(|g| g.len().to_string())),
+    Field('E', "Reason", "REASON", Shared(|n| if n.0.state == NodeState::Up { "none" } else { "see `mesos agents`" }.into())),
     Field('f', "Features", "AVAIL_FEATURES", Shared(|n| n.features())),
-    Field('F', "NodeAIOT", "NODES(A/I/O/T)", Group(|g| by_use(g, |n| (n.used("cpus").min(1), 1)))),
+    Field('F', "NodeAIOT", "NODES(A/I/O/T)", Group(|g| slashed(&by_use(g, whole_node)))),
+    Field('g', "Groups", "GROUPS", Partition("all")),
     Field('G', "Gres", "GRES", Shared(|n| n.gres())),
+    Field('h', "OverSubscribe", "OVERSUBSCRIBE", Partition("NO")),
     Field('l', "Time", "TIMELIMIT", Partition("infinite")),
     Field('L', "DefaultTime", "DEFAULTTIME", Partition("n/a")),
     Field('m', "Memory", "MEMORY", Shared(|n| n.total("mem").to_string())),
@@ -39,9 +46,14 @@ const FIELDS: &[Field<Getter>] = &[
     Field('o', "NodeAddr", "NODE_ADDR", Shared(|n| n.host().into())),
     Field('p', "PriorityTier", "PRIO_TIER", Partition("1")),
     Field('P', "Partition", "PARTITION", Group(|_| format!("{PARTITION}*"))),
+    Field('r', "Root", "ROOT", Partition("no")),
     Field('R', "PartitionName", "PARTITION", Partition(PARTITION)),
+    Field('s', "Size", "JOB_SIZE", Partition("1-infinite")),
     Field('t', "StateCompact", "STATE", Shared(|n| n.state_names()[1].into())),
     Field('T', "StateLong", "STATE", Shared(|n| n.state_names()[0].into())),
+    Field('w', "Weight", "WEIGHT", Partition("1")),
+    // What Slurm shows for a node without a configured topology.
+    Field('z', "SocketCoreThread", "S:C:T", Shared(|n| format!("{}:1:1", n.total("cpus")))),
     Field(NO_LETTER, "AllocMem", "ALLOCMEM", Shared(|n| n.used("mem").to_string())),
     Field(NO_LETTER, "GresUsed", "GRES_USED", Shared(|n| format!("gpu:{}", n.used("gpus")))),
 ];
@@ -55,11 +67,11 @@ const SYNTAX: Syntax<Sinfo> = Syntax {
         Flag("-t --states=STATES", "only idle, mix, alloc, drain or down nodes", |o, v| set(&mut o.states, states(v)?)),
         Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
         Flag("-N --Node", "a line for each node", |o, _| set(&mut o.is_by_node, true)),
-        Flag("-l --long", "show resources and features too", |o, _| set(&mut o.is_long, true)),
+        Flag("-l --long", "show more fields", |o, _| set(&mut o.is_long, true)),
         Flag("-s --summarize", "only count the nodes in each state", |o, _| set(&mut o.is_summary, true)),
         Flag("-h --noheader", "omit the header", |o, _| set(&mut o.omits_header, true)),
-        Flag("-o --format=FORMAT", "fields by letter, as in '%N %c %G'", |o, v| set(&mut o.layout, Layout::of_letters(FIELDS, v)?)),
-        Flag("-O --Format=FIELDS", "fields by name, as in nodelist,cpus", |o, v| set(&mut o.layout, Layout::of_names(FIELDS, v)?)),
+        Flag("-o --format=FORMAT", "fields by letter, as in '%N %c %G'", |o, v| set(&mut o.format, Some(Format::Letters(v.into())))),
+        Flag("-O --Format=FIELDS", "fields by name, as in nodelist,cpus", |o, v| set(&mut o.format, Some(Format::Names(v.into())))),
     ]],
     ignored: &["-a --all", "-e --exact", "--hide", "--local", "--noconvert", "-v --verbose"],
     unsupported: "-d --dead, -i --iterate, --json, -R --list-reasons, -T --reservation, -r --responding, -S --sort, --yaml",
@@ -75,11 +87,13 @@ pub struct Sinfo {
     hosts: Vec<String>,
     /// Prefixes of the states' long names.
     states: Vec<String>,
+    format: Option<Format>,
     layout: Layout<Getter>,
     is_by_node: bool,
     is_long: bool,
     is_summary: bool,
     omits_header: bool,
+    clock: Clock,
 }
 
 impl Sinfo {
@@ -87,30 +101,32 @@ impl Sinfo {
     ///
     /// # Errors
     /// If an option is unknown, unsupported or invalid, or asks for help.
-    pub fn parse(args: &[String], env: &Environment) -> Result<Sinfo, UsageError> {
-        let mut command = Sinfo::default();
+    pub fn parse(args: &[String], env: &Environment, clock: Clock) -> Result<Sinfo, UsageError> {
+        let mut command = Sinfo { clock, ..Sinfo::default() };
         SYNTAX.read_environment(&mut command, env, "SINFO_", &[("FORMAT", "--format")])?;
         SYNTAX.parse_options(&mut command, args)?;
         let preset = match command {
-            _ if !command.layout.is_empty() => return Ok(command),
             Sinfo { is_summary: true, .. } => "%9P %.5a %.10l %.16F %N",
-            Sinfo { is_long: true, .. } => "%#N %.6D %.9P %.11T %.4c %.8m %#G %f",
+            Sinfo { is_long: true, is_by_node: true, .. } => {
+                "%#N  %.6D %.9P %.11T %4c %.8z %.6m %.8d %.6w %.8f %20E"
+            }
+            Sinfo { is_long: true, .. } => "%9P %.5a %.10l %.10s %.4r %.8h %.10g %.6D %.11T %N",
             Sinfo { is_by_node: true, .. } => "%#N  %.6D %.9P %6t",
             _ => "%9P %.5a %.10l %.6D %.6t %N",
         };
-        command.layout =
-            Layout::of_letters(FIELDS, preset).map_err(|it| UsageError::invalid("--format", preset, it))?;
+        command.layout = Layout::new(FIELDS, command.format.take(), preset)?;
         Ok(command)
     }
 
     /// Returns the command's output.
     pub fn render(&self, cluster: &ClusterView) -> String {
         let lines = if includes_partition(&self.partitions) { self.lines(cluster) } else { Vec::new() };
-        self.layout.render(&lines, !self.omits_header, |getter, nodes| match getter {
+        let table = self.layout.render(&lines, !self.omits_header, |getter, nodes| match getter {
             Partition(value) => (*value).to_owned(),
             Shared(get) => nodes.first().map_or("n/a".to_owned(), get),
             Group(get) => get(nodes),
-        })
+        });
+        if self.is_long && !self.omits_header { self.clock.heading() + &table } else { table }
     }
 
     fn lines<'a>(&self, cluster: &'a ClusterView) -> Vec<Vec<Node<'a>>> {
@@ -130,8 +146,12 @@ impl Sinfo {
                 .filter_map(|it| if let Shared(get) = it.3 { Some(get(&node)) } else { None });
             lines.entry(shared.collect()).or_default().push(node);
         }
+        let mut lines: Vec<_> = lines.into_values().collect();
+        if self.layout.fields().any(|it| it.2 == "STATE") {
+            lines.sort_by_key(|nodes| STATE_ORDER.iter().position(|it| *it == nodes[0].state_names()[1]));
+        }
         // The partition is listed even without nodes.
-        if lines.is_empty() { vec![Vec::new()] } else { lines.into_values().collect() }
+        if lines.is_empty() { vec![Vec::new()] } else { lines }
     }
 }
 
@@ -142,11 +162,19 @@ fn states(text: &str) -> Result<Vec<String>, ValueError> {
         .ok_or(ValueError::Expected("idle, mix, alloc, drain or down"))
 }
 
-/// Formats `allocated/idle/other/total`. `amounts` returns what is used of a node, and its total.
-fn by_use(nodes: &[Node], amounts: fn(&Node) -> (u64, u64)) -> String {
+fn whole_node(node: &Node) -> (u64, u64) {
+    (node.used("cpus").min(1), 1)
+}
+
+fn slashed(counts: &[u64]) -> String {
+    counts.iter().map(u64::to_string).collect::<Vec<_>>().join("/")
+}
+
+/// Returns the allocated, idle, other and total amounts. `amounts` returns what is used of a node, and its total.
+fn by_use(nodes: &[Node], amounts: fn(&Node) -> (u64, u64)) -> [u64; 4] {
     let used: u64 = nodes.iter().map(|it| amounts(it).0).sum();
     let total: u64 = nodes.iter().map(|it| amounts(it).1).sum();
     let idle: u64 =
         nodes.iter().filter(|it| it.0.state == NodeState::Up).map(amounts).map(|it| it.1 - it.0).sum();
-    format!("{used}/{idle}/{}/{total}", total - used - idle)
+    [used, idle, total - used - idle, total]
 }

@@ -1,21 +1,25 @@
 //! `squeue`: pending and running jobs.
 
 use std::cmp::{Ordering, Reverse};
+use std::time::Duration;
 
 use mesos_batch_api::{Listing, Query, State, hostlist};
 
 use crate::getopt::{Flag, Syntax, set};
-use crate::layout::{Field, Layout, NO_LETTER, by_letter, or_null};
+use crate::layout::{Field, Format, Layout, NO_LETTER, by_letter, or_null};
 use crate::record::{Record, Selection, state_names};
+use crate::step::{Step, StepFilter};
 use crate::time::short_duration;
-use crate::values::{jobs, list};
+use crate::values::{jobs, list, positive};
 use crate::{Clock, Environment, PARTITION, UsageError, ValueError};
 
 type Getter = fn(&Record) -> String;
+type StepGetter = fn(&Step) -> String;
 
 const DEFAULT_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.10M %.6D %R";
 const LONG_FORMAT: &str = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R";
 const START_FORMAT: &str = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R";
+const STEP_FORMAT: &str = "%.15i %.8j %.9P %.8u %.9M %N";
 
 #[rustfmt::skip]
 const FIELDS: &[Field<Getter>] = &[
@@ -60,7 +64,20 @@ const FIELDS: &[Field<Getter>] = &[
     Field(NO_LETTER, "cpus-per-task", "CPUS_PER_TASK", |r| r.cpus_per_task().to_string()),
     Field(NO_LETTER, "NumTasks", "TASKS", |r| r.n_tasks().to_string()),
     Field(NO_LETTER, "RestartCnt", "RESTART_COUNT", |r| r.row.restarts.to_string()),
-    Field(NO_LETTER, "tres-alloc", "TRES_ALLOC", |r| r.tres()),
+    Field(NO_LETTER, "tres-alloc", "TRES_ALLOC", |r| r.tres(None)),
+];
+
+#[rustfmt::skip]
+const STEP_FIELDS: &[Field<StepGetter>] = &[
+    Field('A', "NumTasks", "TASKS", |s| s.row.tasks.to_string()),
+    Field('i', "StepID", "STEPID", |s| s.record.id() + &s.suffix),
+    Field('j', "StepName", "NAME", |s| s.row.name.clone()),
+    Field('M', "TimeUsed", "TIME", |s| short_duration(s.record.clock.now.secs_since(s.row.started_at))),
+    Field('N', "Nodes", "NODELIST", |s| hostlist::fold(&s.row.hosts)),
+    Field('P', "Partition", "PARTITION", |_| PARTITION.into()),
+    Field('S', "StartTime", "START_TIME", |s| s.record.clock.format(Some(s.row.started_at), "N/A")),
+    Field('u', "UserName", "USER", |s| s.record.job.owner.user.clone()),
+    Field('U', "UserID", "UID", |s| s.record.uid()),
 ];
 
 #[rustfmt::skip]
@@ -76,16 +93,18 @@ const SYNTAX: Syntax<Squeue> = Syntax {
         Flag("-A --accounts=NAMES", "only these accounts", |o, v| set(&mut o.selection.accounts, list(v)?)),
         Flag("-w --nodelist=HOSTS", "only jobs on these nodes", |o, v| set(&mut o.selection.hosts, hostlist::expand(v)?)),
         Flag("-M --clusters=NAME", "must be `all` or this cluster", |o, v| set(&mut o.clusters, list(v)?)),
+        Flag("-s --steps[=IDS]", "list running steps instead of jobs", Squeue::select_steps),
+        Flag("-i --iterate=SECS", "repeat at this interval", |o, v| set(&mut o.interval, Some(Duration::from_secs(positive(v)?.into())))),
         Flag("-r --array", "a line for each array task", |o, _| set(&mut o.ungroups, true)),
         Flag("-h --noheader", "omit the header", |o, _| set(&mut o.omits_header, true)),
-        Flag("-o --format=FORMAT", "fields by letter, as in '%.8i %T'", |o, v| set(&mut o.layout, Layout::of_letters(FIELDS, v)?)),
-        Flag("-O --Format=FIELDS", "fields by name, as in jobid:8,state", |o, v| set(&mut o.layout, Layout::of_names(FIELDS, v)?)),
+        Flag("-o --format=FORMAT", "fields by letter, as in '%.8i %T'", |o, v| set(&mut o.format, Some(Format::Letters(v.into())))),
+        Flag("-O --Format=FIELDS", "fields by name, as in jobid:8,state", |o, v| set(&mut o.format, Some(Format::Names(v.into())))),
         Flag("-S --sort=LETTERS", "sort by these fields; - reverses", Squeue::set_order),
         Flag("-l --long", "show time limits too", |o, _| set(&mut o.preset, LONG_FORMAT)),
         Flag("--start", "show the expected start of pending jobs", |o, _| o.selection.set_states("PD").and(set(&mut o.preset, START_FORMAT))),
     ]],
     ignored: &["-a --all", "--hide", "--local", "-v --verbose"],
-    unsupported: "--federation, -i --iterate, --json, -L --licenses, --noconvert, -q --qos, -R --reservation, -s --steps, --yaml",
+    unsupported: "--federation, --json, -L --licenses, --noconvert, -q --qos, -R --reservation, --yaml",
     permutes: true,
 };
 
@@ -103,7 +122,13 @@ const VARIABLES: &[(&str, &str)] = &[
 pub struct Squeue {
     /// `--clusters`.
     pub clusters: Vec<String>,
+    /// `--iterate`.
+    pub interval: Option<Duration>,
     selection: Selection,
+    /// Set by `--steps`.
+    steps: Option<StepFilter>,
+    step_layout: Layout<StepGetter>,
+    format: Option<Format>,
     layout: Layout<Getter>,
     /// The format, unless the user gives one.
     preset: &'static str,
@@ -122,11 +147,15 @@ impl Squeue {
     pub fn parse(args: &[String], env: &Environment, clock: Clock) -> Result<Squeue, UsageError> {
         let mut command = Squeue { clock, preset: DEFAULT_FORMAT, ..Squeue::default() };
         SYNTAX.read_environment(&mut command, env, "SQUEUE_", VARIABLES)?;
-        SYNTAX.parse_options(&mut command, args)?;
-        if command.layout.is_empty() {
-            let preset = command.preset;
-            command.layout = Layout::of_letters(FIELDS, preset)
-                .map_err(|it| UsageError::invalid("--format", preset, it))?;
+        for word in SYNTAX.parse(&mut command, args)? {
+            if command.steps.is_none() {
+                return Err(UsageError::UnexpectedArgument(word));
+            }
+            command.select_steps(&word).map_err(|it| UsageError::invalid("--steps", &word, it))?;
+        }
+        match command.steps {
+            Some(_) => command.step_layout = Layout::new(STEP_FIELDS, command.format.take(), STEP_FORMAT)?,
+            None => command.layout = Layout::new(FIELDS, command.format.take(), command.preset)?,
         }
         Ok(command)
     }
@@ -151,7 +180,29 @@ impl Squeue {
                 if *is_descending { compare(&get(b), &get(a)) } else { compare(&get(a), &get(b)) }
             });
         }
-        self.layout.render(&records, !self.omits_header, |get, record| get(record))
+        let table = match &self.steps {
+            Some(filter) => self.render_steps(&records, filter),
+            None => self.layout.render(&records, !self.omits_header, |get, record| get(record)),
+        };
+        let is_dated = !self.omits_header && (self.preset == LONG_FORMAT || self.interval.is_some());
+        if is_dated { self.clock.heading() + &table } else { table }
+    }
+
+    fn render_steps(&self, records: &[Record], filter: &StepFilter) -> String {
+        let mut steps: Vec<_> = records.iter().copied().flat_map(Step::all).collect();
+        steps.retain(|step| !step.row.state.is_terminal() && filter.matches(&step.record, &step.suffix));
+        for of_job in steps.chunk_by_mut(|a, b| a.record.id() == b.record.id()) {
+            of_job.sort_by_key(|step| step.suffix == ".batch");
+        }
+        self.step_layout.render(&steps, !self.omits_header, |get, step| get(step))
+    }
+
+    fn select_steps(&mut self, ids: &str) -> Result<(), ValueError> {
+        let filter = self.steps.get_or_insert_default();
+        if !ids.is_empty() {
+            self.selection.filter.jobs.extend(filter.add(ids)?);
+        }
+        Ok(())
     }
 
     fn set_order(&mut self, text: &str) -> Result<(), ValueError> {

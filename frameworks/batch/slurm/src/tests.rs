@@ -7,7 +7,7 @@ use mesos_batch_api::*;
 use crate::options::{Export, Options, Tool, check_script};
 use crate::sacct::Sacct;
 use crate::scancel::Scancel;
-use crate::scontrol::{self, Scontrol};
+use crate::scontrol::{self, Scontrol, UpdateError};
 use crate::sinfo::Sinfo;
 use crate::squeue::Squeue;
 use crate::{Clock, Environment, UsageError};
@@ -108,6 +108,7 @@ fn amounts_for_each_gpu_are_multiplied_and_a_type_is_a_feature() {
         (Some(Gpus::PerNode(2)), Some(4), Some(3.0))
     );
     assert_eq!(request.features, [["x", "a100"], ["y", "a100"]]);
+    assert_eq!(srun("-G4 --gpus-per-task=2").unwrap().spec.request.tasks, Some(2));
 }
 
 #[test]
@@ -143,6 +144,7 @@ fn sacct_lists_steps_after_their_job() {
     "#]]
     .assert_eq(&sacct("-P -o jobid,JOBNAME,state,exit,nodelist"));
     assert_eq!(sacct("-X -Nn1 -o jobid%-3,state"), "Job      State \n--- ---------- \n9   CANCELLED+ \n");
+    assert_eq!(sacct("-nPX --units=G -o reqmem"), "2G\n0.12G\n");
     assert_eq!(sacct("-np -Nn1 -j9.0 -o jobid"), "9.0|\n");
 }
 
@@ -154,11 +156,11 @@ fn sinfo_groups_nodes_by_the_fields_shown() {
     };
     let nodes = [("n10", 0.0), ("n8", 0.5), ("n9", 0.0)].map(node).into();
     let cluster = ClusterView { nodes, ..ClusterView::default() };
-    let sinfo = |line| Sinfo::parse(&words(line), &env("")).unwrap().render(&cluster);
+    let sinfo = |line| Sinfo::parse(&words(line), &env(""), Clock::default()).unwrap().render(&cluster);
     expect![[r#"
         PARTITION AVAIL  TIMELIMIT  NODES  STATE NODELIST
-        main*        up   infinite      2   idle n[9-10]
         main*        up   infinite      1    mix n8
+        main*        up   infinite      2   idle n[9-10]
     "#]]
     .assert_eq(&sinfo(""));
     assert_eq!(sinfo("-ho %P,%C"), "main*,1/11/0/12\n");
@@ -166,20 +168,46 @@ fn sinfo_groups_nodes_by_the_fields_shown() {
 
 #[test]
 fn an_empty_filter_never_cancels_everything() {
-    for line in ["", "--user=", "-t PD --user=,", "-s USR1", "12.0"] {
+    for line in ["", "--user=", "-t PD --user=,", "-s USR1", "12.x"] {
         assert!(Scancel::parse(&words(line)).is_err(), "{line}");
     }
     for line in ["--me -t SUSPENDED", "--me -p other"] {
-        assert_eq!(Scancel::parse(&words(line)).unwrap().control(), None, "{line}");
+        assert_eq!(Scancel::parse(&words(line)).unwrap().controls(), [], "{line}");
     }
 }
 
 #[test]
 fn scontrol_refuses_an_update_with_any_unknown_setting() {
     let parse = |line| Scontrol::parse(&words(line), &env(""), Clock::default()).map(|it| it.command);
-    let Ok(scontrol::Command::Control(control)) = parse("update job 12 timelimit=3") else { panic!() };
-    assert_eq!(control.action, Action::Update(Update { time_limit_secs: Some(180), ..Update::default() }));
-    for line in ["update JobId=1 Nice=1 QOS=x", "update JobId=1 TimeLimit=+5", "suspend 1", "hold"] {
+    for line in ["update JobId=1 Nice=1 QOS=x", "update JobId=1 TimeLimit=+x", "suspend 1", "hold"] {
         assert!(parse(line).is_err(), "{line}");
     }
+}
+
+#[test]
+fn a_filter_beside_a_step_cancels_no_job() {
+    let controls = Scancel::parse(&words("--me 12.3")).unwrap().controls();
+    let filter = Filter { jobs: vec![12.into()], is_mine: true, ..Filter::default() };
+    assert_eq!(controls, [Control::new(filter, Action::Signal { signal: 9, target: SignalTarget::Step(3) })]);
+}
+
+#[test]
+fn an_update_is_resolved_against_the_job() {
+    let new_limit = |line: &str| {
+        let parsed = Scontrol::parse(&words(&format!("update job {line}")), &env(""), Clock::default());
+        let scontrol::Command::UpdateJobs(jobs, update) = parsed.unwrap().command else { panic!() };
+        let mut listing = listing();
+        listing.jobs[1].indices.insert(State::Pending, "0-9".parse().unwrap());
+        listing.jobs.retain(|it| it.job.id == jobs[0].id);
+        let Action::Update(update) = update.control(&jobs[0], &listing, Clock::default())?.action else {
+            panic!()
+        };
+        Ok(update.time_limit_secs)
+    };
+    assert_eq!(new_limit("9 timelimit=3"), Ok(Some(180)));
+    assert_eq!(new_limit("9 TimeLimit=+3"), Ok(Some(480)));
+    assert_eq!(new_limit("9 TimeLimit-=5"), Err(UpdateError::NoTimeLeft(9)));
+    assert_eq!(new_limit("10 TimeLimit+=5"), Err(UpdateError::Unlimited(10)));
+    assert_eq!(new_limit("10_[0-1,9] TimeLimit=5"), Err(UpdateError::SharedSettings(10)));
+    assert_eq!(new_limit("10_[0-1,9] StartTime=now"), Ok(None));
 }

@@ -45,6 +45,11 @@ impl Clock {
         time.and_then(|it| self.local(it)).map_or(absent.to_owned(), |it| format!("{it:.0}"))
     }
 
+    /// Returns the line above a long or repeated listing: the current time, as in ctime(3).
+    pub(crate) fn heading(&self) -> String {
+        self.local(self.now).map(|it| it.strftime("%a %b %d %T %Y\n").to_string()).unwrap_or_default()
+    }
+
     fn resolve(&self, text: &str, is_future: bool) -> Result<Timestamp, ValueError> {
         let text = text.to_ascii_lowercase();
         let time = match text.strip_prefix("now") {
@@ -73,9 +78,9 @@ impl Clock {
             "tomorrow" => tomorrow.into(),
             "midnight" => at(Time::midnight()),
             "noon" => at(Time::constant(12, 0, 0, 0)),
-            _ if text.contains('/') => {
+            _ if text.contains(['/', '.']) || !text.contains(['-', ':']) => {
                 let (date, time) = text.split_once('-').unwrap_or((text, "0:00"));
-                Date::strptime("%m/%d/%y", date).ok()?.to_datetime(time_of_day(time)?)
+                american_date(date, today)?.to_datetime(time_of_day(time)?)
             }
             _ if text.contains('-') => {
                 let (date, time) = text.split_once('t').unwrap_or((text, "0:00"));
@@ -94,6 +99,16 @@ impl Clock {
 
 fn instant(time: Timestamp) -> Option<jiff::Timestamp> {
     jiff::Timestamp::from_millisecond(time.0.try_into().ok()?).ok()
+}
+
+/// Parses `MMDD[YY]`, `MM/DD[/YY]` or `MM.DD[.YY]`.
+fn american_date(text: &str, today: Date) -> Option<Date> {
+    let digits = text.replace(['/', '.'], "");
+    match digits.len() {
+        4 if text.len() <= 5 => Date::strptime("%m%d %Y", format!("{digits} {}", today.year())).ok(),
+        6 => Date::strptime("%m%d%y", digits).ok(),
+        _ => None,
+    }
 }
 
 fn time_of_day(text: &str) -> Option<Time> {
@@ -166,6 +181,7 @@ mod tests {
         assert_eq!(begin("8:00"), "1970-01-02T08:00:00");
         assert_eq!(begin("2026-01-31T08:00"), "2026-01-31T08:00:00");
         assert_eq!(begin("01/31/26"), "2026-01-31T00:00:00");
+        assert_eq!([begin("0131"), begin("01/31")], ["1970-01-31T00:00:00"; 2]);
         assert_eq!(clock.parse("1970-01-01"), Ok(Timestamp(0)));
         for text in ["now1", "now+1eon", "now+2000000000weeks", "2026-02-30"] {
             assert_eq!(begin(text), "invalid");

@@ -157,7 +157,7 @@ impl Shape {
         })
     }
 
-    /// Selects the job's nodes from the largest parts, which are in order of preference, and divides the job evenly.
+    /// Selects the job's nodes from the largest parts, which are in order of preference, and divides the job among them.
     pub(super) fn divide<'a>(&self, mut candidates: Vec<Part<'a>>) -> Option<Vec<Part<'a>>> {
         let (tasks, gpus) = self.totals();
         let mut required = Vec::new();
@@ -174,10 +174,16 @@ impl Shape {
         )?;
         parts.sort_by_key(|it| it.index);
         if tasks > 0 {
-            level(parts.iter_mut().map(|it| &mut it.tasks).collect(), tasks);
+            let divide = if self.spreads_ranks() { level } else { pack };
+            divide(parts.iter_mut().map(|it| &mut it.tasks).collect(), tasks);
         }
         level(parts.iter_mut().map(|it| &mut it.gpus).collect(), gpus);
         Some(parts)
+    }
+
+    /// Ranks fill node after node, as in Slurm, unless the request suggests that all nodes do equal work.
+    fn spreads_ranks(&self) -> bool {
+        self.request.is_exclusive || self.request.tasks_per_node.is_some() || self.request.gpus.is_some()
     }
 
     /// Takes candidates until they hold the job. A job with a range of nodes takes as many as it may.
@@ -192,6 +198,15 @@ impl Shape {
             }
         }
         is_enough.then_some(parts)
+    }
+}
+
+/// Lowers the last counts first, but none below 1, until they add up to `total`.
+fn pack(counts: Vec<&mut u32>, total: u32) {
+    let mut spare = total.saturating_sub(counts.len() as u32);
+    for count in counts {
+        let extra = spare.min(count.saturating_sub(1));
+        (*count, spare) = (1 + extra, spare - extra);
     }
 }
 

@@ -102,6 +102,8 @@ fn requests_are_divided_among_nodes() {
         (json!({}), "n2 1 1 128 0"),
         (json!({"tasks": 3}), "n3 3 3 384 0"),
         (json!({"tasks": 9}), "n1 4 4 512 0, n2 2 2 256 0, n3 3 3 384 0"),
+        (json!({"tasks": 6}), "n1 4 4 512 0, n3 2 2 256 0"),
+        (json!({"tasks": 6, "tasks_per_node": 4}), "n1 3 3 384 0, n3 3 3 384 0"),
         (json!({"nodes": 2, "tasks": 3}), "n2 2 2 256 0, n3 1 1 128 0"),
         (json!({"nodes": 1, "nodes_max": 9, "tasks_per_node": 3}), "n1 3 3 384 0, n3 3 3 384 0"),
         (json!({"tasks": 2, "gpus": {"per_task": 1}}), "n1 2 2 256 2"),

@@ -19,8 +19,6 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{Pid, SysconfVar, sysconf};
 use parking_lot::Mutex;
 
-use crate::spawn::Limits;
-
 /// See F_SETSIG(2const). The `libc` crate lacks it for glibc.
 const F_SETSIG: libc::c_int = 10;
 /// The kernel counts resident pages per CPU, and sums them up lazily.
@@ -103,16 +101,9 @@ impl Children {
     }
 
     /// Starts a rank of a step. `command` has to create a process group.
-    pub(crate) fn spawn_rank(
-        &self,
-        command: &mut Command,
-        limits: Limits,
-        on_exit: OnExit,
-    ) -> io::Result<Pid> {
+    pub(crate) fn spawn_rank(&self, command: &mut Command, on_exit: OnExit) -> io::Result<Pid> {
         // SAFETY: the closure makes only system calls, and does not allocate.
-        unsafe {
-            command.pre_exec(move || Ok(limits.apply().and_then(|()| SigSet::empty().thread_set_mask())?))
-        };
+        unsafe { command.pre_exec(move || Ok(SigSet::empty().thread_set_mask()?)) };
         let mut ranks = self.ranks.lock();
         let group = ProcessGroup::start(|| Ok(Pid::from_raw(command.spawn()?.id().cast_signed())))?;
         let pid = group.leader;

@@ -136,7 +136,7 @@ impl steps::Host for Shared {
         if !self.attempts.lock().has_lease(now()) {
             return Err(io::Error::other("the job is suspended until its node reaches a leading master"));
         }
-        self.children.spawn_rank(command, self.limits.clone(), on_exit)
+        self.children.spawn_rank(command, on_exit)
     }
 
     fn descendants(&self) -> Vec<Pid> {
@@ -344,13 +344,14 @@ impl Runner {
 
     fn perform(&self, action: Action, attempt: &Attempt, execution: &mut Execution) {
         match action {
-            Action::Signal(signal, SignalTarget::Steps) => self.steps.signal(signal),
+            Action::Signal(signal, SignalTarget::Steps) => self.steps.signal(signal, None),
+            Action::Signal(signal, SignalTarget::Step(id)) => self.steps.signal(signal, Some(id)),
             Action::Signal(signal, SignalTarget::Main) => {
                 execution.main.iter().for_each(|it| it.signal_leader(signal))
             }
             Action::Signal(signal, SignalTarget::All) => {
                 execution.main.iter().for_each(|main| main.signal(signal));
-                self.steps.signal(signal);
+                self.steps.signal(signal, None);
             }
             Action::Announce(cause) => {
                 let notice = cause.and_then(|cause| self.notice(attempt, &cause));

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::launch::{Launcher, Redirect};
-use crate::commands::slurm::interactive::Notices;
+use crate::commands::slurm::notices::Notices;
 use crate::task_io::RawModeGuard;
 
 const CHUNK_BYTES: usize = 32 << 10;

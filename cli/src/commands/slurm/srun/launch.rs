@@ -1,7 +1,7 @@
 //! Decides the environment, the GPUs and the streams of each rank.
 
 use std::io::Read;
-use std::ops::Range;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
@@ -12,7 +12,7 @@ use mesos_batch_worker::steps::{Contact, Grant, NodeLaunch, RankSpec, Sink, Sour
 use mesos_slurm::Environment;
 use mesos_slurm::options::Options;
 
-use crate::commands::slurm::interactive;
+use crate::commands::slurm::{interactive, submission};
 use crate::submitter;
 
 const NULL: &str = "/dev/null";
@@ -81,28 +81,45 @@ impl<'a> Launcher<'a> {
         Ok(Launcher { options, allocation, grant, directory, n_ranks, redirects })
     }
 
-    /// Returns one launch for each node of the step.
-    pub(super) fn launches(&self) -> anyhow::Result<Vec<NodeLaunch>> {
+    /// Returns one launch for each node of the step. `own_ip` is the address at which the nodes see `srun`.
+    pub(super) fn launches(&self, own_ip: IpAddr) -> anyhow::Result<Vec<NodeLaunch>> {
         let program = submitter::program()?;
-        let common = NodeLaunch {
+        let mut common = NodeLaunch {
             step: self.grant.id,
             argv: self.options.command.clone(),
             env: self.environment(program.env)?,
             directory: self.remote_directory().to_owned(),
             umask: program.umask,
+            rlimits: program.rlimits,
             appends: self.appends(),
             is_line_buffered: self.n_ranks > 1 && !self.options.is_unbuffered,
             ..Default::default()
         };
-        let mut ranks = 0..0;
-        let launches = self.grant.nodes.iter().enumerate().map(|(place, node)| {
-            ranks = ranks.end..ranks.end + node.tasks;
-            let mut launch = NodeLaunch { gpus: node.gpus.clone(), ..common.clone() };
-            launch.env.extend(self.node_variables(place, ranks.clone()));
-            launch.ranks = ranks.clone().map(|rank| self.rank(place, rank, rank - ranks.start)).collect();
-            launch
-        });
-        Ok(launches.collect())
+        common.env.push(variable("LAUNCH_NODE_IPADDR", own_ip));
+        let mut launches: Vec<_> = self
+            .grant
+            .nodes
+            .iter()
+            .map(|node| NodeLaunch { gpus: node.gpus.clone(), ..common.clone() })
+            .collect();
+        for (rank, (place, local_rank)) in (0..).zip(self.distribution()) {
+            launches[place].ranks.push(self.rank(place, rank, local_rank));
+        }
+        for (place, launch) in launches.iter_mut().enumerate() {
+            launch.env.extend(self.node_variables(place, &launch.ranks));
+        }
+        Ok(launches)
+    }
+
+    /// Returns, for each rank, the index of its node in the step and its local rank there.
+    fn distribution(&self) -> Vec<(usize, u32)> {
+        let nodes = self.grant.nodes.iter().enumerate();
+        let mut ranks: Vec<_> =
+            nodes.flat_map(|(place, node)| (0..node.tasks).map(move |local| (place, local))).collect();
+        if self.options.is_cyclic {
+            ranks.sort_by_key(|(_, local)| *local);
+        }
+        ranks
     }
 
     /// A shipped directory is in the sandbox, which has another path on each node.
@@ -129,11 +146,7 @@ impl<'a> Launcher<'a> {
 
     /// Returns the host of each rank.
     pub(super) fn hosts(&self) -> Vec<String> {
-        self.grant
-            .nodes
-            .iter()
-            .flat_map(|node| vec![self.host(node).to_owned(); node.tasks as usize])
-            .collect()
+        self.distribution().iter().map(|(place, _)| self.host(&self.grant.nodes[*place]).to_owned()).collect()
     }
 
     /// Returns the path of a [`Redirect::SharedFile`].
@@ -153,6 +166,7 @@ impl<'a> Launcher<'a> {
     /// Within a job, the script's changes to the job's variables are kept.
     fn environment(&self, own: Environment) -> anyhow::Result<Vec<(String, String)>> {
         let mut inherited = self.options.export.apply(own);
+        submission::set_default_tmpdir(&mut inherited);
         if self.options.chdir.is_some() {
             inherited.insert("PWD".to_owned(), submitter::path_text(&self.directory)?);
         }
@@ -186,14 +200,14 @@ impl<'a> Launcher<'a> {
         })
     }
 
-    fn node_variables(&self, place: usize, ranks: Range<u32>) -> impl Iterator<Item = (String, String)> {
+    fn node_variables(&self, place: usize, ranks: &[RankSpec]) -> impl Iterator<Item = (String, String)> {
         let node = &self.grant.nodes[place];
         let of_job =
             environment::node_variables(&self.allocation.job, &self.allocation.nodes[node.index], &[]);
         of_job.into_iter().chain([
             variable("NODEID", place),
             variable("CPUS_ON_NODE", node.millicpus.div_ceil(1000)),
-            variable("GTIDS", ranks.map(|rank| rank.to_string()).collect::<Vec<_>>().join(",")),
+            variable("GTIDS", ranks.iter().map(|it| it.rank.to_string()).collect::<Vec<_>>().join(",")),
         ])
     }
 

@@ -19,7 +19,8 @@ use nix::libc::{SIGHUP, SIGINT, SIGKILL, SIGTERM, SIGWINCH};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::sleep;
 
-use super::interactive::{self, InteractiveJob, Notices, after, unless_busy};
+use super::interactive::{self, InteractiveJob, after, unless_busy};
+use super::notices::Notices;
 use super::signals::Signals;
 use super::submission;
 
@@ -35,14 +36,15 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
     let notices = Notices::new(Tool::Srun, &options);
     interactive::block_on(async {
         let Some(id) = enclosing_job(&options)? else {
-            let (job, signals) = InteractiveJob::allocate(&options, notices).await?;
+            let request = request::whole_job(&options);
+            let (job, signals) = InteractiveJob::allocate(&options, &request.name, notices).await?;
             let srun = Srun { options: &options, client: &job.client, notices, owns_job: true };
-            let outcome = srun.run(request::whole_job(&options), signals).await;
+            let outcome = srun.run(request, signals).await;
             return job.release(outcome).await;
         };
         let allocation =
             find(id).await.with_context(|| format!("Unable to confirm allocation for job {id}"))?;
-        let request = request::within(&allocation, &options).with_context(|| creation_failed(id))?;
+        let request = request::within(&allocation, &options, notices).with_context(|| creation_failed(id))?;
         let srun = Srun { options: &options, client: &Client::new(allocation)?, notices, owns_job: false };
         srun.run(request, Signals::catch()?).await
     })
@@ -95,7 +97,7 @@ impl Srun<'_> {
         let step = unless_busy(created, busy, &mut signals).await.with_context(|| creation_failed(id))?;
 
         let launcher = Launcher::new(self.options, allocation, &step.grant)?;
-        let launches = launcher.launches()?;
+        let launches = launcher.launches(step.local_ip())?;
         launcher.warnings().for_each(|warning| self.notices.warn(format_args!("Warning: {warning}")));
         let exits = Arc::new(Exits::default());
         let (console, input, events) = Console::open(&launcher, self.notices, exits.clone())?;

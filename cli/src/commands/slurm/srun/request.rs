@@ -6,15 +6,26 @@ use mesos_batch_api::{Gpus, Memory};
 use mesos_batch_worker::steps::StepRequest;
 use mesos_slurm::options::Options;
 
-use crate::commands::slurm::interactive;
+use crate::commands::slurm::notices::Notices;
+use crate::commands::slurm::submission::unused_nodes_warning;
+
+/// Returns `--job-name`, or else the base name of the program.
+fn name(options: &Options) -> String {
+    let program = options.command.first().and_then(|path| path.rsplit('/').next());
+    program.filter(|_| options.spec.name.is_empty()).unwrap_or(&options.spec.name).to_owned()
+}
 
 /// For a job that was allocated with these options.
 pub(super) fn whole_job(options: &Options) -> StepRequest {
-    StepRequest { name: interactive::name(options), ..Default::default() }
+    StepRequest { name: name(options), ..Default::default() }
 }
 
 /// For a step of an existing job.
-pub(super) fn within(allocation: &Allocation, options: &Options) -> anyhow::Result<StepRequest> {
+pub(super) fn within(
+    allocation: &Allocation,
+    options: &Options,
+    notices: Notices,
+) -> anyhow::Result<StepRequest> {
     check(allocation, options)?;
     let (own, of_job) = (&options.spec.request, &allocation.job.spec.request);
     let skipped = allocation.nodes.iter().take(options.relative.unwrap_or(0) as usize);
@@ -24,11 +35,15 @@ pub(super) fn within(allocation: &Allocation, options: &Options) -> anyhow::Resu
         Some(all) if own.nodes.is_none() => (Some(1), Some(all)),
         _ => (own.nodes, own.nodes_max),
     };
+    let tasks = own.tasks.or_else(|| inherited("SLURM_NTASKS"));
+    if let Some(warning) = unused_nodes_warning(own.nodes.or(nodes_max), tasks) {
+        notices.info(warning);
+    }
     Ok(StepRequest {
-        name: interactive::name(options),
+        name: name(options),
         nodes,
         nodes_max,
-        tasks: own.tasks.or_else(|| inherited("SLURM_NTASKS")),
+        tasks,
         tasks_per_node: own.tasks_per_node,
         cpus_per_task: own.cpus_per_task,
         gpus: own.gpus.clone().or_else(|| of_job.gpus.clone().filter(|it| matches!(it, Gpus::PerTask(_)))),

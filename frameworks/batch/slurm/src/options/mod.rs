@@ -85,6 +85,8 @@ pub struct Options {
     pub overlaps: bool,
     /// `--whole`.
     pub is_whole: bool,
+    /// `--distribution=cyclic`.
+    pub is_cyclic: bool,
     // These three are checked last, so that the command line can override a directive meant for another cluster.
     array: Option<String>,
     dependency: String,
@@ -150,6 +152,10 @@ impl Options {
         };
         self.set_by_source = SetBySource::default();
         syntax.read_environment(&mut self, env, prefix, &variables)?;
+        if tool == Tool::Srun && self.export.is_all() {
+            // The job has already applied the assignments of `ALL,B=4`, and its script may have changed them since.
+            self.export = Export::default();
+        }
         self.set_by_source = SetBySource::default();
         self.command = syntax.parse(&mut self, args)?;
         // Only srun takes a program for each component. For the others, a later colon is the program's own argument.

@@ -20,6 +20,8 @@ pub(super) struct SetBySource {
 #[derive(Clone, Debug, Default)]
 pub(super) struct PerGpu {
     model: Option<String>,
+    /// The latest request for the job or for each node, which `--gpus-per-task` divides into tasks.
+    shared: Option<Gpus>,
     pub tasks: Option<u32>,
     pub cpus: Option<u32>,
     pub mem_mib: Option<u64>,
@@ -52,6 +54,9 @@ impl Options {
         if is_per_task || !self.set_by_source.gpus_per_task {
             self.spec.request.gpus = (count > 0).then(|| kind(count));
         }
+        if !is_per_task {
+            self.per_gpu.shared = Some(kind(count));
+        }
         self.set_by_source.gpus_per_task |= is_per_task;
         self.per_gpu.model = model.map(str::to_owned).or(self.per_gpu.model.take());
         Ok(())
@@ -82,6 +87,13 @@ impl Options {
 impl PerGpu {
     pub(super) fn apply(&self, request: &mut Request) -> Result<(), UsageError> {
         let nodes = request.nodes.unwrap_or(1);
+        if let (Some(Gpus::PerTask(each)), None) = (&request.gpus, request.tasks.or(request.tasks_per_node)) {
+            match self.shared {
+                Some(Gpus::Total(count @ 1..)) => request.tasks = Some(count.div_ceil(*each)),
+                Some(Gpus::PerNode(count @ 1..)) => request.tasks_per_node = Some(count.div_ceil(*each)),
+                _ => {}
+            }
+        }
         let tasks = |it: &Request| it.tasks.unwrap_or(nodes.saturating_mul(it.tasks_per_node.unwrap_or(1)));
         let gpus = match request.gpus {
             Some(Gpus::Total(count)) => count,

@@ -28,11 +28,14 @@ pub(super) const SALLOC: Syntax<Options> = Syntax {
         "--cpu-bind --cpu_bind=TYPE",
         "--get-user-env[=MODE]",
         "--hint=HINT",
+        "--ignore-pbs",
         "--mail-type=TYPES",
         "--mail-user=USER",
         "--mem-bind --mem_bind=TYPE",
+        "--ntasks-per-core=N",
         "-s --oversubscribe",
         "-q --qos=NAME",
+        "--threads-per-core=N",
         "--time-min=TIME",
         "-v --verbose",
         "--wait-all-nodes=0|1",
@@ -41,10 +44,10 @@ pub(super) const SALLOC: Syntax<Options> = Syntax {
     unsupported: "--acctg-freq, --batch, --bb, --bbf, --bcast, --cluster-constraint, --container, --contiguous, \
         -S --core-spec, --cores-per-socket, --cpu-freq, --deadline, --epilog, --export-file, -B --extra-node-info, --gid, \
         --gpu-bind, --gpu-freq, --gpus-per-socket, --gres-flags, --het-group, --json, -L --licenses, --mincpus, \
-        --multi-prog, --network, -k --no-kill, --no-shell, -F --nodefile, --ntasks-per-core, --ntasks-per-socket, \
+        --multi-prog, --network, -k --no-kill, --no-shell, -F --nodefile, --ntasks-per-socket, \
         -O --overcommit, --prefer, -E --preserve-env, --priority, --profile, --prolog, --propagate, --reboot, \
         --reservation, --sockets-per-node, --spread-job, --switches, --task-epilog, --task-prolog, --test-only, \
-        --threads-per-core, --uid, --x11",
+        --uid, --x11",
     permutes: false,
 };
 
@@ -86,7 +89,7 @@ const RESOURCES: &[Flag<Options>] = &[
     Flag("-w --nodelist=HOSTS", "nodes to include", |o, v| set(&mut o.spec.request.required_nodes, hosts(v)?)),
     Flag("-x --exclude=HOSTS", "nodes to avoid", |o, v| set(&mut o.spec.request.excluded_nodes, hosts(v)?)),
     Flag("-C --constraint=FEATURES", "agent attributes, joined by & or |", |o, v| set(&mut o.spec.request.features, features(v)?)),
-    Flag("-m --distribution=block", "ranks fill node after node", |_, v| require(v.split(':').next() == Some("block"), "block")),
+    Flag("-m --distribution=block|cyclic", "number ranks node by node, or round-robin", |o, v| set(&mut o.is_cyclic, is_cyclic(v)?)),
 ];
 
 #[rustfmt::skip]
@@ -164,6 +167,7 @@ pub(super) const BATCH_VARIABLES: &[(&str, &str)] = &[
 /// Omits the variables that describe the enclosing job, because a step takes its defaults from the job itself.
 pub(super) const STEP_VARIABLES: &[(&str, &str)] = &[
     ("SLURM_ACCOUNT", "--account"),
+    ("SLURM_DISTRIBUTION", "--distribution"),
     ("SLURM_EXACT", "--exact"),
     ("SLURM_EXPORT_ENV", "--export"),
     ("SLURM_KILL_BAD_EXIT", "--kill-on-bad-exit"),
@@ -189,6 +193,15 @@ fn secs(text: &str) -> Result<u64, ValueError> {
 fn hosts(text: &str) -> Result<Vec<String>, ValueError> {
     let mut seen = std::collections::BTreeSet::new();
     Ok(hostlist::expand(text)?.into_iter().filter(|it| seen.insert(it.clone())).collect())
+}
+
+/// Ignores the distribution over sockets and cores, because ranks are not pinned.
+fn is_cyclic(text: &str) -> Result<bool, ValueError> {
+    match text.split(':').next() {
+        Some("block" | "*") => Ok(false),
+        Some("cyclic") => Ok(true),
+        _ => Err(Expected("block or cyclic")),
+    }
 }
 
 fn appends(text: &str) -> Result<bool, ValueError> {

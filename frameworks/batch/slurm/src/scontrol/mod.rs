@@ -1,13 +1,16 @@
 //! `scontrol`: shows and changes jobs and nodes.
 
 pub mod show;
+mod update;
 
-use mesos_batch_api::{Action, Control, Filter, NodeState, Query, Update, hostlist};
+use mesos_batch_api::{Action, Control, Filter, JobRef, NodeState, Query, hostlist};
+pub use update::{JobUpdate, UpdateError};
 
-use crate::ValueError::{self, Expected};
+use crate::ValueError::Expected;
 use crate::getopt::{Flag, Syntax, set};
-use crate::values::{dependencies, jobs, list, number};
-use crate::{Clock, Environment, PARTITION, UsageError, time};
+use crate::node::host_order;
+use crate::values::{jobs, list};
+use crate::{Clock, Environment, PARTITION, UsageError};
 
 #[rustfmt::skip]
 const SYNTAX: Syntax<Scontrol> = Syntax {
@@ -15,9 +18,9 @@ const SYNTAX: Syntax<Scontrol> = Syntax {
 
 Commands:
   show job [ID] | node [HOSTS] | partition | config
-  show hostnames [HOSTS] | hostlist HOSTS
+  show hostnames [HOSTS] | hostlist HOSTS | hostlistsorted HOSTS
   hold IDS | release IDS | requeue IDS
-  update JobId=ID [JobName=] [TimeLimit=] [StartTime=] [Dependency=] [Nice=] [Comment=] [ArrayTaskThrottle=]
+  update JobId=ID [JobName=] [TimeLimit=[+|-]] [StartTime=] [Dependency=] [Nice=] [Comment=] [ArrayTaskThrottle=]
   update NodeName=HOSTS State=DRAIN|DOWN|RESUME [Reason=]
   ping",
     flags: &[&[
@@ -58,6 +61,8 @@ pub enum Command {
     ShowConfig,
     /// Changes jobs.
     Control(Control),
+    /// Changes the settings of jobs.
+    UpdateJobs(Vec<JobRef>, JobUpdate),
     /// Puts the nodes with these hostnames into a state.
     UpdateNodes(Vec<String>, NodeState),
 }
@@ -116,6 +121,11 @@ fn parse_show(words: &[String], env: &Environment, clock: Clock) -> Result<Comma
         "part" | "partition" => return Err(UsageError::invalid("partition", name, Expected(PARTITION))),
         "conf" | "config" => Command::ShowConfig,
         "hostlist" => Command::Print(hostlist::fold(hosts(name)?) + "\n"),
+        "hostlistsorted" => {
+            let mut hosts = hosts(name)?;
+            hosts.sort_by(|a, b| host_order(a).cmp(&host_order(b)));
+            Command::Print(hostlist::fold(hosts) + "\n")
+        }
         "hostname" => {
             let own = env.get("SLURM_JOB_NODELIST").or(env.get("SLURM_NODELIST")).map(String::as_str);
             let name = Some(name).filter(|it| !it.is_empty()).or(own);
@@ -140,14 +150,14 @@ fn parse_update(words: &[String], clock: Clock) -> Result<Command, UsageError> {
         Some(settings.remove(position).1)
     };
     if let Some(ids) = take(&["JobId", "Job"]) {
-        let mut update = Update::default();
+        let mut update = JobUpdate::default();
         for (key, value) in settings {
-            update_job(&mut update, key, value, clock).map_err(|it| UsageError::invalid(key, value, it))?;
+            update.set(key, value, clock).map_err(|it| UsageError::invalid(key, value, it))?;
         }
-        if update == Update::default() {
+        if update == JobUpdate::default() {
             return Err(UsageError::Incomplete("No changes specified"));
         }
-        return control(ids, Action::Update(update));
+        return Ok(Command::UpdateJobs(filter(ids)?.jobs, update));
     }
     let (Some(names), Some(state), _) = (take(&["NodeName", "Node"]), take(&["State"]), take(&["Reason"]))
     else {
@@ -166,25 +176,4 @@ fn node_state(text: &str) -> Result<NodeState, UsageError> {
         "DOWN" => Ok(NodeState::Down),
         _ => Err(UsageError::invalid("State", text, Expected("DRAIN, DOWN or RESUME"))),
     }
-}
-
-fn update_job(update: &mut Update, key: &str, value: &str, clock: Clock) -> Result<(), ValueError> {
-    match key.to_ascii_lowercase().as_str() {
-        "jobname" | "name" => update.name = Some(value.to_owned()),
-        "comment" => update.comment = Some(value.to_owned()),
-        "timelimit" if value.starts_with(['+', '-']) => {
-            return Err(Expected("the new limit, not a difference"));
-        }
-        "timelimit" => update.time_limit_secs = Some(time::limit(value)?.unwrap_or(0)),
-        "starttime" | "eligibletime" => update.begin = Some(clock.parse_future(value)?),
-        "nice" => update.nice = Some(number(value)?),
-        "arraytaskthrottle" => update.running_max = Some(number(value)?),
-        "dependency" if value.contains('?') => return Err(Expected("conditions joined by `,`")),
-        "dependency" => update.dependencies = Some(dependencies(value)?),
-        _ => {
-            let known = "JobName Comment TimeLimit StartTime Nice ArrayTaskThrottle Dependency".to_owned();
-            return Err(ValueError::Field { name: key.to_owned(), known });
-        }
-    }
-    Ok(())
 }

@@ -88,7 +88,11 @@ fn block(lines: &[String], is_one_line: bool) -> String {
 
 fn status(record: &Record) -> Vec<String> {
     let (Record { job, row, .. }, spec) = (record, &record.job.spec);
-    let array = record.indices().map(|it| format!("ArrayJobId={} ArrayTaskId={it} ", job.id));
+    let throttle =
+        spec.array.as_ref().and_then(|it| it.running_max).map(|it| format!("ArrayTaskThrottle={it} "));
+    let array = record
+        .indices()
+        .map(|it| format!("ArrayJobId={} ArrayTaskId={it} {}", job.id, throttle.unwrap_or_default()));
     let time = |time| record.clock.format(time, "Unknown");
     let [requeue, batch] = [!spec.no_requeue, spec.origin != Origin::Interactive].map(u8::from);
     // Unlike sacct, this shows how a terminated script exited.
@@ -120,7 +124,7 @@ fn resources(record: &Record) -> Vec<String> {
         format!("NodeList={}", record.node_list()),
         format!("BatchHost={}", or_null(record.hosts().next().unwrap_or_default())),
         format!("NumNodes={nodes} NumCPUs={cpus} NumTasks={tasks} CPUs/Task={}", record.cpus_per_task()),
-        format!("TRES={}", record.tres()),
+        format!("TRES={}", record.tres(None)),
         format!("MinCPUsNode={} MinMemory{unit}={}", record.cpus_per_node(), record.min_memory()),
         format!("Features={}", record.features()),
     ]

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -162,6 +163,11 @@ impl Hold {
 }
 
 impl Step<'_> {
+    /// Returns this machine's address on the route to the job's first node.
+    pub fn local_ip(&self) -> IpAddr {
+        self.link.connection.local_ip
+    }
+
     /// Starts the ranks, with one launch for each node of the grant, and returns their worst exit once all have exited.
     /// After an error, the remaining ranks are killed.
     pub async fn run(self, launches: Vec<NodeLaunch>, relay: Relay) -> Result<Exit, ClientError> {

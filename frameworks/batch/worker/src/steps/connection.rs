@@ -1,6 +1,7 @@
 //! Length-delimited frames over TLS. A frame is a line of JSON, followed by the bytes of stdio that it carries.
 
 use std::io;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ const KEEPALIVE_PROBES: u32 = 9;
 pub(super) struct Connection {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
+    pub(super) local_ip: IpAddr,
 }
 
 pub(super) struct Reader(FramedRead<ReadHalf<TlsStream<TcpStream>>, LengthDelimitedCodec>);
@@ -32,18 +34,23 @@ impl Connection {
     pub(super) async fn connect(tls: &TlsConnector, endpoint: &str) -> io::Result<Connection> {
         let socket = configure(TcpStream::connect(endpoint).await?)?;
         let name = socket.peer_addr()?.ip().into();
-        Ok(Connection::new(tls.connect(name, socket).await?.into()))
+        Connection::new(tls.connect(name, socket).await?.into())
     }
 
     pub(super) async fn accept(tls: TlsAcceptor, socket: TcpStream) -> io::Result<Connection> {
-        Ok(Connection::new(tls.accept(configure(socket)?).await?.into()))
+        Connection::new(tls.accept(configure(socket)?).await?.into())
     }
 
-    fn new(stream: TlsStream<TcpStream>) -> Connection {
+    fn new(stream: TlsStream<TcpStream>) -> io::Result<Connection> {
+        let local_ip = stream.get_ref().0.local_addr()?.ip();
         let (read, write) = tokio::io::split(stream);
         let mut codec = LengthDelimitedCodec::builder();
         codec.max_frame_length(FRAME_BYTES_MAX);
-        Connection { reader: Reader(codec.new_read(read)), writer: Writer(codec.new_write(write)) }
+        Ok(Connection {
+            reader: Reader(codec.new_read(read)),
+            writer: Writer(codec.new_write(write)),
+            local_ip,
+        })
     }
 }
 

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn ranks_fill_node_after_node() {
+    fn ranks_are_spread_over_the_nodes() {
         assert_eq!(layout(|_| ()), [(0, 2), (1, 2)]);
         assert_eq!(layout(|it| it.tasks = Some(1)), [(0, 1)]);
         assert_eq!(layout(|it| it.tasks = Some(3)), [(0, 2), (1, 1)]);

@@ -1,5 +1,6 @@
 //! What a client and a step server send to each other.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mesos_batch_api::protocol::Allocation;
@@ -74,6 +75,8 @@ pub struct NodeLaunch {
     pub directory: PathBuf,
     /// By default, the worker's.
     pub umask: Option<u32>,
+    /// The soft limits of `srun`, as in [`Program::rlimits`](mesos_batch_api::Program::rlimits).
+    pub rlimits: BTreeMap<String, Option<u64>>,
     /// Whether output files are appended to instead of truncated.
     pub appends: bool,
     /// Whether output is forwarded in whole lines, so that the lines of different ranks do not mix.

@@ -202,14 +202,11 @@ impl StepRequest {
         let Some(total) = self.tasks else {
             return nodes.iter().map(|node| Some(usual(node)).filter(|&it| it <= node.tasks_max)).collect();
         };
-        let mut left = total.checked_sub(nodes.len() as u32)?;
-        let counts = nodes.iter().map(|node| {
-            let more = left.min(usual(node).min(node.tasks_max) - 1);
-            left -= more;
-            1 + more
-        });
-        let counts = counts.collect();
-        spread(counts, left, |at| nodes[at].tasks_max)
+        // The job's own layout is filled before any node gets more ranks than that.
+        let preferred: Vec<u32> = nodes.iter().map(|node| usual(node).min(node.tasks_max)).collect();
+        let n_preferred = total.min(preferred.iter().sum());
+        let counts = spread(vec![0; nodes.len()], n_preferred, |at| preferred[at])?;
+        spread(counts, total - n_preferred, |at| nodes[at].tasks_max)
     }
 
     fn gpu_counts(&self, nodes: &[Candidate], tasks: &[u32]) -> Option<Vec<u32>> {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use mesos_batch_api::{Exit, Usage};
@@ -17,6 +18,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::{AccessFlags, Pid, access, getsid, setsid};
 use tokio::sync::{broadcast, mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::connection::{Connection, Reader};
 use super::messages::{FromNode, Reply, ToNode};
@@ -24,12 +26,15 @@ use super::output::{Outbox, Output};
 use super::server::Node;
 use super::stdio::{self, End, Files};
 use super::{NodeLaunch, RankSpec, Stream};
+use crate::spawn::Limits;
 
 /// Its value is unique to a step, unlike `SLURM_STEP_ID`, which a job can inherit from its submitter.
 const STEP_VARIABLE: &str = "MESOS_BATCH_STEP";
 const OUTBOX_FRAMES: usize = 8;
 /// How far a rank may fall behind in reading stdin before it blocks the input of the other ranks.
 const INPUT_CHUNKS: usize = 128;
+/// The longest delay between the two copies of a signal. See [`SignalFilter`].
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// How a rank ended, or why it did not start.
 type RankEnd = (u32, io::Result<(Exit, Usage)>);
@@ -51,6 +56,7 @@ pub(super) async fn run(
         launch,
         processes: Processes::new(&node.sandbox, launch.step),
         terminal: None,
+        limits: Limits::new(&launch.rlimits),
     };
     let Streams { inputs, outputs, feeders: _feeders } = tokio::select! {
         streams = ranks.start(ends) => streams?,
@@ -102,6 +108,7 @@ struct Ranks<'a> {
     launch: &'a NodeLaunch,
     processes: Processes,
     terminal: Option<End>,
+    limits: Limits,
 }
 
 #[derive(Default)]
@@ -170,13 +177,15 @@ impl Ranks<'_> {
         command.env(STEP_VARIABLE, &self.processes.marker);
         if !self.node.gpus.is_empty() {
             command.env("SLURM_JOB_GPUS", self.node.gpus.join(","));
-            command.env("SLURM_STEP_GPUS", self.devices(&self.launch.gpus));
+            command.env("SLURM_STEP_GPUS", self.devices(&spec.gpus));
             command.env("SLURM_GPUS_ON_NODE", self.launch.gpus.len().to_string());
             command.env("CUDA_VISIBLE_DEVICES", self.devices(&spec.gpus));
         }
         let (mask, has_terminal) = (self.launch.umask.map(Mode::from_bits_truncate), spec.terminal.is_some());
+        let limits = self.limits.clone();
         let prepare = move || {
             setsid()?;
+            limits.apply()?;
             if let Some(mask) = mask {
                 umask(mask);
             }
@@ -215,18 +224,25 @@ impl Ranks<'_> {
         &self,
         reader: &mut Reader,
         input: mpsc::Sender<Bytes>,
-        mut signals: broadcast::Receiver<i32>,
+        mut signals: broadcast::Receiver<(i32, Option<u32>)>,
     ) -> io::Result<()> {
+        let mut filter = SignalFilter::default();
         loop {
             let (message, data) = tokio::select! {
                 frame = reader.receive_with_data() => frame?,
                 signal = signals.recv() => {
-                    signal.into_iter().for_each(|signal| self.processes.signal(signal));
+                    if let Ok((signal, step)) = signal
+                        && step.is_none_or(|id| id == self.launch.step)
+                        && !filter.suppress(signal, Sender::Worker, Instant::now())
+                    {
+                        self.processes.signal(signal);
+                    }
                     continue;
                 }
             };
             match message {
                 ToNode::Input => input.try_send(data).map_err(io::Error::other)?,
+                ToNode::Signal(signal) if filter.suppress(signal, Sender::Client, Instant::now()) => {}
                 // A termination sends SIGTERM to both the ranks and `srun`. The ranks must not get it twice.
                 ToNode::Signal(SIGTERM) => {
                     _ = self.node.if_running(self.sequence, || self.processes.signal(SIGTERM))
@@ -257,7 +273,7 @@ impl Ranks<'_> {
             total.peak_memory_kib += usage.peak_memory_kib;
             post(outbox, FromNode::Exited { rank, exit }).await?;
         }
-        self.kill_leftovers();
+        self.kill_remaining();
         drop(exited);
         if let Some(error) = forwarders.join_all().await.into_iter().find_map(Result::err) {
             post(outbox, FromNode::OutputLost(error.to_string())).await?;
@@ -274,14 +290,38 @@ impl Ranks<'_> {
     }
 
     /// During a termination, the processes keep their grace period, after which the worker kills them.
-    fn kill_leftovers(&self) {
+    fn kill_remaining(&self) {
         self.node.if_running(self.sequence, || self.processes.kill(self.node.host.descendants()));
     }
 }
 
 impl Drop for Ranks<'_> {
     fn drop(&mut self) {
-        self.kill_leftovers();
+        self.kill_remaining();
+    }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Sender {
+    Worker,
+    Client,
+}
+
+/// A signal for the whole job arrives twice, in either order: from the worker, and forwarded by the job's `srun`. A second
+/// delivery could interrupt the checkpoint that the first has started.
+#[derive(Default)]
+struct SignalFilter {
+    latest: Option<(i32, Sender, Instant)>,
+}
+
+impl SignalFilter {
+    /// Records a signal, and returns whether it is the second copy.
+    fn suppress(&mut self, signal: i32, sender: Sender, now: Instant) -> bool {
+        let is_duplicate = self.latest.is_some_and(|(number, from, at)| {
+            number == signal && from != sender && now < at + DUPLICATE_WINDOW
+        });
+        self.latest = (!is_duplicate).then_some((signal, sender, now));
+        is_duplicate
     }
 }
 
@@ -320,5 +360,19 @@ impl Processes {
         let is_marked = |environ: Vec<u8>| environ.split(|&byte| byte == 0).any(|it| it == entry.as_bytes());
         getsid(Some(pid)).is_ok_and(|session| self.ranks.contains_key(&session))
             || std::fs::read(format!("/proc/{pid}/environ")).is_ok_and(is_marked)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Sender::{Client, Worker};
+    use super::*;
+
+    #[test]
+    fn only_a_prompt_copy_from_the_other_sender_is_suppressed() {
+        let (mut filter, start) = (SignalFilter::default(), Instant::now());
+        let suppressed = [(Worker, 0), (Worker, 0), (Client, 0), (Client, 0), (Worker, 2)]
+            .map(|(sender, secs)| filter.suppress(SIGTERM, sender, start + Duration::from_secs(secs)));
+        assert_eq!(suppressed, [false, false, true, false, false]);
     }
 }

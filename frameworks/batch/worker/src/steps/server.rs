@@ -69,7 +69,8 @@ pub(super) struct Node {
     pub(super) directories: Option<DirectoryMap>,
     pub(super) gpus: Vec<String>,
     pub(super) env: Vec<(String, String)>,
-    pub(super) signals: broadcast::Sender<i32>,
+    /// Each signal is for the step with this ID, or for all steps.
+    pub(super) signals: broadcast::Sender<(i32, Option<u32>)>,
     /// Whether the job lasts only while a client holds it here.
     needs_holder: bool,
     current: Mutex<Current>,
@@ -167,10 +168,10 @@ impl Server {
         });
     }
 
-    /// Signals the ranks on this node.
-    pub fn signal(&self, signal: i32) {
+    /// Signals the ranks of one step, or of all steps, on this node.
+    pub fn signal(&self, signal: i32, step: Option<u32>) {
         // Fails only if no step is running.
-        let _ = self.node.signals.send(signal);
+        let _ = self.node.signals.send((signal, step));
     }
 
     /// Refuses further steps, and passes the notice to the clients. The worker signals the ranks itself.
