@@ -8,6 +8,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use mesos_batch_api::{Exit, Usage};
 use mesos_containerizer::tracker::process_tree::{self, Stat};
@@ -21,6 +22,8 @@ use parking_lot::Mutex;
 
 /// See F_SETSIG(2const). The `libc` crate lacks it for glibc.
 const F_SETSIG: libc::c_int = 10;
+/// See [`terminate_all`].
+const SIGCONT_LEAD: Duration = Duration::from_millis(100);
 /// The kernel counts resident pages per CPU, and sums them up lazily.
 const RSS_ERROR_KIB: libc::c_long = 1024;
 
@@ -173,11 +176,29 @@ pub(crate) fn continue_all() {
 }
 
 /// Sends SIGTERM while all processes are stopped, so that no new child misses it, and no script runs its next line.
+///
+/// A process with a handler for SIGCONT is continued a moment earlier. If bash gets two trapped signals at once during `wait`,
+/// it runs only the trap for SIGCONT.
+#[expect(clippy::disallowed_methods, reason = "the runner is not an actor")]
 pub(crate) fn terminate_all() {
-    let stopped = stop_all();
-    for signal in [libc::SIGTERM, libc::SIGCONT] {
-        stopped.iter().rev().for_each(|pid| process_tree::signal_by_number(*pid, signal));
+    let send =
+        |pids: &[u32], signal| pids.iter().rev().for_each(|pid| process_tree::signal_by_number(*pid, signal));
+    let (early, late): (Vec<_>, Vec<_>) =
+        stop_all().into_iter().partition(|pid| catches(*pid, libc::SIGCONT));
+    if !early.is_empty() {
+        send(&early, libc::SIGCONT);
+        std::thread::sleep(SIGCONT_LEAD);
     }
+    send(&Vec::from_iter(process_tree::descendants(std::process::id())), libc::SIGTERM);
+    send(&late, libc::SIGCONT);
+}
+
+/// Returns whether a process has a handler for a signal. See `SigCgt` in proc_pid_status(5).
+fn catches(pid: u32, signal: i32) -> bool {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+    let mask =
+        status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }
 
 pub(crate) fn kill_all() {

@@ -87,14 +87,19 @@ impl Srun<'_> {
         let id = allocation.attempt.raw_id;
         let waits = Notify::new();
         let created = self.client.create(request, || waits.notify_one());
+        let mut has_waited = false;
         let busy = async {
             waits.notified().await;
+            has_waited = true;
             self.notices.info(format_args!(
                 "Job {id} step creation temporarily disabled, retrying (Requested nodes are busy)"
             ));
             after(self.options.immediate_secs).await;
         };
         let step = unless_busy(created, busy, &mut signals).await.with_context(|| creation_failed(id))?;
+        if has_waited {
+            self.notices.info(format_args!("Step created for job {id}"));
+        }
 
         let launcher = Launcher::new(self.options, allocation, &step.grant)?;
         let launches = launcher.launches(step.local_ip())?;

@@ -44,7 +44,7 @@ pub(super) fn within(
         nodes,
         nodes_max,
         tasks,
-        tasks_per_node: own.tasks_per_node,
+        tasks_per_node: own.tasks_per_node.or((tasks.is_none() && own.cpus_per_task.is_none()).then_some(1)),
         cpus_per_task: own.cpus_per_task,
         gpus: own.gpus.clone().or_else(|| of_job.gpus.clone().filter(|it| matches!(it, Gpus::PerTask(_)))),
         required_nodes: own.required_nodes.clone(),
