@@ -1,14 +1,19 @@
 //! Jobs that run in a copy of the submitter's directory.
 
-use mesos_testkit::binary;
+use mesos_testkit::{Local, binary, shared_dir};
 
 use super::Site;
 
 /// Runs a script that stops at the first failure, in a directory of its own.
 #[track_caller]
 fn run(script: &str) -> String {
+    run_on(&Site::start(), script)
+}
+
+#[track_caller]
+fn run_on(site: &Site, script: &str) -> String {
     let mesos = format!("mesos() {{ {} \"$@\"; }}", binary().display());
-    Site::start().run(&format!("set -e; {mesos}; mkdir project; cd project; {script}"))
+    site.run(&format!("set -e; {mesos}; mkdir project; cd project; {script}"))
 }
 
 #[test]
@@ -18,7 +23,7 @@ fn files_come_back_without_overwriting_local_edits() {
         id=$(mesos submit -d --after=$gate --ship=always -- sh -c 'test ! -e secret && cat made | tee edited kept')
         sleep 0.05; echo mine > edited
         mesos jobs wait $id >&2
-        cat edited edited.job-* kept sh.results/replaced/kept sh.results/1.out
+        cat edited edited.job-* kept sh.results/replaced/$id/kept sh.results/1.out
         mesos jobs fetch $gate --to=../other --release >&2
         cat ../other/made");
     assert_eq!(output, "mine\nfirst\nfirst\nold\nfirst\nfirst\n");
@@ -52,4 +57,49 @@ fn a_retry_replaces_the_files_of_the_failed_attempt() {
         mesos jobs wait a >&2
         cat o1 o2");
     assert_eq!(output, "0\n1\n1\n");
+}
+
+#[test]
+fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
+    let output = run("mesos submit -d --hold --name=a --ship=always -- 'echo a > f' >&2
+        mesos submit -d --name=b --after=a -- 'echo b >> f' >&2
+        mesos jobs release a >&2
+        mesos submit --after=b -- cat f
+        mesos jobs wait a b >&2
+        cat f*");
+    assert_eq!(output, "a\nb\na\nb\n");
+}
+
+#[test]
+fn every_file_comes_back_under_some_name() {
+    let output = run("printf 'log\nlink' > .gitignore; echo mine | tee log file > /dev/null; ln -s .. link
+        mesos submit --ship=always --name=a -- 'rm file; for d in .git file link; do mkdir $d; echo $d > $d/x; done; echo 1 > log'
+        cat .git.job-*/x file/x link.job-*/x; test ! -e .git -a ! -e ../x
+        for n in 2 3; do N=$n mesos submit --ship=always --name=b -- 'echo $N > log'; done
+        cat *.results/replaced/*/log log");
+    assert_eq!(output, ".git\nfile\nlink\nmine\n1\n2\n3\n");
+}
+
+#[test]
+fn output_is_complete_and_a_refusal_leaves_nothing() {
+    let output = run("mesos submit --cpus=99 -- true || ls
+        mesos submit --ship=always -- 'seq 500000; sleep 0.5' | wc -l
+        id=$(mesos submit -d --ship=always -- 'echo back | tee file'); rm -r echo.results
+        mesos jobs wait $id >&2
+        cat file echo.results/1.out");
+    assert_eq!(output, "500000\nback\nback\n");
+}
+
+#[test]
+fn lost_input_is_shipped_again_and_lost_results_are_a_failure() {
+    let dir = shared_dir();
+    let cluster = Local::start(&[&format!("--work_dir={}/cluster", dir.path().display())]);
+    let script = "mesos submit -d --hold --name=held --ship=always -- 'echo again > input' >&2
+        sweep() { mesos submit $1 --name=sweep --ship=always --array=1-2 -- 'echo {} > out-{}'; }
+        id=$(sweep -d); (cd ..; mv project hidden; mesos jobs wait $id >&2; mv hidden project)
+        mv $(find ../cluster -maxdepth 3 -name shipping) ../lost
+        mesos jobs wait $id > report || grep -c 'no longer have its files' report
+        mesos jobs release held >&2; mesos jobs wait held >&2; sweep >&2
+        cat input out-1 out-2";
+    assert_eq!(run_on(&Site { cluster, dir }, script), "1\nagain\n1\n2\n");
 }

@@ -96,7 +96,12 @@ impl Selection {
         let queue = QueueSession::of(&self.flags.client()?);
         let jobs: Vec<_> = self.jobs.iter().map(|it| queue.resolve(it)).collect::<anyhow::Result<_>>()?;
         // A typo changes none of the jobs.
-        jobs.iter().try_for_each(|job| queue.view(job.clone()).map(drop))?;
+        for job in &jobs {
+            let view = queue.view(job.clone())?;
+            if matches!(action, Action::Retry) {
+                submit::mention_old_copy(&queue, &view.job);
+            }
+        }
         self.flags.confirm(&format!("{}: will be {done}", self.jobs.join(", ")), false)?;
         let refused = queue.control(jobs.clone(), action)?.refused;
         for job in jobs.iter().filter(|job| refused.iter().all(|(id, _)| *id != job.id)) {

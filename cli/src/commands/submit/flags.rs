@@ -27,7 +27,7 @@ use crate::{flags, submitter};
 
 The job runs as you, with your environment, in this directory. An agent that does not share the directory gets a copy, and the files that
 the job writes come back. Each task adds a line to NAME.results/results.jsonl. The output of task 17 is in NAME.results/17.out and 17.err.
-The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too.
+The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
 
 Ctrl-C cancels the job. If anything else ends this program, the job keeps running, and the same command follows it again. Once an array
 has ended, the same command runs the tasks that have not succeeded.

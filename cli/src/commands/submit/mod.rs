@@ -12,14 +12,14 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
-use mesos_batch_api::{Dependency, IndexSet, JobView, Output, State, Submission};
+use mesos_batch_api::{Dependency, IndexSet, JobRef, JobView, Output, State, Submission};
 
 pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::wait;
 pub(crate) use self::output::print_output;
 use self::results::{Inputs, Journal, RECEIPT, Receipt, Results};
-pub(crate) use self::shipping::{FetchFlags, fetch, repair_shipments};
+pub(crate) use self::shipping::{FetchFlags, fetch, mention_old_copy, repair_shipments};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
 use crate::error::CommandError;
@@ -47,7 +47,16 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     let rest = indices.difference(&results.journal.succeeded);
     let all = array_tasks(indices.len());
     if rest.is_empty() && earlier.is_none() {
-        outln!("{all} had succeeded before; remove {} to run them again", directory.display());
+        let text = format!("{all} had succeeded before; remove {} to run them again", directory.display());
+        if flags.detach {
+            // A script expects an ID.
+            let view = submitted_here(&queue, &submission.spec.name)?
+                .ok_or_else(|| CommandError::Conflict(text.clone()))?;
+            eprintln!("{text}");
+            outln!("{}", view.job.id);
+        } else {
+            outln!("{text}");
+        }
         return Ok(ExitCode::SUCCESS);
     }
     if rest != indices {
@@ -82,8 +91,10 @@ fn array_tasks(n: u64) -> String {
 /// Returns `--name`, or else the first of `python`, `python-2`, … that has no results of other inputs.
 fn name(flags: &SubmitFlags, inputs: &Inputs) -> anyhow::Result<String> {
     if let Some(name) = &flags.name {
-        if name.is_empty() || name.contains('/') {
-            bail!(CommandError::Usage("--name must not be empty or contain `/`".to_owned()));
+        if name.is_empty() || name.contains('/') || name.parse::<JobRef>().is_ok() {
+            bail!(CommandError::Usage(
+                "--name must not be empty, contain `/`, or look like a job ID".to_owned()
+            ));
         }
         return Ok(name.clone());
     }
@@ -134,6 +145,7 @@ fn resume(
     // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
     if is_same && !detaches && (is_active || is_unnoticed) {
         eprintln!("this command was already submitted as job {id} ({})", state_name(state));
+        mention_old_copy(queue, &view.job);
         return Ok(Some(view));
     }
     if is_active {
@@ -156,6 +168,11 @@ fn submit(
     submission.spec.role = flags.tenancy.role_of_job(&queue.master)?;
     for word in &flags.after {
         submission.spec.dependencies.extend(dependency(queue, word)?);
+    }
+    for path in
+        submission.program.volumes.iter().map(|it| &it.container_path).filter(|it| !it.starts_with('/'))
+    {
+        eprintln!("warning: `{path}` is at $MESOS_SANDBOX/{path}, not in the job's working directory");
     }
     submission.program.output = Output::Directory(results.directory.display().to_string());
     submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission, &results.directory)?);

@@ -2,7 +2,7 @@
 //! in its worker's sandbox.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, IsTerminal, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -60,15 +60,14 @@ pub(super) struct LiveOutput {
 impl LiveOutput {
     pub(super) fn start(queue: &QueueSession, job: &Job) -> io::Result<LiveOutput> {
         let (mut reader, (rows, updates)) = (Reader::new(queue, job, 1), channel());
+        // A person prefers the latest output, but a pipe or a file has to get all of it.
+        reader.streams[0].waits_for_file = !io::stdout().is_terminal();
+        reader.streams[1].waits_for_file = !io::stderr().is_terminal();
         let run = move || loop {
             match updates.recv_timeout(POLL_INTERVAL) {
                 Ok(row) => reader.update(row),
                 Err(RecvTimeoutError::Timeout) => reader.poll()?,
-                // The output of a job that could not return its files is only in the sandbox.
-                Err(RecvTimeoutError::Disconnected) if reader.row.state == State::Failed => {
-                    return reader.poll();
-                }
-                Err(RecvTimeoutError::Disconnected) => return reader.print_local().map(drop),
+                Err(RecvTimeoutError::Disconnected) => return reader.finish(),
             }
         };
         Ok(LiveOutput { rows, thread: std::thread::Builder::new().name("output".to_owned()).spawn(run)? })
@@ -132,6 +131,12 @@ impl Reader {
         Ok(())
     }
 
+    /// Prints the rest. The output of a job that could not return its files is only in the sandbox.
+    fn finish(&mut self) -> anyhow::Result<()> {
+        self.streams.iter_mut().for_each(|stream| stream.waits_for_file = false);
+        if self.row.state == State::Completed { self.print_local().map(drop) } else { self.poll() }
+    }
+
     /// Returns whether the results directory has output.
     fn print_local(&mut self) -> anyhow::Result<bool> {
         if let Some(directory) = &self.directory {
@@ -170,6 +175,8 @@ struct Stream {
     offset: u64,
     file: Option<File>,
     cut: Cut,
+    /// Whether to wait for the complete file once the sandbox has dropped output that is not printed yet.
+    waits_for_file: bool,
 }
 
 /// The beginning of a log, which the worker has replaced with a notice.
@@ -207,6 +214,17 @@ impl Stream {
     fn print_remote(&mut self, sandbox: &Sandbox) -> anyhow::Result<()> {
         let path = format!("logs/{}", self.name);
         loop {
+            if self.cut.n_removed > self.offset {
+                if self.waits_for_file {
+                    return Ok(());
+                }
+                eprintln!(
+                    "warning: {} bytes of {} are not shown",
+                    self.cut.n_removed - self.offset,
+                    self.name
+                );
+                self.offset = self.cut.n_removed;
+            }
             let at = (self.offset - self.cut.n_removed).saturating_add(self.cut.notice_len);
             let Some((_, bytes)) = sandbox.read(&path, at)?.filter(|(size, _)| *size != at) else {
                 return Ok(());
@@ -217,9 +235,6 @@ impl Stream {
                     return Ok(());
                 }
                 self.print(&mut &bytes[..])?;
-            } else if cut.n_removed > self.offset {
-                eprintln!("warning: {} bytes of {} are not shown", cut.n_removed - self.offset, self.name);
-                self.offset = cut.n_removed;
             }
         }
     }

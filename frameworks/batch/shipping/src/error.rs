@@ -16,8 +16,8 @@ pub enum ShipError {
     #[error("`{}` is not readable", .0.display())]
     Unreadable(PathBuf),
     #[error(
-        "the job's dependencies wrote different versions of `{}` in separate copies; give each task its own file, or run \
-         `mesos jobs wait` for them, choose a version, and submit again", .0.display()
+        "`{}` has conflicting versions, from the job's dependencies or from your edit; give each task its own file, or run \
+         `mesos jobs wait` for the dependencies, choose a version, and submit again", .0.display()
     )]
     Conflict(PathBuf),
     #[error("the masters no longer have the job's files")]

@@ -1,6 +1,7 @@
-//! Transfers through one master's disk.
+//! Transfers through the disks of masters.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::Path;
@@ -9,15 +10,29 @@ use std::time::Duration;
 use tar::{EntryType, Header};
 use tempfile::{TempDir, tempdir};
 
-use crate::protocol::{INPUT, Operation, RELEASED, Reply, Request, StoreError, hash};
-use crate::store::disk::Disk;
-use crate::{Remote, Replace, ShipError, Transport, Tree};
+use crate::protocol::{Data, INPUT, Operation, RELEASED, Reply, Request, ResultName, StoreError, hash};
+use crate::store::Replicate;
+use crate::store::disk::{Disk, ShipmentKey, Summary, owner_key};
+use crate::store::repair::{Replica, repair};
+use crate::unpack::Unpacker;
+use crate::{Remote, ShipError, Transport, Tree, Versions};
 
 struct User<'a>(&'a str, &'a RefCell<Disk>);
 
 impl Transport for User<'_> {
     fn call(&self, request: Request) -> Result<Reply, ShipError> {
-        Ok(self.1.borrow_mut().perform(self.0, &request)?)
+        Ok(self.1.borrow_mut().perform(&Replicate { owner: owner_key(self.0), request, modified: None })?)
+    }
+}
+
+/// `None` is a master that is down.
+impl Replica for Option<&RefCell<Disk>> {
+    fn summaries(&self, after: Option<ShipmentKey>) -> Option<Vec<Summary>> {
+        self.map(|disk| disk.borrow().summaries(after).unwrap())
+    }
+
+    fn perform(&self, message: Replicate) -> Option<Reply> {
+        self.map(|disk| disk.borrow_mut().perform(&message).unwrap_or_else(Reply::Failed))
     }
 }
 
@@ -36,7 +51,7 @@ fn noise(seed: u32, n_bytes: u32) -> Vec<u8> {
 }
 
 fn upload(user: &User<'_>, id: u64, root: &TempDir) -> Result<u64, ShipError> {
-    Remote::new(user, id).upload(INPUT, root.path(), &Tree::all(root.path())?, &drop)
+    Remote::new(user, id).upload(INPUT, root.path(), &Tree::all(root.path())?, &Versions::default(), &drop)
 }
 
 #[test]
@@ -44,18 +59,21 @@ fn a_copy_has_modes_and_symlinks_and_an_edit_sends_little() {
     let (disk, big, copy) = (RefCell::new(Disk::new(None, 1 << 30)), noise(0, 3 << 20), tempdir().unwrap());
     let (alice, source) = (User("alice", &disk), directory(&[("a.sh", b"1"), ("data/big", &big)]));
     fs::set_permissions(source.path().join("a.sh"), PermissionsExt::from_mode(0o4700)).unwrap();
-    symlink("data/big", source.path().join("link")).unwrap();
+    symlink(source.path().join("data/big"), source.path().join("link")).unwrap();
     assert!(upload(&alice, 1, &source).unwrap() > 3 << 20);
     fs::write(source.path().join("a.sh"), [1; 2000]).unwrap();
     assert!(upload(&alice, 2, &source).unwrap() < 2 << 20);
 
-    Remote::new(&alice, 2).download(INPUT, copy.path(), &mut Replace).unwrap();
-    assert!(copy.path().join("link").is_symlink() && fs::read(copy.path().join("link")).unwrap() == big);
+    Remote::new(&alice, 2).download(INPUT, copy.path(), &mut Versions::default()).unwrap();
+    assert!(
+        copy.path().join("link").read_link().unwrap().is_relative()
+            && fs::read(copy.path().join("link")).unwrap() == big
+    );
     assert_eq!(copy.path().join("a.sh").metadata().unwrap().permissions().mode() & 0o7777, 0o700);
 
     let bob = User("bob", &disk);
     assert!(matches!(
-        Remote::new(&bob, 2).download(INPUT, copy.path(), &mut Replace),
+        Remote::new(&bob, 2).download(INPUT, copy.path(), &mut Versions::default()),
         Err(ShipError::Missing)
     ));
     assert!(upload(&bob, 2, &source).unwrap() > 3 << 20, "bob must not learn what alice has");
@@ -86,7 +104,6 @@ fn a_hostile_archive_writes_nothing_outside() {
         &[("../x", Regular)][..],
         &[(&absolute, Regular)],
         &[("up", Symlink), ("up/x", Regular)],
-        &[(".git/hooks/x", Regular)],
         &[("x", Link)],
         &[("x", Fifo)],
     ] {
@@ -101,8 +118,10 @@ fn a_hostile_archive_writes_nothing_outside() {
             header.set_cksum();
             archive.extend_from_slice(header.as_bytes());
         }
-        let result = crate::unpack::unpack(&archive[..], &outer.path().join("root"), &mut Replace);
-        assert!(matches!(result, Err(ShipError::File { .. })), "{entries:?}");
+        let (root, policy) = (&outer.path().join("root"), &mut Versions::default());
+        let result = Unpacker { root, policy, staging_name: "part".to_owned() }.unpack(&archive[..]);
+        // A directory replaces the symlink.
+        assert_eq!(result.is_ok(), entries[0].1 == Symlink, "{entries:?}");
         assert!(!outer.path().join("x").exists());
     }
 }
@@ -127,4 +146,63 @@ fn space_is_bounded_and_reclaimed_once_no_job_needs_it() {
     sweep(&[("alice".to_owned(), 2)], 6);
     sweep(&[], 8);
     assert_eq!([&alice, &bob].map(|user| Remote::new(user, 2).records().unwrap().len()), [1, 0]);
+}
+
+#[test]
+fn a_new_master_gets_copies_that_expire_with_the_originals() {
+    let [old, new, full] = [1 << 30, 1 << 30, 1].map(|limit| RefCell::new(Disk::new(None, limit)));
+    let copy = tempdir().unwrap();
+    upload(&User("alice", &old), 1, &directory(&[("a", b"1")])).unwrap();
+    old.borrow_mut().sweep(&[("alice".to_owned(), 1)], std::time::UNIX_EPOCH).unwrap();
+
+    let masters = [("down", None), ("full", Some(&full)), ("new", Some(&new)), ("old", Some(&old))];
+    let lagging = repair(&BTreeMap::from(masters.map(|(name, disk)| (name.to_owned(), disk))));
+    assert_eq!(Vec::from_iter(lagging), ["down", "full"]);
+    Remote::new(&User("alice", &new), 1).download(INPUT, copy.path(), &mut Versions::default()).unwrap();
+    assert_eq!(fs::read(copy.path().join("a")).unwrap(), b"1");
+    assert_eq!(new.borrow().summaries(None).unwrap()[0].modified, std::time::UNIX_EPOCH);
+}
+
+#[test]
+fn a_record_is_not_stored_without_its_chunks() {
+    let disk = RefCell::new(Disk::new(None, 1 << 30));
+    let record = Operation::PutRecord(INPUT.to_owned(), Data(hash(b"lost").to_vec()));
+    assert_eq!(Remote::new(&User("alice", &disk), 1).call(record).unwrap(), Reply::Missing);
+}
+
+#[test]
+fn an_oversized_file_does_not_keep_the_others_back() {
+    let root = directory(&[("small", b"1")]);
+    fs::File::create(root.path().join("large")).unwrap().set_len(crate::ARCHIVE_BYTES_MAX).unwrap();
+    let mut tree = Tree::all(root.path()).unwrap();
+    assert!(matches!(tree.remove_unshippable(root.path())[..], [ShipError::TooLarge { .. }]));
+    assert!(tree.paths().eq([Path::new("small")]));
+}
+
+#[test]
+fn dependencies_conflict_unless_one_started_from_the_version_of_the_other() {
+    let disk = RefCell::new(Disk::new(None, 1 << 30));
+    let alice = User("alice", &disk);
+    // The job reads the file `f`, and overwrites it with its ID.
+    let run = |id: u64, input: &[(&str, &[u8])], after: &[u64]| -> Result<String, ShipError> {
+        let (copy, mut versions) = (directory(input), Versions::default());
+        let root = copy.path();
+        versions.merge(&Vec::from_iter(after.iter().map(|id| Remote::new(&alice, *id))), root)?;
+        let seen = fs::read_to_string(root.join("f")).unwrap_or_default();
+        fs::write(root.join("f"), id.to_string()).unwrap();
+        Remote::new(&alice, id).upload(
+            &ResultName::default().to_string(),
+            root,
+            &Tree::all(root)?,
+            &versions,
+            &drop,
+        )?;
+        Ok(seen)
+    };
+    run(1, &[], &[]).unwrap();
+    assert_eq!([2, 3].map(|id| run(id, &[], &[1]).unwrap()), ["1", "1"]);
+    assert_eq!(run(4, &[], &[1, 2]).unwrap(), "2");
+    assert_eq!(run(5, &[("f", b"2")], &[1, 2]).unwrap(), "2");
+    assert!(matches!(run(6, &[], &[1, 2, 3]), Err(ShipError::Conflict(_))));
+    assert!(matches!(run(7, &[("f", b"edited")], &[1]), Err(ShipError::Conflict(_))));
 }

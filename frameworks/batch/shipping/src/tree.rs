@@ -18,6 +18,13 @@ use crate::{ARCHIVE_BYTES_MAX, ShipError, Versions};
 const TAR_BLOCK_BYTES: u64 = 512;
 /// Not shipped in either direction, because Python rebuilds it.
 const PYTHON_CACHE: &str = "__pycache__";
+/// The directory in `NAME.results` with the previous versions of overwritten files. It is not shipped.
+pub const REPLACED: &str = "replaced";
+
+/// Returns whether a relative path has the form `NAME.results`.
+pub fn is_results_directory(path: &Path) -> bool {
+    path.file_name() == Some(path.as_os_str()) && path.extension().is_some_and(|it| it == "results")
+}
 
 /// Identifies a version of a file without reading it. Readable directories have the default stamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,6 +85,7 @@ impl Tree {
                 };
                 if !(file.is_file() || file.is_dir() || file.is_symlink())
                     || path == excluded
+                    || path.ends_with(REPLACED) && is_results_directory(&parent)
                     || path.ends_with(PYTHON_CACHE)
                     || rules.is_some() && path.ends_with(".git")
                     || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
@@ -139,10 +147,20 @@ impl Tree {
     pub(crate) fn pack(&self, root: &Path, ancestors: &Versions, to: impl Write) -> Result<(), ShipError> {
         let mut archive = Builder::new(to);
         for path in self.paths() {
-            if_present(append(&mut archive, &root.join(path), path, ancestors.of(path)))
+            if_present(append(&mut archive, root, path, ancestors.of(path)))
                 .map_err(ShipError::file("read", path))?;
         }
         archive.finish().map_err(ShipError::archive)
+    }
+}
+
+/// Makes the target of the symlink `name` relative if it is below `root`, which has another path on the receiver.
+fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
+    match target.strip_prefix(root) {
+        Ok(rest) => {
+            std::iter::once(".").chain(name.iter().skip(1).map(|_| "..")).collect::<PathBuf>().join(rest)
+        }
+        Err(_) => target,
     }
 }
 
@@ -154,12 +172,8 @@ fn is_unreadable(path: &Path) -> bool {
 }
 
 /// Writes nothing if the source has disappeared.
-fn append(
-    archive: &mut Builder<impl Write>,
-    source: &Path,
-    name: &Path,
-    ancestors: &[Hash],
-) -> io::Result<()> {
+fn append(archive: &mut Builder<impl Write>, root: &Path, name: &Path, ancestors: &[Hash]) -> io::Result<()> {
+    let source = &root.join(name);
     let (file, mut header) = (source.symlink_metadata()?, Header::new_gnu());
     let link = file.is_symlink().then(|| source.read_link()).transpose()?;
     let content = file.is_file().then(|| File::open(source)).transpose()?;
@@ -172,7 +186,7 @@ fn append(
         // The mtime of a directory changes with its ignored entries, and would change the chunk.
         header.set_mtime(0);
         return match link {
-            Some(link) => archive.append_link(&mut header, name, link),
+            Some(link) => archive.append_link(&mut header, name, portable_target(link, root, name)),
             None => archive.append_data(&mut header, name, io::empty()),
         };
     };

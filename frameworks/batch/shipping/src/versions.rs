@@ -3,7 +3,7 @@
 //! A worker remembers the hash of each version that it unpacks. A returned file lists them in a pax header, as a commit
 //! lists its ancestors, and may replace any of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::ffi::OsStrExt;
@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest, Sha256};
 
 use crate::protocol::{Hash, ResultName, hash};
-use crate::{Incoming, Placement, Policy, Remote, ShipError, Stamp};
+use crate::{Incoming, Placement, Policy, Remote, ShipError, Stamp, is_results_directory};
 
 /// The pax keyword whose value has the ancestors of an entry in hex, separated by spaces.
 pub(crate) const ANCESTORS: &str = "MESOS.ancestors";
@@ -44,20 +44,26 @@ impl Versions {
     /// Unpacks the results of a job's dependencies, oldest first.
     ///
     /// # Errors
-    /// `Conflict` if two of them have written a file independently; otherwise as [`Remote::download`].
+    /// `Conflict` if two of them, or one and the submitter, have written a file independently; otherwise as [`Remote::download`].
     pub fn merge(&mut self, dependencies: &[Remote<'_>], root: &Path) -> Result<(), ShipError> {
-        let mut writers = BTreeMap::new();
+        let mut merge = Merge {
+            versions: self,
+            writers: BTreeMap::new(),
+            writer: Default::default(),
+            conflicts: BTreeSet::new(),
+            edited: BTreeSet::new(),
+        };
         for (job, remote) in dependencies.iter().enumerate() {
             for result in remote.results()? {
-                let mut merge =
-                    Merge { versions: self, writers: &mut writers, writer: (job, result), conflict: None };
+                merge.writer = (job, result);
                 remote.download(&result.to_string(), root, &mut merge)?;
-                if let Some(path) = merge.conflict {
-                    return Err(ShipError::Conflict(path));
-                }
             }
         }
-        Ok(())
+        merge
+            .conflicts
+            .pop_first()
+            .or(merge.edited.pop_first())
+            .map_or(Ok(()), |path| Err(ShipError::Conflict(path)))
     }
 }
 
@@ -76,27 +82,35 @@ impl Policy for Versions {
 struct Merge<'a> {
     versions: &'a mut Versions,
     /// The dependency and the result that each file is from.
-    writers: &'a mut BTreeMap<PathBuf, (usize, ResultName)>,
+    writers: BTreeMap<PathBuf, (usize, ResultName)>,
     writer: (usize, ResultName),
-    conflict: Option<PathBuf>,
+    conflicts: BTreeSet<PathBuf>,
+    /// The files whose version in the input is unknown so far. The submitter may have fetched it from a later result.
+    edited: BTreeSet<PathBuf>,
 }
 
 impl Policy for Merge<'_> {
     fn place(&mut self, incoming: &Incoming<'_>) -> Placement {
-        let (job, result) = self.writer;
-        match self.writers.get(incoming.path).filter(|_| incoming.existing.is_some() && !incoming.supersedes)
+        let ((job, result), path) = (self.writer, incoming.path);
+        // The input may have the stdout of an earlier job with the dependency's name.
+        if incoming.existing.is_none()
+            || incoming.supersedes
+            || path.parent().is_some_and(is_results_directory)
         {
-            Some((of, other)) if *of == job && other.follows(&result) => return Placement::Skip,
-            Some((of, other)) if *of != job || !result.follows(other) => {
-                self.conflict = Some(incoming.path.to_owned())
-            }
-            _ => {}
+            return Placement::Replace;
         }
-        Placement::Replace
+        match self.writers.get(path) {
+            Some((of, other)) if *of == job && result.follows(other) => return Placement::Replace,
+            Some((of, other)) if *of == job && other.follows(&result) => {}
+            Some(_) => _ = self.conflicts.insert(path.to_owned()),
+            None => _ = self.edited.insert(path.to_owned()),
+        }
+        Placement::Skip
     }
 
     fn placed(&mut self, path: &Path, stamp: Stamp, version: Hash) {
         self.versions.placed(path, stamp, version);
         self.writers.insert(path.to_owned(), self.writer);
+        self.edited.remove(path);
     }
 }

@@ -136,6 +136,9 @@ impl Queue {
         }
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
         (slot.is_released, slot.busy_since) = (true, now);
+        if record.job.spec.shipment.as_ref().is_some_and(|it| it.is_uploaded) {
+            slot.download_secs = now.secs_since(slot.launched_at);
+        }
         slot.notify();
         record.backoff.n_failed_launches = 0;
         self.dirty.slots.extend(record.stores_release().then_some(id));

@@ -13,6 +13,9 @@ use crate::plan::Placement;
 
 /// A worker gets no further array tasks after this time, so that the allocator can give its resources to others.
 const REUSE_SECS: u64 = 10;
+/// A worker that has downloaded the job's directory lives longer by this multiple of the download's time, up to a limit.
+const REUSE_PER_DOWNLOAD: u64 = 10;
+const REUSE_MAX_SECS: u64 = 120;
 const LEASE_MIN_MS: u64 = 10_000;
 const KILL_RETRY_SECS: u64 = 10;
 
@@ -134,7 +137,8 @@ impl Queue {
         let Some(record) = self.jobs.get_mut(&slot.job) else { return };
         let n_assigned = slot.attempts.len() as u64;
         if n_assigned > slot.n_prefetched.div_ceil(2)
-            || now.secs_since(slot.launched_at) >= REUSE_SECS
+            || now.secs_since(slot.launched_at)
+                >= REUSE_MAX_SECS.min(REUSE_SECS + REUSE_PER_DOWNLOAD * slot.download_secs)
             || record.slots.len() > record.slots_max()
         {
             return;

@@ -128,6 +128,9 @@ pub(super) struct Slot {
     /// Whether the slot has left its job, and only waits for its workers to exit.
     #[serde(skip)]
     pub(super) is_retired: bool,
+    /// How long the workers took to become ready, if the job's directory is shipped.
+    #[serde(skip)]
+    pub(super) download_secs: u64,
     /// When to kill the workers, or to repeat that.
     #[serde(skip)]
     pub(super) kill_at: Option<Timestamp>,

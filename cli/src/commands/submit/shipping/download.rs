@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
 use mesos_batch_api::{IndexSet, Job, JobRow, JobView, Output, Progress, ShipMode, Shipment, State, Watch};
-use mesos_batch_shipping::protocol::{INPUT, RELEASED, ResultName};
-use mesos_batch_shipping::{Remote, ShipError};
+use mesos_batch_shipping::protocol::{INPUT, RELEASED, ResultName, SHARED};
+use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
 use super::merge::Merge;
 use super::upload::{OnDemand, Upload};
@@ -97,13 +97,25 @@ pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
     }
 }
 
+/// Reminds a user who resumes or retries a job that it does not see later edits.
+pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
+    if runs_in_copy(queue, job) {
+        eprintln!("job {} uses the directory as it was shipped; only a new job sees later edits", job.id);
+    }
+}
+
+/// Returns false if that is unknown.
+fn runs_in_copy(queue: &QueueSession, job: &Job) -> bool {
+    let remote = job.spec.shipment.as_ref().map(|it| Remote::new(queue, it.id));
+    remote.is_some_and(|it| matches!((it.has(INPUT), it.has(SHARED)), (Ok(true), Ok(false))))
+}
+
 /// Creates the results directory again if the job was submitted from the current directory, and it has been removed.
 pub(crate) fn recreate_results(job: &Job) -> anyhow::Result<()> {
     let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output) else { return Ok(()) };
     let directory = Path::new(name);
     // The job may be another user's, who must not choose where this user writes.
-    let is_here = directory.file_name() == Some(name.as_ref())
-        && name.ends_with(".results")
+    let is_here = is_results_directory(directory)
         && std::env::current_dir().is_ok_and(|it| it == Path::new(&job.directory));
     if is_here
         && !directory.exists()
@@ -213,6 +225,7 @@ impl<'a> Fetcher<'a> {
             repair_shipments(self.queue)?;
             self.fetch()?;
         }
+        self.mention_stranded(&progress.results);
         for row in &mut progress.results {
             let index = row.index.unwrap_or(1);
             if self.marker.has_files_of(row) {
@@ -225,6 +238,24 @@ impl<'a> Fetcher<'a> {
             }
         }
         Ok(())
+    }
+
+    /// A worker that is killed along with its job returns nothing.
+    fn mention_stranded(&self, rows: &[JobRow]) {
+        let is_stranded = |row: &&JobRow| {
+            matches!(row.state, State::OutOfMemory | State::NodeFail)
+                && (row.n_archives as usize) < row.nodes.len()
+        };
+        if let Some(row) = rows.iter().find(is_stranded)
+            && runs_in_copy(self.queue, self.job)
+        {
+            for node in &row.nodes {
+                eprintln!(
+                    "warning: the job's files were not returned from {}; try `mesos cp {}:work DIR`",
+                    node.host, node.task_id
+                );
+            }
+        }
     }
 
     /// Fails unless the files of all tasks that have succeeded so far are here.

@@ -5,13 +5,10 @@ use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{JobId, Shipment};
 use mesos_batch_shipping::protocol::{Hash, ResultName};
-use mesos_batch_shipping::{Incoming, Placement, Policy, Stamp};
+use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp};
 
 use super::Marker;
 use crate::commands::submit::results::{JOURNAL, RECEIPT};
-
-/// The directory in the results that keeps the previous versions of overwritten files.
-const REPLACED: &str = "replaced";
 
 /// Merges one result into the submitter's directory.
 pub(super) struct Merge<'a> {
@@ -32,7 +29,8 @@ impl Merge<'_> {
 
     fn is_reserved(&self, path: &Path) -> bool {
         path.strip_prefix(self.output).is_ok_and(|name| {
-            [JOURNAL, RECEIPT].iter().any(|it| name == Path::new(it))
+            name.starts_with(REPLACED)
+                || [JOURNAL, RECEIPT].iter().any(|it| name == Path::new(it))
                 || Shipment::id_of_marker(name).is_some()
         })
     }
@@ -74,17 +72,24 @@ impl Policy for Merge<'_> {
         let Some(existing) = incoming.existing.filter(|_| !self.is_output(path)) else {
             return Placement::Replace;
         };
-        let back_up = Placement::BackUpTo(self.output.join(REPLACED).join(path));
+        let backups = self.output.join(REPLACED).join(self.job.to_string());
         match self.marker.written.get(&*path.to_string_lossy()).filter(|(stamp, _)| *stamp == existing) {
             Some((_, other)) if other.follows(&self.result) => Placement::Skip,
             Some((_, other)) if self.result.follows(other) || incoming.supersedes => Placement::Replace,
             Some(_) => self.divert(path, "was also written in another copy of the directory"),
-            None if incoming.supersedes => back_up,
+            None if incoming.supersedes => Placement::BackUpTo(backups.join(path)),
             None if incoming.kind.is_dir() => self.divert(path, "is a file or a symlink here"),
             None if existing.is_newer_than(&self.marker.submitted) => {
                 self.divert(path, "has changed here too")
             }
-            None => back_up,
+            None => {
+                if !std::mem::replace(&mut self.marker.has_replaced_ignored, true) {
+                    eprintln!(
+                        "warning: the job has replaced files that were not shipped, such as {path:?}; yours are in {backups:?}"
+                    );
+                }
+                Placement::BackUpTo(backups.join(path))
+            }
         }
     }
 

@@ -14,7 +14,7 @@ use mesos_batch_shipping::protocol::{Operation, Reply, Request, ResultName, Stor
 use mesos_batch_shipping::{ShipError, Stamp, Transport};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::download::{FetchFlags, fetch};
+pub(crate) use self::download::{FetchFlags, fetch, mention_old_copy};
 pub(super) use self::download::{Fetcher, mention_unfetched, recreate_results, release_unused};
 pub(super) use self::upload::{ShipFlags, prepare};
 use super::results::open_if_present;
@@ -83,6 +83,8 @@ struct Marker {
     written: BTreeMap<String, (Stamp, ResultName)>,
     /// The paths whose conflicts have been reported.
     conflicts: BTreeSet<String>,
+    /// Whether the job has replaced a file that its copy did not have.
+    has_replaced_ignored: bool,
 }
 
 impl Marker {

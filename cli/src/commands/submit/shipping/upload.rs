@@ -122,6 +122,10 @@ fn add_dependency(
             "the masters no longer have the files of job {job}; see `mesos jobs wait {job}`"
         )));
     }
+    let (has_ended, results) = (overall_state(&view) == State::Completed, remote.results()?);
+    if has_ended && !results.is_empty() && results.iter().all(|it| marker.has_result(it)) {
+        return Ok(());
+    }
     let expects_sharing = !earlier.is_uploaded && earlier.mode != ShipMode::OutputOnly;
     if let Err(error) =
         [REQUIRED].into_iter().chain(expects_sharing.then_some(SHARED)).try_for_each(|it| remote.mark(it))
@@ -136,7 +140,7 @@ fn add_dependency(
             shipment.after.push(*id);
         }
     }
-    shipment.predates_dependencies |= overall_state(&view) != State::Completed;
+    shipment.predates_dependencies |= !has_ended;
     Ok(())
 }
 
