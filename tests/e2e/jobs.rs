@@ -116,7 +116,7 @@ fn all_commands_take_the_same_task_flags() {
         (&["execute"], ""),
         (&["submit"], ""),
         (&["run", "web"], "sleep 1000"),
-        (&["jobs", "add", "nightly", "--cron=@daily"], ""),
+        (&["jobs", "add", "nightly", "--cron=@daily", "--forbid_overlap"], ""),
     ];
     for (words, then) in commands {
         let line = format!("echo \"$A\" > {}; {then}", path.join(words[0]).display());
@@ -132,6 +132,7 @@ fn all_commands_take_the_same_task_flags() {
     }
     let shown = mesos(&cluster, path, &["jobs", "show", "nightly"]).1;
     assert!(shown.contains("cpus:0.5;mem:1536"), "{shown}");
+    assert_eq!(get_json(cluster.port, "/jobs/v1/jobs/nightly/schedules")[0]["concurrencyPolicy"], "FORBID");
     for (words, expected) in [
         (&["execute", "--", "sh", "-c", "exit 42"][..], 42),
         (&["execute", "--", "kill -TERM $$"], 143),

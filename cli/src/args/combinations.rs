@@ -47,7 +47,7 @@ const REFUSED: &[Rule] = &[
     (APP_UPDATE_COMMANDS, &["timeout"], With(&["wait"])),
     (&["secrets set"], &["timeout", "wait", "force"], With(&["roll"])),
     (&["secrets set"], &["timeout"], With(&["wait"])),
-    (&["jobs add"], &["time_zone"], With(&["cron"])),
+    (&["jobs add"], &["time_zone", "forbid_overlap"], With(&["cron"])),
     (&["execute"], &["secret_env", "secret_mount", "cpus", "mem", "disk", "gpus"], Without(&["task", "task_group"])),
     (&["execute"], &["argv", "env", "uris", "resources", "image", "containerizer", "volumes", "shell"], Without(&["task", "task_group"])),
     (&["execute"], &["instances", "tty"], Without(&["task_group"])),

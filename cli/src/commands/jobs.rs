@@ -120,6 +120,9 @@ struct AddFlags {
     /// Time zone for --cron.
     #[arg(long = "time_zone", value_name = "ZONE", default_value = "UTC")]
     time_zone: String,
+    /// Skip a run of --cron while the previous run is still active. By default, runs may overlap, as with cron.
+    #[arg(long = "forbid_overlap", default_value_t = false, action = clap::ArgAction::Set)]
+    forbid_overlap: bool,
     /// Run after these jobs have succeeded.
     #[arg(long = "after", value_name = "JOB,…", value_delimiter = ',', action = clap::ArgAction::Set)]
     after: Vec<String>,
@@ -326,7 +329,12 @@ fn add(flags: &AddFlags) -> anyhow::Result<()> {
         return Err(CommandError::Usage("--resources: gpus must be an integer".to_owned()).into());
     }
     let api = JobsClient::of(&flags.change.client()?)?;
-    let schedule = |cron: &String| json!({"id": "default", "cron": cron, "dayMatch": "EITHER", "timezone": flags.time_zone});
+    let schedule = |cron: &String| {
+        json!({
+            "id": "default", "cron": cron, "dayMatch": "EITHER", "timezone": flags.time_zone,
+            "concurrencyPolicy": if flags.forbid_overlap { "FORBID" } else { "ALLOW" },
+        })
+    };
     let mut job = json!({
         "id": flags.name, "schedules": flags.cron.iter().map(schedule).collect::<Vec<_>>(),
         "dependencies": flags.after.iter().map(|id| json!({"id": id})).collect::<Vec<_>>(),
