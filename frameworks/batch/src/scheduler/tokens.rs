@@ -42,7 +42,7 @@ impl Tokens {
     }
 }
 
-/// Includes the submission time, because a restore can assign an ID again.
+/// Includes the submission time, because two restores of one backup can assign the same ID.
 fn subject(job: &Job) -> String {
     format!("job:{}:{}", job.id, job.submitted_at.0)
 }

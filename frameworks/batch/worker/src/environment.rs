@@ -11,6 +11,7 @@ use mesos_batch_api::environment::{
 };
 use mesos_batch_api::protocol::{Attempt, Launch, QueueAccess};
 use mesos_batch_api::{NodeShare, Origin};
+use nix::unistd::{AccessFlags, access};
 
 use crate::error::WorkerError;
 
@@ -65,7 +66,9 @@ pub(crate) fn of_ranks(container: &Environment) -> Variables {
 ///
 /// CUDA numbers the accessible devices from 0. If only the job's share is accessible, the agent isolates GPUs.
 pub(crate) fn gpus(node: &NodeShare) -> Vec<String> {
-    let accessible = (0..GPUS_MAX).filter(|minor| std::fs::File::open(format!("/dev/nvidia{minor}")).is_ok());
+    // access(2) obeys the devices cgroup. open(2) would also initialize the GPU, which is slow and can fail.
+    let accessible =
+        (0..GPUS_MAX).filter(|minor| access(&*format!("/dev/nvidia{minor}"), AccessFlags::R_OK).is_ok());
     if node.gpu_ids.iter().all(|id| *id < node.gpus) || accessible.count() == node.gpu_ids.len() {
         return (0..node.gpus).map(|index| index.to_string()).collect();
     }
