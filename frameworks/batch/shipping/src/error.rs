@@ -11,7 +11,7 @@ use crate::protocol::StoreError;
 pub enum ShipError {
     #[error("cannot {action} `{}`: {cause}", path.display())]
     File { action: &'static str, path: PathBuf, cause: io::Error },
-    #[error("the files exceed the limit of {} MiB at `{}`", limit >> 20, path.display())]
+    #[error("the files exceed the limit of {} at `{}`", size(*limit), path.display())]
     TooLarge { limit: u64, path: PathBuf },
     #[error("`{}` is not readable", .0.display())]
     Unreadable(PathBuf),
@@ -30,6 +30,10 @@ pub enum ShipError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Transport(Box<dyn std::error::Error + Send + Sync>),
+}
+
+fn size(n_bytes: u64) -> String {
+    if n_bytes < 1 << 20 { format!("{} KiB", n_bytes >> 10) } else { format!("{} MiB", n_bytes >> 20) }
 }
 
 impl ShipError {

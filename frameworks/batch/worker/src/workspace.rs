@@ -59,7 +59,8 @@ impl Workspace {
         };
         let (root, link) = (sandbox.join(COPY), QueueLink { events, n_requests: Cell::new(0) });
         let original = Path::new(&program.submit_directory).join(output);
-        if !needs_copy(&link, shipment, &original)? {
+        let resumes = job.spec.array.is_none();
+        if !needs_copy(&link, shipment, resumes, &original)? {
             program.output = Output::Directory(original.display().to_string());
             return Ok(None);
         }
@@ -85,7 +86,7 @@ impl Workspace {
             {
                 return Err(WorkerError::NotShared(program.submit_directory.clone()));
             }
-            workspace.download(&shipment.after, job.spec.array.is_none())?;
+            workspace.download(&shipment.after, resumes)?;
             relocate(program, &workspace.root);
         }
         fs::create_dir_all(&workspace.output).map_err(WorkerError::file("create", &workspace.output))?;
@@ -188,9 +189,19 @@ fn is_shared(shipment: &Shipment, output: &Path) -> bool {
         && access(output, AccessFlags::W_OK).is_ok()
 }
 
-/// Chooses between the submitter's directory and a copy, so that the job finds all files of its dependencies.
-fn needs_copy(link: &QueueLink, shipment: &Shipment, output: &Path) -> Result<bool, WorkerError> {
+/// Chooses between the submitter's directory and a copy, so that the job finds all files of its dependencies, and if it
+/// `resumes` the files of its earlier attempts.
+fn needs_copy(
+    link: &QueueLink,
+    shipment: &Shipment,
+    resumes: bool,
+    output: &Path,
+) -> Result<bool, WorkerError> {
     let (mut is_original_stale, mut is_copy_stale, mut is_gone) = (false, false, false);
+    if resumes && shipment.is_uploaded {
+        let own = Remote::new(link, shipment.id);
+        is_original_stale = !own.results()?.is_empty() && !own.has(SHARED)?;
+    }
     for id in &shipment.after {
         let records = Remote::new(link, *id).records()?;
         let has = |name| records.iter().any(|it| it == name);

@@ -26,6 +26,8 @@ pub const ID: &str = "shipping";
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Shorter, because the removal of a dead master waits for it.
 const SUMMARY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a provisional reply waits for the remaining masters.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The minimum pause between repair passes, which any submitter can request.
 const REPAIR_PAUSE: Duration = Duration::from_millis(500);
 /// Bounds on the requests in progress, and so on memory. Clients repeat a rejected request.
@@ -224,7 +226,7 @@ impl ShipmentStore {
             (self.n_requests, Tally::new(self.masters.len().max(1), &message.request.operation));
         self.pending.insert(number, Pending { owner: message.owner, client, tally });
         if self.masters.is_empty() {
-            return self.on_disk(message, ctx, move |store, reply, _| store.count(number, reply));
+            return self.on_disk(message, ctx, move |store, reply, ctx| store.count(number, reply, ctx));
         }
         for (name, peer) in &mut self.masters {
             let asked = match peer.address.filter(|_| peer.n_unanswered < PENDING_MAX) {
@@ -233,21 +235,28 @@ impl ShipmentStore {
             };
             peer.n_unanswered += 1;
             let name = name.clone();
-            ctx.then(asked, move |store, reply, _| {
+            ctx.then(asked, move |store, reply, ctx| {
                 store
                     .masters
                     .entry(name)
                     .and_modify(|peer| peer.n_unanswered = peer.n_unanswered.saturating_sub(1));
-                store.count(number, reply.map_or(UNAVAILABLE, |Performed(reply)| reply));
+                store.count(number, reply.map_or(UNAVAILABLE, |Performed(reply)| reply), ctx);
             });
         }
     }
 
-    fn count(&mut self, number: u64, reply: Reply) {
-        if let Some(combined) = self.pending.get_mut(&number).and_then(|it| it.tally.add(reply))
-            && let Some(pending) = self.pending.remove(&number)
-        {
-            pending.client.set(combined);
+    fn count(&mut self, number: u64, reply: Reply, ctx: &mut Context<Self>) {
+        let Some(Pending { tally, .. }) = self.pending.get_mut(&number) else { return };
+        if let Some(combined) = tally.add(reply) {
+            if let Some(pending) = self.pending.remove(&number) {
+                pending.client.set(combined);
+            }
+        } else if tally.provisional().is_some() {
+            ctx.delay(STRAGGLER_TIMEOUT, move |store, _| {
+                if let Some(Pending { client, tally, .. }) = store.pending.remove(&number) {
+                    client.set(tally.provisional().unwrap_or(UNAVAILABLE));
+                }
+            });
         }
     }
 
