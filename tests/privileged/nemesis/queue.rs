@@ -33,9 +33,12 @@ impl BatchJobs {
     pub(crate) fn new(parent: &Path) -> BatchJobs {
         let dir = parent.join("queue");
         fs::create_dir(&dir).expect("a directory");
-        fs::set_permissions(&dir, fs::Permissions::from_mode(0o777)).expect("our own directory");
+        for (path, mode) in [(parent, 0o755), (&dir, 0o777)] {
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our own directory");
+        }
         // Jobs run as `nobody`, who may have no access to the build directory.
-        fs::copy(mesos_testkit::binary(), dir.join("mesos")).expect("a copy");
+        let (binary, link) = (mesos_testkit::binary(), dir.join("mesos"));
+        fs::hard_link(&binary, &link).or_else(|_| fs::copy(&binary, &link).map(drop)).expect("a copy");
         fs::write(dir.join("script"), SCRIPT).expect("written");
         BatchJobs { dir, n_submitted: 0, acknowledged: BTreeMap::new() }
     }

@@ -11,7 +11,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -349,23 +348,22 @@ fn check_databases(dir: &Path) -> String {
 
 fn start_array(dir: &Path) -> Daemon {
     let log = File::create(dir.join("array.log")).expect("a log file");
-    // A backup has no shipped files, so the array has to share this directory. It runs as `nobody`.
-    fs::create_dir(dir.join("array.results")).expect("a directory");
-    for (path, mode) in [(dir, 0o755), (&dir.join("array.results"), 0o777)] {
-        fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our own directory");
-    }
+    // A backup has no shipped files, so after a restore the client has to upload them again.
+    let shipped = dir.join("shipped");
+    fs::create_dir(&shipped).expect("a directory");
+    fs::write(shipped.join("script"), format!("[ -e {}/hurry ] || sleep 3", dir.display())).expect("written");
     let mut command = mesos();
     command
         .args([
             "submit",
             "--name=array",
-            "--ship=never",
+            "--ship=always",
             &format!("--array=1-{ARRAY_STEPS}"),
             "--at_once=2",
             "--resources=cpus:0.1;mem:64",
         ])
-        .args(["--", "sh", "-c", &format!("[ -e {}/hurry ] || sleep 3", dir.display())]);
-    command.env("MESOS_MASTER", MASTERS.join(",")).current_dir(dir);
+        .args(["--", "sh", "script"]);
+    command.env("MESOS_MASTER", MASTERS.join(",")).current_dir(shipped);
     Daemon::start(command.stdout(log.try_clone().expect("a descriptor")).stderr(log))
 }
 
@@ -373,7 +371,8 @@ fn check_array(dir: &Path, array: &mut Daemon) {
     fs::write(dir.join("hurry"), "").expect("written");
     array.wait(SOON);
     let step = |line: &String| serde_json::from_str::<Value>(line).expect("JSON")["step"].as_u64();
-    let mut steps: Vec<_> = lines(dir.join("array.results/results.jsonl")).iter().filter_map(step).collect();
+    let mut steps: Vec<_> =
+        lines(dir.join("shipped/array.results/results.jsonl")).iter().filter_map(step).collect();
     steps.sort_unstable();
     assert_eq!(steps, Vec::from_iter(1..=ARRAY_STEPS), "{:?}", lines(dir.join("array.log")).last());
 }
