@@ -55,6 +55,8 @@ pub struct Tasks {
     pub runs: Vec<Run>,
     /// When each batch worker became ready, by task ID.
     pub ready_at: BTreeMap<String, f64>,
+    /// Makes batch workers faulty, to test the checks.
+    pub ignores_leases: bool,
     /// Violated invariants.
     pub broken: Vec<String>,
 }

@@ -66,6 +66,10 @@ impl Clients {
     }
 }
 
+fn agent_of(run: &Run) -> usize {
+    run.host.trim_start_matches("host-").parse().unwrap()
+}
+
 #[test]
 fn an_acknowledged_job_is_never_lost_and_never_runs_twice_at_once() {
     for_seeds(3, |it| {
@@ -105,8 +109,7 @@ fn a_lost_node_fails_or_requeues_the_whole_gang() {
         gang["no_requeue"] = json!(no_requeue);
         let id = it.submit("alice", &gang, 999);
         it.wait_until("the gang starts", |it| it.runs().len() as u64 == n_nodes);
-        let host = it.runs().remove(it.world.draw(0..n_nodes) as usize).host;
-        let agent = host.trim_start_matches("host-").parse().unwrap();
+        let agent = agent_of(&it.runs()[it.world.draw(0..n_nodes) as usize]);
         if it.world.draw(0..3) == 0 {
             it.world.cut_power(agent)
         } else {
@@ -128,4 +131,17 @@ fn a_lost_node_fails_or_requeues_the_whole_gang() {
         });
         it.check();
     });
+}
+
+#[test]
+#[should_panic(expected = "twice at once")]
+fn the_checks_catch_a_worker_that_ignores_its_lease() {
+    let mut it = History::new(0);
+    it.submit("alice", &spec(1, 1, 1000), 999);
+    let agent = agent_of(&it.wait_for("the job starts", |it| it.runs().pop()));
+    it.world.computers()[agent].tasks.lock().ignores_leases = true;
+    it.world.isolate_agent(agent);
+    it.wait_until("the job restarts", |it| it.runs().len() == 2);
+    it.world.run_for(Duration::from_secs(1));
+    it.check();
 }

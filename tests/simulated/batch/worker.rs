@@ -64,7 +64,7 @@ impl Worker {
     /// Lets the current attempt run until now. Returns whether it has ended.
     fn supervise(&mut self, now: Duration) -> bool {
         let Some(run) = self.run else { return false };
-        if self.attempts.has_lease(now) {
+        if self.attempts.has_lease(now) || self.tasks.lock().ignores_leases {
             let run = &mut self.tasks.lock().runs[run];
             run.period.end = now.as_secs_f64();
             run.has_completed = run.period.end - run.period.start >= self.run_secs();
