@@ -73,7 +73,7 @@ pub(super) fn reason(reason: Reason) -> &'static str {
         Reason::BeginTime => "waiting for its start time",
         Reason::JobArrayTaskLimit => "at its limit of concurrent tasks",
         Reason::ReqNodeNotAvail => "waiting for an available agent",
-        Reason::Quota => "at the quota limit of its role",
+        Reason::Quota => "waiting for quota",
     }
 }
 

@@ -62,8 +62,7 @@ impl Planner {
 
     pub(super) fn check_fit(&self, shape: &Shape, role: &str) -> Result<(), Infeasible> {
         let nodes: Vec<&Node> = self.nodes.values().filter(|node| shape.admits(node)).collect();
-        let parts: Vec<Part<'_>> =
-            nodes.iter().filter_map(|node| shape.largest_part(0, node, &node.usable(role), role)).collect();
+        let parts = shape.largest_parts(nodes.iter().copied(), role);
         if shape.divide(parts.clone()).is_some() {
             return Ok(());
         }

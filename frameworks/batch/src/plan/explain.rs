@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
 use mesos_api::roles::top_level;
-use mesos_batch_api::{JobId, Reason, hostlist};
+use mesos_batch_api::{JobId, JobSpec, Reason, hostlist};
 
 use super::account::{AccountId, Class};
 use super::node::Node;
 use super::pass::{Booking, Obstacle};
+use super::shape::Shape;
 use super::shares::Shares;
 use super::{Demand, Planner};
 
@@ -79,15 +80,32 @@ impl Planner {
         for (class, obstacle) in &self.outlook.obstacles {
             let described = match obstacle {
                 Obstacle::Nodes => self.describe_nodes(class, now),
-                Obstacle::Quota => {
-                    let role = top_level(&class.account.role);
-                    let limits = shares.limits(self, role);
-                    (Reason::Quota, format!("quotas leave the jobs of role {role} at most {limits}"))
-                }
+                Obstacle::Quota => (Reason::Quota, self.describe_quota(&shares, &class.account.role)),
             };
             summary.obstacles.entry(class.account.clone()).or_default().insert(class.key.clone(), described);
         }
         summary
+    }
+
+    /// Returns a warning if quotas would keep a job waiting even if it were the only job.
+    pub fn quota_warning(&self, spec: &JobSpec) -> Option<String> {
+        let (shares, shape) = self.has_quotas().then(|| (Shares::new(self), Shape::new(spec)))?;
+        let (role, nodes) = (&spec.role, self.nodes.values().filter(|it| shape.admits(it)));
+        let mut parts = shape.divide(shape.largest_parts(nodes, role))?;
+        let fits = shape.shrink_to(&mut parts, &shares.limits(self, top_level(role)), role);
+        (!fits).then(|| {
+            format!("the job exceeds its quota, and will wait: {}", self.describe_quota(&shares, role))
+        })
+    }
+
+    fn describe_quota(&self, shares: &Shares, role: &str) -> String {
+        let role = top_level(role);
+        let text = format!("quotas leave the jobs of role {role} at most {}", shares.limits(self, role));
+        if self.roles.iter().any(|(other, it)| other != role && !it.guarantees.is_empty()) {
+            text + "; the guarantees of other roles are kept free even while unused"
+        } else {
+            text
+        }
     }
 
     fn describe_booking(&self, booking: &Booking) -> String {
@@ -107,9 +125,7 @@ impl Planner {
         let (shape, role) = (&class.shape, &class.account.role);
         let fits = |is_usable: &dyn Fn(&Node) -> bool| {
             let nodes = self.nodes.values().filter(|it| shape.admits(it) && is_usable(it));
-            shape
-                .divide(nodes.filter_map(|it| shape.largest_part(0, it, &it.usable(role), role)).collect())
-                .is_some()
+            shape.divide(shape.largest_parts(nodes, role)).is_some()
         };
         let is_available = |node: &Node| node.is_available(&shape.period(now));
         let (reason, message) = if self.nodes.is_empty() {

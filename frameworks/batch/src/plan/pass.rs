@@ -176,9 +176,13 @@ impl<'a> Pass<'a> {
     /// Starts or books one slot. Returns false if the rest of the class can be skipped.
     fn plan_slot(&mut self, demand: &'a Demand) -> bool {
         let class = &demand.class;
-        let Some((source, parts)) = self.place_now(demand).or_else(|| self.place_later(demand)) else {
+        let Some((source, mut parts)) = self.place_now(demand).or_else(|| self.place_later(demand)) else {
             return false;
         };
+        if class.shape.request.nodes_max.is_some() {
+            let role = &class.account.role;
+            class.shape.shrink_to(&mut parts, &self.shares.limits(self.planner, top_level(role)), role);
+        }
         let start = if let Source::FreeAt(time) = source { time } else { self.now };
         let needs: Vec<_> = parts.iter().map(|part| class.shape.needs(part, &class.account.role)).collect();
         let total = sum(&needs);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use mesos_api::Timestamp;
-use mesos_api::resources::{Name, Quantities, Scalar};
+use mesos_api::resources::{Limits, Name, Quantities, Scalar};
 use mesos_batch_api::{Gpus, JobSpec, Memory, Request};
 use mesos_services::definition::Constraint;
 
@@ -155,6 +155,27 @@ impl Shape {
             gpus: whole(free.get(&Name::GPUS)).min(self.totals().1),
             ..smallest
         })
+    }
+
+    /// Returns the largest parts that fit on `nodes` when they are empty.
+    pub(super) fn largest_parts<'a>(
+        &self,
+        nodes: impl Iterator<Item = &'a Node>,
+        role: &str,
+    ) -> Vec<Part<'a>> {
+        nodes.filter_map(|node| self.largest_part(0, node, &node.usable(role), role)).collect()
+    }
+
+    /// Drops the optional nodes of a job with a range of nodes until it is within `limits`. Returns whether it is.
+    pub(super) fn shrink_to(&self, parts: &mut Vec<Part<'_>>, limits: &Limits, role: &str) -> bool {
+        let mut total = parts.iter().fold(Quantities::new(), |sum, part| sum + &self.needs(part, role));
+        while limits.iter().any(|(name, limit)| total.get(name) > limit) {
+            let can_shrink = self.totals() == (0, 0) && parts.len() > self.nodes_min as usize;
+            let optional = parts.iter().rposition(|it| !self.required.contains(it.node.host()));
+            let Some(index) = optional.filter(|_| can_shrink) else { return false };
+            total -= &self.needs(&parts.remove(index), role);
+        }
+        true
     }
 
     /// Selects the job's nodes from the largest parts, which are in order of preference, and divides the job among them.

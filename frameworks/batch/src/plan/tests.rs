@@ -347,3 +347,13 @@ fn a_heavy_user_gets_one_job_a_day_past_an_endless_series_of_new_users() {
     }
     assert_eq!(starts, [(3, 24), (4, 48)]);
 }
+
+#[test]
+fn a_job_beyond_its_quota_shrinks_or_gets_a_warning() {
+    let mut it = Fixture::new(&[SMALL; 3]);
+    it.model.capacity.roles.entry("other".into()).or_default().guarantees = cpus(4.0);
+    it.add(json!({"role": "a", "nodes": 3})).add(json!({"role": "a", "nodes": 1, "nodes_max": 3}));
+    assert_eq!((it.run(), it.running[&2].len()), (vec![2], 2));
+    let [rigid, flexible] = [0, 1].map(|n| it.planner.quota_warning(&it.jobs[n].spec));
+    assert!(rigid.unwrap().contains("the guarantees of other roles") && flexible.is_none());
+}

@@ -68,7 +68,8 @@ impl Queue {
             // Another attempt would have no client.
             (spec.origin, spec.no_requeue, spec.retries) = (Origin::Interactive, true, 0);
         }
-        let warnings = self.check_dependencies(&spec)?;
+        let mut warnings = self.check_dependencies(&spec)?;
+        warnings.extend(self.planner.quota_warning(&spec));
         let mut job = self.new_job(spec, owner.clone(), display_command(&program), now);
         (job.directory, job.output) = (program.directory.clone(), program.output.clone());
         let program = EncodedProgram::new(owner.name(), program).map_err(InvalidRequest::from)?;
