@@ -72,7 +72,7 @@ fn agent_of(run: &Run) -> usize {
 
 #[test]
 fn an_acknowledged_job_is_never_lost_and_never_runs_twice_at_once() {
-    for_seeds(3, |it| {
+    for_seeds(1, |it| {
         let mut clients = Clients::default();
         it.deploy_service(2);
         for _ in 0..N_EVENTS {

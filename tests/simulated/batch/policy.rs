@@ -44,7 +44,7 @@ impl History {
 
 #[test]
 fn neither_backfill_nor_a_service_delays_the_first_job() {
-    for_seeds(2, |it| {
+    for_seeds(1, |it| {
         for _ in 0..it.world.draw(1..5) {
             let id = it.submit_small(20..30);
             it.wait_for("a job starts in an idle cluster", |it| it.start_of(id));
@@ -62,9 +62,9 @@ fn neither_backfill_nor_a_service_delays_the_first_job() {
         it.world.with_framework(|framework| framework.want = 4);
         it.world.run_for(Duration::from_secs(4));
         match it.world.sim.seed().0 % 3 {
-            0 => {}
+            2 => {}
             fault => {
-                if fault == 1 {
+                if fault == 0 {
                     it.world.replace_leader()
                 } else {
                     it.world.restart_agent(0)
