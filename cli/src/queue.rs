@@ -1,5 +1,7 @@
 //! The commands' connection to the batch queue.
 
+use std::time::Duration;
+
 use mesos_api::error::{ErrorCode, with_causes};
 use mesos_batch_api::protocol::{Allocation, QueueAccess};
 use mesos_batch_api::{
@@ -46,6 +48,11 @@ impl Queue {
             Some(token) => QueueClient::with_job_token(client, &token),
             None => QueueClient::new(client),
         })
+    }
+
+    /// See [`QueueClient::with_connect_timeout`].
+    pub(crate) fn with_connect_timeout(self, timeout: Duration) -> Queue {
+        Queue(self.0.with_connect_timeout(timeout))
     }
 
     pub(crate) fn submit(&self, spec: JobSpec, program: Program) -> anyhow::Result<Submitted> {

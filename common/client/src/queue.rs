@@ -1,6 +1,6 @@
 //! The client of the batch queue.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{
@@ -22,6 +22,7 @@ use crate::{Client, Error, Response};
 pub struct QueueClient {
     client: Client,
     prefix: &'static str,
+    connect_timeout: Duration,
 }
 
 /// Returns whether the queue gave no answer, and may give one later.
@@ -44,12 +45,21 @@ impl QueueClient {
     /// Uses the credentials of `client`. Requests are retried for twice its election timeout, because a new leader also has to
     /// load the queue.
     pub fn new(client: Client) -> QueueClient {
-        QueueClient { client, prefix: QUEUE_PATH }
+        QueueClient { client, prefix: QUEUE_PATH, connect_timeout: Duration::ZERO }
     }
 
     /// Acts for the owner of a running job. See [`QueueAccess`](mesos_batch_api::protocol::QueueAccess).
     pub fn with_job_token(client: Client, token: &str) -> QueueClient {
-        QueueClient { client: client.with_authorization(format!("Bearer {token}")), prefix: NESTED_PATH }
+        QueueClient {
+            prefix: NESTED_PATH,
+            ..QueueClient::new(client.with_authorization(format!("Bearer {token}")))
+        }
+    }
+
+    /// Retries for this long while no master is reachable at all. By default, the request fails at once, because the address
+    /// is more likely wrong than all masters restarting.
+    pub fn with_connect_timeout(self, connect_timeout: Duration) -> QueueClient {
+        QueueClient { connect_timeout, ..self }
     }
 
     /// Returns whether the client uses a job's token, which no other API accepts.
@@ -135,20 +145,24 @@ impl QueueClient {
         is_idempotent: bool,
     ) -> Result<T, Error> {
         let (probe, path) = (format!("{}/ping", self.prefix), format!("{}/{name}", self.prefix));
-        let mut failing_since = None;
+        let (mut failing_since, mut has_seen_master) = (None, false);
         loop {
             let error =
                 match self.client.send_once(&probe, method, &path, body).and_then(Response::into_ok_body) {
                     Ok(body) => {
                         return serde_json::from_str(&body).map_err(|source| Error::Json { path, source });
                     }
-                    // No master has been seen, so the address is more likely wrong than a failover in progress.
-                    Err(error @ Error::Unreachable(_)) if failing_since.is_none() => return Err(error),
                     Err(error) => error,
                 };
             let may_retry = if is_idempotent { is_unavailable(&error) } else { is_not_applied(&error) };
             let elapsed = failing_since.get_or_insert_with(Instant::now).elapsed();
-            if !may_retry || elapsed / 2 >= self.client.election_timeout {
+            has_seen_master |= !matches!(error, Error::Unreachable(_));
+            let timeout = if has_seen_master {
+                self.client.election_timeout.saturating_mul(2)
+            } else {
+                self.connect_timeout
+            };
+            if !may_retry || elapsed >= timeout {
                 return Err(error);
             }
             std::thread::sleep(RETRY_INTERVAL + elapsed / 10);

@@ -1,5 +1,7 @@
 //! The connection to the queue, and Slurm's messages for its failures.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use clap::{Args, FromArgMatches};
 use mesos_batch_api::{ClusterView, Listing, Query};
@@ -10,6 +12,8 @@ pub(super) use crate::queue::{Queue, is_unavailable};
 
 /// What Slurm prints if its controller is down. Tools such as batchspawner keep waiting only if they find this text.
 pub(super) const NO_CONTROLLER: &str = "Unable to contact slurm controller (connect failure)";
+/// The default of `MessageTimeout` in slurm.conf(5). Tools that retry without a pause, such as Snakemake, rely on the wait.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why jobs could not be listed.
 #[derive(Debug, thiserror::Error)]
@@ -29,7 +33,11 @@ pub(super) fn master() -> anyhow::Result<Client> {
 
 /// In a job, connects to that job's queue: the submitter's settings may not be valid on this node.
 pub(super) fn connect() -> anyhow::Result<Queue> {
-    Ok(enter_job_cluster()?.as_ref().map_or_else(master, Client::of)?.queue())
+    Ok(enter_job_cluster()?
+        .as_ref()
+        .map_or_else(master, Client::of)?
+        .queue()
+        .with_connect_timeout(CONNECT_TIMEOUT))
 }
 
 /// Connects, and checks the values of `--clusters`.

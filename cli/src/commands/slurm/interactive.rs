@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use mesos_batch_api::environment::{self, Variables};
 use mesos_batch_api::protocol::Allocation;
-use mesos_batch_api::{Action, Command, Control, Exit, Filter, JobId, Output, State, Watch};
+use mesos_batch_api::{Action, Command, Control, Exit, Filter, JobId, JobRef, Output, Query, State, Watch};
 use mesos_batch_worker::steps::{Client, ClientError, Hold};
 use mesos_slurm::options::Options;
 use tokio::task::spawn_blocking;
@@ -20,6 +20,11 @@ use super::submission;
 const ALLOCATION_FAILED: &str = "Unable to allocate resources";
 /// A job that cannot be cancelled this soon is dropped by the queue, once it misses its client.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
+const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug, thiserror::Error)]
+#[error("Node failure: job {0} has lost a node or was requeued; see `scontrol show job {0}`")]
+pub(super) struct NodeFailure(JobId);
 
 pub(super) struct InteractiveJob {
     pub(super) client: Client,
@@ -60,6 +65,9 @@ impl InteractiveJob {
 
     /// Ends the job with the command's outcome, and passes the outcome on.
     pub(super) async fn release(self, outcome: anyhow::Result<Exit>) -> anyhow::Result<Exit> {
+        if outcome.as_ref().is_err_and(anyhow::Error::is::<NodeFailure>) {
+            return outcome;
+        }
         match self.hold.release(outcome.as_ref().unwrap_or(&Exit { code: 1, signal: 0 })).await {
             Err(error) if outcome.is_ok() && !matches!(error, ClientError::Ended) => {
                 self.notices.warn(format_args!("warning: the job's result may not be recorded: {error}"));
@@ -95,6 +103,24 @@ async fn still_pending(id: JobId, secs: Option<u64>) {
             spawn_blocking(move || super::connect()?.watch(&Watch { id, ..Default::default() })).await;
         if !matches!(progress, Ok(Ok(it)) if it.counts.get(&State::Running) > Some(&0)) {
             return;
+        }
+    }
+}
+
+/// Returns once the queue has given up on the attempt. TCP keepalive would take minutes longer to notice a silent node.
+pub(super) async fn node_failure(Allocation { job, attempt, .. }: &Allocation) -> NodeFailure {
+    let task = JobRef { id: job.id, indices: attempt.index.map(|index| (index..=index).into()) };
+    loop {
+        tokio::time::sleep(NODE_CHECK_INTERVAL).await;
+        let filter = Filter { jobs: vec![task.clone()], ..Filter::default() };
+        let query = Query { filter, ended_since: Some(job.submitted_at), ..Query::default() };
+        // Steps need no master, so a failed query means nothing.
+        let Ok(Ok(listing)) = spawn_blocking(move || super::connect()?.query_all(&query)).await else {
+            continue;
+        };
+        let mut rows = listing.jobs.iter().flat_map(|it| &it.rows);
+        if rows.any(|row| row.state == State::NodeFail || row.restarts > attempt.restarts) {
+            return NodeFailure(attempt.raw_id);
         }
     }
 }

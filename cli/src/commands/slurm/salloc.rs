@@ -12,7 +12,7 @@ use nix::libc::{SIGINT, SIGQUIT, SIGWINCH};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::interactive::{self, InteractiveJob};
+use super::interactive::{self, InteractiveJob, node_failure};
 use super::notices::Notices;
 use super::signals::Signals;
 use super::submission;
@@ -50,7 +50,7 @@ async fn supervise(
             signal = signals.next() => if !matches!(signal, SIGINT | SIGQUIT | SIGWINCH) {
                 let _ = kill(pid, Signal::try_from(signal)?);
             },
-            () = job.hold.revoked(), if !is_revoked => {
+            () = job.hold.revoked(node_failure(job.client.allocation())), if !is_revoked => {
                 is_revoked = true;
                 notices.warn(format_args!("Job allocation {} has been revoked.", job.id()));
             }

@@ -130,7 +130,7 @@ impl<'a> Launcher<'a> {
             .unwrap_or(&self.directory)
     }
 
-    fn is_inside_job(&self) -> bool {
+    pub(super) fn is_inside_job(&self) -> bool {
         std::env::var("SLURM_JOB_ID").is_ok_and(|id| id.parse() == Ok(self.allocation.attempt.raw_id))
     }
 
@@ -241,8 +241,15 @@ impl<'a> Launcher<'a> {
 
     /// Returns what the user probably does not expect of this step.
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> {
-        let tasks =
-            || format!("can't honor --ntasks-per-node with {} tasks; change --ntasks too", self.n_ranks);
+        let (per_node, n_nodes) =
+            (self.options.spec.request.tasks_per_node.unwrap_or(0), self.grant.nodes.len());
+        let tasks = || {
+            format!(
+                "can't honor --ntasks-per-node set to {per_node} which doesn't match the requested tasks {} \
+                 with the number of requested nodes {n_nodes}. Ignoring --ntasks-per-node.",
+                self.n_ranks
+            )
+        };
         let mpi =
             || "without PMI, these ranks cannot find each other; start MPI programs with mpirun".to_owned();
         self.exceeds_tasks_per_node().then(tasks).into_iter().chain(self.lacks_pmi().then(mpi))
@@ -250,7 +257,7 @@ impl<'a> Launcher<'a> {
 
     fn exceeds_tasks_per_node(&self) -> bool {
         let limit = self.options.spec.request.tasks_per_node.unwrap_or(u32::MAX);
-        self.grant.nodes.iter().any(|node| node.tasks > limit)
+        self.grant.nodes.iter().all(|node| node.tasks > limit)
     }
 
     /// Returns whether several ranks run a program, given by its path, that links to MPICH. Without PMI, each of them

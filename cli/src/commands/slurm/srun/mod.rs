@@ -19,7 +19,7 @@ use nix::libc::{SIGHUP, SIGINT, SIGKILL, SIGTERM, SIGWINCH};
 use tokio::sync::{Notify, broadcast};
 use tokio::time::sleep;
 
-use super::interactive::{self, InteractiveJob, after, unless_busy};
+use super::interactive::{self, InteractiveJob, after, node_failure, unless_busy};
 use super::notices::Notices;
 use super::signals::Signals;
 use super::submission;
@@ -109,6 +109,8 @@ impl Srun<'_> {
         let controls = broadcast::Sender::new(CONTROLS_MAX);
         let relay = Relay { input, controls: controls.clone(), events };
         let limit = self.limit(step.grant.id, &exits);
+        // On a node of the job, the worker terminates `srun` itself, and many steps would only load the masters.
+        let is_on_node = launcher.is_inside_job() && std::env::var_os("SLURMD_NODENAME").is_some();
         let finished = async {
             let exit = step.run(launches, relay).await;
             console.close().await?.map_or(exit, Ok).map_err(Into::into)
@@ -116,6 +118,7 @@ impl Srun<'_> {
         tokio::select! {
             biased;
             outcome = finished => outcome,
+            failure = node_failure(allocation), if !is_on_node => Err(failure.into()),
             () = self.control(signals, &controls, limit) => Ok(Exit { code: 0, signal: SIGKILL }),
         }
     }

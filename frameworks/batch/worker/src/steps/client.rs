@@ -148,10 +148,13 @@ impl Client {
 }
 
 impl Hold {
-    /// Waits until the job is terminated or its first node is lost. Cancel safe.
-    pub async fn revoked(&mut self) {
+    /// Waits until the job is terminated, its first node disconnects, or `lost` resolves. Cancel safe.
+    pub async fn revoked(&mut self, lost: impl Future) {
         if let Some(link) = &mut self.0 {
-            link.connection.reader.closed().await;
+            tokio::select! {
+                () = link.connection.reader.closed() => {}
+                _ = lost => {}
+            }
         }
         self.0 = None;
     }
