@@ -103,3 +103,14 @@ fn lost_input_is_shipped_again_and_lost_results_are_a_failure() {
         cat input out-1 out-2";
     assert_eq!(run_on(&Site { cluster, dir }, script), "1\nagain\n1\n2\n");
 }
+
+#[test]
+fn the_search_path_follows_the_copy_and_a_large_directory_needs_sharing() {
+    let output = run("mkdir bin; echo echo tool > bin/tool; chmod +x bin/tool; PATH=$PWD/bin:$PATH
+        mesos submit -d --hold --name=small -- tool >&2
+        mesos submit -d --hold --name=large --ship_max=1KB -- tool >&2
+        mv ../project ../moved; mesos jobs release small large >&2
+        mesos jobs wait small large 2>&1 | grep -o 'only on agents that share'
+        cat small.results/1.out");
+    assert_eq!(output, "only on agents that share\ntool\n");
+}

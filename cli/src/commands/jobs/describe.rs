@@ -54,10 +54,6 @@ pub(crate) fn failure(row: &JobRow) -> String {
         (State::Failed, Exit { signal, .. }, "") => format!("signal {signal}"),
         (State::Failed, _, message) => message.to_owned(),
         (state, _, "") => state_name(state).to_owned(),
-        // The other lines are the cgroup's memory.stat.
-        (State::OutOfMemory, _, message) => {
-            format!("out of memory: {}", message.lines().next().unwrap_or_default())
-        }
         (state, _, message) => format!("{}: {message}", state_name(state)),
     }
 }

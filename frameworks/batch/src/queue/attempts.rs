@@ -182,8 +182,12 @@ impl Queue {
             _ => LaunchFailure::Transient,
         };
         slot.has_crashed |= failure != LaunchFailure::Transient;
-        let message =
-            if status.message().is_empty() { status.state().as_str_name() } else { status.message() };
+        let message = match status.message() {
+            "" => status.state().as_str_name(),
+            // The other lines are the cgroup's memory.stat.
+            text if state == State::OutOfMemory => text.lines().next().unwrap_or(text),
+            text => text,
+        };
         let message = validate::shorten(message, validate::TEXT_MAX);
         self.worker_gone(
             id,

@@ -139,6 +139,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_named_user_is_not_replaced_by_the_agents() {
+        let mut launch = Launch::default();
+        for (requires_user, offset, is_ok) in [(false, 1, true), (true, 1, false), (true, 0, true)] {
+            launch.program.requires_user = requires_user;
+            launch.job.owner.user = (geteuid().as_raw() + offset).to_string();
+            assert_eq!(check_user(&launch).is_ok(), is_ok);
+        }
+    }
+
+    #[test]
     fn an_interpreter_has_at_most_one_argument() {
         assert_eq!(interpreter("#!/bin/sh\necho a").unwrap(), ["/bin/sh"]);
         assert_eq!(interpreter("#! /usr/bin/env  -S bash -l \n").unwrap(), ["/usr/bin/env", "-S bash -l"]);
