@@ -119,7 +119,7 @@ fn roles_share_by_weight_and_quota_and_their_users_equally() {
         // The first user takes the whole cluster.
         users.rotate_left(it.world.draw(0..4) as usize);
         let ids = users.map(|(user, role, _)| {
-            let (mut spec, run_secs) = (spec(1, 1, 10), it.world.draw(4..9));
+            let (mut spec, run_secs) = (spec(1, 1, 10), it.world.draw(6..10));
             (spec["role"], spec["array"]) = (json!(role), array(1000));
             it.pause(1_000);
             it.submit(user, &spec, run_secs)
@@ -127,9 +127,9 @@ fn roles_share_by_weight_and_quota_and_their_users_equally() {
         if it.world.draw(0..2) == 0 {
             it.world.replace_leader();
         }
-        it.world.run_for(Duration::from_secs(20));
+        it.world.run_for(Duration::from_secs(15));
         let since = it.now();
-        it.world.run_for(Duration::from_secs(30));
+        it.world.run_for(Duration::from_secs(15));
         let used = ids.map(|id| it.mean_cpus(id, since));
         for (((user, role, due), id), cpus) in users.into_iter().zip(ids).zip(used) {
             // Tasks are indivisible, and CPUs are idle while workers are replaced.
