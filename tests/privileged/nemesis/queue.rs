@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use mesos_testkit::{capture, mesos};
+use mesos_testkit::{binary, capture, program};
 use rand::Rng;
 
 use crate::SeededRng;
@@ -37,7 +37,7 @@ impl BatchJobs {
             fs::set_permissions(path, fs::Permissions::from_mode(mode)).expect("our own directory");
         }
         // Jobs run as `nobody`, who may have no access to the build directory.
-        let (binary, link) = (mesos_testkit::binary(), dir.join("mesos"));
+        let (binary, link) = (binary(), dir.join("mesos"));
         fs::hard_link(&binary, &link).or_else(|_| fs::copy(&binary, &link).map(drop)).expect("a copy");
         fs::write(dir.join("script"), SCRIPT).expect("written");
         BatchJobs { dir, n_submitted: 0, acknowledged: BTreeMap::new() }
@@ -62,8 +62,11 @@ impl Client for BatchJobs {
             "submit --detach --name={name} --nodes={n_nodes} --cpus=0.1 --retries=20 --chdir={} -- sh script {name} {n_lines}",
             self.dir.display()
         );
+        // A request to a leader that loses power takes a minute to fail, and would delay the next fault.
+        let mut submit = program("timeout".as_ref());
+        submit.args(["--foreground", "--signal=KILL", "10"]).arg(binary());
         let output = capture(
-            mesos().args(arguments.split(' ')).env("MESOS_MASTER", MASTERS.join(",")).current_dir(&self.dir),
+            submit.args(arguments.split(' ')).env("MESOS_MASTER", MASTERS.join(",")).current_dir(&self.dir),
         );
         if output.code == Some(0) {
             let id = output.stdout.trim().parse().expect("a job ID");
