@@ -84,7 +84,7 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     shell.write("fixed", "");
     shell.expect("jobs retry 1", 0, "1: requeued");
     shell.expect("jobs wait train", 0, "job 1 succeeded");
-    shell.expect("jobs show 1", 0, "peak memory");
+    shell.expect("jobs show 1", 0, "CPU time");
     shell.expect("jobs cancel 1", 6, "it has ended");
     shell.expect("jobs cancel 99", 3, "does not exist");
     shell.expect("submit --after=99 -- true", 3, "does not exist");

@@ -231,8 +231,10 @@ fn attempt_facts(row: &mesos_batch_api::JobRow) -> Vec<(&'static str, String)> {
     if row.state.is_terminal() && row.state != State::Completed {
         facts.push(("cause", describe::failure(row)));
     }
-    if row.usage.peak_memory_kib > 0 {
+    if row.state == State::Completed || row.usage.cpu_ms > 0 {
         facts.push(("CPU time", format!("{} s", number(row.usage.cpu_ms as f64 / 1000.0))));
+    }
+    if row.usage.peak_memory_kib > 0 {
         facts.push(("peak memory", megabytes(row.usage.peak_memory_kib as f64 / 1024.0)));
     }
     facts
