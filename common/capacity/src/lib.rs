@@ -64,6 +64,8 @@ pub struct Capacity {
     pub agent_timeout: Duration,
     /// By agent ID.
     pub agents: BTreeMap<String, AgentCapacity>,
+    /// Whether `agents` lacks an agent that recently became unreachable under an earlier leader. The registry keeps only its ID.
+    pub has_unknown_agents: bool,
     /// The roles that have a weight, a quota or tasks.
     pub roles: BTreeMap<String, RoleCapacity>,
 }

@@ -1,6 +1,7 @@
 //! Reports the cluster's capacity to the batch queue. See [`mesos_capacity`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use mesos_api::attributes::AttributesDisplay;
 use mesos_api::problems::reported_workloads;
@@ -10,6 +11,9 @@ use mesos_capacity::{AgentCapacity, Availability, Capacity, RoleCapacity, amount
 
 use crate::cluster::Cluster;
 use crate::cluster::agents::Agent;
+
+/// How long an unreachable agent of unknown size is expected to return.
+const UNKNOWN_AGENT_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Returns the scalars that jobs can use. They use neither revocable resources, nor volumes or dedicated disks.
 pub(super) fn usable(resources: &Resources) -> Quantities {
@@ -45,6 +49,10 @@ impl Cluster {
             cluster_name,
             agent_timeout: self.config.total_ping_timeout,
             agents,
+            has_unknown_agents: self.agents.unreachable.iter().any(|(id, since)| {
+                !self.agents.lost.contains_key(id)
+                    && self.wall_time.saturating_since(*since) < UNKNOWN_AGENT_TIMEOUT
+            }),
             roles: self.role_capacities(queue),
         }
     }

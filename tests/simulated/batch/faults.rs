@@ -56,7 +56,11 @@ impl Clients {
             let is_justified = match row.state {
                 State::Completed => true,
                 State::Cancelled => self.cancelled.contains(&view.job.id),
-                State::NodeFail => view.job.spec.no_requeue,
+                // A task fails at the third crash of a worker.
+                State::NodeFail => {
+                    view.job.spec.no_requeue
+                        || (row.restarts >= 2 && row.message == "the executor terminated")
+                }
                 _ => false,
             };
             assert!(is_justified, "job {} ended as {}", view.job.id, json!(row));

@@ -42,7 +42,7 @@ pub enum Infeasible {
 }
 
 impl Planner {
-    /// Checks that a request is valid and, if the master has reported any agent, that it fits the empty cluster. Agents
+    /// Checks that a request is valid and, if the master knows all its agents, that it fits the empty cluster. Agents
     /// that are down count.
     ///
     /// # Errors
@@ -53,7 +53,7 @@ impl Planner {
         if shape.nodes_min > shape.nodes_max {
             return Err(Infeasible::Contradiction { min: shape.nodes_min, max: shape.nodes_max });
         }
-        if self.nodes.values().any(|node| node.is_reported) {
+        if !self.has_unknown_agents && self.nodes.values().any(|node| node.is_reported) {
             self.check_fit(&shape, &spec.role)
         } else {
             Ok(())

@@ -84,6 +84,8 @@ struct Demand {
 pub struct Planner {
     /// By agent ID.
     nodes: BTreeMap<String, Node>,
+    /// See [`Capacity::has_unknown_agents`].
+    has_unknown_agents: bool,
     roles: BTreeMap<String, RoleCapacity>,
     claim: ClaimState,
     offers: OfferPool,
@@ -378,7 +380,7 @@ impl Planner {
         for (id, agent) in capacity.agents {
             self.nodes.entry(id.clone()).or_default().update(&id, agent, claim.contains_key(&id), now);
         }
-        self.roles = capacity.roles;
+        (self.roles, self.has_unknown_agents) = (capacity.roles, capacity.has_unknown_agents);
         self.note_change();
     }
 

@@ -25,6 +25,9 @@ const AVOID_SECS: u64 = 600;
 const RETRY_BACKOFF_MAX_SECS: u64 = 60;
 /// A healthy worker reports at least every 5 s.
 const SILENT_TICKS_MAX: u64 = 30;
+/// How long a worker may be silent before the start barrier, without and with an image to pull.
+const LAUNCH_TICKS_MAX: u64 = 300;
+const PULL_TICKS_MAX: u64 = 3600;
 
 /// Why a worker did not become ready.
 #[derive(Clone, Copy, PartialEq)]
@@ -206,6 +209,18 @@ impl Queue {
         for worker in slot.workers.iter_mut().filter(|worker| !worker.is_gone) {
             worker.n_silent_ticks = if worker.is_unreachable { 0 } else { worker.n_silent_ticks + 1 };
             if is_overdue && worker.n_silent_ticks > SILENT_TICKS_MAX {
+                self.effects.push(worker.kill());
+            }
+        }
+    }
+
+    /// Kills the workers whose launch was lost or hangs, which would hold the other nodes of their gang forever.
+    pub(super) fn enforce_launch_timeout(&mut self, id: SlotId) {
+        let Some(slot) = self.slots.get(&id).filter(|slot| !slot.is_released) else { return };
+        for worker in slot.live_workers().filter(|worker| worker.n_silent_ticks > LAUNCH_TICKS_MAX) {
+            if worker.n_silent_ticks > PULL_TICKS_MAX
+                || self.program(slot.job).is_none_or(|it| it.image.is_none())
+            {
                 self.effects.push(worker.kill());
             }
         }

@@ -38,6 +38,7 @@ impl Queue {
         for id in self.slots.keys().copied().collect::<Vec<_>>() {
             self.expire_leases(id, now);
             self.enforce_time_limit(id, now);
+            self.enforce_launch_timeout(id);
             let Some(slot) = self.slots.get_mut(&id) else { continue };
             if slot.awaits_workers() || slot.kill_at.is_some() {
                 slot.notify();
