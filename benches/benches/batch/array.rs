@@ -1,6 +1,6 @@
 //! The time per task of a durable array, beside `xargs -P` and HyperQueue.
 
-use mesos_benches::{Result, Target, is_full, note, row, sized};
+use mesos_benches::{Result, Target, is_full, note, row};
 
 use crate::Cluster;
 use crate::shell::Shell;
@@ -22,7 +22,7 @@ with LocalCluster(worker_config=WorkerConfig(cores=2)) as cluster:
 ";
 
 pub(crate) fn bench() -> Result<()> {
-    let (cluster, n) = (Cluster::start(1, 2)?, sized(100_000u32));
+    let (cluster, n) = (Cluster::start(1, 2)?, if is_full() { 100_000_u32 } else { 100 });
     let shell = &cluster.shell;
     // The machine's speed drifts, so xargs runs before and after.
     let n_sample = n / 10;
