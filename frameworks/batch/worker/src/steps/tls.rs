@@ -14,7 +14,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys,
-    PeerIncompatible, ServerConfig, SignatureScheme,
+    NamedGroup, PeerIncompatible, ServerConfig, SignatureScheme,
 };
 use sha2::{Digest, Sha256};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -56,8 +56,10 @@ impl JobKey {
         let public = private.public_key().ok_or(InconsistentKeys::Unknown)?.into_owned();
         let pair = Arc::new(CertifiedKey::new(vec![public.to_vec().into()], private));
         #[expect(deprecated, reason = "the provider with post-quantum algorithms takes minutes to compile")]
-        let provider = Arc::new(ring::default_provider());
-        Ok(Arc::new(JobKey { pair, public, provider }))
+        let mut provider = ring::default_provider();
+        // The default, P-384, takes milliseconds for each of a step's three handshakes.
+        provider.kx_groups.retain(|group| group.name() == NamedGroup::X25519);
+        Ok(Arc::new(JobKey { pair, public, provider: Arc::new(provider) }))
     }
 
     fn verify_key(&self, presented: &[u8]) -> Result<(), Error> {
