@@ -90,7 +90,7 @@ impl TaskFlags {
         Ok(volumes.into_iter().flatten().chain(self.secrets.volumes()).collect())
     }
 
-    fn amounts(&self) -> impl Iterator<Item = (&'static str, Value)> {
+    pub(crate) fn amounts(&self) -> impl Iterator<Item = (&'static str, Value)> {
         let fractional = [("cpus", self.cpus), ("mem", self.mem), ("disk", self.disk)];
         let given = fractional.into_iter().filter_map(|(name, amount)| Some((name, amount?.into())));
         given.chain(self.gpus.map(|n| ("gpus", n.into())))

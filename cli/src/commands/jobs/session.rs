@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use mesos_api::Timestamp;
 use mesos_batch_api::{
-    Action, Control, Controlled, Filter, JobRef, JobView, Listing, Progress, Query, Submission, Submitted,
-    Watch,
+    Action, Control, Controlled, Filter, JobRef, JobRow, JobView, Listing, Progress, Query, Submission,
+    Submitted, Watch,
 };
 
 use crate::client::Client;
@@ -110,6 +110,13 @@ impl QueueSession {
         let is_summary = job.indices.is_none();
         let query = Query { is_summary, ..with_history(Filter { jobs: vec![job], ..Filter::default() }) };
         Ok(self.at_least(1, query)?.pop())
+    }
+
+    /// Returns the rows of the selected tasks from all pages.
+    pub(crate) fn rows(&self, job: JobRef) -> anyhow::Result<Vec<JobRow>> {
+        let pages =
+            self.at_least(usize::MAX, with_history(Filter { jobs: vec![job], ..Filter::default() }))?;
+        Ok(pages.into_iter().flat_map(|it| it.rows).collect())
     }
 
     /// Like [`find`](Self::find), but an unknown job is an error.

@@ -175,6 +175,18 @@ impl SubmitFlags {
                 (name, Some(amount)) => _ = request.other.insert(name.to_owned(), amount),
             }
         }
+        // `Resources` drops an amount that rounds to 0, and the queue would then use its default.
+        for (name, _) in self.task.amounts() {
+            match name {
+                "cpus" if request.cpus_per_task.is_none() => {
+                    bail!(CommandError::Usage("--cpus must be at least 0.001".to_owned()))
+                }
+                "mem" if request.memory.is_none() => {
+                    bail!(CommandError::Usage("--mem must be more than 0; omit it for no limit".to_owned()))
+                }
+                _ => {}
+            }
+        }
         Ok(request)
     }
 }

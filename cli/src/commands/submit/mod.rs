@@ -176,6 +176,7 @@ fn submit(
     }
     submission.program.output = Output::Directory(results.directory.display().to_string());
     submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission, &results.directory)?);
+    submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
     let unanswered = Receipt::read(&results.directory)?.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
     let receipt = unanswered.unwrap_or_else(Receipt::new);

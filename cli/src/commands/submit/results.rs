@@ -211,11 +211,23 @@ impl Results {
 
     /// Forgets the outcome and output of a single job, before it runs again.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
-        for path in ["1.out", "1.err"].map(|name| self.directory.join(name)).iter().filter(|it| it.exists()) {
-            fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
-        }
+        self.remove_output(1)?;
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
+    }
+
+    /// Removes the output of the failed tasks among `indices`, before they run again. A silent task would not replace it.
+    pub(super) fn clear_failed(&self, indices: &IndexSet) -> anyhow::Result<()> {
+        let failed = self.journal.failures.iter().map(|(index, _)| *index);
+        failed.filter(|it| indices.contains(*it)).try_for_each(|it| self.remove_output(it))
+    }
+
+    fn remove_output(&self, index: u32) -> anyhow::Result<()> {
+        let paths = ["out", "err"].map(|suffix| self.directory.join(format!("{index}.{suffix}")));
+        for path in paths.iter().filter(|it| it.exists()) {
+            fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
+        }
+        Ok(())
     }
 
     /// Appends a header, unless the latest header is the same.
@@ -291,6 +303,19 @@ fn line(row: &JobRow, sweep: &Sweep) -> Line {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_failed_tasks_that_run_again_lose_their_output() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |index| directory.path().join(format!("{index}.err"));
+        let mut results = Results::lock(directory.path()).unwrap().unwrap();
+        for (index, state) in [(1, State::Completed), (2, State::Failed), (3, State::Failed)] {
+            results.record(&[JobRow { index: Some(index), state, ..JobRow::default() }]).unwrap();
+            fs::write(path(index), "text").unwrap();
+        }
+        results.clear_failed(&(1..=2).into()).unwrap();
+        assert_eq!([1, 2, 3].map(|index| path(index).exists()), [true, false, true]);
+    }
 
     #[test]
     fn a_result_is_recorded_once_across_crashes() {

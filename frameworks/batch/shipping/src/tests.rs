@@ -96,6 +96,15 @@ fn ignored_files_are_not_listed_or_counted() {
 }
 
 #[test]
+fn a_renamed_file_is_deleted_and_an_edited_file_is_not() {
+    let root = directory(&[("edited", b"1"), ("old", b"1")]);
+    let earlier = Tree::all(root.path()).unwrap();
+    fs::write(root.path().join("edited"), "22").unwrap();
+    fs::rename(root.path().join("old"), root.path().join("new")).unwrap();
+    assert!(Tree::all(root.path()).unwrap().deleted_since(&earlier).eq([Path::new("old")]));
+}
+
+#[test]
 fn a_hostile_archive_writes_nothing_outside() {
     use EntryType::{Fifo, Link, Regular, Symlink};
     let outer = directory(&[("root/a", b"")]);

@@ -111,6 +111,11 @@ impl Tree {
         Tree(changed.map(|(path, stamp)| (path.clone(), *stamp)).collect())
     }
 
+    /// Returns the sorted paths that only `earlier` has.
+    pub fn deleted_since<'a>(&self, earlier: &'a Tree) -> impl Iterator<Item = &'a Path> {
+        earlier.paths().filter(|path| !self.0.contains_key(*path))
+    }
+
     /// Removes the unreadable entries, and the largest files until the rest fits into an archive. Returns an error for each.
     pub fn remove_unshippable(&mut self, root: &Path) -> Vec<ShipError> {
         let mut by_size = Vec::from_iter(std::mem::take(&mut self.0));

@@ -260,6 +260,7 @@ impl Runner {
 
     fn execute(&mut self, attempt: &Attempt) -> Outcome {
         let mut execution = Execution::default();
+        self.workspace.iter_mut().for_each(Workspace::begin_attempt);
         if let Err(error) = self.start_main(attempt, &mut execution) {
             execution.streams.write_notice(&error.to_string());
             self.shared.end(Cause::Error(error.to_string()));
@@ -271,6 +272,10 @@ impl Runner {
         let mut outcome = Outcome::default();
         if let Some(workspace) = &mut self.workspace {
             self.shared.fail_on_error(workspace.return_files(attempt, &mut outcome));
+            // The message of a failure is its cause.
+            if self.shared.attempts.lock().has_succeeded() {
+                outcome.message = workspace.warnings().join("; ");
+            }
         }
         self.await_oom_verdict(&execution.exit);
         Outcome { exit: execution.exit, usage: execution.usage, steps: self.steps.end(), ..outcome }

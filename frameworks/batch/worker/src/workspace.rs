@@ -1,8 +1,8 @@
 //! Runs a job in a copy of the submitter's directory if this node does not share it, and returns the files that it writes.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -44,6 +44,10 @@ pub(crate) struct Workspace {
     known: Tree,
     /// The files that exist only here, by the array index of their writer.
     unreturned: BTreeMap<u32, Vec<PathBuf>>,
+    /// The [`siblings`] of the copy before the current attempt.
+    siblings: BTreeSet<String>,
+    /// The first path that the latest attempt has deleted.
+    deleted: Option<PathBuf>,
 }
 
 impl Workspace {
@@ -80,6 +84,8 @@ impl Workspace {
             versions: Versions::default(),
             known: Tree::default(),
             unreturned: BTreeMap::new(),
+            siblings: BTreeSet::new(),
+            deleted: None,
         };
         if shipment.mode != ShipMode::OutputOnly {
             if shipment.mode == ShipMode::Never || !wait_for_input(Remote::new(&workspace.link, shipment.id))?
@@ -108,6 +114,20 @@ impl Workspace {
         earlier.iter().try_for_each(|it| own.download(&it.to_string(), &self.root, &mut self.versions))
     }
 
+    pub(crate) fn begin_attempt(&mut self) {
+        self.siblings = siblings(&self.root);
+    }
+
+    /// Describes the changes of the latest attempt that [`return_files`](Self::return_files) has not returned.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let outside = siblings(&self.root).into_iter().find(|it| !self.siblings.contains(it));
+        let outside = outside
+            .map(|it| format!("{it:?} was written outside the job's directory, and stays in the sandbox"));
+        let deleted =
+            self.deleted.iter().map(|it| format!("files such as {it:?} were deleted only in the job's copy"));
+        outside.into_iter().chain(deleted).collect()
+    }
+
     /// Uploads what an attempt has written, and notes that in its outcome. Blocks until the masters have stored it.
     pub(crate) fn return_files(
         &mut self,
@@ -115,13 +135,18 @@ impl Workspace {
         outcome: &mut Outcome,
     ) -> Result<(), WorkerError> {
         let name = ResultName { index: attempt.index.unwrap_or(1), restarts: attempt.restarts, ..self.next };
+        let outputs = ["out", "err"].map(|suffix| self.output.join(format!("{}.{suffix}", name.index)));
+        if name.restarts > 0 && name.node == 0 {
+            // Empty files replace the output of earlier attempts. This fails if the attempt has its own.
+            outputs.iter().for_each(|path| _ = File::create_new(path));
+        }
         let uploaded = self.upload(name).map_err(WorkerError::Upload);
         outcome.n_archives = self.next.sequence - name.sequence;
         uploaded.inspect_err(|error| outcome.message = error.to_string())?;
         self.unreturned.remove(&name.index);
-        for suffix in ["out", "err"] {
+        for path in outputs {
             // Only keeps the scans of a large array short.
-            let _ = fs::remove_file(self.output.join(format!("{}.{suffix}", name.index)));
+            let _ = fs::remove_file(path);
         }
         Ok(())
     }
@@ -132,6 +157,8 @@ impl Workspace {
         let unreturned = self.unreturned.entry(name.index).or_default();
         unreturned.iter().for_each(|path| self.known.remove(path));
         let earlier = std::mem::replace(&mut self.known, Tree::all(&self.root)?);
+        let is_output = |path: &Path| self.root.join(path).starts_with(&self.output);
+        self.deleted = self.known.deleted_since(&earlier).find(|it| !is_output(it)).map(Path::to_owned);
         let mut changed = self.known.changed_since(&earlier);
         *unreturned = changed.paths().map(Path::to_owned).collect();
         if unreturned.is_empty() {
@@ -179,6 +206,13 @@ impl DirectoryMap {
     pub(crate) fn translate(&self, path: &Path) -> Option<PathBuf> {
         path.strip_prefix(&self.submitted).or(path.strip_prefix(COPY)).ok().map(|rest| self.local.join(rest))
     }
+}
+
+/// Lists where a job's `../NAME` ends up, without the logs and hidden files that appear in the sandbox meanwhile.
+fn siblings(root: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(root.join("..")).into_iter().flatten().flatten();
+    let names = entries.map(|it| it.file_name().to_string_lossy().into_owned());
+    names.filter(|it| !matches!(it.split('.').next(), Some("" | "logs" | "stdout" | "stderr"))).collect()
 }
 
 fn is_shared(shipment: &Shipment, output: &Path) -> bool {

@@ -1,13 +1,15 @@
 //! Fetches the files that a job wrote in copies of its directory.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
-use mesos_batch_api::{IndexSet, Job, JobRow, JobView, Output, Progress, ShipMode, Shipment, State, Watch};
+use mesos_batch_api::{
+    IndexSet, Job, JobRef, JobRow, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
+};
 use mesos_batch_shipping::protocol::{INPUT, RELEASED, ResultName, SHARED};
 use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
 
@@ -23,6 +25,8 @@ use crate::output::{counted, outln};
 
 /// A listing costs the masters time for each record, so a follower lists a large shipment less often.
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
+/// How many results are downloaded before the queue is asked for the latest attempts again.
+const TASKS_PER_QUERY: usize = 100;
 const LOST: &str =
     "the masters no longer have its files: they were released, have expired, or were lost in a restore";
 
@@ -165,6 +169,8 @@ pub(crate) struct Fetcher<'a> {
     marker_path: PathBuf,
     marker: Marker,
     n_records: u32,
+    /// Whether the warning of a task has been shown.
+    has_warned: bool,
     /// Dropping it stops the uploads.
     _upload: Option<OnDemand>,
 }
@@ -206,6 +212,7 @@ impl<'a> Fetcher<'a> {
             marker_path: shipment.marker(&results),
             marker,
             n_records: 0,
+            has_warned: false,
             _upload: None,
         })
     }
@@ -226,6 +233,7 @@ impl<'a> Fetcher<'a> {
             self.fetch()?;
         }
         self.mention_stranded(&progress.results);
+        self.mention_unreturned(&progress.results);
         for row in &mut progress.results {
             let index = row.index.unwrap_or(1);
             if self.marker.has_files_of(row) {
@@ -238,6 +246,16 @@ impl<'a> Fetcher<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The message of a success names changes that do not come back. The tasks of an array tend to be alike, so one suffices.
+    fn mention_unreturned(&mut self, rows: &[JobRow]) {
+        if let Some(row) = rows.iter().find(|it| it.state == State::Completed && !it.message.is_empty())
+            && let Some(node) = row.nodes.first()
+            && !std::mem::replace(&mut self.has_warned, true)
+        {
+            eprintln!("warning: {} (task {} on {})", row.message, node.task_id, node.host);
+        }
     }
 
     /// A worker that is killed along with its job returns nothing.
@@ -314,9 +332,28 @@ impl<'a> Fetcher<'a> {
             return Ok(0);
         }
         let (mut dirty, mut downloaded) = (BTreeSet::new(), Ok(()));
-        for result in results {
-            let mut merge =
-                Merge { job: self.job.id, output: &self.output, result, marker, dirty: &mut dirty };
+        // An attempt in the shared directory has no result, so only the queue knows about it.
+        let may_share = !self.shipment.is_uploaded || remote.has(SHARED)?;
+        let mut restarts = BTreeMap::new();
+        for (n, &result) in results.iter().enumerate() {
+            if may_share && n % TASKS_PER_QUERY == 0 {
+                match latest_attempts(self.queue, self.job, results[n..].iter().take(TASKS_PER_QUERY)) {
+                    Ok(found) => restarts = found,
+                    Err(error) => {
+                        downloaded = Err(ShipError::Transport(error.into()));
+                        break;
+                    }
+                }
+            }
+            let is_superseded = restarts.get(&result.index).is_some_and(|it| *it > result.restarts);
+            let mut merge = Merge {
+                job: self.job.id,
+                output: &self.output,
+                result,
+                is_superseded,
+                marker,
+                dirty: &mut dirty,
+            };
             match remote.download(&result.to_string(), &self.root, &mut merge) {
                 Ok(()) => marker.add_result(&result),
                 // `update` reports the loss.
@@ -338,6 +375,17 @@ impl<'a> Fetcher<'a> {
         downloaded.context("cannot fetch all of the job's files, which stay on the masters").and(saved)?;
         Ok(paths.filter(|path| !path.is_dir()).count())
     }
+}
+
+/// Returns the number of restarts before the latest attempt that has started, by the array indices of `results`.
+fn latest_attempts<'a>(
+    queue: &QueueSession,
+    job: &Job,
+    results: impl Iterator<Item = &'a ResultName>,
+) -> anyhow::Result<BTreeMap<u32, u32>> {
+    let indices = job.spec.array.is_some().then(|| results.map(|it| it.index).collect());
+    let rows = queue.rows(JobRef { id: job.id, indices })?.into_iter();
+    Ok(rows.filter(|it| !it.nodes.is_empty()).map(|it| (it.index.unwrap_or(1), it.restarts)).collect())
 }
 
 fn mark_lost(row: &mut JobRow) {

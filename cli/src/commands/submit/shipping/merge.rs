@@ -16,6 +16,8 @@ pub(super) struct Merge<'a> {
     /// The results directory, relative to the root.
     pub(super) output: &'a Path,
     pub(super) result: ResultName,
+    /// Whether a later attempt of the task has started, whose stdout and stderr must stay.
+    pub(super) is_superseded: bool,
     pub(super) marker: &'a mut Marker,
     /// Collects the files and directories that need an fsync.
     pub(super) dirty: &'a mut BTreeSet<PathBuf>,
@@ -68,6 +70,9 @@ impl Policy for Merge<'_> {
         // The output is printed, so it must not lead to another local file.
         if self.is_reserved(path) || self.is_output(path) && !incoming.kind.is_file() {
             return self.divert(path, "is reserved");
+        }
+        if self.is_superseded && self.is_output(path) {
+            return Placement::Skip;
         }
         let Some(existing) = incoming.existing.filter(|_| !self.is_output(path)) else {
             return Placement::Replace;

@@ -341,6 +341,12 @@ impl Attempts {
         });
     }
 
+    /// Returns whether the current attempt is ending with a success.
+    pub(crate) fn has_succeeded(&self) -> bool {
+        let ending = self.running.as_ref().and_then(|it| it.ending.as_ref());
+        ending.is_some_and(|it| it.cause.state() == State::Completed)
+    }
+
     /// Returns whether the worker would run out of attempts if it delayed the report.
     pub(crate) fn is_report_urgent(&self) -> bool {
         self.unreported.len() > self.waiting.len()
