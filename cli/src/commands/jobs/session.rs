@@ -114,9 +114,9 @@ impl QueueSession {
 
     /// Returns the rows of the selected tasks from all pages.
     pub(crate) fn rows(&self, job: JobRef) -> anyhow::Result<Vec<JobRow>> {
-        let pages =
-            self.at_least(usize::MAX, with_history(Filter { jobs: vec![job], ..Filter::default() }))?;
-        Ok(pages.into_iter().flat_map(|it| it.rows).collect())
+        let query =
+            Query { is_summary: false, ..with_history(Filter { jobs: vec![job], ..Filter::default() }) };
+        Ok(self.at_least(usize::MAX, query)?.into_iter().flat_map(|it| it.rows).collect())
     }
 
     /// Like [`find`](Self::find), but an unknown job is an error.

@@ -113,7 +113,7 @@ impl Tree {
 
     /// Returns the sorted paths that only `earlier` has.
     pub fn deleted_since<'a>(&self, earlier: &'a Tree) -> impl Iterator<Item = &'a Path> {
-        earlier.paths().filter(|path| !self.0.contains_key(*path))
+        earlier.paths().filter(|path| !self.contains(path))
     }
 
     /// Removes the unreadable entries, and the largest files until the rest fits into an archive. Returns an error for each.
@@ -132,6 +132,11 @@ impl Tree {
             }
         }
         removed
+    }
+
+    /// Returns whether there is an entry at this relative path.
+    pub fn contains(&self, path: &Path) -> bool {
+        self.0.contains_key(path)
     }
 
     /// Removes an entry, but not the entries below it.

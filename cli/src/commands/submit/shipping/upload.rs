@@ -18,7 +18,7 @@ use super::Marker;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::SubmitFlags;
-use crate::commands::submit::results::local_directory;
+use crate::commands::submit::results::{Receipt, local_directory};
 use crate::error::CommandError;
 use crate::output::counted;
 
@@ -92,7 +92,16 @@ pub(crate) fn prepare(
                 flags.detach && small.scan().and_then(|tree| small.send(queue, &tree)).is_ok();
         }
         _ => match upload.run(queue) {
-            Ok(()) => shipment.is_uploaded = true,
+            Ok(tree) => {
+                shipment.is_uploaded = true;
+                if let Some((job, path)) =
+                    flags.after.iter().find_map(|it| Some((it, ignored_result(queue, it, &tree)?)))
+                {
+                    eprintln!(
+                        "warning: {path:?} from job {job} is ignored and not shipped; see docs/shipping.md#what-is-shipped"
+                    );
+                }
+            }
             // This machine may export the directory to the agents.
             Err(error @ ShipError::TooLarge { .. }) if may_share => {
                 eprintln!("warning: {SHARED_ONLY}: {}", upload.explain(&error));
@@ -144,6 +153,13 @@ fn add_dependency(
     Ok(())
 }
 
+/// Returns a file that a dependency has brought to this directory, but that `shipped` lacks, if one is known.
+fn ignored_result(queue: &QueueSession, dependency: &str, shipped: &Tree) -> Option<PathBuf> {
+    let view = queue.resolve(dependency).and_then(|job| queue.view(job)).ok()?;
+    let receipt = Receipt::read(&local_directory(&view.job).filter(|it| it.is_relative())?).ok()??;
+    receipt.fetched.into_iter().find(|path| path.exists() && !shipped.contains(path))
+}
+
 /// A guess that only postpones the upload. Each worker looks for the marker.
 fn seems_shared(queue: &QueueSession, directory: &Path) -> bool {
     let is_local = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
@@ -170,7 +186,7 @@ pub(super) struct Upload {
 }
 
 impl Upload {
-    fn run(&self, queue: &QueueSession) -> Result<(), ShipError> {
+    fn run(&self, queue: &QueueSession) -> Result<Tree, ShipError> {
         let mut tree = self.scan()?;
         for error in tree.remove_unshippable(&self.root) {
             eprintln!("warning: {error}, so it is not shipped");
@@ -183,7 +199,7 @@ impl Upload {
             HumanBytes(size),
             HumanBytes(n_sent.min(size))
         );
-        Ok(())
+        Ok(tree)
     }
 
     fn explain(&self, error: &ShipError) -> String {
