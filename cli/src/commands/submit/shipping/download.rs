@@ -363,6 +363,7 @@ impl<'a> Fetcher<'a> {
                 output: &self.output,
                 result,
                 is_superseded,
+                may_share,
                 marker,
                 dirty: &mut dirty,
             };

@@ -18,6 +18,8 @@ pub(super) struct Merge<'a> {
     pub(super) result: ResultName,
     /// Whether a later attempt of the task has started, whose stdout and stderr must stay.
     pub(super) is_superseded: bool,
+    /// Whether other attempts may have run in the submitter's directory itself.
+    pub(super) may_share: bool,
     pub(super) marker: &'a mut Marker,
     /// Collects the files and directories that need an fsync.
     pub(super) dirty: &'a mut BTreeSet<PathBuf>,
@@ -52,6 +54,25 @@ impl Merge<'_> {
     fn divert(&mut self, path: &Path, reason: &str) -> Placement {
         Placement::Divert(self.set_aside(path, reason))
     }
+
+    /// Places a file that has also changed here. The write of a failed attempt in this directory looks like the user's edit,
+    /// so a retry's version wins, as it would on a shared filesystem, and the local version is backed up.
+    fn resolve_conflict(&mut self, path: &Path) -> Placement {
+        if self.is_superseded {
+            return self.divert(path, "is kept, because the returned version is from a failed attempt");
+        }
+        if !self.may_share || self.result.restarts == 0 {
+            return self.divert(path, "has changed here too");
+        }
+        let ResultName { index, restarts, .. } = self.result;
+        let backup =
+            self.output.join(REPLACED).join(format!("{}_{index}.retry-{restarts}", self.job)).join(path);
+        eprintln!(
+            "warning: a retry has replaced {path:?}, which had changed here; that version is in {backup:?}"
+        );
+        self.dirty.extend(backup.ancestors().map(Path::to_owned));
+        Placement::BackUpTo(backup)
+    }
 }
 
 impl Policy for Merge<'_> {
@@ -84,9 +105,7 @@ impl Policy for Merge<'_> {
             Some(_) => self.divert(path, "was also written in another copy of the directory"),
             None if incoming.supersedes => Placement::BackUpTo(backups.join(path)),
             None if incoming.kind.is_dir() => self.divert(path, "is a file or a symlink here"),
-            None if existing.is_newer_than(&self.marker.submitted) => {
-                self.divert(path, "has changed here too")
-            }
+            None if existing.is_newer_than(&self.marker.submitted) => self.resolve_conflict(path),
             None => {
                 if !std::mem::replace(&mut self.marker.has_replaced_ignored, true) {
                     eprintln!(
