@@ -59,10 +59,11 @@ fn a_retry_replaces_the_files_of_the_failed_attempt() {
     assert_eq!(output, "0\n1\n1\n");
 }
 
-/// Moving the directory makes the agent use a copy.
+/// The job's user shares only a directory that it may write to. Moving the directory makes the agent use a copy.
 #[test]
 fn the_last_attempt_wins_when_only_one_attempt_runs_in_a_copy() {
-    let output = run("submit() { mesos submit -d --hold --array=1-1 --name=$1 -- 'echo ${SLURM_RESTART_COUNT-0} | tee '$1'{}; test -n \"$SLURM_RESTART_COUNT\"'; }
+    let output = run("umask 0; chmod 777 .
+        submit() { mesos submit -d --hold --array=1-1 --name=$1 -- 'echo ${SLURM_RESTART_COUNT-0} | tee '$1'{}; test -n \"$SLURM_RESTART_COUNT\"'; }
         a=$(submit a); b=$(submit b)
         mesos jobs release $a >&2; mesos jobs wait $a >&2 || cat a1
         cd ..; mv project moved
