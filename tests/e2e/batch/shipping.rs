@@ -62,15 +62,15 @@ fn a_retry_replaces_the_files_of_the_failed_attempt() {
 /// The job's user shares only a directory that it may write to. Moving the directory makes the agent use a copy.
 #[test]
 fn the_last_attempt_wins_when_only_one_attempt_runs_in_a_copy() {
-    let output = run("umask 0; chmod 777 .
-        submit() { mesos submit -d --hold --array=1-1 --name=$1 -- 'echo ${SLURM_RESTART_COUNT-0} | tee '$1'{}; test -n \"$SLURM_RESTART_COUNT\"'; }
+    let output = run("umask 0; chmod 777 .; echo 1 > b1
+        submit() { mesos submit -d --hold --array=1-1 --name=$1 -- 'echo ${SLURM_RESTART_COUNT-0} > '$1'{}; cat '$1'{}; test -n \"$SLURM_RESTART_COUNT\"'; }
         a=$(submit a); b=$(submit b)
         mesos jobs release $a >&2; mesos jobs wait $a >&2 || cat a1
         cd ..; mv project moved
         mesos jobs retry $a >&2; mesos jobs release $b >&2
         mesos jobs wait $a >&2; mesos jobs wait $b >&2 || mv moved project
         mesos jobs retry $b >&2
-        timeout 60 sh -c 'until [ -s project/b1 ]; do sleep 0.05; done'
+        timeout 60 sh -c 'until [ -s project/b.results/1.out ]; do sleep 0.05; done'
         cd project; mesos jobs wait $a $b >&2
         cat a1 a.results/1.out b1 b.results/1.out a.results/replaced/*/a1");
     assert_eq!(output, "0\n1\n1\n1\n1\n0\n");

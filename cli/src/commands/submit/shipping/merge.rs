@@ -58,9 +58,6 @@ impl Merge<'_> {
     /// Places a file that has also changed here. The write of a failed attempt in this directory looks like the user's edit,
     /// so a retry's version wins, as it would on a shared filesystem, and the local version is backed up.
     fn resolve_conflict(&mut self, path: &Path) -> Placement {
-        if self.is_superseded {
-            return self.divert(path, "is kept, because the returned version is from a failed attempt");
-        }
         if !self.may_share || self.result.restarts == 0 {
             return self.divert(path, "has changed here too");
         }
@@ -103,6 +100,10 @@ impl Policy for Merge<'_> {
             Some((_, other)) if other.follows(&self.result) => Placement::Skip,
             Some((_, other)) if self.result.follows(other) || incoming.supersedes => Placement::Replace,
             Some(_) => self.divert(path, "was also written in another copy of the directory"),
+            // The content proves nothing: a retry may have written what the failed attempt started from.
+            None if self.is_superseded && existing.is_newer_than(&self.marker.submitted) => {
+                self.divert(path, "is kept, because the returned version is from a failed attempt")
+            }
             None if incoming.supersedes => Placement::BackUpTo(backups.join(path)),
             None if incoming.kind.is_dir() => self.divert(path, "is a file or a symlink here"),
             None if existing.is_newer_than(&self.marker.submitted) => self.resolve_conflict(path),
