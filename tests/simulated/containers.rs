@@ -223,7 +223,7 @@ impl Containers {
 
     fn launch(&mut self, config: ContainerConfig, report: Deferred<Report>, ctx: &mut Context<Self>) {
         let environment = ExecutorEnvironment::read(|name| config.environment.get(name).cloned());
-        let (environment, tasks) = (environment.expect("that of an executor"), self.tasks.clone());
+        let (environment, tasks) = (environment.expect("an executor has one"), self.tasks.clone());
         if mesos_batch::queue::is_worker(environment.executor_id.as_str()) {
             return self.spawn(Worker::new(tasks), environment, config.id, report, ctx);
         }
