@@ -87,7 +87,8 @@ impl Detector {
         self.search.leader()
     }
 
-    pub(crate) fn members(&self) -> Vec<HostPort> {
+    /// Returns the members of the masters' Raft group, from the latest response that names a leader.
+    pub fn members(&self) -> Vec<HostPort> {
         self.search.members()
     }
 

@@ -28,6 +28,12 @@ impl Watched {
         self.0.dispatch(|owner, _| owner.notifications.clone()).wait(DEADLINE).unwrap()
     }
 
+    /// The number of masters in the latest response.
+    fn n_members(&self) -> usize {
+        let detector = self.0.dispatch(|owner, _| owner.detector.clone()).wait(DEADLINE).unwrap().unwrap();
+        detector.dispatch(|detector, _| detector.members().len()).wait(DEADLINE).unwrap()
+    }
+
     #[track_caller]
     fn follows(&self, id: Option<&str>) -> Duration {
         let begin = Instant::now();
@@ -50,19 +56,20 @@ fn follows_new_leader_after_old_leader_exits() {
     let mut contender = FakeContender::new(1, one.clone());
     contender.masters = vec![first.address().to_string(), second.address().to_string()];
     first.spawn("contender", contender).unwrap();
-    let standby = second.spawn("contender", FakeContender::new(1, one)).unwrap();
+    let mut standby = FakeContender::new(1, one);
+    // A different list, by which the test recognizes the standby's response.
+    standby.masters = vec![second.address().to_string()];
+    let standby = second.spawn("contender", standby).unwrap();
     // The second master is only known from the answer of the first.
     let watched = Watched::new(&home, &format!("{},127.0.0.1:1", first.address()));
     watched.follows(Some("one"));
-    eventually(DEADLINE, "the standby is queried", || {
-        !standby.dispatch(|it, _| it.watchers.is_empty()).wait(DEADLINE).unwrap()
-    });
+    // If that response arrived after the leader's exit, it would name the old leader once more.
+    eventually(DEADLINE, "the detector has the standby's response", || watched.n_members() == 1);
     first.shutdown().wait(DEADLINE).unwrap();
     let two = leader(second.address(), "two");
     standby.call(|it, ctx| it.report_leader(2, two, ctx));
     watched.follows(Some("two"));
-    // There may have been no leader for a moment.
-    assert_eq!(watched.notifications().into_iter().flatten().collect::<Vec<_>>(), ["one", "two"]);
+    assert_eq!(watched.notifications(), ["one", "two"].map(|id| Some(id.to_owned())));
 }
 
 #[test]
