@@ -8,6 +8,7 @@ mod disk;
 mod isolator_tests;
 mod oversubscription;
 mod security;
+mod shown;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

@@ -89,7 +89,7 @@ impl LargeCluster {
 /// The part of `/state` that [`check`] counts.
 #[derive(Deserialize)]
 struct State {
-    activated_slaves: usize,
+    activated_slaves: f64,
     slaves: Vec<IgnoredAny>,
     frameworks: Vec<Framework>,
 }
@@ -111,7 +111,7 @@ fn check(body: &[u8], n_agents: usize, n_tasks: usize) -> Result<(), Box<dyn Err
     let framework = state.frameworks.first().ok_or("/state shows no framework")?;
     let n_running = framework.tasks.iter().filter(|task| task.state == "TASK_RUNNING").count();
     let n_finished = framework.completed_tasks.iter().filter(|task| task.state == "TASK_FINISHED").count();
-    let found = (state.activated_slaves, state.slaves.len(), n_running, n_finished);
+    let found = (state.activated_slaves as usize, state.slaves.len(), n_running, n_finished);
     let expected = (n_agents, n_agents, n_tasks, n_tasks);
     if found != expected {
         let what = "activated agents, all agents, running tasks, finished tasks";

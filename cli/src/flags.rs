@@ -18,7 +18,7 @@ use crate::logging::{self, LogFile};
 pub(crate) const LOG_LEVELS: [&str; 3] = ["INFO", "WARNING", "ERROR"];
 
 /// A daemon's listen and advertised addresses.
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Serialize)]
 pub(crate) struct ListenFlags {
     /// IP address to listen on. Defaults to all interfaces.
     #[arg(long = "ip", value_name = "IP")]
@@ -33,6 +33,7 @@ pub(crate) struct ListenFlags {
     /// Enable TLS and authentication with this directory, created by `mesos init`, `mesos join` or `mesos keys init`.
     /// Clients then need the keys or a credential.
     #[arg(long = "keys", value_name = "DIR")]
+    #[serde(skip)]
     pub(crate) keys: Option<PathBuf>,
 }
 

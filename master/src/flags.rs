@@ -5,6 +5,7 @@
 
 mod backup;
 mod security;
+mod shown;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -231,6 +232,9 @@ pub struct Flags {
     /// Maximum number of unreachable tasks to keep in memory per framework.
     #[arg(long, default_value_t = 1000)]
     pub max_unreachable_tasks_per_framework: usize,
+    /// Publish about 60 metrics for each framework, for at most 1,000 frameworks.
+    #[arg(long, default_value_t = true, action = ArgAction::Set)]
+    pub publish_per_framework_metrics: bool,
     /// Authentication and authorization settings.
     #[command(flatten)]
     #[serde(flatten)]

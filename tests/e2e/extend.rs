@@ -58,7 +58,7 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
     command.args(["local", "--resources=cpus:2;mem:1024", &format!("--port={port}")]);
     command.arg(format!("--work_dir={}", dir.path().display()));
     let mut cluster = Daemon::start(command.stdout(Stdio::null()).stderr(File::create(&log).expect("a log")));
-    eventually(SOON, "the agent is registered", || get_json(port, "/state")["activated_slaves"] == 1);
+    eventually(SOON, "the agent is registered", || get_json(port, "/state")["activated_slaves"] == 1.0);
 
     let framework = Framework::start(port);
     framework.launch("web", "exec sleep 1000");

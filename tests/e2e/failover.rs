@@ -52,7 +52,7 @@ impl Group {
         eventually_some(SOON, what, || {
             (0..self.ports.len()).find(|n| {
                 let state = get_json(self.ports[*n], "/state");
-                state["activated_slaves"].as_u64() == Some(n_agents) && also(&state)
+                state["activated_slaves"] == n_agents as f64 && also(&state)
             })
         })
     }

@@ -38,7 +38,7 @@ impl Master {
     /// Asserts that the master is serving and that its peak RSS is below `mb`.
     fn check(&mut self, mb: u64) {
         let state = get_json(self.port, "/state");
-        assert_eq!(state["activated_slaves"], 0, "the master serves");
+        assert_eq!(state["activated_slaves"], 0.0, "the master serves");
         assert!(self.process.is_running());
         assert!(self.peak_mb() < mb, "{} MB", self.peak_mb());
     }

@@ -92,7 +92,7 @@ impl Masters {
             candidates
                 .iter()
                 .copied()
-                .find(|n| get_json(self.ports[*n], "/state")["activated_slaves"].as_u64() == Some(n_agents))
+                .find(|n| get_json(self.ports[*n], "/state")["activated_slaves"] == n_agents as f64)
         })
     }
 }
@@ -116,7 +116,7 @@ fn a_task_survives_killed_and_stopped_leaders() {
         let has_task = |n: &usize| {
             let state = get_json(ports[*n], "/state");
             let framework = &state["frameworks"][0];
-            state["activated_slaves"].as_u64() == Some(1)
+            state["activated_slaves"] == 1.0
                 && framework["active"] == true
                 && framework["tasks"][0]["state"] == "TASK_RUNNING"
         };

@@ -165,7 +165,7 @@ fn several_machines_are_changed_at_once() {
         assert_eq!(exit, code, "mesos {words:?}: exit code {exit}\n{text}");
         assert!(text.contains(said), "mesos {words:?}: exit code {exit}\n{text}");
     }
-    eventually(SOON, "only its agent ends", || get_json(cluster.port, "/state")["activated_slaves"] == 2);
+    eventually(SOON, "only its agent ends", || get_json(cluster.port, "/state")["activated_slaves"] == 2.0);
 
     // A machine can go down without a window, and may be drained first.
     assert_eq!(run(&["agents", "drain", "127.0.0.3"]).0, 0);

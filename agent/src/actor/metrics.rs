@@ -47,6 +47,11 @@ pub(super) fn install(ctx: &mut Context<Agent>) {
     for (_, counter) in TERMINAL_COUNTERS {
         ctx.metrics().counter(counter);
     }
+    // There are no resource providers, but dashboards expect these names.
+    ctx.metrics().gauge("resource_provider_manager/subscribed");
+    for event in ["subscribe", "disconnect"] {
+        ctx.metrics().counter(&format!("resource_provider_manager/events/{event}"));
+    }
     ctx.pull_gauge("slave/registered", |agent: &Agent| f64::from(agent.state == AgentState::Running));
     ctx.pull_gauge("slave/cannot_checkpoint", |agent: &Agent| {
         f64::from(agent.checkpoints.refusal().is_some())

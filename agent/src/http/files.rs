@@ -28,7 +28,7 @@ impl Agent {
         Arc::new(move |path: &str| log(path).or_else(|| resolve_path(&layout, path)))
     }
 
-    /// Lists the virtual paths: the log, and the latest sandbox of each executor.
+    /// Lists the virtual paths: the log, each sandbox, and the two names of each executor's latest sandbox.
     pub(crate) fn virtual_paths(&self) -> impl Fn() -> Vec<String> + Send + Sync + use<> {
         let layout = self.workload.settings.layout.clone();
         move || {
@@ -37,9 +37,12 @@ impl Agent {
             let id = std::fs::read_link(layout.latest_agent()).unwrap_or_default();
             let agent = layout.work_dir().join("slaves").join(id);
             let executors = below(agent.join("frameworks")).flat_map(|it| below(it.join("executors")));
-            let name =
-                |it: PathBuf| Some(format!("/{}/runs/latest", it.strip_prefix(&agent).ok()?.display()));
-            executors.filter_map(name).chain([LOG.to_owned()]).collect()
+            let names = |executor: PathBuf| {
+                let short =
+                    executor.strip_prefix(&agent).map(|it| Path::new("/").join(it).join("runs/latest"));
+                below(executor.join("runs")).chain(short.ok()).map(|it| it.display().to_string())
+            };
+            executors.flat_map(names).chain([LOG.to_owned()]).collect()
         }
     }
 
@@ -66,7 +69,7 @@ impl Agent {
     }
 }
 
-/// Returns whether `grant` covers a virtual path. The resolver has already rejected `..`.
+/// Returns whether `grant` covers a virtual path. The resolver keeps `..` from leaving the sandbox.
 fn is_granted(layout: &Layout, grant: &Grant, path: &str) -> bool {
     let path = Path::new(path);
     match grant {
@@ -90,12 +93,22 @@ fn resolve_path(layout: &Layout, path: &str) -> Option<ConfinedPath> {
         None => PathBuf::from(path),
     };
     let parts: Vec<_> = path.strip_prefix(&sandboxes).ok()?.iter().collect();
-    let root = parts.get(..SANDBOX_PARTS)?.iter().collect::<PathBuf>();
+    let (sandbox, below) = parts.split_at_checked(SANDBOX_PARTS)?;
     let names = [(1, "frameworks"), (3, "executors"), (5, "runs")];
-    let is_sandbox =
-        names.iter().all(|(at, name)| parts[*at] == *name) && !parts.contains(&Path::new("..").as_os_str());
-    let root = sandboxes.join(root);
-    is_sandbox.then(|| volume(layout, &root, &path).unwrap_or(ConfinedPath { root, path }))
+    if names.iter().any(|(at, name)| sandbox[*at] != *name) || sandbox.iter().any(|part| *part == "..") {
+        return None;
+    }
+    let root = sandboxes.join(sandbox.iter().collect::<PathBuf>());
+    // `..` is resolved without the filesystem, so that no answer tells which files exist outside the sandbox.
+    let mut path = root.clone();
+    for part in below {
+        if *part != ".." {
+            path.push(part);
+        } else if path.pop() && !path.starts_with(&root) {
+            return Some(ConfinedPath { root, path });
+        }
+    }
+    Some(volume(layout, &root, &path).unwrap_or(ConfinedPath { root, path }))
 }
 
 /// Resolves a path that enters a persistent volume through the agent's symlink or the container's mount
@@ -165,6 +178,9 @@ mod tests {
         {
             assert_eq!(resolve_path(&layout, other), None, "{other}");
         }
-        assert_eq!(resolve_path(&layout, &format!("/{sandbox}/../../../../../../../meta")), None);
+        assert_eq!(resolve_path(&layout, &format!("/{sandbox}/c/../a/b")), expected);
+        assert_eq!(resolve_path(&layout, "/frameworks/../executors/e/runs/latest"), None);
+        let above = Some(ConfinedPath { path: real.parent().unwrap().to_owned(), root: real });
+        assert_eq!(resolve_path(&layout, &format!("/{sandbox}/../../../../../../../meta")), above);
     }
 }

@@ -50,7 +50,6 @@ const MASTER_FLAGS: &[(&str, Handling)] = &[
     ("master_contender", Refused(NO_MODULES)),
     ("max_executors_per_agent", Ignored(NO_EXECUTOR_LIMIT)),
     ("max_executors_per_slave", Ignored(NO_EXECUTOR_LIMIT)),
-    ("publish_per_framework_metrics", Ignored("up to 1,000 frameworks always have metrics")),
     ("registry_strict", Ignored("Apache Mesos has also dropped the strict registry")),
 ];
 

@@ -106,6 +106,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     agent.ip = listen.ip;
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);
+    agent.others.extend(flag::shown(&listen));
     agent.others.insert("port".to_owned(), port.to_string());
     let (master, hostname) = (agent.master.clone(), agent.hostname.clone());
     let agent = mesos.start_agent(&node, agent)?;

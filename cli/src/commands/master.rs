@@ -55,6 +55,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     master.external_log_file = master.external_log_file.or(log_file);
     master.others = flag::shown(&log);
     master.others.extend(flag::shown(&services));
+    master.others.extend(flag::shown(&listen));
     master.others.insert("port".to_owned(), port.to_string());
     let masters = master.masters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let tls = match &listen.keys {

@@ -8,6 +8,7 @@ mod open;
 use std::collections::BTreeMap;
 use std::fs::{self, Metadata};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::ops::Range;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -110,7 +111,9 @@ fn locate(files: &Readable, path: &str) -> Result<PathBuf, FileError> {
     }
     let resolve = |path: &Path| match path.canonicalize() {
         Ok(path) => Ok(path),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(FileError::NotFound(shown())),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Err(FileError::NotFound(shown()))
+        }
         Err(error) => Err(FileError::Failed(shown(), error)),
     };
     let (root, real) = (resolve(&place.root)?, resolve(&place.path)?);
@@ -276,7 +279,7 @@ impl Files {
         ctx: &mut Context<Self>,
         f: impl FnOnce(&Readable, &Request, &str) -> Result<Response, FileError> + Send + 'static,
     ) -> Answer {
-        let Some(path) = request.query.get("path").cloned() else {
+        let Some(path) = request.query.get("path").filter(|path| !path.is_empty()).cloned() else {
             return Response::text(StatusCode::BAD_REQUEST, "Expecting 'path=value' in query.\n").into();
         };
         let files = self.readable(&request);
@@ -296,7 +299,7 @@ impl Files {
                 file.field("path", &info.path);
                 file.serialize("nlink", &info.nlink());
                 file.serialize("size", &info.size());
-                file.serialize("mtime", &(info.mtime.map_or(0, |at| at.nanoseconds) / 1_000_000_000));
+                file.serialize("mtime", &(info.mtime.map_or(0, |at| at.nanoseconds / 1_000_000_000) as f64));
                 file.field("mode", &format_mode(info.mode()));
                 file.field("uid", info.uid());
                 file.field("gid", info.gid());
@@ -333,27 +336,26 @@ impl Files {
     }
 
     fn download(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        let Some(path) = request.query.get("path").cloned() else {
+        let Some(path) = request.query.get("path").filter(|path| !path.is_empty()).cloned() else {
             return Response::text(StatusCode::BAD_REQUEST, "Expecting 'path=value' in query.\n").into();
         };
         let files = self.readable(&request);
         let found = ctx.blocking(move || {
             let real = locate(&files, &path)?;
             // Fails now, while the response can still say why, if the path is a directory or is not readable.
-            read(&files, &path, 0, Some(0))?;
-            Ok::<_, FileError>(real)
+            let (size, _) = read(&files, &path, 0, Some(0))?;
+            Ok::<_, FileError>((real, size))
         });
         let (promise, answer) = libprocess::Promise::new();
         ctx.then(found, |_, found, ctx| {
             let Ok(found) = found else { return };
             promise.set(match found {
                 Err(error) => Response::text(error.status(), format!("{error}.\n")),
-                Ok(real) => {
-                    let odd = |c: char| c.is_control() || matches!(c, '"' | '\\');
-                    let name = real.file_name().unwrap_or_default().to_string_lossy().replace(odd, "");
+                Ok((real, size)) => {
                     let (response, body) = Response::stream(media(&real));
-                    send(real, 0, body, ctx);
-                    response.header("Content-Disposition", &format!("attachment; filename=\"{name}\""))
+                    let response = response.header("Content-Disposition", &disposition(&real));
+                    send(real, 0..size, body, ctx);
+                    response.header("Content-Length", &size.to_string())
                 }
             });
         });
@@ -361,41 +363,57 @@ impl Files {
     }
 }
 
-/// Returns a media type based on the extension. It is never a type that a browser would execute.
+/// Returns the `Content-Disposition` of a download. Apache Mesos never quotes the name, so it is quoted only if RFC 6266
+/// requires that.
+fn disposition(path: &Path) -> String {
+    let odd = |c: char| c.is_control() || matches!(c, '"' | '\\');
+    let name = path.file_name().unwrap_or_default().to_string_lossy().replace(odd, "");
+    let is_token = name.chars().all(|c| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c));
+    let quote = if is_token { "" } else { "\"" };
+    format!("attachment; filename={quote}{name}{quote}")
+}
+
+/// Returns the media type that Apache Mesos gives a common extension. It is never a type that a browser would execute.
 fn media(path: &Path) -> &'static str {
     match path.extension().and_then(|extension| extension.to_str()) {
-        Some("txt" | "log" | "out" | "err") => "text/plain",
-        Some("json") => "application/json",
-        Some("gz" | "tgz") => "application/gzip",
+        Some("txt" | "c" | "h" | "pl") => "text/plain",
+        Some("py") => "text/x-python",
+        Some("tsv") => "text/tab-separated-values",
+        Some("sh") => "application/x-sh",
+        Some("tar") => "application/x-tar",
         Some("zip") => "application/zip",
+        Some("gif") => "image/gif",
         Some("png") => "image/png",
         Some("jpg" | "jpeg") => "image/jpeg",
         _ => "application/octet-stream",
     }
 }
 
-/// Streams a file in chunks, with backpressure from the client.
-fn send(path: PathBuf, offset: u64, body: BodyWriter, ctx: &mut Context<Files>) {
-    if body.n_waiting() > BUFFERED_MAX {
-        ctx.delay(PAUSE, move |_, ctx| send(path, offset, body, ctx));
+/// Streams the bytes `rest` of a file in chunks, with backpressure from the client.
+fn send(path: PathBuf, rest: Range<u64>, body: BodyWriter, ctx: &mut Context<Files>) {
+    if rest.is_empty() {
         return;
     }
+    if body.n_waiting() > BUFFERED_MAX {
+        ctx.delay(PAUSE, move |_, ctx| send(path, rest, body, ctx));
+        return;
+    }
+    let Range { start, end } = rest;
     let piece = ctx.blocking(move || {
-        let piece = read_real(&path, offset, CHUNK_SIZE);
+        let piece = read_real(&path, start, CHUNK_SIZE.min(end - start));
         (path, body, piece)
     });
     ctx.then(piece, move |_, piece, ctx| {
         let Ok((path, body, piece)) = piece else { return };
         match piece {
-            Ok((_, data)) if data.is_empty() => {}
-            Ok((_, data)) => {
-                let next = offset + data.len() as u64;
+            Ok((_, data)) if !data.is_empty() => {
+                let next = start + data.len() as u64;
                 if body.write(data).is_ok() {
-                    send(path, next, body, ctx);
+                    send(path, next..end, body, ctx);
                 }
             }
             // Abort the response so that the client does not mistake a truncated file for a complete one.
-            Err(_) => body.abort(),
+            _ => body.abort(),
         }
     });
 }
@@ -420,6 +438,12 @@ mod tests {
     }
 
     #[test]
+    fn a_file_name_is_quoted_only_if_it_is_not_a_token() {
+        let shown = ["/a/std.out", "/a/b; \"c\n"].map(|path| disposition(path.as_ref()));
+        assert_eq!(shown, ["attachment; filename=std.out", "attachment; filename=\"b; c\""]);
+    }
+
+    #[test]
     fn nothing_is_read_outside_of_the_root() {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("sandbox");
@@ -437,7 +461,9 @@ mod tests {
         for outside in ["/link", "/../secret"] {
             assert!(matches!(read(&files, outside, 0, None), Err(FileError::Outside(_))), "{outside}");
         }
-        assert!(matches!(read(&files, "/none", 0, None), Err(FileError::NotFound(_))));
+        for missing in ["/none", "/stdout/none"] {
+            assert!(matches!(read(&files, missing, 0, None), Err(FileError::NotFound(_))), "{missing}");
+        }
         fs::write(root.join(".token.mesos-private"), "x").unwrap();
         std::os::unix::fs::symlink(".token.mesos-private", root.join("token")).unwrap();
         for private in ["/.token.mesos-private", "/.token.mesos-private/", "/token"] {

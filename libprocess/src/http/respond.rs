@@ -76,6 +76,8 @@ pub(crate) async fn respond(state: &Rc<State>, response: Response, form: Respons
         body => body,
     };
     let mut unchunked = false;
+    let length = headers.get(header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+    let size = length.map_or(BodySize::Stream, BodySize::Sized);
     let body = match body {
         Body::Empty => BoxBody::new(()),
         Body::Bytes(body) => {
@@ -83,19 +85,19 @@ pub(crate) async fn respond(state: &Rc<State>, response: Response, form: Respons
             let body = if form.gzip { compress_response(body, &mut headers).await } else { body };
             if body.len() > CHUNK_SIZE { BoxBody::new(YieldingBody::of(body)) } else { BoxBody::new(body) }
         }
-        Body::Stream(_) if form.head_only => BoxBody::new(NoStream),
+        Body::Stream(_) if form.head_only => BoxBody::new(NoStream(size)),
         // `dispatch::answer` has replaced a WebSocket by its outgoing stream.
         #[cfg(feature = "websocket")]
         Body::Socket(_) => BoxBody::new(()),
         Body::Stream(reader) => {
             // HTTP/1.0 has no chunked encoding, so a body of unknown length is delimited by closing the
             // connection.
-            unchunked = form.version < Version::HTTP_11;
+            unchunked = length.is_none() && form.version < Version::HTTP_11;
             state.stream(reader.watch());
             let last = close || unchunked;
             let mut response = HttpResponse::with_body(
                 status,
-                BoxBody::new(Streaming { reader, state: state.clone(), last }),
+                BoxBody::new(Streaming { reader, size, state: state.clone(), last }),
             );
             finish_head(&mut response, headers, last, unchunked);
             return response;
@@ -123,13 +125,13 @@ fn finish_head(response: &mut HttpResponse, headers: super::HeaderMap, close: bo
 }
 
 /// The empty body of a response to `HEAD`, if `GET` would return a stream.
-struct NoStream;
+struct NoStream(BodySize);
 
 impl MessageBody for NoStream {
     type Error = std::convert::Infallible;
 
     fn size(&self) -> BodySize {
-        BodySize::Stream
+        self.0
     }
 
     fn poll_next(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Bytes, Self::Error>>> {
@@ -180,6 +182,7 @@ impl MessageBody for YieldingBody {
 /// A body that is sent as it is written.
 struct Streaming {
     reader: BodyReader,
+    size: BodySize,
     state: Rc<State>,
     last: bool,
 }
@@ -188,7 +191,7 @@ impl MessageBody for Streaming {
     type Error = std::convert::Infallible;
 
     fn size(&self) -> BodySize {
-        BodySize::Stream
+        self.size
     }
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Self::Error>>> {

@@ -139,7 +139,8 @@ impl Response {
         Response::ok().header("Content-Type", "application/json").body(document)
     }
 
-    /// Creates a `200 OK` response with a streaming body, and the writer for that body.
+    /// Creates a `200 OK` response with a streaming body, and the writer for that body. The body is chunked, unless the
+    /// response gets a `Content-Length` header.
     pub fn stream(content_type: &str) -> (Response, BodyWriter) {
         let (writer, reader) = BodyWriter::new();
         let mut response = Response::ok().header("Content-Type", content_type);

@@ -110,6 +110,11 @@ impl Master {
     }
 
     fn write_heartbeat(&mut self, id: &Uuid, ctx: &mut Context<Self>) {
+        if let Some(framework_id) = self.cluster.frameworks.of_stream(id) {
+            for metric in ["events", "events/heartbeat"] {
+                self.per_framework.count(&self.cluster, framework_id, metric.into(), 1, ctx);
+            }
+        }
         self.write(id, &heartbeat());
         if !self.streams.is_open(id) {
             // The write closed the stream. Execute the resulting effects.

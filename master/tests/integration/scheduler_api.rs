@@ -195,7 +195,7 @@ fn documents_have_their_shapes() {
     assert_eq!(state["version"], "1.11.0");
     assert_eq!(state["pid"], format!("master@{address}"));
     assert_eq!(state["leader"], state["pid"]);
-    assert_eq!(state["activated_slaves"], 1);
+    assert_eq!(state["activated_slaves"], 1.0);
     let slave = &state["slaves"][0];
     assert_eq!(slave["id"], cluster.agent_id);
     assert_eq!(slave["pid"], format!("slave(1)@{address}"));
@@ -240,6 +240,7 @@ fn documents_have_their_shapes() {
     assert_eq!(redirect.status, 307);
     assert_eq!(redirect.header("Location"), Some(format!("//{address}").as_str()));
     assert_eq!(get(address, "/redirect/x").status, 404);
+    assert!(get(address, "/registrar(1)/registry?jsonp=call").text().starts_with("call({"));
     let registry = get(address, "/registrar(1)/registry").json();
     assert_eq!(registry["slaves"]["slaves"][0]["info"]["id"]["value"], cluster.agent_id);
     let metrics = get(address, "/metrics/snapshot").json();
@@ -273,6 +274,7 @@ fn metrics_report_suppressed_roles_and_operations() {
     let multi_role = framework_info::capability::Type::MultiRole.into();
     let info = FrameworkInfo {
         roles: vec!["a".into(), "b/c".into()],
+        principal: Some("ops".into()),
         capabilities: vec![framework_info::Capability { r#type: Some(multi_role) }],
         ..framework()
     };
@@ -298,11 +300,18 @@ fn metrics_report_suppressed_roles_and_operations() {
     for (name, value) in [
         (format!("master/frameworks/test/{id}/operations"), 1.0),
         (format!("master/frameworks/test/{id}/operations/launch"), 1.0),
+        (format!("master/frameworks/test/{id}/operations/destroy_disk"), 0.0),
+        (format!("master/frameworks/test/{id}/calls/update_framework"), 0.0),
+        (format!("master/frameworks/test/{id}/tasks/active/task_unknown"), 0.0),
+        (format!("master/frameworks/test/{id}/tasks/terminal/task_lost"), 0.0),
+        ("frameworks/ops/messages_received".to_owned(), 0.0),
+        ("master/messages_launch_tasks".to_owned(), 1.0),
         ("master/operations/error".to_owned(), 1.0),
         ("master/operations/reserve/error".to_owned(), 1.0),
     ] {
         assert_eq!(counted[&name], value, "{name}");
     }
+    assert!(counted[format!("master/frameworks/test/{id}/events/heartbeat")].as_f64() >= Some(1.0));
 
     let suppress = Some(call::Suppress { roles: vec!["a".into()] });
     assert_eq!(scheduler.call(Call { suppress, ..of(call::Type::Suppress) }).status, 202);

@@ -70,6 +70,11 @@ fn old_paths_and_profilers_answer() {
         (agent, "/state.json", 200, "completed_frameworks"),
         (agent, "/slave(1)/stats.json", 200, "slave/registered"),
         (agent, "/monitor/statistics.json", 200, "[]"),
+        (master, "/flags", 200, r#""agent_reregister_timeout":"6secs""#),
+        (master, "/flags", 200, r#""ip":"127.0.0.1""#),
+        (master, "/state", 200, r#""registry_strict":"false""#),
+        (agent, "/flags", 200, r#""perf_interval":"1mins""#),
+        (agent, "/metrics/snapshot", 200, r#""resource_provider_manager/subscribed":0.0"#),
         (master, "/profiler/start", 400, "perf record"),
         (agent, "/memory-profiler/download/raw", 400, "uses mimalloc"),
         (agent, "/memory-profiler/state", 200, "mimalloc_version"),
@@ -78,6 +83,11 @@ fn old_paths_and_profilers_answer() {
         assert!(answer.0 == status, "{path}: {answer:?}");
         assert!(answer.1.contains(text), "{path}: {answer:?}");
     }
+
+    let reserved = run(&cluster, &["reservations", "add", "S0", "cpus:1", "--role=db", "--yes"]);
+    eventually(SOON, &format!("the agent lists the reservation: {reserved:?}"), || {
+        get_json(agent, "/state")["reserved_resources"]["db"]["cpus"] == 1.0
+    });
     let memory = get_json(master, "/memory-profiler/statistics");
     assert!(memory["committed"]["current"].as_u64() > Some(0), "{memory}");
 }

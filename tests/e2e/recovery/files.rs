@@ -1,10 +1,12 @@
 //! Disk usage limits: the fetcher cache, task output and sandboxes.
 
 use std::fs;
+use std::io::Write;
+use std::net::TcpStream;
 
 use mesos_api::v1::command_info::Uri;
 use mesos_testkit::framework::{Framework, task};
-use mesos_testkit::{SOON, eventually, get_json, unique_sleep};
+use mesos_testkit::{SOON, eventually, get, get_json, unique_sleep};
 
 use super::Restarting;
 
@@ -43,16 +45,42 @@ fn huge_output_stays_within_its_size_limit() {
 }
 
 #[test]
-fn the_virtual_paths_are_listed_with_their_real_ones() {
+fn sandboxes_are_listed_and_downloaded_as_in_apache_mesos() {
     let it = Restarting::start();
     let framework = Framework::start(it.cluster.port);
-    framework.launch("t", "true");
+    framework.launch("t", "yes | head -c 1500000 > long.txt");
     framework.until("t", "TASK_FINISHED");
     let listed = get_json(it.agent_port, "/files/debug");
-    let (name, real) = listed.as_object().and_then(|all| all.iter().next()).expect("a path");
-    assert!(name.starts_with("/frameworks/"), "{listed}");
-    assert!(name.ends_with("/executors/t/runs/latest"), "{listed}");
-    assert_eq!(real.as_str(), it.sandbox("t").canonicalize().expect("a sandbox").to_str());
+    let listed = listed.as_object().expect("paths");
+    let real = it.sandbox("t").canonicalize().expect("a sandbox");
+    assert_eq!(Vec::from_iter(listed.values().map(|it| it.as_str())), [real.to_str(); 3]);
+    let name = listed.keys().find(|name| name.starts_with("/frameworks/")).expect("a short path");
+    assert!(name.ends_with("/executors/t/runs/latest"), "{name}");
+
+    let mut stream = TcpStream::connect(("127.0.0.1", it.agent_port)).expect("a connection");
+    stream.set_read_timeout(Some(SOON)).expect("a timeout");
+    let download = |method, file, connection| {
+        format!(
+            "{method} /files/download?path={name}/{file} HTTP/1.1\r\nHost: localhost\r\nConnection: {connection}\r\n\r\n"
+        )
+    };
+    let requests =
+        [("HEAD", "long.txt", "keep-alive"), ("GET", "stdout", "keep-alive"), ("GET", "long.txt", "close")];
+    let requests = requests.map(|(method, file, connection)| download(method, file, connection));
+    stream.write_all(requests.concat().as_bytes()).expect("sent");
+    let answers = std::io::read_to_string(stream).expect("answers");
+    let (heads, body) = answers.rsplit_once("\r\n\r\n").expect("a body");
+    assert_eq!(body.len(), 1_500_000, "{heads}");
+    for (header, n) in [("Length: 1500000\r", 2), ("Length: 0\r", 1), ("attachment; filename=long.txt\r", 2)]
+    {
+        assert_eq!(format!("{heads}\r").matches(header).count(), n, "{header} in {heads}");
+    }
+    for (path, status) in
+        [(String::new(), 400), (format!("{name}/../.."), 400), (format!("{name}/stdout/x"), 404)]
+    {
+        let answer = get(it.agent_port, &format!("/files/browse?path={path}")).expect("an answer");
+        assert_eq!(answer.0, status, "{path}");
+    }
 }
 
 #[test]

@@ -217,11 +217,13 @@ fn a_container_without_an_executor_outlives_the_agent() {
     machine.until_registered();
     // A nested container launched later runs as the same user.
     let inner = json!({ "value": "inner", "parent": id });
-    let command = json!({ "value": "id -un" });
+    let command = json!({ "value": "id -un; exec sleep 1000" });
     let launch = json!({ "container_id": inner, "command": command });
     assert_eq!(call(json!({ "type": "LAUNCH_NESTED_CONTAINER", "launch_nested_container": launch })).0, 200);
     let inside = sandbox.join("containers/inner/stdout");
     eventually(SOON, "the inner one", || std::fs::read_to_string(&inside).is_ok_and(|it| it == "nobody\n"));
+    let nested = call(json!({ "type": "GET_CONTAINERS", "get_containers": { "show_nested": true } })).1;
+    assert_eq!(nested["get_containers"]["containers"][0]["container_id"]["value"], "inner", "{nested}");
     let show = json!({ "type": "GET_CONTAINERS", "get_containers": { "show_standalone": true } });
     let shown = call(show.clone()).1;
     assert_eq!(shown["get_containers"]["containers"][0]["container_id"], id, "{shown}");

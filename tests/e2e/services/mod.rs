@@ -64,7 +64,7 @@ impl Masters {
     /// Waits for a leader with one agent.
     fn leader(&self) -> usize {
         eventually_some(SOON, "a master leads, with the agent", || {
-            self.ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"] == 1)
+            self.ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"] == 1.0)
         })
     }
 }

@@ -295,8 +295,8 @@ impl Cluster {
     /// Waits until the master has exactly `n` active agents.
     #[track_caller]
     pub fn wait_for_agents(&self, n: u64) {
-        eventually_is(SOON, "agents are registered", Some(n), || {
-            get_json(self.port, "/state")["activated_slaves"].as_u64()
+        eventually_is(SOON, "agents are registered", Some(n as f64), || {
+            get_json(self.port, "/state")["activated_slaves"].as_f64()
         });
     }
 
@@ -351,7 +351,7 @@ impl Local {
         let n =
             flags.iter().find_map(|flag| flag.strip_prefix("--agents=")?.parse::<u64>().ok()).unwrap_or(1);
         eventually(SOON, "its agents are registered", || {
-            get_json(port, "/state")["activated_slaves"].as_u64() == Some(n)
+            get_json(port, "/state")["activated_slaves"] == n as f64
         });
         Local { port, daemon }
     }

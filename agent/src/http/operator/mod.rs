@@ -197,7 +197,7 @@ fn operate(agent: &mut Agent, call: Call, by: Caller, ctx: &mut Context<Agent>) 
         Some(Err(_)) => return Future::ready(Err(missing(kind))),
         Some(Ok(asked)) => {
             let files = Readable { places: agent.path_resolver(), may_read: agent.may_read(), client };
-            let told = calls::answer(asked, &mesos_api::flag::shown(&*agent.flags), &files, ctx);
+            let told = calls::answer(asked, &agent.flags.shown(), &files, ctx);
             return told.map(|told| told.map(|told| (StatusCode::OK, common::to_response(told))));
         }
     }

@@ -56,9 +56,8 @@ pub(super) fn read(agent: &mut Agent, permissions: &Permissions, call: &Call) ->
         }
         call::Type::GetContainers => {
             let shows = call.get_containers.unwrap_or_default();
-            let all = with_usage(agent, permissions, |container| {
-                (container.id.parent.is_none() || shows.show_nested())
-                    && (container.executor.is_some() || shows.show_standalone())
+            let all = with_usage(agent, permissions, |it| {
+                it.is_listed(shows.show_nested(), shows.show_standalone())
             });
             return Some(all.map(|all| Said {
                 r#type: Some(response::Type::GetContainers as i32),

@@ -59,8 +59,7 @@ pub(in crate::http) fn containers(agent: &mut Agent, request: Request, _ctx: &mu
     let permissions = agent.security.permissions(request.principal.clone());
     let all = with_usage(agent, &permissions, |container| {
         let executor = container.executor.as_ref();
-        (container.id.parent.is_none() || nested)
-            && (executor.is_some() || standalone)
+        container.is_listed(nested, standalone)
             && wanted(&container_id, Some(&container.id.to_string()))
             && wanted(&framework_id, executor.map(|it| &*it.framework_id.value))
             && wanted(&executor_id, executor.map(|it| &*it.executor_id.value))
@@ -88,6 +87,13 @@ pub(in crate::http) struct Container {
     pub(in crate::http) status: ContainerStatus,
     /// `None` if the container is not running.
     pub(in crate::http) statistics: Option<Box<ResourceStatistics>>,
+}
+
+impl Container {
+    /// Applies `show_nested` and `show_standalone`. As in Apache Mesos, only a root container counts as standalone.
+    pub(in crate::http) fn is_listed(&self, nested: bool, standalone: bool) -> bool {
+        if self.id.parent.is_some() { nested } else { self.executor.is_some() || standalone }
+    }
 }
 
 pub(in crate::http) struct Owner {

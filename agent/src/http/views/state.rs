@@ -15,7 +15,7 @@ use mesos_http::{classic, write_version};
 use crate::actor::{Agent, capabilities};
 use crate::flags::Flags;
 use crate::http::permissions::{can_view_executor, can_view_framework, can_view_role, can_view_tasks};
-use crate::workload::{Executor, Framework};
+use crate::workload::{Executor, Framework, Workload};
 
 pub(in crate::http) fn flags(agent: &mut Agent, request: Request, _ctx: &mut Context<Agent>) -> Response {
     if !agent.security.permissions(request.principal.clone()).allow(Action::ViewFlags, None) {
@@ -23,7 +23,7 @@ pub(in crate::http) fn flags(agent: &mut Agent, request: Request, _ctx: &mut Con
     }
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);
-    object.serialize("flags", &mesos_api::flag::shown(&*agent.flags));
+    object.serialize("flags", &agent.flags.shown());
     // The defaults of the embedding program's flags are unknown here.
     let own = Flags { others: BTreeMap::new(), ..(*agent.flags).clone() };
     object.serialize("changed", &mesos_api::flag::changed(&own, &Flags::new("", "")));
@@ -41,7 +41,7 @@ pub(in crate::http) fn state(agent: &mut Agent, request: Request, ctx: &mut Cont
 fn write(agent: &Agent, permissions: &Permissions, pid: &str, mut state: Object<'_>) {
     let workload = &agent.workload;
     let seen = |resources: Resources| resources.filter(|entry| can_view_role(permissions, entry));
-    let total = seen(Resources::from_checked(&workload.info.resources));
+    let total = seen(total(workload));
     let used = workload.executors().flat_map(|(_, executor)| executor.resources());
     let used = seen(Resources::from_checked(used).unallocated());
     write_version(&mut state);
@@ -70,7 +70,7 @@ fn write(agent: &Agent, permissions: &Permissions, pid: &str, mut state: Object<
     state.array("resource_providers").end();
     classic::attributes(state.object("attributes"), &workload.info.attributes);
     if permissions.allow(Action::ViewFlags, None) {
-        let flags = mesos_api::flag::shown(&*agent.flags);
+        let flags = agent.flags.shown();
         state.optional("log_dir", flags.get("log_dir"));
         state.optional("external_log_file", flags.get("external_log_file"));
         state.serialize("flags", &flags);
@@ -83,13 +83,29 @@ fn write(agent: &Agent, permissions: &Permissions, pid: &str, mut state: Object<
     workload.completed_frameworks().filter(sees).for_each(|it| framework(list.object(), it, permissions));
     list.end();
     state.optional("drain_config", workload.draining.as_ref());
-    state.optional("estimated_drain_start_time_seconds", workload.drained_since.as_ref());
+    state.optional(
+        "estimated_drain_start_time_seconds",
+        workload.drained_since.map(|secs| secs as i64).as_ref(),
+    );
     state.optional("domain", workload.info.domain.as_ref());
     if let Some(master) = agent.registration.registered_with() {
         let hostname = agent.registration.master_hostname().map(str::to_owned);
         state.field("master_hostname", &hostname.unwrap_or_else(|| master.address().ip().to_string()));
     }
     state.end();
+}
+
+/// Returns the configured resources, with the dynamic reservations and persistent volumes that fit into them.
+fn total(workload: &Workload) -> Resources {
+    let mut total = Resources::from_checked(&workload.info.resources);
+    for entry in Resources::from_checked(&workload.checkpointed_resources) {
+        let plain = entry.clone().before_operations();
+        if total.contains_entry(&plain) {
+            total.subtract(&plain);
+            total.push(entry);
+        }
+    }
+    total
 }
 
 fn by_role(mut object: Object<'_>, resources: &Resources) {

@@ -40,7 +40,7 @@ pub use failure::{RegistryFailure, SharedError};
 use fencing::Fencing;
 pub use fencing::LineageConflict;
 use known_masters::KnownMasters;
-use libprocess::http::{Realm, Response, RouteOptions};
+use libprocess::http::{Realm, RouteOptions};
 use libprocess::{Context, Future, Process, Promise, Time, Upid};
 use mesos_api::v1::MasterInfo;
 use mesos_auth::directory::SharedDirectory;
@@ -133,7 +133,7 @@ pub struct Registrar {
     proposed: BTreeMap<u64, (u64, Vec<Caller>)>,
     recovery: Option<Recovery>,
     /// Pending requests for `/registry`.
-    readers: Vec<Promise<Response>>,
+    readers: Vec<Promise<Vec<u8>>>,
     /// The sequence number of the latest disk access. Timeouts of earlier accesses are ignored.
     disk_access: u64,
     /// Whether a tick is scheduled.

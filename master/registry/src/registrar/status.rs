@@ -166,13 +166,13 @@ impl Registrar {
             }
             let json = mesos_api::json::to_vec(&registry);
             for reader in readers {
-                reader.set(Response::json(json.clone()));
+                reader.set(json.clone());
             }
         }));
     }
 
     /// `GET /registry`.
-    pub(super) fn registry(&mut self, _: Request, ctx: &mut Context<Self>) -> Answer {
+    pub(super) fn registry(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         if matches!(self.state, State::Closed | State::Fenced(..) | State::Failed(_)) {
             let status = libprocess::http::StatusCode::SERVICE_UNAVAILABLE;
             return Response::text(status, "The registry is not available").into();
@@ -180,6 +180,6 @@ impl Registrar {
         let (promise, future) = Promise::new();
         self.readers.push(promise);
         self.answer_readers(ctx);
-        future.into()
+        future.map(move |json| request.json(json)).into()
     }
 }

@@ -3,7 +3,7 @@
 
 use libprocess::quoted;
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage, RunTaskMessage};
-use mesos_api::resources::{Resources, downgrade_all, upgrade_all};
+use mesos_api::resources::{ResourceError, Resources, downgrade_all, upgrade_all, validate};
 use mesos_api::secrets::{of_executor, of_task};
 use mesos_api::v1::offer::{Operation, operation};
 use mesos_api::v1::resource::AllocationInfo;
@@ -30,6 +30,8 @@ use crate::cluster::{Cluster, audit, validation};
 enum LaunchError {
     #[error("A {kind} operation must not have an id")]
     OperationId { kind: &'static str },
+    #[error("Task '{task_id}' of this LAUNCH uses invalid resources: {error}")]
+    MalformedResource { task_id: String, error: ResourceError },
     #[error(transparent)]
     NotRegistered(#[from] NotRegistered),
     #[error(transparent)]
@@ -51,8 +53,15 @@ pub(crate) enum NotRegistered {
 
 impl Cluster {
     pub(crate) fn accept(&mut self, framework_id: &FrameworkId, accept: Accept) {
-        self.count("master/messages_launch_tasks");
         let Accept { offer_ids, operations, filters } = accept;
+        for operation in operations.iter().filter(|it| it.r#type() == operation::Type::Launch) {
+            let is_empty = operation.launch.as_ref().is_none_or(|it| it.task_infos.is_empty());
+            self.count(if is_empty {
+                "master/messages_decline_offers"
+            } else {
+                "master/messages_launch_tasks"
+            });
+        }
         // Absent filters mean default filters, not none.
         let filters = filters.unwrap_or_default();
         let offers = match validation::offers::usable(&offer_ids, framework_id, &self.offers) {
@@ -152,8 +161,11 @@ impl Cluster {
                 self.count_operation(framework_id, kind);
                 self.assign_users(framework_id, role, &mut launch.task_infos, None);
                 let mut refused = RejectedTasks::default();
+                let malformed = launch.task_infos.iter().find_map(malformed_resource);
                 for mut task in launch.task_infos {
-                    let result = if has_id {
+                    let result = if let Some((task_id, error)) = malformed.clone() {
+                        Err(LaunchError::MalformedResource { task_id, error })
+                    } else if has_id {
                         Err(LaunchError::OperationId { kind: kind.as_str_name() })
                     } else {
                         let allowed = self.authorize(framework_id, role, &task, task.executor.as_ref());
@@ -482,6 +494,15 @@ impl Cluster {
             );
         }
     }
+}
+
+/// Finds a malformed resource of a task or its executor. As in Apache Mesos, it fails the whole LAUNCH, whereas a fraction of a
+/// GPU fails only its task.
+fn malformed_resource(task: &TaskInfo) -> Option<(String, ResourceError)> {
+    let all = task.resources.iter().chain(task.executor.iter().flat_map(|it| &it.resources));
+    let error =
+        all.filter_map(|it| validate(it).err()).find(|it| !matches!(it, ResourceError::PartOfGpu(_)))?;
+    Some((quoted(&task.task_id).to_string(), error))
 }
 
 /// Fills in the fields that a framework may omit.

@@ -108,6 +108,33 @@ fn each_task_is_checked_by_itself() {
 }
 
 #[test]
+fn a_malformed_resource_fails_its_whole_launch_but_a_fraction_of_a_gpu_does_not() {
+    let mut world = ClusterFixture::new();
+    world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4");
+    let with = |id, resource, value| {
+        let mut task = command(id, resource);
+        task.resources[0].scalar = Some(mesos_api::v1::value::Scalar { value });
+        task
+    };
+    let negative = launch(vec![command("t1", "cpus:1"), with("t2", "cpus:1", -1.0)]);
+    let fraction = launch(vec![command("t3", "cpus:1"), with("t4", "gpus:1", 0.5)]);
+    world.accept(&["O0"], vec![negative, fraction]);
+    world.expect(expect![[r#"
+        SUBSCRIBE
+        -> framework registered 0000
+        agent at 1
+        -> agent registered S0
+        -> framework offers O0 cpus:4
+        ACCEPT
+        -> framework t1 TASK_ERROR REASON_TASK_INVALID: Task 't2' of this LAUNCH uses invalid resources: resource 'cpus': -1 is negative; an amount is zero or more
+        -> framework t2 TASK_ERROR REASON_TASK_INVALID: Task 't2' of this LAUNCH uses invalid resources: resource 'cpus': -1 is negative; an amount is zero or more
+        -> agent run t3 launch_executor=true
+        -> framework t4 TASK_ERROR REASON_TASK_INVALID: Task uses invalid resources: Invalid 'gpus' resource: The 'gpus' resource must be an unsigned integer
+          recovered offered cpus:3 filter=5
+    "#]]);
+}
+
+#[test]
 fn terminal_state_is_counted_once() {
     let mut world = ClusterFixture::new();
     world.stream(framework()).agent(1, "cpus:4;mem:1024").offer("S0", "cpus:4;mem:1024");

@@ -46,9 +46,10 @@ fn state(snapshot: &Snapshot, out: &mut Vec<u8>) {
     }
     capabilities.end();
     let active = snapshot.agents.values().filter(|agent| agent.active).count();
-    object.serialize("activated_slaves", &active);
-    object.serialize("deactivated_slaves", &(snapshot.agents.len() - active));
-    object.serialize("unreachable_slaves", &snapshot.unreachable.len());
+    // Apache Mesos writes these counts as doubles, and typed clients insist on that.
+    object.serialize("activated_slaves", &(active as f64));
+    object.serialize("deactivated_slaves", &((snapshot.agents.len() - active) as f64));
+    object.serialize("unreachable_slaves", &(snapshot.unreachable.len() as f64));
     object.optional("domain", info.domain.as_ref());
     object.field("leader", info.pid());
     write_leader(&mut object, info);
@@ -375,19 +376,12 @@ pub(crate) fn tasks(snapshot: &Snapshot, page: &Page) -> Vec<u8> {
         let all = all.chain(framework.unreachable_tasks.iter()).chain(&framework.completed_tasks);
         tasks.extend(all.filter(|task| page.task_id.as_ref().is_none_or(|id| task.task_id.value == *id)));
     }
-    // A task without a status comes last in either order.
+    // A task without a status counts as the oldest.
+    let time = |task: &TaskRecord| task.first_status_time().unwrap_or(f64::NEG_INFINITY);
     if page.ascending {
-        tasks.sort_by(|a, b| {
-            a.first_status_time()
-                .unwrap_or(f64::INFINITY)
-                .total_cmp(&b.first_status_time().unwrap_or(f64::INFINITY))
-        });
+        tasks.sort_by(|a, b| time(a).total_cmp(&time(b)));
     } else {
-        tasks.sort_by(|a, b| {
-            b.first_status_time()
-                .unwrap_or(f64::NEG_INFINITY)
-                .total_cmp(&a.first_status_time().unwrap_or(f64::NEG_INFINITY))
-        });
+        tasks.sort_by(|a, b| time(b).total_cmp(&time(a)));
     }
     let mut out = Vec::new();
     let mut object = Object::new(&mut out);

@@ -25,7 +25,7 @@ pub(crate) struct Role {
     pub(crate) consumed: Quantities,
 }
 
-/// All known roles by name. With `--roles`, exactly the allowed roles, whether in use or not.
+/// All known roles by name. With `--roles`, exactly the allowed roles and their ancestors, whether in use or not.
 pub(crate) fn roles(snapshot: &Snapshot) -> BTreeMap<String, Role> {
     let mut roles = Roles::default();
     let whole = snapshot.whole.as_deref().unwrap_or(snapshot);
@@ -68,10 +68,12 @@ pub(crate) fn roles(snapshot: &Snapshot) -> BTreeMap<String, Role> {
         roles.get_or_insert(&role).quota = quota;
     }
     if let Some(allowed) = &snapshot.allowed_roles {
+        let mut listed = Roles::default();
         for role in allowed.iter().map(String::as_str).chain(["*"]) {
             roles.get_or_insert(role);
+            listed.get_or_insert(role);
         }
-        roles.0.retain(|role, _| role == "*" || allowed.contains(role));
+        roles.0.retain(|role, _| listed.0.contains_key(role));
     }
     roles.0.retain(|role, _| snapshot.permissions.allow(Action::ViewRole, Some(role)));
     roles.0

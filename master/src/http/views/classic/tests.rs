@@ -116,12 +116,33 @@ fn a_page_holds_as_many_tasks_as_are_asked_for() {
 }
 
 #[test]
+fn a_task_without_a_status_counts_as_the_oldest() {
+    let mut snapshot = snapshot(1, 1);
+    let staged = Arc::new(TaskRecord::from(Task { task_id: "z".into(), ..Default::default() }));
+    let framework = snapshot.frameworks.get_mut(&mesos_api::v1::FrameworkId::from("f")).unwrap();
+    Arc::make_mut(framework).tasks.insert(staged.task_id.clone(), staged);
+    for (order, at) in [("asc", 0), ("desc", 2)] {
+        let page = Page::of(&[("order".to_owned(), order.to_owned())].into());
+        let document: serde_json::Value = serde_json::from_slice(&tasks(&snapshot, &page)).unwrap();
+        assert_eq!(document["tasks"][at]["id"], "z", "{order}");
+    }
+}
+
+#[test]
+fn allowed_roles_are_listed_with_their_ancestors() {
+    let allowed_roles = Some(["a/b".to_owned()].into_iter().collect());
+    let roles = crate::http::views::roles::roles(&Snapshot { allowed_roles, ..snapshot(1, 1) });
+    assert_eq!(Vec::from_iter(roles.keys()), ["*", "a", "a/b"]);
+}
+
+#[test]
 fn the_document_holds_every_agent_and_task() {
     let snapshot = snapshot(3, 5);
     let mut out = Vec::new();
     state(&snapshot, &mut out);
     let document: serde_json::Value = serde_json::from_slice(&out).unwrap();
     assert_eq!(document["slaves"].as_array().unwrap().len(), 3);
+    assert_eq!(document["unreachable_slaves"].to_string(), "0.0");
     let framework = &document["frameworks"][0];
     assert_eq!(framework["tasks"].as_array().unwrap().len(), 5);
     assert_eq!(framework["completed_tasks"].as_array().unwrap().len(), 5);
