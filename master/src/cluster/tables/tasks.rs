@@ -348,7 +348,11 @@ impl Cluster {
         task_ids: &BTreeSet<&TaskId>,
     ) {
         if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {
-            framework.completed_tasks.retain(|it| !task_ids.contains(&it.task_id));
+            let is_kept = |task: &&Arc<TaskRecord>| !task_ids.contains(&task.task_id);
+            if !framework.completed_tasks.iter().all(|task| is_kept(&task)) {
+                framework.completed_tasks =
+                    framework.completed_tasks.iter().filter(is_kept).cloned().collect();
+            }
         }
     }
 

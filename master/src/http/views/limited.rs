@@ -176,7 +176,7 @@ fn limited(framework: &Framework, permissions: &Permissions) -> Option<Arc<Frame
     }
     let mut limited = with_visible_roles(framework, permissions);
     limited.tasks = limited.tasks.into_iter().filter(|(_, task)| sees(task)).collect();
-    limited.completed_tasks.retain(sees);
+    limited.completed_tasks = framework.completed_tasks.iter().filter(|task| sees(task)).cloned().collect();
     let mut unreachable = BoundedTasks::default();
     for task in framework.unreachable_tasks.iter().filter(|task| sees(task)) {
         unreachable.insert(task.clone(), usize::MAX);

@@ -105,6 +105,29 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
 }
 
 #[test]
+fn hiding_most_completed_tasks_leaves_the_shared_snapshot_intact() {
+    let acls = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"values":["guest"]}},
+                                 {"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
+    let guest = mesos_auth::Permissions::named(Some(Arc::new(acls.parse().unwrap())), Some("guest"));
+    let mut whole = snapshot(1, 0);
+    let id = FrameworkId::from("f");
+    for n in 1..=600 {
+        let user = (n % 97 == 0).then(|| "guest".to_owned());
+        let task = Task { task_id: n.to_string().into(), user, ..Task::default() };
+        Arc::make_mut(&mut whole.frameworks[&id]).completed_tasks.push_back(Arc::new(task.into()));
+        let seen = whole.clone().limited_to(guest.clone());
+        assert_eq!(seen.frameworks[&id].completed_tasks.len(), n / 97);
+        assert!(
+            whole.frameworks[&id]
+                .completed_tasks
+                .iter()
+                .zip(1..)
+                .all(|(it, n)| it.task_id.value == n.to_string())
+        );
+    }
+}
+
+#[test]
 fn a_page_holds_as_many_tasks_as_are_asked_for() {
     let snapshot = snapshot(3, 60);
     for (query, n) in [("", 100), ("limit=7", 7), ("limit=-1", 120), ("limit=all", 100), ("offset=115", 5)] {
