@@ -21,6 +21,8 @@ use super::value::{Row, Value};
 
 /// Maximum filter length in bytes. The web UI lists every agent selected on the map in one filter.
 pub(super) const LENGTH_MAX: usize = 4000;
+/// A word of fewer hexadecimal digits matches only a whole part of an ID.
+const HEX_WORD_MIN: usize = 6;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) struct Filter(Vec<Term>);
@@ -103,7 +105,7 @@ impl Term {
     fn matches<'a, R: Row<'a>>(&self, row: &R, now: f64) -> bool {
         let Some(key) = &self.key else {
             let word = &self.values.join(",");
-            return R::WORDS.iter().any(|column| contains(&row.value(column), word))
+            return R::WORDS.iter().any(|column| contains(&row.value(column), word, *column == "id"))
                 || R::STATES.iter().any(|column| is(&row.value(column), word));
         };
         let mut known = columns::<R>(key).peekable();
@@ -140,8 +142,12 @@ fn columns<'a, R: Row<'a>>(key: &str) -> impl Iterator<Item = &'static str> {
     })
 }
 
-fn contains(value: &Value<'_>, word: &str) -> bool {
+fn contains(value: &Value<'_>, word: &str, is_id: bool) -> bool {
     let Value::Text(text) = value else { return false };
+    // IDs have random hexadecimal digits, in which a short name such as `a1` or `db` occurs by chance.
+    if is_id && word.len() < HEX_WORD_MIN && word.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return text.split(|c: char| !c.is_ascii_alphanumeric()).any(|part| part.eq_ignore_ascii_case(word));
+    }
     let (text, word) = (text.as_bytes(), word.as_bytes());
     text.windows(word.len()).any(|part| part.eq_ignore_ascii_case(word))
 }
@@ -236,6 +242,8 @@ mod tests {
             "",
             "web",
             "WEB running",
+            "77ab",
+            "1f-77",
             "state:running",
             "state:failed,running",
             "state:",
@@ -264,6 +272,7 @@ mod tests {
         }
         for text in [
             "spark",
+            "ab",
             "failed",
             "state:run",
             "role:eng",
