@@ -137,6 +137,16 @@ impl Permissions {
         own >= Some(level) || self.is_administrator()
     }
 
+    /// Returns true if `user` is the [personal Unix user](Directory::is_personal_user) of another account, and the client is
+    /// not a cluster admin.
+    pub fn is_barred_from_user(&self, user: &str) -> bool {
+        self.name() != Some(user)
+            && !self.is_administrator()
+            && self
+                .directory()
+                .is_some_and(|it| it.teams.values().any(|team| it.is_personal_user(team, user)))
+    }
+
     /// Returns true if the client may perform `action` on every object.
     pub(crate) fn allow_all(&self, action: Action) -> bool {
         self.executor().is_none() && self.evaluate(|acls| acls.allow_every(action, self.name()))

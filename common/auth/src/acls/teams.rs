@@ -110,12 +110,9 @@ fn compile(directory: &Directory, principal: &str, file: &Acls) -> Acls {
     acls
 }
 
-/// Returns the team's Unix users that `principal` may run tasks as. A user that is named like an account is personal to that
-/// account, unless it is the team's default user.
+/// Returns the team's Unix users that `principal` may run tasks as.
 fn users_of(principal: &str, team: &Team, directory: &Directory) -> Vec<String> {
-    let is_allowed = |user: &&String| {
-        *user == principal || team.users.first() == Some(user) || !directory.accounts.contains_key(*user)
-    };
+    let is_allowed = |user: &&String| *user == principal || !directory.is_personal_user(team, user);
     team.users.iter().filter(is_allowed).cloned().collect()
 }
 
@@ -179,6 +176,20 @@ mod tests {
         assert!(alice.has_level("eng", Level::Member));
         assert!(!alice.has_level("ops", Level::Member));
         assert!(!alice.allow_all(ViewFramework));
+    }
+
+    #[test]
+    fn only_its_account_and_cluster_admins_enter_a_task_of_a_personal_user() {
+        let (shared, of) = cluster("{}");
+        let mut directory = Directory::clone(&shared.get());
+        directory.accounts.entry("alice".to_owned()).or_default();
+        directory.teams.get_mut("eng").unwrap().users.push("alice".to_owned());
+        shared.set(Arc::new(directory));
+        assert_eq!(
+            ["alice", "admin", "bob"].map(|it| of(it).is_barred_from_user("alice")),
+            [false, false, true]
+        );
+        assert!(!of("bob").is_barred_from_user("eng-user"));
     }
 
     #[test]

@@ -67,6 +67,11 @@ pub struct TeamRow {
 }
 
 impl Directory {
+    /// Returns true if `user` is a Unix user of `team` that is named like an account, and is not the team's default user.
+    pub fn is_personal_user(&self, team: &Team, user: &str) -> bool {
+        team.users.iter().skip(1).any(|it| it == user) && self.accounts.contains_key(user)
+    }
+
     /// Returns true if `principal` is an admin account, or a master that has not been removed.
     pub fn is_cluster_admin(&self, principal: &str) -> bool {
         match NodeRole::of(principal) {

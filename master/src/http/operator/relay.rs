@@ -233,6 +233,16 @@ impl Master {
         if !actions.into_iter().all(|action| permissions.allow_owned(action, user.as_deref(), role)) {
             return reject_websocket(&request, forbidden()).into();
         }
+        let record =
+            task.and_then(|(framework, task)| self.cluster.task(&(&**framework).into(), &(&**task).into()));
+        let mut users = user.as_deref().into_iter().chain(record.and_then(|it| it.brief().user.as_deref()));
+        if let Some(user) = users.find(|it| permissions.is_barred_from_user(it)) {
+            let why = format!(
+                "The task runs as the personal user {}, so only that account may enter it",
+                quoted(user)
+            );
+            return reject_websocket(&request, Response::text(StatusCode::FORBIDDEN, why)).into();
+        }
         let agent = match self.reachable(&id) {
             Ok(agent) => agent,
             Err(refused) => return reject_websocket(&request, refused).into(),
