@@ -27,7 +27,7 @@ pub struct Sweep {
     /// Environment variables whose values may have placeholders.
     #[serde(skip_serializing_if = "is_default")]
     pub env: BTreeMap<String, String>,
-    /// Whether the arguments are shell code, in which values are quoted.
+    /// Whether the arguments are shell code, which reads the values from variables, so that it never runs them.
     #[serde(skip_serializing_if = "is_default")]
     pub is_shell: bool,
 }
@@ -66,7 +66,10 @@ impl Sweep {
     /// Returns the variables that a task gets in addition to the submitter's environment.
     pub fn variables(&self, index: u32) -> Vec<(String, String)> {
         let own = self.env.iter().map(|(name, value)| (name.clone(), self.expand(value, index, false)));
-        own.chain([("MESOS_STEP".to_owned(), index.to_string())]).collect()
+        let values =
+            self.values(index).into_values().enumerate().filter(|(_, it)| self.is_shell && !is_plain(it));
+        let values = values.map(|(n, value)| (variable(n), value.to_owned()));
+        own.chain(values).chain([("MESOS_STEP".to_owned(), index.to_string())]).collect()
     }
 
     /// Makes one pass, so that braces in a value stay as they are.
@@ -79,7 +82,16 @@ impl Sweep {
             let placeholder =
                 part.split_once('}').filter(|(name, _)| name.is_empty() || !text.ends_with('$'));
             match placeholder.map(|(name, rest)| (name, values.get(name), rest)) {
-                Some((_, Some(value), rest)) if is_shell => text += &(quote_after(&text, value) + rest),
+                Some((name, Some(value), rest)) if is_shell && !is_plain(value) => {
+                    let variable = variable(values.keys().take_while(|it| **it != name).count());
+                    text += &match Quoting::at_end_of(&text) {
+                        Quoting::None => format!("\"${variable}\""),
+                        Quoting::Single => format!("'\"${variable}\"'"),
+                        Quoting::Double => format!("${{{variable}}}"),
+                        Quoting::Verbatim => (*value).to_owned(),
+                    };
+                    text += rest;
+                }
                 Some((_, Some(value), rest)) => text.extend([*value, rest]),
                 Some(("" | "#", None, rest)) => text.extend([&*number, rest]),
                 _ => text.extend(["{", part]),
@@ -89,34 +101,80 @@ impl Sweep {
     }
 }
 
-/// Quotes `value` so that a shell reads it literally after `code`, which may end within quotes.
-fn quote_after(code: &str, value: &str) -> String {
-    if !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "+-./:_".contains(c)) {
-        return value.to_owned();
-    }
-    // The constructs that are open, by their closing characters. Quoting starts anew in a command substitution.
-    let (mut open, mut chars) = (Vec::new(), code.chars().peekable());
-    while let Some(c) = chars.next() {
-        match (open.last().copied(), c) {
-            (Some(closing), _) if c == closing => _ = open.pop(),
-            (Some('\''), _) => {}
-            (_, '\\') => _ = chars.next(),
-            (_, '$') if chars.next_if_eq(&'(').is_some() => open.push(')'),
-            (_, '`') => open.push(c),
-            (Some('"'), _) => {}
-            (_, '\'' | '"') => open.push(c),
-            (_, '(') => open.push(')'),
-            _ => {}
+/// Returns whether a shell reads `value` literally, however it is quoted.
+fn is_plain(value: &str) -> bool {
+    !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "+-./:_".contains(c))
+}
+
+fn variable(position: usize) -> String {
+    format!("MESOS_VALUE_{position}")
+}
+
+/// How a shell reads the text at some point of a script. Source: POSIX, Shell Command Language, 2.2, 2.3 and 2.7.4.
+enum Quoting {
+    None,
+    Single,
+    /// Also a here-document with an unquoted delimiter.
+    Double,
+    /// A here-document with a quoted delimiter, which expands nothing.
+    Verbatim,
+}
+
+impl Quoting {
+    fn at_end_of(code: &str) -> Quoting {
+        // The constructs that are open, by their closing characters. Quoting starts anew in a command substitution.
+        let mut open = Vec::new();
+        // The here-documents that start after the current line: their delimiters, and whether those are quoted.
+        let mut documents = Vec::new();
+        let (mut rest, mut previous) = (code, '\n');
+        while let Some(c) = rest.chars().next() {
+            rest = &rest[c.len_utf8()..];
+            match (open.last().copied(), c) {
+                (Some(closing), _) if c == closing => _ = open.pop(),
+                (Some('\''), _) => {}
+                (_, '\\') => rest = rest.strip_prefix(|_| true).unwrap_or(rest),
+                (_, '$') if rest.starts_with('(') => {
+                    rest = &rest[1..];
+                    open.push(')');
+                }
+                (_, '`') => open.push(c),
+                (Some('"'), _) => {}
+                (_, '\'' | '"') => open.push(c),
+                (_, '(') => open.push(')'),
+                (_, '#') if " \t\n;&|(".contains(previous) => rest = rest.trim_start_matches(|c| c != '\n'),
+                (_, '<') if rest.starts_with("<<") => rest = &rest[2..],
+                (_, '<') if rest.starts_with('<') => {
+                    let word = rest[1..].trim_start_matches(['-', ' ', '\t']);
+                    let word = word.split(|c| " \t\n;&|<>()".contains(c)).next().unwrap_or_default();
+                    let delimiter = word.replace(['\'', '"', '\\'], "");
+                    // `$((1 << 4))` is a shift.
+                    if !open.ends_with(&[')', ')']) {
+                        documents.push((delimiter != word, delimiter));
+                    }
+                }
+                (_, '\n') => {
+                    for (is_quoted, delimiter) in std::mem::take(&mut documents) {
+                        loop {
+                            let Some((line, after)) = rest.split_once('\n') else {
+                                return if is_quoted { Quoting::Verbatim } else { Quoting::Double };
+                            };
+                            rest = after;
+                            if line.trim_start_matches('\t') == delimiter {
+                                break;
+                            }
+                        }
+                    }
+                }
+                _ => {}
+            }
+            previous = c;
+        }
+        match open.last() {
+            Some('\'') => Quoting::Single,
+            Some('"') => Quoting::Double,
+            _ => Quoting::None,
         }
     }
-    let escaped = value.replace('\'', r"'\''");
-    let quoted = match open.last() {
-        Some('\'') => escaped,
-        Some('"') => format!("\"'{escaped}'\""),
-        _ => format!("'{escaped}'"),
-    };
-    // A shell finds the end of a backquoted command, and removes backslashes in it, before it looks at quotes.
-    if open.contains(&'`') { quoted.replace('\\', r"\\").replace('`', r"\`") } else { quoted }
 }
 
 #[cfg(test)]
@@ -140,9 +198,22 @@ mod tests {
     #[test]
     fn a_shell_reads_values_literally() {
         let value = r#"it's  "$HOME"; \ \\ `id` *"#;
-        let sweep = Sweep { parameters: vec![parameter("", &[value])], ..Sweep::default() };
-        let code = sweep.expand(r#"printf '%s|' {} "{}" '{}' "$(printf %s {})" "`printf %s {}`""#, 1, true);
-        let output = std::process::Command::new("sh").args(["-c", &code]).output().unwrap();
-        assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("{value}|").repeat(5));
+        let parameters = vec![parameter("", &[value]), parameter("n", &["a b"])];
+        let sweep = Sweep { parameters, is_shell: true, ..Sweep::default() };
+        for (script, expected) in [
+            (r#"printf '%s|' {} "{}" '{}' "$(printf %s {})" "`printf %s {}`" {n}"#, "V|V|V|V|V|a b|"),
+            ("cat <<X\nit's {}\nX\nprintf %s {}", "it's V\nV"),
+            ("cat <<-'X' && cat <<Y\n\t{}\n\tX\n{n}\nY", "V\na b\n"),
+            ("# it's {}\nprintf %s a#{} $((1 << 2))\nprintf %s {}", "a#V4V"),
+        ] {
+            let mut shell = std::process::Command::new("sh");
+            let output =
+                shell.arg("-c").args(sweep.arguments(&[script.into()], 1)).envs(sweep.variables(1)).output();
+            assert_eq!(
+                String::from_utf8(output.unwrap().stdout).unwrap(),
+                expected.replace('V', value),
+                "{script}"
+            );
+        }
     }
 }
