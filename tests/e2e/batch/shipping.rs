@@ -98,6 +98,30 @@ fn every_file_comes_back_under_some_name() {
 }
 
 #[test]
+fn a_conflict_on_the_longest_name_comes_back_and_backups_are_private() {
+    let output = run("long=$(printf %0255d 1); mkdir -m 700 keys; echo old > keys/a
+        id=$(mesos submit -d --ship=always --name=a -- \"echo job | tee $long keys/a\")
+        sleep 0.05; echo mine > $long
+        mesos jobs wait $id >&2
+        cat $long 0*.job-*; stat -c %a a.results/replaced");
+    assert_eq!(output, "mine\njob\n700\n");
+}
+
+#[test]
+fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
+    let output = run(&format!(
+        "gate=$(dirname $PWD)/gate
+        inner=\"echo begin > out; touch $gate.started; until [ -e $gate ]; do sleep 0.05; done; echo end >> out\"
+        mesos submit --ship=always --name=outer --user=$(id -un) --time=2mins -- \"
+            {} submit -d --name=inner --user=$(id -un) --time=2mins -- '$inner' || exit
+            until [ -e $gate.started ]; do sleep 0.05; done\" >&2
+        touch $gate; mesos jobs wait inner >&2; cat out",
+        binary().display()
+    ));
+    assert_eq!(output, "begin\nend\n");
+}
+
+#[test]
 fn output_is_complete_and_a_refusal_leaves_nothing() {
     let output = run("mesos submit --cpus=99 -- true || ls
         mesos submit --ship=always -- 'seq 500000; sleep 0.5' | wc -l

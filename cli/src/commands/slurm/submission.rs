@@ -1,7 +1,9 @@
 //! How `sbatch`, `srun` and `salloc` turn their options into a job.
 
+use std::path::Path;
+
 use anyhow::ensure;
-use mesos_batch_api::{Command, Output, Program, Submitted};
+use mesos_batch_api::{Command, Output, Program, Shipment, Submitted};
 use mesos_slurm::Environment;
 use mesos_slurm::options::{Options, Tool};
 
@@ -23,6 +25,12 @@ pub(super) fn program(options: &Options, command: Command, output: Output) -> an
     let mut program = Program { command, output, warning: options.warning.clone(), ..submitter::program()? };
     if let Some(directory) = &options.chdir {
         program.directory = submitter::path_text(&std::path::absolute(directory)?)?;
+    }
+    if Shipment::is_in_copy(Path::new(&program.directory)) {
+        eprintln!(
+            "warning: the new job's directory is a temporary copy on this node, which is deleted when the current job ends; \
+             use `mesos submit`, or --chdir with a shared directory"
+        );
     }
     program.env = options.export.apply(program.env);
     if !options.export.is_all() {

@@ -11,7 +11,7 @@ use tokio::signal::unix::SignalKind;
 use super::array_tasks;
 use super::output::LiveOutput;
 use super::results::{Results, local_directory};
-use super::shipping::{Fetcher, mention_unfetched, recreate_results};
+use super::shipping::{Fetcher, mention_foreign, mention_unfetched, recreate_results};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::signalled;
@@ -119,6 +119,7 @@ impl<'a> Follower<'a> {
         } else {
             mention_unfetched(&queue, self.job);
         }
+        mention_foreign(self.job);
         fetcher.map(|it| it.finish(&view)).transpose()?;
         Ok(view)
     }

@@ -47,6 +47,18 @@ pub enum ShipMode {
 }
 
 impl Shipment {
+    /// The name of a worker's copy in its sandbox.
+    pub const COPY: &str = "work";
+    /// A file beside the copy, by which commands in the job recognize it.
+    pub const COPY_MARKER: &str = ".work-is-temporary";
+
+    /// Returns whether `directory`, an absolute path, is in a worker's copy, which is deleted when the worker exits.
+    pub fn is_in_copy(directory: &Path) -> bool {
+        directory
+            .ancestors()
+            .any(|it| it.ends_with(Self::COPY) && it.with_file_name(Self::COPY_MARKER).exists())
+    }
+
     /// Returns the path of the file by which a worker recognizes the submitter's output directory.
     pub fn marker(&self, output: &Path) -> PathBuf {
         output.join(format!("{MARKER_PREFIX}{:016x}", self.id))

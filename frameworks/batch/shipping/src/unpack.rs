@@ -155,7 +155,8 @@ impl Unpacker<'_> {
                 path.as_mut_os_string().push("~");
             }
             if is_parent {
-                create_directory(&path, DIRECTORY_MODE)?;
+                // The file may have been protected only by its own directory.
+                create_directory(&path, 0o700)?;
             }
         }
         fs::rename(file, path)

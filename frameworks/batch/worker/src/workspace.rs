@@ -22,8 +22,6 @@ use nix::unistd::{AccessFlags, access};
 use crate::error::WorkerError;
 use crate::runner::{Event, now};
 
-/// The name of the copy in the sandbox.
-const COPY: &str = "work";
 /// How long a worker waits for a submitter who has expected the directory to be shared.
 const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -61,7 +59,7 @@ impl Workspace {
         let (Some(shipment), Output::Directory(output)) = (&job.spec.shipment, &program.output) else {
             return Ok(None);
         };
-        let (root, link) = (sandbox.join(COPY), QueueLink { events, n_requests: Cell::new(0) });
+        let (root, link) = (sandbox.join(Shipment::COPY), QueueLink { events, n_requests: Cell::new(0) });
         let original = Path::new(&program.submit_directory).join(output);
         let resumes = job.spec.array.is_none();
         if !needs_copy(&link, shipment, resumes, &original)? {
@@ -69,6 +67,8 @@ impl Workspace {
             return Ok(None);
         }
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
+        let marker = sandbox.join(Shipment::COPY_MARKER);
+        File::create(&marker).map_err(WorkerError::file("create", &marker))?;
         // Task IDs can repeat after a restore.
         let worker = worker_id(&format!(
             "{:?} {:?}",
@@ -204,7 +204,10 @@ impl DirectoryMap {
 
     /// A relative path starts in the sandbox. Returns `None` for a path outside the job's directory.
     pub(crate) fn translate(&self, path: &Path) -> Option<PathBuf> {
-        path.strip_prefix(&self.submitted).or(path.strip_prefix(COPY)).ok().map(|rest| self.local.join(rest))
+        path.strip_prefix(&self.submitted)
+            .or(path.strip_prefix(Shipment::COPY))
+            .ok()
+            .map(|rest| self.local.join(rest))
     }
 }
 
@@ -219,6 +222,7 @@ fn is_shared(shipment: &Shipment, output: &Path) -> bool {
     // Opening a directory revalidates what an NFS client has cached of it.
     let _ = output.parent().map(fs::read_dir);
     fs::read_dir(output).is_ok()
+        && !Shipment::is_in_copy(output)
         && shipment.marker(output).exists()
         && access(output, AccessFlags::W_OK).is_ok()
 }

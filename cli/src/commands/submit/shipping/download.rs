@@ -103,6 +103,16 @@ pub(crate) fn mention_unfetched(queue: &QueueSession, job: &Job) {
     }
 }
 
+/// Tells a user who has waited for another submitter's job that its files have not come here.
+pub(crate) fn mention_foreign(job: &Job) {
+    if let Some(shipment) = job.spec.shipment.as_ref().filter(|it| it.id == 0 && it.is_uploaded) {
+        eprintln!(
+            "the job's files were not fetched: only its submitter, {}, can fetch them",
+            shipment.namespace
+        );
+    }
+}
+
 /// Reminds a user who resumes or retries a job that it does not see later edits.
 pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
     if runs_in_copy(queue, job) {

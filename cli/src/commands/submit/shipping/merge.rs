@@ -1,6 +1,9 @@
 //! Decides where a returned file goes, so that no local content is lost.
 
 use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{JobId, Shipment};
@@ -9,6 +12,9 @@ use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp};
 
 use super::Marker;
 use crate::commands::submit::results::{JOURNAL, RECEIPT};
+
+/// The maximum length of a file name on Linux, in bytes.
+const NAME_MAX: usize = 255;
 
 /// Merges one result into the submitter's directory.
 pub(super) struct Merge<'a> {
@@ -41,11 +47,10 @@ impl Merge<'_> {
 
     /// Returns another name for the job's version of a path, and warns once.
     fn set_aside(&mut self, path: &Path, reason: &str) -> PathBuf {
-        let mut other = path.to_owned();
-        other.as_mut_os_string().push(format!(".job-{}-{:x}", self.job, self.result.worker));
+        let other = with_suffix(path, &format!(".job-{}-{:x}", self.job, self.result.worker));
         if self.marker.conflicts.insert(path.to_string_lossy().into_owned()) {
             // Quoted, because the job chooses the name.
-            eprintln!("warning: {path:?} {reason}; the job's versions are in {path:?}.job-{}-*", self.job);
+            eprintln!("warning: {path:?} {reason}; the job's versions have names like {other:?}");
         }
         self.dirty.extend(other.ancestors().map(Path::to_owned));
         other
@@ -70,6 +75,18 @@ impl Merge<'_> {
         self.dirty.extend(backup.ancestors().map(Path::to_owned));
         Placement::BackUpTo(backup)
     }
+}
+
+/// Appends `suffix` to a file's name. If the result would be too long, a hash replaces the end of the name.
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().as_bytes().to_vec();
+    if name.len() + suffix.len() > NAME_MAX {
+        let hash = format!("~{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(&name));
+        name.truncate(NAME_MAX - suffix.len() - hash.len());
+        name.extend(hash.bytes());
+    }
+    name.extend(suffix.bytes());
+    path.with_file_name(OsStr::from_bytes(&name))
 }
 
 impl Policy for Merge<'_> {

@@ -15,7 +15,9 @@ use mesos_batch_shipping::{ShipError, Stamp, Transport};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::download::{FetchFlags, fetch, mention_old_copy};
-pub(super) use self::download::{Fetcher, mention_unfetched, recreate_results, release_unused};
+pub(super) use self::download::{
+    Fetcher, mention_foreign, mention_unfetched, recreate_results, release_unused,
+};
 pub(super) use self::upload::{ShipFlags, prepare};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;

@@ -68,8 +68,15 @@ pub(crate) fn prepare(
     submission: &Submission,
     output: &Path,
 ) -> anyhow::Result<Shipment> {
+    let is_in_copy = Shipment::is_in_copy(&std::env::current_dir()?);
     let mode = match flags.shipping.ship {
         _ if flags.chdir.is_some() => ShipMode::OutputOnly,
+        // The new job may outlive the job that submits it, and with it this directory.
+        When::Auto if is_in_copy => ShipMode::Always,
+        When::Never if is_in_copy => bail!(CommandError::Usage(
+            "this directory is a job's temporary copy, so another job cannot share it; omit --ship=never"
+                .to_owned()
+        )),
         When::Auto => ShipMode::Auto,
         When::Always => ShipMode::Always,
         When::Never => ShipMode::Never,
