@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use libprocess::{Future, Id, Node, Pid, Upid};
 use mesos_api::error::with_causes;
+use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentInfo, DomainInfo};
 use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
-use mesos_containerizer::docker::{Docker, EngineError};
+use mesos_containerizer::docker::{self, Docker, EngineError};
 use mesos_containerizer::fetcher::{FetcherSettings, cache};
 use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Isolators};
 use mesos_containerizer::tracker::{ProcessTrees, orphans};
@@ -32,6 +33,7 @@ use crate::actor::routes::Routes;
 use crate::actor::{Agent, Host, NotRegistered, Setup};
 use crate::flags::Flags;
 use crate::recovery;
+use crate::recovery::resources::ReservationsError;
 use crate::resources::oversubscription::ConfigError;
 use crate::resources::{self, Machine, boot_id};
 use crate::router::Router;
@@ -74,6 +76,9 @@ pub enum StartError {
         "cannot recover the previous agent's tasks. Repair or remove the file, or start once with --strict=false"
     )]
     Damaged(#[from] CheckpointError),
+    /// The reservations and persistent volumes cannot be recovered.
+    #[error(transparent)]
+    Reservations(#[from] ReservationsError),
     /// The previous agent's ID does not belong to this node's certificate, and its tasks may still be running.
     #[error(
         "the previous agent in {work_dir} ran without these --keys, and its tasks may still be running. Start the \
@@ -113,8 +118,8 @@ pub enum StartError {
     WorkDirInUse(PathBuf),
     /// Tasks of an Apache Mesos agent are running in the work directory, and starting would kill them.
     #[error(
-        "--work_dir: tasks of an Apache Mesos agent are running in `{0}`, and this agent cannot take them over. Choose another \
-        directory, after draining that agent"
+        "--work_dir: tasks of an Apache Mesos agent are running in `{0}`, and this agent cannot take them over. Start that \
+        agent again and drain it, then start this agent in the same directory"
     )]
     ApacheTasksRunning(PathBuf),
     /// The node could not spawn the agent actor.
@@ -333,6 +338,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let lock = lock(&flags.work_dir)?;
     flags.resolve_isolation()?;
+    flags.warn_of_ignored_values();
     let launcher = isolators::needs::launcher(flags.containers.launcher, &flags.isolation);
     flags.containers.launcher =
         Some(launcher.map_err(|error| StartError::Flag { flag: "launcher", reason: error.to_string() })?);
@@ -354,7 +360,12 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
             .map_or_else(|| flags.work_dir.join("fetch"), |dir| dir.join("mesos-fetch")),
         cache_bytes: *flags.fetcher_cache_size,
     };
-    let docker = flags.docker().map(Docker::start).transpose().map_err(no_docker)?;
+    let gpus = isolators.iter().find_map(|isolator| isolator.gpu_pool());
+    let docker = flags
+        .docker()
+        .map(|it| Docker::start(docker::Settings { gpus, ..it }))
+        .transpose()
+        .map_err(no_docker)?;
     let docker = docker.map(|docker| Isolators::from([Arc::new(docker) as Arc<dyn Isolator>]));
     let settings = ContainerizerSettings {
         layout: layout.clone(),
@@ -482,6 +493,8 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     };
     resources::apply_hooks(&mut info, &flags.hooks, &flags.default_role)?;
     let layout = Layout::new(&flags.work_dir);
+    let reserved =
+        recovery::resources::read(&*host.disk, &layout, &Resources::from_checked(&info.resources))?;
     let completed_max = flags.max_completed_executors_per_framework;
     let read = || recovery::read(&*host.disk, &layout, &host.boot_id, flags.strict, completed_max);
     let mut recovered = read()?;
@@ -509,6 +522,7 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         }
         tracing::info!("{what} changed since the last start; no task survives, so the agent keeps its id");
     }
+    (recovered.resources, recovered.operations) = (reserved.resources, reserved.operations);
     let failure = Arc::default();
     let (flags, ended) = (Arc::new(flags), Arc::clone(&failure));
     let setup = Setup {

@@ -122,6 +122,11 @@ impl Layout {
         self.meta().join("resources").join("resources_and_operations.state")
     }
 
+    /// The checkpointed resources as Apache Mesos 1.7 and older read them: one record for each resource.
+    pub fn resources_info(&self) -> PathBuf {
+        self.meta().join("resources").join("resources.info")
+    }
+
     /// The root directory of a disk resource: its `PATH` or `MOUNT` root, or else the work directory.
     fn disk(&self, resource: &Entry) -> PathBuf {
         let source = resource.disk().and_then(|disk| disk.source.as_ref());
@@ -174,6 +179,12 @@ impl Layout {
     /// The directory of persistent volumes on the root disk.
     pub fn volumes(&self) -> PathBuf {
         self.work_dir.join(VOLUMES)
+    }
+
+    /// The directory of persistent volumes on a `PATH` disk. `None` for other resources.
+    pub fn volumes_on(&self, resource: &Entry) -> Option<PathBuf> {
+        let source = resource.disk()?.source.as_ref()?;
+        (source.r#type() == source::Type::Path).then(|| self.disk(resource).join(VOLUMES))
     }
 
     /// The staging directory for destroyed volumes awaiting deletion. It is on the volume's disk, so that a

@@ -161,6 +161,11 @@ impl Write {
         Write::Replace { path, bytes: record(message) }
     }
 
+    /// Like [`Write::message`], with one record for each message.
+    pub fn messages(path: PathBuf, messages: &[impl Message]) -> Write {
+        Write::Replace { path, bytes: messages.iter().flat_map(record).collect() }
+    }
+
     /// Appends a record to a file, which is read only if `key` exists.
     pub fn record(path: PathBuf, key: PathBuf, message: &impl Message) -> Write {
         Write::Append { path, bytes: record(message), key }

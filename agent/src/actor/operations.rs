@@ -20,6 +20,7 @@ use mesos_checkpoint::{Write, is_mount, journal};
 use mesos_containerizer::rootless;
 
 use super::{Agent, AgentState};
+use crate::recovery::resources::write_for_rollback;
 
 /// Retry interval for unacknowledged operation status updates.
 const RETRY: Duration = Duration::from_secs(10);
@@ -266,8 +267,9 @@ impl Agent {
             self.write(Write::marker(unused_marker(&path, &id, &volume)).durable());
             self.write(Write::Directory { path }.durable());
         }
-        self.workload.checkpointed_resources = resources;
+        self.workload.checkpointed_resources.clone_from(&resources);
         self.write_resources();
+        self.write(write_for_rollback(&layout, resources));
         // Only now, because destroying a volume again without its marker would erase the disk.
         for path in markers {
             self.write(Write::Remove { path });

@@ -4,6 +4,7 @@
 mod fingerprint;
 mod read;
 mod reconfigured;
+pub(crate) mod resources;
 
 use std::path::PathBuf;
 

@@ -1,11 +1,10 @@
 //! Reads the checkpoints.
 
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use libprocess::Time;
 use mesos_api::error::with_causes;
-use mesos_api::internal::{LastRegistration, ResourceState, StatusUpdateRecord, status_update_record};
+use mesos_api::internal::{LastRegistration, StatusUpdateRecord, status_update_record};
 use mesos_api::v1::{
     AgentId, AgentInfo, ContainerId, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo,
     Task,
@@ -25,8 +24,8 @@ use crate::workload::{COMPLETED_FRAMEWORKS_MAX, task_state};
 /// directory, and its mtime starts the GC delay.
 const AGENT_SENTINEL: &str = "agent.sentinel";
 
-/// Reads the previous agent's checkpoints, keeping at most `completed_max` completed executors per framework.
-/// Blocks on I/O.
+/// Reads the previous agent's checkpoints, except its [resources](super::resources). Keeps at most `completed_max`
+/// completed executors per framework. Blocks on I/O.
 ///
 /// An agent can be killed at any point, so missing files are not errors. A corrupt file is an error if
 /// `strict` is set, unless power loss explains it.
@@ -64,9 +63,6 @@ type TerminatedExecutor = (Option<Time>, ExecutorId, ContainerId);
 
 impl Reader<'_> {
     fn read_agent(&mut self, boot_id: &str) -> Result<(), CheckpointError> {
-        let state = self.read_resources()?;
-        ResourceState { operations: self.recovered.operations, resources: self.recovered.resources } =
-            state.unwrap_or_default();
         let then = self.text(&self.layout.boot_id())?;
         self.recovered.rebooted = then.is_some_and(|then| then != boot_id);
         self.recovered.last_registration =
@@ -137,24 +133,6 @@ impl Reader<'_> {
             self.recovered.completed.push(framework);
         }
         Ok(())
-    }
-
-    /// Reads the reservations and volumes. Their file is fsynced and replaced atomically, so no crash explains a
-    /// truncation, and treating it as missing would forget all volumes.
-    fn read_resources(&mut self) -> Result<Option<ResourceState>, CheckpointError> {
-        let path = self.layout.resource_state();
-        let Some(bytes) = self.disk.read(&path)? else { return Ok(None) };
-        let error =
-            match parse_records(&path, &bytes, "ResourceState").map(|it| it.records.into_iter().next()) {
-                Ok(Some(state)) => return Ok(Some(state)),
-                Ok(None) => CheckpointError::Read { path, source: ErrorKind::UnexpectedEof.into() },
-                Err(error) => error,
-            };
-        if self.strict {
-            return Err(error);
-        }
-        self.recovered.unreadable.push(with_causes(&error));
-        Ok(None)
     }
 
     /// Schedules the sandboxes of the frameworks that are not in the sorted list `checkpointed`. Their executors have
@@ -417,27 +395,5 @@ impl Reader<'_> {
         let mut names = self.disk.list(directory)?;
         names.retain(|name| name != LATEST);
         Ok(names)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use mesos_checkpoint::FileSystem;
-
-    use super::*;
-
-    #[test]
-    fn truncated_resources_are_an_error_and_stay_on_disk() {
-        let work = tempfile::tempdir().unwrap();
-        let (disk, layout) = (FileSystem { directory: work.path().to_owned() }, Layout::new(work.path()));
-        let (path, recover) = (layout.resource_state(), |strict| read(&disk, &layout, "boot", strict, 1));
-        disk.write(&Write::message(path.clone(), &ResourceState::default())).unwrap();
-        assert!(recover(true).is_ok());
-        for truncated in [Vec::new(), 9_u32.to_ne_bytes().to_vec()] {
-            std::fs::write(&path, &truncated).unwrap();
-            assert!(matches!(recover(true), Err(CheckpointError::Read { .. })));
-            assert_eq!(recover(false).unwrap().unreadable.len(), 1);
-            assert_eq!(std::fs::read(&path).unwrap(), truncated);
-        }
     }
 }
