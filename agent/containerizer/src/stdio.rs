@@ -32,12 +32,19 @@ pub struct Input {
     /// `None` once closed.
     file: Option<Arc<File>>,
     is_terminal: bool,
+    remote_resize: Option<Resize>,
 }
+
+/// Sets the window size, as `[columns, rows]`, of a terminal that a Docker engine holds. Blocks.
+pub type Resize = Arc<dyn Fn([u16; 2]) + Send + Sync>;
 
 /// The agent's ends of the container's stdout and stderr.
 pub struct Output {
     output: Option<File>,
     errors: Option<File>,
+    /// Set if `output` has both streams in Docker's frames: whether the current frame is from stderr, and how many of
+    /// its bytes are left.
+    frame: Option<(bool, usize)>,
 }
 
 /// The container's ends of the streams, which the agent holds open until the launcher has opened them.
@@ -103,7 +110,7 @@ pub fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, ContainerE
         let input = Input::terminal(output.try_clone()?);
         let stdio = Stdio { input: at.clone(), output: at.clone(), errors: at };
         let others = ContainerEnds { outputs: Vec::new(), input: theirs.into() };
-        return Ok((input, Output { output: Some(output), errors: None }, others, stdio));
+        return Ok((input, Output::one(output), others, stdio));
     }
     let ((input, to_input), (from_output, output), (from_errors, errors)) =
         (io::pipe()?, io::pipe()?, io::pipe()?);
@@ -113,15 +120,30 @@ pub fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, ContainerE
     }
     let stdio = Stdio { input: path(&input), output: path(&output), errors: path(&errors) };
     let file = |end: OwnedFd| File::from(end);
-    let own = Output { output: Some(file(from_output.into())), errors: Some(file(from_errors.into())) };
-    let to_input = Input { file: Some(Arc::new(file(to_input.into()))), is_terminal: false };
+    let own = Output {
+        output: Some(file(from_output.into())),
+        errors: Some(file(from_errors.into())),
+        frame: None,
+    };
+    let to_input =
+        Input { file: Some(Arc::new(file(to_input.into()))), is_terminal: false, remote_resize: None };
     let others = ContainerEnds { outputs: vec![output.into(), errors.into()], input: input.into() };
     Ok((to_input, own, others, stdio))
 }
 
 impl Input {
     pub(super) fn terminal(file: File) -> Input {
-        Input { file: Some(Arc::new(file)), is_terminal: true }
+        Input { file: Some(Arc::new(file)), is_terminal: true, remote_resize: None }
+    }
+
+    /// Wraps a connection to a Docker engine. `resize` is set if the container has a terminal.
+    pub(super) fn remote(file: Option<File>, resize: Option<Resize>) -> Input {
+        Input { file: file.map(Arc::new), is_terminal: resize.is_some(), remote_resize: resize }
+    }
+
+    /// Returns what to call, on another thread, instead of [`resize`](Self::resize).
+    pub fn remote_resize(&self) -> Option<Resize> {
+        self.remote_resize.clone()
     }
 
     /// Returns a handle for writing from another thread, or `None` once closed.
@@ -148,7 +170,12 @@ impl Input {
 impl Output {
     /// Wraps a single stream that combines stdout and stderr.
     pub(super) fn one(file: File) -> Output {
-        Output { output: Some(file), errors: None }
+        Output::remote(file, false)
+    }
+
+    /// Wraps a connection to a Docker engine.
+    pub(super) fn remote(file: File, has_frames: bool) -> Output {
+        Output { output: Some(file), errors: None, frame: has_frames.then_some((false, 0)) }
     }
 
     /// Reads the container's next output. Blocks for at most `POLL_TIMEOUT_MS`.
@@ -165,7 +192,14 @@ impl Output {
         let ready = polled.iter().position(|fd| fd.any().unwrap_or(false)).unwrap_or(0);
         let is_output = ready == 0 && self.output.is_some();
         let end = if is_output { &mut self.output } else { &mut self.errors };
-        let mut data = vec![0; CHUNK_BYTES];
+        if let Some((is_errors, left @ 0)) = &mut self.frame {
+            let mut head = [0; 8];
+            end.take_if(|file| file.read_exact(&mut head).is_err());
+            (*is_errors, *left) =
+                (head[0] == 2, u32::from_be_bytes([head[4], head[5], head[6], head[7]]) as usize);
+            return ReadResult::Nothing;
+        }
+        let mut data = vec![0; self.frame.map_or(CHUNK_BYTES, |(_, left)| left.min(CHUNK_BYTES))];
         // Reading a pty master fails with EIO once the slave side is closed, so treat errors as EOF.
         let n = end.as_mut().and_then(|file| file.read(&mut data).ok()).unwrap_or(0);
         if n == 0 {
@@ -173,6 +207,10 @@ impl Output {
             return ReadResult::Nothing;
         }
         data.truncate(n);
+        let is_output = self.frame.as_mut().map_or(is_output, |(is_errors, left)| {
+            *left -= n;
+            !*is_errors
+        });
         if is_output { ReadResult::Output(data) } else { ReadResult::Errors(data) }
     }
 }

@@ -2,25 +2,24 @@
 
 use std::io::{ErrorKind, Write as _};
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use libprocess::http::{StatusCode, WebSocket};
 use libprocess::{Context, Future, Id, Pid, Process, Promise, SpawnError};
-use mesos_api::error::ErrorCode;
+use mesos_api::error::{ErrorCode, with_causes};
 use mesos_api::v1::agent::{ProcessIo, process_io};
 use mesos_api::v1::{CommandInfo, ContainerId, DurationInfo, FrameworkId, TaskId};
 use mesos_auth::Permissions;
 use mesos_containerizer::long_wait::on_own_thread;
 use mesos_containerizer::stdio::{Input, Output, ReadResult};
-use mesos_containerizer::{stdio, terminal, wait_status};
+use mesos_containerizer::{docker, stdio, terminal, wait_status};
 use mesos_http::EventStream;
 use serde::{Deserialize, Serialize, Serializer};
 
 use crate::actor::Agent;
-use crate::actor::nested::{AttachTarget, Refused, SessionLaunch, SessionTarget};
+use crate::actor::nested::{AttachTarget, Console, Refused, SessionLaunch, SessionTarget};
 
 /// Bytes to buffer for a slow client before applying backpressure to the command.
 const WAITING_MAX: usize = 1 << 20;
@@ -256,7 +255,7 @@ impl Session {
                 let (attached, done) = Promise::new();
                 ctx.then(found, |session, found, ctx| {
                     let attaches = match found {
-                        Ok(Ok(AttachTarget::Terminal(directory))) => session.attach(directory, true, ctx),
+                        Ok(Ok(AttachTarget::Console(console))) => session.attach(console, true, ctx),
                         Ok(Ok(AttachTarget::Session(_))) | Err(_) => return ctx.terminate_self(),
                         Ok(Err(refused)) => Future::ready(Err(refused)),
                     };
@@ -292,20 +291,26 @@ impl Session {
                 return on_own_thread(ctx, move || drop((&*file).write_all(&data)));
             }
             SessionInput::End => input.close(),
-            SessionInput::Size(size) => input.resize(size),
+            SessionInput::Size(size) => match input.remote_resize() {
+                Some(resize) => return ctx.blocking(move || resize(size)),
+                None => input.resize(size),
+            },
         }
         Future::ready(())
     }
 
-    /// Attaches to the TTY served in `directory` for input, and also for output if `sees` is set.
+    /// Attaches to a task's container for input, and also for output if `sees` is set.
     pub(crate) fn attach(
         &mut self,
-        directory: PathBuf,
+        console: Console,
         sees: bool,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), Refused>> {
         let (promise, done) = Promise::new();
-        let attached = ctx.blocking(move || terminal::attach(&directory));
+        let attached = ctx.blocking(move || match console {
+            Console::Terminal(directory) => terminal::attach(&directory),
+            Console::Docker(socket, id) => docker::attach(&socket, &id, sees).map_err(std::io::Error::other),
+        });
         ctx.then(attached, move |session, attached, ctx| {
             let Ok(attached) = attached else { return };
             promise.set(match attached {
@@ -324,7 +329,10 @@ impl Session {
                     Err((StatusCode::INTERNAL_SERVER_ERROR, why.to_owned()))
                 }
                 Err(error) => {
-                    let why = format!("cannot reach the terminal; the container may have exited: {error}");
+                    let why = match error.get_ref() {
+                        Some(cause) if cause.is::<docker::AttachError>() => with_causes(cause),
+                        _ => format!("cannot reach the terminal; the container may have exited: {error}"),
+                    };
                     Err((StatusCode::INTERNAL_SERVER_ERROR, why))
                 }
             });

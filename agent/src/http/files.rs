@@ -15,7 +15,7 @@ use nix::unistd::{Uid, User, geteuid};
 use crate::actor::Agent;
 
 /// The path of the log under `/files`.
-const LOG: &str = "/slave/log";
+pub(super) const LOG: &str = "/slave/log";
 /// `AGENT/frameworks/FRAMEWORK/executors/EXECUTOR/runs/CONTAINER`
 const SANDBOX_PARTS: usize = 7;
 

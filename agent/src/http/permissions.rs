@@ -67,6 +67,7 @@ pub(super) fn authorize_call(agent: &Agent, permissions: &Permissions, call: &Ca
         call.launch_nested_container_session.as_ref().map(|it| {
             about(&it.container_id, Action::LaunchSessionUnder, Action::LaunchStandalone)
                 && runs(&it.container_id, Action::LaunchSession, &it.command)
+                && agent.may_exec_in_docker(permissions, &it.container_id)
         }),
         call.kill_container.as_ref().map(|it| about(&it.container_id, KillNested, KillStandalone)),
         call.kill_nested_container.as_ref().map(|it| about(&it.container_id, KillNested, KillStandalone)),

@@ -16,7 +16,7 @@ use crate::task_io::session::{SessionOptions, SessionRefused, exec_session};
   mesos attach game                  Ctrl-P Ctrl-Q detaches and leaves the task running
 
 The task must have a TTY: start it with `mesos execute --tty`, or set `tty_info` in its container.
-For other tasks, `mesos exec` starts a shell in the container.")]
+A task of the Docker containerizer needs none. For other tasks, `mesos exec` starts a shell in the container.")]
 pub(crate) struct AttachFlags {
     /// Name or ID of a running task, app:NAME, pod:NAME or job:NAME.
     #[arg(value_name = "TASK")]

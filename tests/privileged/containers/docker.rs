@@ -24,7 +24,7 @@ use super::{cluster, root_of};
 
 /// The environment variable that passes the test's directory to the re-executed test process.
 const INSIDE: &str = "DOCKER_TEST_DIRECTORY";
-const IMAGE: &str = "127.0.0.1:5000/test:1";
+pub(super) const IMAGE: &str = "127.0.0.1:5000/test:1";
 /// The htpasswd entry for user `alice` with password `secret`.
 pub(super) const ACCOUNT: &str = "alice:$2b$04$yzh5OjjVM7N31ST2aJ2kV.wStx/cwZqDb31e/ERaKPz3FtluSF.Qq\n";
 const CREDENTIALS: &str = r#"{"username":"alice","password":"secret"}"#;
@@ -63,13 +63,13 @@ fn group_of(directory: &Path) -> String {
     format!("mesos-tests-docker{}", directory.file_name().unwrap_or_default().to_string_lossy())
 }
 
-fn run(program: &str, arguments: &[&str]) {
+pub(super) fn run(program: &str, arguments: &[&str]) {
     let done = Command::new(program).args(arguments).output().expect("it runs");
     assert!(done.status.success(), "{program} {arguments:?}: {}", String::from_utf8_lossy(&done.stderr));
 }
 
 pub(super) struct Engine {
-    socket: PathBuf,
+    pub(super) socket: PathBuf,
     _daemons: [Daemon; 2],
 }
 
@@ -125,7 +125,7 @@ impl Engine {
     }
 
     /// Pushes a busybox image to the registry and removes the local copy.
-    fn make_image(&self) {
+    pub(super) fn make_image(&self) {
         let mut files = tar::Builder::new(Vec::new());
         files.append_path_with_name("/bin/busybox", "bin/busybox").expect("added");
         for name in ["sh", "cat", "dd", "env", "grep", "httpd", "id", "ls", "sleep", "touch", "wget"] {
@@ -143,7 +143,7 @@ impl Engine {
     }
 
     /// The names and states of all containers.
-    fn containers(&self) -> Vec<String> {
+    pub(super) fn containers(&self) -> Vec<String> {
         let answer = self.must("GET", "/containers/json?all=1", "", b"");
         let start = answer.find('[').unwrap_or_default();
         let end = answer.rfind(']').map_or(0, |end| end + 1);
@@ -153,7 +153,7 @@ impl Engine {
     }
 }
 
-fn in_docker(
+pub(super) fn in_docker(
     image: &str,
     network: Network,
     change: impl FnOnce(&mut ContainerInfo, &mut DockerInfo),

@@ -6,7 +6,7 @@ use mesos_api::v1::framework_info::capability;
 use super::*;
 
 /// The device nodes. Removed on drop.
-struct DeviceFiles;
+pub(super) struct DeviceFiles;
 
 impl DeviceFiles {
     const ALL: [(&str, &str, &str); 4] = [
@@ -16,7 +16,7 @@ impl DeviceFiles {
         ("/dev/nvidia-uvm", "510", "0"),
     ];
 
-    fn new() -> DeviceFiles {
+    pub(super) fn new() -> DeviceFiles {
         let files = DeviceFiles;
         for (path, major, minor) in DeviceFiles::ALL {
             let made = Command::new("mknod").args(["-m", "666", path, "c", major, minor]).status();
@@ -32,16 +32,19 @@ impl Drop for DeviceFiles {
     }
 }
 
+pub(super) fn build_nvml(library: &Path) {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/privileged/containers/nvml.c");
+    let made = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([library, &source]).status();
+    assert!(made.expect("cc runs").success());
+}
+
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_task_can_open_only_its_own_gpus() {
     let test = "a_task_can_open_only_its_own_gpus";
     assert!(!Path::new("/dev/nvidiactl").exists(), "this test needs a machine without an NVIDIA driver");
     let directory = tempfile::tempdir().expect("a directory");
-    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/privileged/containers/nvml.c");
-    let library = directory.path().join("libnvidia-ml.so.1");
-    let made = Command::new("cc").args(["-shared", "-fPIC", "-o"]).args([&library, &source]).status();
-    assert!(made.expect("cc runs").success());
+    build_nvml(&directory.path().join("libnvidia-ml.so.1"));
     let change = |command: &mut Command| {
         let isolation = "--isolation=cgroups/devices,gpu/nvidia";
         command.arg(isolation).env("LD_LIBRARY_PATH", directory.path());

@@ -5,6 +5,7 @@ mod bridge;
 mod cgroups;
 mod defaults;
 mod docker;
+mod docker_access;
 mod escapes;
 mod gpus;
 mod groups;

@@ -15,19 +15,16 @@ use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{CommandInfo, NetworkInfo};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use serde_json::{Value, json};
 
 use super::engine::{Engine, EngineError, EngineRequest};
-use super::{CreateRequest, SupervisorConfig};
+use super::{CreateRequest, SupervisorConfig, files, parameters};
 use crate::environment::variables;
 use crate::images::{InvalidReference, Reference, account};
 use crate::output_tail::OutputTail;
 
 /// The interval between attempts to reconnect to an engine that is down, for example for an upgrade.
 const RETRY: Duration = Duration::from_secs(1);
-/// The maximum size of a Docker credentials file, in bytes.
-const DOCKER_CONFIG_BYTES_MAX: u64 = 1 << 20;
 
 /// A shell script that prints its pid in the container's PID namespace, then execs the command. The engine
 /// only reports the host pid.
@@ -56,6 +53,16 @@ pub enum RunError {
         /// The path on the host.
         path: String,
         /// The error of mkdir(2).
+        source: io::Error,
+    },
+    /// The file that a parameter names cannot be read or written.
+    #[error("cannot use the file `{path}` of the parameter `{option}`")]
+    File {
+        /// The parameter's key.
+        option: &'static str,
+        /// The path, absolute or relative to the sandbox.
+        path: String,
+        /// The I/O error.
         source: io::Error,
     },
     /// The container was stopped or killed before it started.
@@ -91,19 +98,39 @@ pub(crate) fn start(
     let engine = Engine::connect(&config.socket)?;
     let image: Reference = description.image.parse().map_err(RunError::Image)?;
     let image = image.or_latest();
-    let there = engine.get("find the image", &format!("/images/{image}/json"), &[]);
-    match there {
-        Ok(_) if !description.pulls_always => {}
-        Err(error) if !error.is_missing() => return Err(error.into()),
-        _ => super::pulls::timed(&config.agent_config, || pull(&engine, config, &image, is_cancelled))?,
+    let (options, sandbox) = (&description.options, &config.agent_config.sandbox);
+    let mut body = description.body.clone();
+    files::include(&mut body, options, sandbox)?;
+    let creator = match parameters::newest_option(&body) {
+        Some((option, version)) => engine.supporting(option, version)?,
+        None => engine.clone(),
+    };
+    let platform = options.platform.as_deref().unwrap_or_default();
+    let pulls = match (
+        options.pull.as_deref(),
+        engine.get("find the image", &format!("/images/{image}/json"), &[]),
+    ) {
+        (_, Err(error)) if !error.is_missing() => return Err(error.into()),
+        (Some("never"), _) => description.pulls_always,
+        (Some("always"), _) | (_, Err(_)) => true,
+        (_, Ok(found)) => {
+            let has = |part| platform.split('/').any(|it| found[part] == it);
+            description.pulls_always || !(platform.is_empty() || has("Architecture"))
+        }
+    };
+    if pulls {
+        super::pulls::timed(&config.agent_config, || pull(&engine, config, &image, platform, is_cancelled))?;
     }
-    create_bind_sources(&description.body)?;
+    create_bind_sources(&description.bind_sources)?;
     let name = config.agent_config.name.clone();
-    engine.post(&EngineRequest {
-        query: &[("name", &name)],
-        body: description.body.clone(),
+    let made = creator.post(&EngineRequest {
+        query: &[("name", &name), ("platform", platform)],
+        body,
         ..EngineRequest::new("create the container", "/containers/create")
     })?;
+    if let Some(path) = &options.id_file {
+        files::write_id(sandbox, path, made["Id"].as_str().unwrap_or_default())?;
+    }
     let mut container = Container { engine, name, inspection: Value::Null };
     // Attach before starting, so that no output is lost.
     let output = container.output()?;
@@ -111,6 +138,9 @@ pub(crate) fn start(
         return Err(RunError::Cancelled);
     }
     container.engine.post(&EngineRequest::new("start the container", container.path("start")))?;
+    if let Some(size) = description.window_size {
+        container.engine.resize(&format!("/containers/{}", container.name), size);
+    }
     container.inspection = container.inspect()?;
     Ok((container, output))
 }
@@ -119,6 +149,7 @@ fn pull(
     engine: &Engine,
     config: &SupervisorConfig,
     image: &Reference,
+    platform: &str,
     is_cancelled: &AtomicBool,
 ) -> Result<(), RunError> {
     let failed = |why: String| RunError::Pull { image: image.to_string(), why };
@@ -126,7 +157,7 @@ fn pull(
     let accounts = read_docker_config(&config.agent_config.sandbox).or_else(|| config.accounts.clone());
     eprintln!("pulling the image {image}");
     let progress = engine.stream(&EngineRequest {
-        query: &[("fromImage", &image.to_string())],
+        query: &[("fromImage", &image.to_string()), ("platform", platform)],
         account: accounts.and_then(|accounts| account(&accounts, host)).and_then(|it| credentials(&it)),
         timeout: None,
         ..EngineRequest::new("pull the image", "/images/create")
@@ -150,19 +181,9 @@ fn pull(
 }
 
 /// Reads the registry credentials that a task fetched into its sandbox, from the paths that the Docker CLI
-/// uses. The caller is root, so this reads only regular files, and follows no symlink out of the sandbox.
+/// uses.
 fn read_docker_config(sandbox: &Path) -> Option<String> {
-    let sandbox = fs::File::open(sandbox).ok()?;
-    [".docker/config.json", ".dockercfg"].iter().find_map(|name| {
-        // Opening a FIFO would block.
-        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file =
-            fs::File::from(openat2(&sandbox, *name, flags, Mode::empty(), ResolveFlags::BENEATH).ok()?);
-        file.metadata().ok().filter(fs::Metadata::is_file)?;
-        let mut text = String::new();
-        file.take(DOCKER_CONFIG_BYTES_MAX).read_to_string(&mut text).ok()?;
-        Some(text)
-    })
+    [".docker/config.json", ".dockercfg"].iter().find_map(|name| files::read(sandbox, name).ok())
 }
 
 /// Converts a Basic `Authorization` value into an `X-Registry-Auth` value.
@@ -174,10 +195,8 @@ fn credentials(authorization: &str) -> Option<String> {
 }
 
 /// Creates the missing host directories of bind mounts, as `docker run --volume` does.
-fn create_bind_sources(body: &Value) -> Result<(), RunError> {
-    let mounts = body["HostConfig"]["Mounts"].as_array().into_iter().flatten();
-    for source in mounts.filter(|mount| mount["Type"] == "bind").filter_map(|mount| mount["Source"].as_str())
-    {
+fn create_bind_sources(sources: &[String]) -> Result<(), RunError> {
+    for source in sources {
         if !Path::new(source).exists() {
             fs::create_dir_all(source)
                 .map_err(|error| RunError::Volume { path: source.to_owned(), source: error })?;
@@ -282,7 +301,10 @@ impl Container {
                     ..EngineRequest::new(what, path)
                 })?;
             }
-            (None, Some(pid)) if self.has(pid) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
+            (None, Some(pid)) if is_in_container(pid, &self.inspection["Id"]) => {
+                // Fails only if the check has just exited.
+                _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
+            }
             _ => eprintln!(
                 "a check is still running in the container after its timeout: it has no shell, and this agent cannot see its process"
             ),
@@ -290,19 +312,12 @@ impl Container {
         Ok(None)
     }
 
-    /// Returns whether `pid` belongs to this container. An agent that itself runs in a container may see a
-    /// different process under that pid.
-    fn has(&self, pid: u64) -> bool {
-        let id = self.inspection["Id"].as_str().filter(|id| !id.is_empty());
-        let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
-        id.is_some_and(|id| groups.contains(id))
-    }
-
     /// Copies the output until the container exits. Tolerates engine restarts: with `live-restore`,
     /// containers keep running while the engine is down.
     #[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
     pub fn follow(&self, output: impl Read) -> Exit {
-        copy(output, None);
+        let is_terminal = self.inspection["Config"]["Tty"] == true;
+        copy_output(output, is_terminal);
         let mut is_told = false;
         loop {
             match self.wait() {
@@ -315,7 +330,7 @@ impl Container {
             std::thread::sleep(RETRY);
             let runs = self.inspect().is_ok_and(|found| found["State"]["Running"] == true);
             if let (true, Ok(output)) = (runs, self.output()) {
-                copy(output, None);
+                copy_output(output, is_terminal);
             }
         }
     }
@@ -329,6 +344,13 @@ impl Container {
         let oom_killed = self.inspect().is_ok_and(|found| found["State"]["OOMKilled"] == true);
         Ok(Exit { code, oom_killed })
     }
+}
+
+/// Returns whether `pid` belongs to the container with this ID. An agent that itself runs in a container may see a
+/// different process under that pid.
+pub(super) fn is_in_container(pid: u64, id: &Value) -> bool {
+    let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+    id.as_str().is_some_and(|id| !id.is_empty() && groups.contains(id))
 }
 
 pub(super) fn pid_in(inspection: &Value) -> Option<u32> {
@@ -363,6 +385,18 @@ fn pid_from(output: &mut impl Read, tail: &OutputTail) -> Option<String> {
     let _ = io::stdout().write_all(rest.unwrap_or_default());
     tail.push(rest.unwrap_or_default());
     pid.map(str::to_owned)
+}
+
+/// Copies an attach stream to this process's outputs until EOF. The stream of a terminal has no frames.
+pub(super) fn copy_output(mut from: impl Read, is_terminal: bool) {
+    if !is_terminal {
+        return copy(from, None);
+    }
+    let mut buffer = [0; 16 << 10];
+    while let Ok(n @ 1..) = from.read(&mut buffer) {
+        // Ignore write errors, so that a full disk does not block the program.
+        let _ = io::stdout().write_all(&buffer[..n]).and_then(|()| io::stdout().flush());
+    }
 }
 
 /// Demultiplexes an attach stream to this process's stdout and stderr until EOF. Each frame has an 8-byte
@@ -400,7 +434,7 @@ mod tests {
         std::os::unix::fs::symlink(&of_root, &own).unwrap();
         assert_eq!(read_docker_config(sandbox.path()), None);
         fs::remove_file(&own).unwrap();
-        rustix::fs::mkfifoat(rustix::fs::CWD, &own, Mode::RWXU).unwrap();
+        rustix::fs::mkfifoat(rustix::fs::CWD, &own, rustix::fs::Mode::RWXU).unwrap();
         assert_eq!(read_docker_config(sandbox.path()), None);
         fs::remove_file(&own).unwrap();
         fs::write(&own, "own").unwrap();

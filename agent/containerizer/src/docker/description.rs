@@ -10,14 +10,17 @@ use mesos_api::v1::{CommandInfo, ContainerInfo, Resource, Volume, mount_propagat
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::parameters::{self, ParameterError};
+use super::parameters::{self, ClientOptions, ParameterError, push};
 use crate::dns::DefaultDns;
 use crate::environment::variables;
+use crate::isolators::gpu::GpuGrant;
 use crate::machine::scalar_amount;
-use crate::{ResourceLimits, dns};
+use crate::{ResourceLimits, dns, terminal};
 
 /// The label that holds the work directory of the agent that owns a container.
 pub(super) const LABEL: &str = "mesos.work_dir";
+
+const VISIBLE_GPUS: &str = "NVIDIA_VISIBLE_DEVICES";
 
 const SHARES_PER_CPU: f64 = 1024.0;
 /// The kernel's minimum for `cpu.shares`.
@@ -41,6 +44,8 @@ pub struct AgentConfig {
     /// The persistent volumes, as mounts.
     pub(crate) volumes: Vec<Value>,
     pub(crate) dns: DefaultDns,
+    /// The container's GPUs. `None` on an agent without `gpu/nvidia`.
+    pub(crate) gpus: Option<GpuGrant>,
 }
 
 /// The command and resources that a framework requests for a container.
@@ -67,6 +72,13 @@ pub struct CreateRequest {
     pub(crate) pulls_always: bool,
     /// The body of `POST /containers/create`.
     pub(crate) body: Value,
+    #[serde(default)]
+    pub(crate) options: ClientOptions,
+    /// The host paths of volumes, which are created if they are missing.
+    #[serde(default)]
+    pub(crate) bind_sources: Vec<String>,
+    /// The terminal's initial size, as `[columns, rows]`.
+    pub(crate) window_size: Option<[u16; 2]>,
 }
 
 /// A `ContainerInfo` cannot be translated into a request to the Docker engine.
@@ -83,9 +95,14 @@ pub enum DescribeError {
         /// The Docker parameters that replace the field.
         instead: &'static str,
     },
-    /// The resources include GPUs.
-    #[error("a Docker container has no GPUs; they need the type MESOS")]
-    Gpus,
+    /// The resources include GPUs, and neither the agent nor a parameter selects their devices.
+    #[error(
+        "the `gpus` resource needs an agent with the isolator `gpu/nvidia`, or the parameter `gpus` or `device`"
+    )]
+    UnmanagedGpus,
+    /// The parameter `gpus` would take devices that the agent allocates to other containers.
+    #[error("the parameter `gpus` needs the `gpus` resource, because this agent allocates its GPUs")]
+    UnallocatedGpus,
     /// The environment variable with this name is a reference to a secret.
     #[error("the variable `{0}` refers to a secret, which needs the type MESOS")]
     SecretReference(String),
@@ -140,16 +157,14 @@ impl AgentConfig {
     pub fn describe(&self, wanted: &ContainerRequest<'_>) -> Result<CreateRequest, DescribeError> {
         let container = wanted.container;
         let docker = container.docker.as_ref().ok_or(DescribeError::NoDockerInfo)?;
+        // mesos-compose always sends an empty `linux_info`.
+        let has_linux_info = container.linux_info.as_ref().is_some_and(|it| *it != Default::default());
         let refused = [
-            (container.linux_info.is_some(), "linux_info", "cap-add, cap-drop, ipc, pid and shm-size"),
+            (has_linux_info, "linux_info", "cap-add, cap-drop, ipc, pid and shm-size"),
             (container.rlimit_info.is_some(), "rlimit_info", "ulimit"),
-            (container.tty_info.is_some(), "tty_info", "none; a terminal needs the type MESOS"),
         ];
         if let Some(&(_, field, instead)) = refused.iter().find(|(is_set, ..)| *is_set) {
             return Err(DescribeError::UnsupportedField { field, instead });
-        }
-        if scalar_amount(wanted.resources, "gpus") > 0.0 {
-            return Err(DescribeError::Gpus);
         }
         let mut variables = wanted.command.environment.iter().flat_map(|it| &it.variables);
         let is_reference = variables.find(|it| it.secret.as_ref().is_some_and(|it| it.value.is_none()));
@@ -163,6 +178,8 @@ impl AgentConfig {
             mounts.push(mount.map_err(|error| DescribeError::Volume(volume.container_path.clone(), error))?);
         }
         mounts.push(bind(&self.sandbox, &self.sandbox_directory, false));
+        let binds = mounts.iter().filter(|mount| mount["Type"] == "bind");
+        let bind_sources = binds.filter_map(|mount| Some(mount["Source"].as_str()?.to_owned())).collect();
         let mut host = shares(wanted.resources, wanted.limits, self.limits_cpu);
         if let Some(score) = wanted.limits.oom_score(wanted.resources) {
             host["OomScoreAdj"] = json!(score);
@@ -206,16 +223,67 @@ impl AgentConfig {
         for mapping in &docker.port_mappings {
             publish(&mut body, mapping, &network, wanted.resources)?;
         }
-        for parameter in &docker.parameters {
-            parameters::apply(&mut body, &parameter.key, &parameter.value)?;
+        let window_size = container.tty_info.as_ref().map(terminal::size_of);
+        if window_size.is_some() {
+            (body["Tty"], body["OpenStdin"]) = (json!(true), json!(true));
         }
+        let mut options =
+            parameters::apply(&mut body, docker.parameters.iter().map(|it| (&*it.key, &*it.value)))?;
+        self.add_gpus(&mut body, std::mem::take(&mut options.gpus), wanted.resources)?;
         // The agent finds its containers by this label.
         body["Labels"][LABEL] = json!(self.work_dir);
         Ok(CreateRequest {
             image: docker.image.clone(),
             pulls_always: docker.force_pull_image.unwrap_or(false),
             body,
+            options,
+            bind_sources,
+            window_size,
         })
+    }
+
+    /// Gives the container its allocated GPUs. `requests` are from the parameter `gpus`, and choose the devices only
+    /// if the agent does not.
+    fn add_gpus(
+        &self,
+        body: &mut Value,
+        mut requests: Vec<Value>,
+        resources: &[Resource],
+    ) -> Result<(), DescribeError> {
+        let host = &mut body["HostConfig"];
+        let names_devices =
+            !requests.is_empty() || host.get("Devices").or(host.get("DeviceRequests")).is_some();
+        match &self.gpus {
+            None if scalar_amount(resources, "gpus") > 0.0 && !names_devices => {
+                return Err(DescribeError::UnmanagedGpus);
+            }
+            None => {}
+            Some(grant) if grant.indices.is_empty() && !requests.is_empty() => {
+                return Err(DescribeError::UnallocatedGpus);
+            }
+            Some(grant) => {
+                for path in &grant.devices {
+                    let device =
+                        json!({ "PathOnHost": path, "PathInContainer": path, "CgroupPermissions": "rwm" });
+                    push(&mut host["Devices"], device);
+                }
+                for (source, target) in &grant.driver_files {
+                    push(&mut host["Mounts"], bind(source, target, true));
+                }
+                let indices: Vec<_> = grant.indices.iter().map(usize::to_string).collect();
+                for request in &mut requests {
+                    (request["Count"], request["DeviceIDs"]) = (json!(0), json!(indices));
+                }
+                // NVIDIA's runtime adds the GPUs in this variable, which CUDA images set to `all`.
+                let visible = if indices.is_empty() { "void".to_owned() } else { indices.join(",") };
+                if let Some(all) = body["Env"].as_array_mut() {
+                    all.retain(|it| it.as_str().and_then(|it| it.split('=').next()) != Some(VISIBLE_GPUS));
+                    all.push(json!(format!("{VISIBLE_GPUS}={visible}")));
+                }
+            }
+        }
+        requests.into_iter().for_each(|request| push(&mut body["HostConfig"]["DeviceRequests"], request));
+        Ok(())
     }
 
     fn environment(&self, wanted: &ContainerRequest<'_>) -> Vec<String> {
@@ -261,6 +329,10 @@ impl AgentConfig {
             source::Type::DockerVolume => {
                 let volume =
                     source.docker_volume.as_ref().ok_or(MountError::MissingField("docker_volume"))?;
+                // `docker run --volume` takes such a name for a host path, and mesos-compose relies on that.
+                if Path::new(&volume.name).is_absolute() {
+                    return bound(&volume.name);
+                }
                 let options = volume.driver_options.iter().flat_map(|options| &options.parameter);
                 let options = options.map(|option| (option.key.as_str(), option.value.as_str()));
                 Ok(named(&volume.name, volume.driver.as_deref().or(driver), options.collect()))
@@ -318,12 +390,7 @@ fn publish(
     }
     let inside = format!("{}/{}", mapping.container_port, mapping.protocol.as_deref().unwrap_or("tcp"));
     body["ExposedPorts"][&inside] = json!({});
-    let bindings = &mut body["HostConfig"]["PortBindings"][&inside];
-    let binding = json!({ "HostPort": port.to_string() });
-    match bindings {
-        Value::Array(all) => all.push(binding),
-        _ => *bindings = json!([binding]),
-    }
+    push(&mut body["HostConfig"]["PortBindings"][&inside], json!({ "HostPort": port.to_string() }));
     Ok(())
 }
 
@@ -364,15 +431,6 @@ mod tests {
         command: CommandInfo,
         limits: ResourceLimits,
     ) -> Result<Value, DescribeError> {
-        let agent_config = AgentConfig {
-            name: "mesos-c".into(),
-            work_dir: "/w".into(),
-            sandbox: "/w/s".into(),
-            sandbox_directory: "/mnt".into(),
-            limits_cpu: false,
-            dns: DefaultDns::default(),
-            volumes: vec![],
-        };
         let wanted = ContainerRequest {
             container: &container,
             command: &command,
@@ -381,7 +439,37 @@ mod tests {
             resources: &resources(),
             limits,
         };
-        agent_config.describe(&wanted).map(|it| it.body)
+        agent_config().describe(&wanted).map(|it| it.body)
+    }
+
+    fn agent_config() -> AgentConfig {
+        AgentConfig {
+            name: "mesos-c".into(),
+            work_dir: "/w".into(),
+            sandbox: "/w/s".into(),
+            sandbox_directory: "/mnt".into(),
+            limits_cpu: false,
+            dns: DefaultDns::default(),
+            volumes: vec![],
+            gpus: None,
+        }
+    }
+
+    #[test]
+    fn the_parameter_gpus_reaches_only_allocated_devices() {
+        let add = |indices: Option<Vec<usize>>| {
+            let gpus = indices.map(|indices| GpuGrant { indices, ..GpuGrant::default() });
+            let mut body = json!({ "Env": ["NVIDIA_VISIBLE_DEVICES=all"] });
+            let config = AgentConfig { gpus, ..agent_config() };
+            config.add_gpus(&mut body, vec![json!({ "Count": -1 })], &[]).map(|()| body)
+        };
+        assert_eq!(add(None).unwrap()["HostConfig"]["DeviceRequests"], json!([{ "Count": -1 }]));
+        assert!(matches!(add(Some(vec![])), Err(DescribeError::UnallocatedGpus)));
+        let host = json!({ "DeviceRequests": [{ "Count": 0, "DeviceIDs": ["2"] }] });
+        assert_eq!(
+            add(Some(vec![2])).unwrap(),
+            json!({ "Env": ["NVIDIA_VISIBLE_DEVICES=2"], "HostConfig": host })
+        );
     }
 
     fn shell(line: &str) -> CommandInfo {

@@ -1,6 +1,7 @@
 //! A blocking client for the Docker Engine API.
 
-use std::io::Read;
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -44,6 +45,9 @@ pub enum EngineError {
     /// The engine's API version, which is too old.
     #[error("the Docker engine has API version {0}, but 1.25 or later is required")]
     Version(String),
+    /// The engine would ignore this parameter, which needs this API version.
+    #[error("the parameter `{0}` needs a Docker engine with API version {major}.{minor} or later", major = .1.0, minor = .1.1)]
+    TooOldFor(&'static str, (u32, u32)),
 }
 
 impl EngineError {
@@ -83,8 +87,10 @@ impl<'a> EngineRequest<'a> {
 pub(crate) struct Engine {
     socket: PathBuf,
     client: Agent,
-    /// The API version as a path prefix, such as `/v1.41`.
-    version: String,
+    /// The API version of requests. `None` until it is negotiated.
+    version: Option<(u32, u32)>,
+    /// The newest API version that the engine supports.
+    newest: (u32, u32),
 }
 
 impl Engine {
@@ -97,19 +103,35 @@ impl Engine {
             .max_redirects(0)
             .build();
         let client = Agent::with_parts(config, UnixSocket(socket.to_owned()), DefaultResolver::default());
-        let mut engine = Engine { socket: socket.to_owned(), client, version: String::new() };
+        let mut engine = Engine { socket: socket.to_owned(), client, version: None, newest: OLDEST };
         let about = engine.get("report its version", "/version", &[])?;
         let text = |name: &str| about[name].as_str().unwrap_or_default().to_owned();
         let [oldest, newest] = ["MinAPIVersion", "ApiVersion"].map(text);
-        let version = negotiate_version(parse(&oldest).unwrap_or(OLDEST), parse(&newest).unwrap_or_default());
-        let (major, minor) = version.ok_or(EngineError::Version(newest))?;
-        engine.version = format!("/v{major}.{minor}");
+        engine.newest = parse(&newest).unwrap_or_default();
+        let version = negotiate_version(parse(&oldest).unwrap_or(OLDEST), engine.newest);
+        engine.version = Some(version.ok_or(EngineError::Version(newest))?);
         Ok(engine)
+    }
+
+    /// Returns a client that uses at least the API version that `option` needs.
+    pub(super) fn supporting(
+        &self,
+        option: &'static str,
+        version: (u32, u32),
+    ) -> Result<Engine, EngineError> {
+        if version > self.newest {
+            return Err(EngineError::TooOldFor(option, version));
+        }
+        Ok(Engine { version: self.version.max(Some(version)), ..self.clone() })
+    }
+
+    fn versioned(&self, path: &str) -> String {
+        self.version.map_or(path.to_owned(), |(major, minor)| format!("/v{major}.{minor}{path}"))
     }
 
     fn uri(&self, path: &str) -> String {
         // The host is ignored. An IP address avoids a DNS lookup.
-        format!("http://127.0.0.1{}{path}", self.version)
+        format!("http://127.0.0.1{}", self.versioned(path))
     }
 
     fn checked(
@@ -153,6 +175,44 @@ impl Engine {
     /// Sends a POST request and returns the response body as a stream.
     pub(super) fn stream(&self, call: &EngineRequest<'_>) -> Result<impl Read + use<>, EngineError> {
         Ok(self.checked(call.what, self.request(call))?.into_body().into_reader())
+    }
+
+    /// Sends a POST request that turns its connection into a stream in both directions, which `ureq` cannot do.
+    pub(super) fn upgrade(&self, what: &str, path: &str, body: &str) -> Result<UnixStream, EngineError> {
+        let request = format!(
+            "POST {} HTTP/1.1\r\nHost: docker\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+            self.versioned(path),
+            body.len()
+        );
+        let exchange = || -> io::Result<_> {
+            let mut stream = UnixStream::connect(&self.socket)?;
+            stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+            stream.write_all(request.as_bytes())?;
+            // Read single bytes, because the output follows immediately.
+            let (mut head, mut byte) = (Vec::new(), [0]);
+            while !head.ends_with(b"\r\n\r\n") && head.len() < DOCUMENT_MAX as usize {
+                stream.read_exact(&mut byte)?;
+                head.extend(byte);
+            }
+            stream.set_read_timeout(None)?;
+            Ok((stream, String::from_utf8_lossy(&head).into_owned()))
+        };
+        let (stream, head) = exchange().map_err(|error| self.no_answer(what, error.into()))?;
+        match head.split(' ').nth(1).and_then(|it| it.parse().ok()).unwrap_or_default() {
+            101 | 200 => Ok(stream),
+            status => {
+                let message = head.lines().next().unwrap_or_default().to_owned();
+                Err(EngineError::Refused { what: what.to_owned(), status, message })
+            }
+        }
+    }
+
+    /// Sets the window size of the container or exec instance at `path`. Ignores errors: it may just have exited.
+    pub(super) fn resize(&self, path: &str, size: [u16; 2]) {
+        let [columns, rows] = size.map(|it| it.to_string());
+        let call = EngineRequest::new("resize the terminal", format!("{path}/resize"));
+        let _ = self.post(&EngineRequest { query: &[("w", &columns), ("h", &rows)], ..call });
     }
 
     fn request(&self, call: &EngineRequest<'_>) -> Result<Response<Body>, ureq::Error> {

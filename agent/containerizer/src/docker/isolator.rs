@@ -2,10 +2,10 @@
 //! and removes containers.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use libprocess::metrics::Metrics;
 use mesos_api::error::with_causes;
@@ -19,11 +19,14 @@ use serde_json::{Value, json};
 use super::container::{Container, networks_in, pid_in};
 use super::description::{LABEL, bind, shares};
 use super::engine::{Engine, EngineError, EngineRequest};
-use super::{AgentConfig, ContainerRequest, SupervisorConfig};
+use super::parameters::REMOVE_LABEL;
+use super::{AgentConfig, ContainerRequest, SupervisorConfig, session};
 use crate::dns::DefaultDns;
 use crate::images::DockerConfig;
+use crate::isolators::gpu::{GpuGrant, GpuPool};
 use crate::isolators::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Program};
+use crate::machine::scalar_amount;
 use crate::tracker::{Stat, process_tree};
 use crate::{ContainerConfig, ResourceLimits};
 
@@ -57,6 +60,8 @@ pub struct Settings {
     pub kills_orphans: bool,
     /// `--default_container_dns`: name servers for networks that configure none.
     pub dns: DefaultDns,
+    /// The GPUs of `gpu/nvidia`, which containers of both types share.
+    pub gpus: Option<Arc<GpuPool>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,12 +78,14 @@ struct Shared {
     known: Mutex<BTreeMap<ContainerId, ContainerKind>>,
     /// The names of containers that the agent considers terminated but that the engine failed to stop.
     unstopped: Mutex<BTreeSet<String>>,
+    /// The engine's exec instance for each session.
+    sessions: Mutex<BTreeMap<ContainerId, String>>,
 }
 
 /// The isolator for containers that a Docker engine runs.
 pub struct Docker(Arc<Shared>);
 
-fn name_of(id: &ContainerId) -> String {
+pub(super) fn name_of(id: &ContainerId) -> String {
     format!("mesos-{}", id.value)
 }
 
@@ -100,7 +107,7 @@ impl Docker {
     pub fn start(settings: Settings) -> Result<Docker, EngineError> {
         let engine = Engine::connect(&settings.socket)?;
         let (known, unstopped) = (Mutex::default(), Mutex::default());
-        let shared = Arc::new(Shared { engine, settings, known, unstopped });
+        let shared = Arc::new(Shared { engine, settings, known, unstopped, sessions: Mutex::default() });
         let weak = Arc::downgrade(&shared);
         std::thread::spawn(move || {
             // When each container was first seen exited.
@@ -140,6 +147,69 @@ impl Shared {
         self.unstopped.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn sessions(&self) -> MutexGuard<'_, BTreeMap<ContainerId, String>> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The directory with a file for each container that has GPUs. The engine cannot be the record, because it does
+    /// not know a container until its image is pulled.
+    fn gpu_records(&self) -> PathBuf {
+        self.settings.layout.work_dir().join("docker-gpus")
+    }
+
+    fn assign_gpus(&self, config: &ContainerConfig) -> Result<Option<GpuGrant>, IsolatorError> {
+        let Some(pool) = &self.settings.gpus else { return Ok(None) };
+        let grant = pool.grant(&config.id, &config.resources)?;
+        if !grant.indices.is_empty() {
+            let (directory, text) = (self.gpu_records(), json!(grant.indices).to_string());
+            let written = fs::create_dir_all(&directory)
+                .and_then(|()| fs::write(directory.join(&config.id.value), text));
+            written.map_err(failed("record the container's GPUs"))?;
+        }
+        Ok(Some(grant))
+    }
+
+    fn release_gpus(&self, name: &str) {
+        if let (Some(pool), Some(id)) = (&self.settings.gpus, name.strip_prefix("mesos-")) {
+            let _ = fs::remove_file(self.gpu_records().join(id));
+            pool.release(&id.into());
+        }
+    }
+
+    fn recover_gpus(&self, running: &[ContainerId]) -> io::Result<()> {
+        let Some(pool) = &self.settings.gpus else { return Ok(()) };
+        for record in fs::read_dir(self.gpu_records()).into_iter().flatten() {
+            let record = record?;
+            match running.iter().find(|id| id.parent.is_none() && record.file_name() == *id.value) {
+                Some(id) => pool.restore(id, &serde_json::from_slice::<Vec<_>>(&fs::read(record.path())?)?),
+                None => fs::remove_file(record.path())?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Prepares a process that relays the streams of a command in the container `parent`.
+    fn prepare_session(
+        &self,
+        parent: &ContainerId,
+        config: &ContainerConfig,
+    ) -> Result<Preparation, IsolatorError> {
+        let preparing = || failed("prepare the session");
+        let command =
+            Program::of(&config.command).ok_or_else(|| preparing()("the command has no value".to_owned()))?;
+        let exec = session::create(&self.engine, parent, command, config)
+            .map_err(|error| preparing()(with_causes(&error)))?;
+        self.sessions().insert(config.id.clone(), exec.clone());
+        let [path, socket] =
+            [&self.settings.launcher, &self.settings.socket].map(|it| it.display().to_string());
+        let arguments = [&*path, "containerizer", "docker", "exec", &socket, &exec].map(str::to_owned).into();
+        Ok(Preparation {
+            program: Some(Program { path, arguments }),
+            runs_as_agent: true,
+            ..Preparation::default()
+        })
+    }
+
     fn container(&self, id: &ContainerId) -> Container {
         Container::named(&self.engine, &name_of(id))
     }
@@ -172,11 +242,15 @@ impl Shared {
             ..EngineRequest::new("stop the container", format!("/containers/{name}/stop"))
         });
         match stopped {
-            // The container was never created.
-            Err(error) if error.is_missing() => return Ok(()),
-            stopped => stopped?,
+            // A missing container was never created.
+            Err(error) if !error.is_missing() => return Err(error),
+            _ => self.release_gpus(name),
+        }
+        let asks_for_removal = || {
+            let found = Container::named(&self.engine, name).inspect();
+            found.is_ok_and(|it| it["Config"]["Labels"][REMOVE_LABEL] == "true")
         };
-        if self.settings.remove_delay.is_zero() { self.remove(name) } else { Ok(()) }
+        if self.settings.remove_delay.is_zero() || asks_for_removal() { self.remove(name) } else { Ok(()) }
     }
 
     fn remove(&self, name: &str) -> Result<(), EngineError> {
@@ -238,9 +312,14 @@ impl Isolator for Docker {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let preparing = || failed("prepare the container");
-        if config.id.parent.is_some() {
-            let why = "a Docker container cannot have nested containers";
-            return Err(preparing()(why.to_owned()));
+        match config.id.parent.as_deref() {
+            None => {}
+            Some(parent) if config.stdio.is_some() && parent.parent.is_none() => {
+                return self.0.prepare_session(parent, config);
+            }
+            Some(_) => {
+                return Err(preparing()("a Docker container cannot have nested containers".to_owned()));
+            }
         }
         let Shared { settings, .. } = &*self.0;
         let agent_config = AgentConfig {
@@ -251,6 +330,7 @@ impl Isolator for Docker {
             limits_cpu: settings.limits_cpu,
             volumes: self.0.volumes(config),
             dns: settings.dns.clone(),
+            gpus: self.0.assign_gpus(config)?,
         };
         let kind = kind_of(config);
         let (executor, program) = match &config.container {
@@ -307,6 +387,11 @@ impl Isolator for Docker {
     ) -> Result<(), IsolatorError> {
         if self.0.known().get(container) != Some(&ContainerKind::Executor) {
             return Ok(());
+        }
+        let held = self.0.settings.gpus.as_ref().map(|pool| pool.n_held(container));
+        if held.is_some_and(|n| scalar_amount(resources, "gpus") as usize > n) {
+            let why = "a Docker container cannot gain GPUs; put them into its executor's resources";
+            return Err(failed("update the container")(why));
         }
         // A container that does not exist yet is updated when its executor registers.
         let Some(found) = self.0.inspect(container) else { return Ok(()) };
@@ -368,7 +453,18 @@ impl Isolator for Docker {
         Some(Limitation { reason, resources: Vec::new(), message })
     }
 
+    /// Kills a session's command before its relay, so that the command does not take truncated input for complete.
+    fn kill(&self, container: &ContainerId) {
+        let Some(exec) = self.0.sessions().get(container).cloned() else { return };
+        if let Err(error) = session::kill_processes(&self.0.engine, &exec)
+            && !error.is_missing()
+        {
+            tracing::warn!(%container, error = with_causes(&error), "cannot kill the command of a session");
+        }
+    }
+
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
+        self.0.recover_gpus(running).map_err(failed("recover the GPUs of containers"))?;
         if self.0.settings.kills_orphans {
             let stopped = self.stop_others(running);
             let stopped = stopped
@@ -382,8 +478,8 @@ impl Isolator for Docker {
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
         if container.parent.is_some() {
-            // `prepare` rejected this nested container. The caller chose its ID, which may match another
-            // framework's container.
+            // The caller chose this ID, which may match another framework's container.
+            self.0.sessions().remove(container);
             return Ok(());
         }
         let name = name_of(container);

@@ -9,9 +9,11 @@
 mod container;
 mod description;
 mod engine;
+mod files;
 mod isolator;
 mod parameters;
 mod pulls;
+mod session;
 mod socket;
 mod supervisor;
 
@@ -21,7 +23,8 @@ pub use self::container::{Exit, RunError};
 pub use self::description::{AgentConfig, ContainerRequest, CreateRequest, DescribeError, MountError};
 pub use self::engine::EngineError;
 pub use self::isolator::{Docker, Settings};
-pub use self::parameters::ParameterError;
+pub use self::parameters::{ParameterError, check_parameter};
+pub use self::session::{AttachError, attach};
 pub use self::supervisor::{Supervisor, SupervisorConfig, main};
 
 /// Returns whether the container is of type `DOCKER`.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::container::{self, Container, RunError};
 use super::engine::EngineError;
-use super::{AgentConfig, CreateRequest};
+use super::{AgentConfig, CreateRequest, session};
 
 /// The exit code for a container that failed to start, as with `docker run`.
 const NOT_STARTED: u8 = 125;
@@ -91,7 +91,21 @@ impl Supervisor {
 
 /// `mesos containerizer docker`: runs a custom executor in a container and exits with its exit code. On
 /// SIGTERM, sends the stop signal to the executor.
+///
+/// With the further arguments `exec SOCKET ID`, it relays an exec session instead.
 pub fn main() -> ExitCode {
+    let exit_code = |code: Option<i64>| {
+        code.and_then(|it| u8::try_from(it).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
+    };
+    let not_started = |error: &dyn std::error::Error| {
+        eprintln!("{}", with_causes(error));
+        ExitCode::from(NOT_STARTED)
+    };
+    if let [_, _, _, word, socket, exec] = &std::env::args().collect::<Vec<_>>()[..]
+        && word == "exec"
+    {
+        return session::relay(socket.as_ref(), exec).map_or_else(|error| not_started(&error), exit_code);
+    }
     let config = SupervisorConfig::from_environment();
     let Some((description, config)) = config.and_then(|it| Some((it.executor.clone()?, it))) else {
         eprintln!("`mesos containerizer docker` must be started by an agent");
@@ -110,13 +124,7 @@ pub fn main() -> ExitCode {
         });
     }
     match supervisor.start(&description) {
-        Ok((container, output)) => {
-            let code = container.follow(output).code;
-            code.and_then(|code| u8::try_from(code).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
-        }
-        Err(error) => {
-            eprintln!("{}", with_causes(&error));
-            ExitCode::from(NOT_STARTED)
-        }
+        Ok((container, output)) => exit_code(container.follow(output).code.map(i64::from)),
+        Err(error) => not_started(&error),
     }
 }

@@ -102,6 +102,11 @@ pub trait Isolator: Send + Sync + 'static {
         None
     }
 
+    /// Returns the GPUs that the isolator shares with Docker containers.
+    fn gpu_pool(&self) -> Option<Arc<gpu::GpuPool>> {
+        None
+    }
+
     /// Like [`service_backend`](Self::service_backend), for an isolator that routes stacks but no published ports.
     fn stack_backend(&self) -> Option<Box<dyn mesos_discovery::Backend>> {
         None
@@ -231,17 +236,41 @@ impl From<SetupError> for IsolationError {
 }
 
 /// The Apache Mesos isolators that are deliberately unsupported, with the reason.
-const UNSUPPORTED: [(&str, &str); 9] = [
-    ("appc/runtime", "the image format is obsolete"),
-    ("cgroups/net_cls", "firewalls can match cgroups by path"),
-    ("cgroups/net_prio", "cgroups v2 does not have it"),
-    ("docker/volume", "the tool that it calls is not maintained any more"),
+const UNSUPPORTED: [(&str, &str); 3] = [
     ("filesystem/shared", "`filesystem/linux` replaces it"),
-    ("linux/devices", "containers get only the default devices, and GPUs through `gpu/nvidia`"),
     ("network/port_mapping", "CNI networks replace it"),
     ("volume/csi", "there are no resource providers"),
-    ("volume/docker", "the tool that it calls is not maintained any more"),
 ];
+
+/// The Apache Mesos isolators that cause only a warning, with the reason. They do nothing unless a task or another flag
+/// asks for their feature, and that request is refused.
+const IGNORED: [(&str, &str); 6] = [
+    ("appc/runtime", "tasks with Appc images fail"),
+    ("cgroups/net_cls", "firewalls can match cgroups by path"),
+    ("cgroups/net_prio", "cgroups v2 does not have it"),
+    ("docker/volume", "only containers of type DOCKER can use Docker's volume drivers"),
+    ("linux/devices", "containers get only the default devices, and GPUs through `gpu/nvidia`"),
+    ("volume/docker", "only containers of type DOCKER can use Docker's volume drivers"),
+];
+
+fn unknown(name: &str) -> IsolationError {
+    match UNSUPPORTED.iter().find(|it| it.0 == name) {
+        Some((_, why)) => IsolationError::Unsupported(name.to_owned(), why),
+        None => IsolationError::Unknown(name.to_owned()),
+    }
+}
+
+/// Checks a name in `--isolation`, regardless of the machine. Returns the reason if the isolator has no effect.
+///
+/// # Errors
+/// [`IsolationError::Unsupported`] or [`IsolationError::Unknown`].
+pub fn check_name(name: &str) -> Result<Option<&'static str>, IsolationError> {
+    match IGNORED.iter().find(|it| it.0 == name) {
+        Some((_, why)) => Ok(Some(why)),
+        None if expand_alias(name).into_iter().all(needs::is_known) => Ok(None),
+        None => Err(unknown(name)),
+    }
+}
 
 /// The isolator settings from the agent's flags.
 #[derive(Debug, Clone)]
@@ -310,7 +339,10 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
         if names.iter().any(|other| other == name) {
             return Err(IsolationError::Twice(name.to_owned()));
         }
-        names.push(name.to_owned());
+        match IGNORED.iter().find(|it| it.0 == name) {
+            Some((_, why)) => tracing::warn!("--isolation: `{name}` has no effect: {why}"),
+            None => names.push(name.to_owned()),
+        }
     }
     names.sort_by_key(|name| match name.as_str() {
         // First, because other mounts go into the root filesystem.
@@ -390,13 +422,7 @@ pub fn named(isolation: &str, settings: &Settings) -> Result<Isolators, Isolatio
                 may_share: !flags.disallow_sharing_agent_ipc_namespace,
                 default_bytes: flags.default_container_shm_size.map(|size| *size),
             }),
-            _ => {
-                let unsupported = UNSUPPORTED.iter().find(|it| it.0 == name);
-                return Err(match unsupported {
-                    Some((_, why)) => IsolationError::Unsupported(name, why),
-                    None => IsolationError::Unknown(name),
-                });
-            }
+            _ => return Err(unknown(&name)),
         });
     }
     if isolators.iter().all(|isolator| isolator.name() != "filesystem/linux") {

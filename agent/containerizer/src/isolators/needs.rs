@@ -85,6 +85,10 @@ fn of(isolator: &str) -> &'static [Prerequisite] {
     NEEDS.iter().find(|it| it.0 == isolator).map_or(&[], |it| it.2)
 }
 
+pub(super) fn is_known(isolator: &str) -> bool {
+    NEEDS.iter().any(|it| it.0 == isolator)
+}
+
 /// Returns whether the launcher creates namespaces for this isolator.
 pub(super) fn namespaces(isolator: &str) -> bool {
     of(isolator).iter().any(|need| matches!(need, Administrator | Namespaces))

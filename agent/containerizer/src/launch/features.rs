@@ -1,8 +1,9 @@
 //! Rejects containers that request features which the enabled isolators do not provide.
 
 use mesos_api::v1::linux_info::IpcMode;
+use mesos_api::v1::volume::source;
 use mesos_api::v1::{
-    ContainerInfo, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation,
+    ContainerInfo, Image, LinuxInfo, NetworkInfo, Volume, container_info, image, mount_propagation,
 };
 
 use super::{IsolationFeature, SandboxError};
@@ -14,13 +15,43 @@ fn shares_mounts(volume: &Volume) -> bool {
     propagation.is_some_and(|it| it.mode() == mount_propagation::Mode::Bidirectional)
 }
 
+fn images(container: &ContainerInfo) -> impl Iterator<Item = &Image> {
+    let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
+    image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()))
+}
+
+fn refusals(container: &ContainerInfo) -> impl Iterator<Item = SandboxError> + use<> {
+    let has_source =
+        |kind| container.volumes.iter().filter_map(|it| it.source.as_ref()).any(|it| it.r#type() == kind);
+    let unsupported = [
+        (
+            images(container).any(|it| it.r#type() != image::Type::Docker),
+            "an image that is not in Docker or OCI format",
+        ),
+        (container.volumes.iter().any(shares_mounts), "a volume with BIDIRECTIONAL mount propagation"),
+        (has_source(source::Type::DockerVolume), "a DOCKER_VOLUME in a container of type MESOS"),
+        (has_source(source::Type::CsiVolume), "a CSI_VOLUME"),
+    ];
+    let unsupported =
+        unsupported.into_iter().filter(|it| it.0).map(|(_, what)| SandboxError::Unsupported(what));
+    ineffective_field(container)
+        .map(|(field, why)| SandboxError::Ineffective { field, why })
+        .into_iter()
+        .chain(unsupported)
+}
+
+/// Returns the errors with which every agent refuses a container of type `MESOS`, whatever its isolators are.
+pub fn unsupported_features(container: &ContainerInfo) -> Vec<String> {
+    refusals(container).map(|error| error.to_string()).collect()
+}
+
 /// Returns the first field of a `MESOS` container that would have no effect, with the reason.
 fn ineffective_field(container: &ContainerInfo) -> Option<(&'static str, &'static str)> {
     const HOST_NETWORK: &str = "the container is in the host's network; name a network in `network_infos`";
     let unnamed = || container.network_infos.iter().filter(|network| network.name.is_none());
     let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
-    let images = image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
-    let has_credential = images.filter_map(|it| it.docker.as_ref()).any(|it| it.credential.is_some());
+    let has_credential =
+        images(container).filter_map(|it| it.docker.as_ref()).any(|it| it.credential.is_some());
     let asks_for_address =
         |network: &NetworkInfo| network.ip_addresses.iter().any(|it| it.ip_address.is_some());
     let fields = [
@@ -54,21 +85,11 @@ pub(super) fn refuse_unsupported(
     if container.r#type() == container_info::Type::Docker {
         return Err(SandboxError::Containerizer("a Docker container"));
     }
-    if let Some((field, why)) = ineffective_field(container) {
-        return Err(SandboxError::Ineffective { field, why });
-    }
-    let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
-    let images = || image.into_iter().chain(container.volumes.iter().filter_map(|it| it.image.as_ref()));
-    if images().any(|image| image.r#type() != image::Type::Docker) {
-        let what = "an image that is not in Docker or OCI format";
-        return Err(SandboxError::Unsupported(what));
-    }
-    if container.volumes.iter().any(shares_mounts) {
-        let what = "a volume with BIDIRECTIONAL mount propagation";
-        return Err(SandboxError::Unsupported(what));
+    if let Some(error) = refusals(container).next() {
+        return Err(error);
     }
     let features = [
-        (IsolationFeature::Image, images().next().is_some(), "an image", "docker/runtime"),
+        (IsolationFeature::Image, images(container).next().is_some(), "an image", "docker/runtime"),
         (IsolationFeature::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
         (
             IsolationFeature::Secrets,

@@ -35,6 +35,7 @@ use mesos_checkpoint::Layout;
 
 pub(super) use self::early::open_stderr;
 pub(super) use self::error::{LaunchError, step};
+pub use self::features::unsupported_features;
 pub(super) use self::fetch::{Confinement, fetch, fetch_to_cache};
 pub use self::fork_server::ForkServer;
 pub(super) use self::mounts::{create_in_sandbox, open_path, path_of};

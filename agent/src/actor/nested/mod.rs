@@ -20,7 +20,7 @@ use mesos_containerizer::output_tail::OutputTail;
 use mesos_containerizer::{ContainerConfig, Report, ReportKind, ResourceLimits, Termination};
 use nix::sys::signal::Signal;
 
-pub(crate) use self::session::{AttachTarget, SessionLaunch, SessionTarget};
+pub(crate) use self::session::{AttachTarget, Console, SessionLaunch, SessionTarget};
 use super::Agent;
 use super::ownership::named_user;
 use crate::actor::session::Session;

@@ -7,6 +7,7 @@ use libprocess::http::StatusCode;
 use libprocess::{Context, Future, Pid, Promise, Upid};
 use mesos_api::v1::{CommandInfo, ContainerId, FrameworkId, TaskId};
 use mesos_auth::{Action, Permissions};
+use mesos_containerizer::docker::is_for_docker;
 use mesos_containerizer::environment::variables;
 use mesos_containerizer::output_tail::OutputTail;
 use mesos_containerizer::{ContainerConfig, Report, Stdio};
@@ -33,8 +34,15 @@ pub(crate) struct SessionLaunch {
 /// The source of a container's stdin, stdout and stderr.
 pub(crate) enum AttachTarget {
     Session(Pid<Session>),
+    Console(Console),
+}
+
+/// The streams of a task's container.
+pub(crate) enum Console {
     /// A TTY that is served from this directory.
     Terminal(PathBuf),
+    /// A container of the Docker engine at this socket.
+    Docker(PathBuf, ContainerId),
 }
 
 /// The task or container that a session runs in.
@@ -82,7 +90,9 @@ impl Agent {
         }
         let user = launch.command.user.clone().filter(|_| self.flags.switch_user);
         let user = user.or_else(|| self.effective_user(&outer));
-        if !launch.permissions.allow(Action::LaunchSession, user.as_deref()) {
+        if !launch.permissions.allow(Action::LaunchSession, user.as_deref())
+            || !self.may_exec_in_docker(&launch.permissions, &outer)
+        {
             return Future::ready(Err(forbidden(&outer)));
         }
         let (Some(containerizer), Some([sandbox, _])) = (self.containerizer(), self.directories(&outer))
@@ -179,8 +189,26 @@ impl Agent {
             Some(NestedContainer { session: Some(session), .. }) => {
                 Ok(AttachTarget::Session(session.clone()))
             }
-            _ => Ok(AttachTarget::Terminal(self.workload.settings.layout.terminal(id))),
+            _ if self.is_in_docker(id) => {
+                let socket = self.flags.containerizers.docker_socket.clone();
+                Ok(AttachTarget::Console(Console::Docker(socket, id.root().clone())))
+            }
+            _ => Ok(AttachTarget::Console(Console::Terminal(self.workload.settings.layout.terminal(id)))),
         }
+    }
+
+    fn is_in_docker(&self, id: &ContainerId) -> bool {
+        let default = self.flags.containers.default_container_info.as_ref();
+        let executor = self.workload.executor_of(id.root());
+        executor.is_some_and(|it| is_for_docker(it.info.container.as_ref().or(default)))
+    }
+
+    /// A Docker container runs as its image's user, not as its task's, so the ACLs must allow sessions as root, as they
+    /// must for its launch. In a managed cluster, Docker is a privilege of the task's team instead.
+    pub(crate) fn may_exec_in_docker(&self, permissions: &Permissions, id: &ContainerId) -> bool {
+        !self.is_in_docker(id)
+            || permissions.directory().is_some()
+            || permissions.allow(Action::LaunchSession, Some("root"))
     }
 
     /// Like `attachable`, but first authorizes the client to attach to the container's input.

@@ -4,6 +4,7 @@
 //! The built-in executors send the same calls as libprocess messages ([`AgentCall`]).
 
 mod containers;
+mod logs;
 mod reads;
 mod standalone;
 
@@ -62,7 +63,9 @@ pub(super) fn call(agent: &mut Agent, mut request: Request, ctx: &mut Context<Ag
             true
         }
         // `may_read` checks the path.
-        Some(_) => matches!(call.r#type(), call::Type::ReadFile | call::Type::ListFiles),
+        Some(_) => {
+            matches!(call.r#type(), call::Type::ReadFile | call::Type::ListFiles | call::Type::ReadLog)
+        }
         None => authorize_call(agent, &agent.security.permissions(client.clone()), &call),
     };
     if !is_authorized {
@@ -201,6 +204,9 @@ fn operate(agent: &mut Agent, call: Call, by: Caller, ctx: &mut Context<Agent>) 
             return told.map(|told| told.map(|told| (StatusCode::OK, common::to_response(told))));
         }
     }
+    if kind == call::Type::ReadLog {
+        return logs::read(agent, call.read_log, client, ctx);
+    }
     if let Some(read) = reads::read(agent, &permissions, &call) {
         return read.map(|said| Ok((StatusCode::OK, Some(said))));
     }
@@ -212,6 +218,10 @@ fn operate(agent: &mut Agent, call: Call, by: Caller, ctx: &mut Context<Agent>) 
             | call::Type::MarkResourceProviderGone => {
                 format!("{} is not supported: this agent has no resource providers", kind.as_str_name())
             }
+            call::Type::UpdateContainerMemoryLimit => format!(
+                "{} is not supported: the master would not account for the memory; launch the task with `limits`",
+                kind.as_str_name()
+            ),
             _ => format!("{} is not implemented", kind.as_str_name()),
         };
         Future::ready(Err((StatusCode::NOT_IMPLEMENTED, why)))

@@ -131,7 +131,7 @@ impl InputForwarder {
             match agent.attachable_for_input(&id, &permissions) {
                 Err(refused) => Future::ready(Err(refused)),
                 Ok(AttachTarget::Session(session)) => Future::ready(Ok((session, false))),
-                Ok(AttachTarget::Terminal(directory)) => {
+                Ok(AttachTarget::Console(console)) => {
                     match Session::start(String::new(), Permissions::default(), ctx) {
                         Err(_) => Future::ready(Err((
                             StatusCode::SERVICE_UNAVAILABLE,
@@ -139,7 +139,7 @@ impl InputForwarder {
                         ))),
                         Ok(session) => {
                             let attached =
-                                session.dispatch(|it, ctx| it.attach(directory, false, ctx)).flatten();
+                                session.dispatch(|it, ctx| it.attach(console, false, ctx)).flatten();
                             attached.map(|attached| attached.map(|()| (session, true)))
                         }
                     }

@@ -122,19 +122,19 @@ pub(super) fn attach_output(
     wanted: ResponseFormat,
     ctx: &mut Context<Agent>,
 ) -> Future<Response> {
-    let directory = match agent.attachable(id) {
+    let console = match agent.attachable(id) {
         Err((status, why)) => return Future::ready(Response::text(status, why)),
         Ok(AttachTarget::Session(session)) => {
             let (response, records) = stream(wanted);
             session.call(|it, ctx| it.add_client(Client::Records(records), ctx));
             return Future::ready(response);
         }
-        Ok(AttachTarget::Terminal(directory)) => directory,
+        Ok(AttachTarget::Console(console)) => console,
     };
     let Ok(session) = Session::start(String::new(), Permissions::default(), ctx) else {
         return Future::ready(unavailable());
     };
-    let attached = session.dispatch(|it, ctx| it.attach(directory, true, ctx)).flatten();
+    let attached = session.dispatch(|it, ctx| it.attach(console, true, ctx)).flatten();
     attached.map(move |attached| match attached {
         Err((status, why)) => Response::text(status, why),
         Ok(()) => {

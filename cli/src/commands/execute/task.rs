@@ -70,9 +70,6 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
     if flags.image.is_none() && flags.containerizer == "docker" {
         return Err(usage_error("--containerizer=docker needs --image".to_owned()));
     }
-    if flags.tty && flags.containerizer == "docker" {
-        return Err(usage_error("--tty needs --containerizer=mesos".to_owned()));
-    }
     if !flags.argv.is_empty() && flags.shell {
         return Err(usage_error("--argv needs --no-shell".to_owned()));
     }
@@ -113,10 +110,15 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
 
 fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError> {
     let volumes = flags.common.task_volumes()?;
+    // Only query the size for `--tty`: without a terminal, the query spawns two processes.
+    let size = flags.tty.then(crossterm::terminal::size).and_then(Result::ok);
+    let window_size = size.map(|(columns, rows)| WindowSize { rows: rows.into(), columns: columns.into() });
+    let tty_info = flags.tty.then_some(TtyInfo { window_size });
     if let Some(image) = flags.image.clone().filter(|_| flags.containerizer == "docker") {
         return Ok(Some(ContainerInfo {
             r#type: container_info::Type::Docker as i32,
             docker: Some(container_info::DockerInfo { image, ..Default::default() }),
+            tty_info,
             volumes,
             ..Default::default()
         }));
@@ -126,13 +128,10 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError
         docker: Some(image::Docker { name: name.clone(), ..Default::default() }),
         ..Default::default()
     });
-    // Only query the size for `--tty`: without a terminal, the query spawns two processes.
-    let size = flags.tty.then(crossterm::terminal::size).and_then(Result::ok);
-    let window_size = size.map(|(columns, rows)| WindowSize { rows: rows.into(), columns: columns.into() });
     Ok((flags.tty || image.is_some() || !volumes.is_empty()).then(|| ContainerInfo {
         r#type: container_info::Type::Mesos as i32,
         mesos: image.map(|image| container_info::MesosInfo { image: Some(image) }),
-        tty_info: flags.tty.then_some(TtyInfo { window_size }),
+        tty_info,
         volumes,
         ..Default::default()
     }))

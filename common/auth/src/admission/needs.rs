@@ -13,26 +13,15 @@ use mesos_api::v1::{CommandInfo, ContainerInfo, ExecutorInfo, LinuxInfo, TaskInf
 use super::privilege::{GUARDED_RLIMITS, Privilege, absolute, capability};
 
 /// The options of `docker run` that give a container no access to the host. Every other option is a privilege.
+///
+/// That includes the options that name a file, such as `env-file`, which root opens, and `network-alias` and `ip`,
+/// which can take the place of another team's container.
+#[rustfmt::skip]
 const PLAIN_DOCKER_OPTIONS: &[&str] = &[
-    "add-host",
-    "cap-drop",
-    "dns",
-    "dns-opt",
-    "dns-option",
-    "dns-search",
-    "domainname",
-    "entrypoint",
-    "env",
-    "expose",
-    "hostname",
-    "init",
-    "label",
-    "read-only",
-    "shm-size",
-    "stop-signal",
-    "tmpfs",
-    "user",
-    "workdir",
+    "add-host", "cap-drop", "dns", "dns-opt", "dns-option", "dns-search", "domainname", "entrypoint", "env", "e", "expose",
+    "health-cmd", "health-interval", "health-retries", "health-start-interval", "health-start-period", "health-timeout",
+    "hostname", "h", "init", "interactive", "i", "label", "l", "no-healthcheck", "read-only", "rm", "shm-size",
+    "stop-signal", "stop-timeout", "tmpfs", "tty", "t", "user", "u", "workdir", "w",
 ];
 
 /// Whether a container shares namespaces with the host or with a parent container.

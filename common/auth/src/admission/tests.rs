@@ -93,6 +93,16 @@ fn docker_options_are_privileges_unless_known_to_be_plain() {
         ("device", "/dev/fuse:/dev/fuse", "device=/dev/fuse docker"),
         ("pid", "host", "host-namespace=pid docker"),
         ("pid", "container:other", "docker docker-option=pid"),
+        ("e", "A=b", "docker"),
+        ("v", "/:/host", "docker docker-option=v"),
+        ("mount", "type=bind,src=/,dst=/host", "docker docker-option=mount"),
+        ("gpus", "all", "docker docker-option=gpus"),
+        ("device", "nvidia.com/gpu=all", "docker docker-option=device"),
+        ("volumes-from", "other", "docker docker-option=volumes-from"),
+        ("env-file", "/etc/shadow", "docker docker-option=env-file"),
+        ("label-file", "/etc/shadow", "docker docker-option=label-file"),
+        ("cidfile", "id", "docker docker-option=cidfile"),
+        ("net-alias", "db", "docker docker-option=net-alias"),
         ("future", "", "docker docker-option=future"),
     ] {
         let docker = json!({"image": "i", "parameters": [{"key": key, "value": value}]});

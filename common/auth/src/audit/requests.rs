@@ -127,7 +127,7 @@ fn is_queue_read(request: &ObservedRequest, route: &str) -> bool {
 fn is_read_call(call: &str) -> bool {
     call.starts_with("GET_")
         || call.starts_with("WAIT_")
-        || matches!(call, "LIST_FILES" | "READ_FILE" | "SUBSCRIBE")
+        || matches!(call, "LIST_FILES" | "READ_FILE" | "READ_LOG" | "SUBSCRIBE")
 }
 
 fn body(request: &ObservedRequest, route: &str) -> Option<Value> {

@@ -43,6 +43,9 @@ impl Master {
                 return told.map(move |told| answer(told.map(common::to_response), media)).into();
             }
         }
+        if kind == call::Type::ReadLog {
+            return self.read_log(call.read_log, request, media, ctx);
+        }
         if kind == call::Type::GetMaintenanceStatus {
             let status = self.maintenance_status(permissions, ctx);
             let said = status.map(|status| Said {
@@ -76,6 +79,31 @@ impl Master {
             Ok(change) => self.change(&request, change, status, ctx),
             Err(error) => Response::text(error.status(), error.to_string()).into(),
         }
+    }
+
+    /// Clusterd's `READ_LOG`, which is `READ_FILE` for the master's log.
+    fn read_log(
+        &self,
+        asked: Option<call::ReadLog>,
+        request: Request,
+        media: Media,
+        ctx: &mut Context<Self>,
+    ) -> Answer {
+        let Some(asked) = asked else {
+            return Response::text(StatusCode::BAD_REQUEST, expected("read_log")).into();
+        };
+        let (places, may_read) = (self.setup.places.clone(), may_read(&self.setup.security));
+        let files = Readable { places, may_read, client: request.principal };
+        let read = ctx.blocking(move || {
+            let read = mesos_http::files::read(&files, "/master/log", asked.offset(), asked.length);
+            let said = read.map(|(size, data)| Said {
+                r#type: Some(response::Type::ReadLog.into()),
+                read_log: Some(response::ReadLog { size, data }),
+                ..Default::default()
+            });
+            answer(said.map(Some).map_err(|error| (error.status(), error.to_string())), media)
+        });
+        read.into()
     }
 
     /// The machines in maintenance, with the frameworks' inverse offer responses from the allocator.

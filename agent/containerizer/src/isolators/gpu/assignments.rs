@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::v1::ContainerId;
 
 /// The free and assigned GPUs, by minor number.
+#[derive(Debug)]
 pub(super) struct Assignments {
     free: BTreeSet<u32>,
     held: BTreeMap<ContainerId, BTreeSet<u32>>,
@@ -40,6 +41,10 @@ impl Assignments {
             self.free.insert(*gpu);
         }
         Ok(AssignmentChange { gained, lost })
+    }
+
+    pub(super) fn held(&self, container: &ContainerId) -> Vec<u32> {
+        self.held.get(container).into_iter().flatten().copied().collect()
     }
 
     /// Restores a recovered container's GPUs. Ignores GPUs that this agent does not manage.

@@ -38,7 +38,11 @@ pub(in crate::isolators) struct Nvidia;
 impl Driver for Nvidia {
     fn gpus(&self) -> Result<Vec<u32>, GpuError> {
         let find = || -> Result<Vec<u32>, NvmlError> {
-            let nvml = Nvml::init()?;
+            // Clusterd's agents read this variable, too.
+            let nvml = match std::env::var_os("MESOS_NVIDIA_LIB").filter(|path| !path.is_empty()) {
+                Some(path) => Nvml::builder().lib_path(&path).init()?,
+                None => Nvml::init()?,
+            };
             let minor = |index| nvml.device_by_index(index)?.minor_number();
             (0..nvml.device_count()?).map(minor).collect()
         };

@@ -1,19 +1,20 @@
 //! `gpu/nvidia`: assigns GPUs to containers and denies access to all other GPUs.
 //!
 //! The devices cgroup enforces the access. It is also the only record of the assignments, which are recovered
-//! from it after an agent restart.
+//! from it after an agent restart. Docker containers take their GPUs from the same [`GpuPool`].
 
 mod assignments;
 mod driver;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesos_api::v1::{ContainerId, Resource};
 use nvml_wrapper::error::NvmlError;
+use serde::{Deserialize, Serialize};
 
-use self::assignments::Assignments;
+use self::assignments::{AssignmentChange, Assignments};
 use self::driver::Driver;
 pub(super) use self::driver::Nvidia;
 use super::filesystem_linux::has_image;
@@ -119,16 +120,89 @@ impl Settings {
     }
 }
 
-pub(super) struct Gpus {
-    devices: Arc<dyn Devices>,
+/// An agent's GPUs, and the containers that hold them.
+#[derive(Debug)]
+pub struct GpuPool {
+    /// The minor numbers of all GPUs, in `nvidia-smi` order.
+    found: Vec<u32>,
     n: usize,
     assignments: Mutex<Assignments>,
-    controls: Vec<Device>,
-    /// All device nodes of the driver. Containers with an image see all of them, but can open only their own
-    /// GPUs.
+    /// The device nodes of the `n` GPUs, then the control devices. Containers of type MESOS with an image see all of
+    /// them, but can open only their own GPUs.
     files: Vec<PathBuf>,
     /// The mounts of the driver's binaries and libraries.
     volume: Vec<Mount>,
+}
+
+/// What a Docker container needs in order to use its GPUs. Empty if it has none.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub(crate) struct GpuGrant {
+    /// Indices into the `nvidia-smi` list.
+    pub(crate) indices: Vec<usize>,
+    pub(crate) devices: Vec<PathBuf>,
+    /// The driver's binaries and libraries, each with its path in the container.
+    pub(crate) driver_files: Vec<(PathBuf, PathBuf)>,
+}
+
+fn device_file(minor: &u32) -> PathBuf {
+    format!("/dev/nvidia{minor}").into()
+}
+
+impl GpuPool {
+    fn assignments(&self) -> MutexGuard<'_, Assignments> {
+        self.assignments.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Assigns a container the number of GPUs in its resources. Also returns the lock.
+    fn resize(
+        &self,
+        container: &ContainerId,
+        resources: &[Resource],
+    ) -> Result<(AssignmentChange, MutexGuard<'_, Assignments>), IsolatorError> {
+        let (n, mut assignments) = (scalar_amount(resources, "gpus") as usize, self.assignments());
+        let change = assignments.resize(container, n).map_err(|n_free| IsolatorError {
+            isolator: NAME,
+            what: format!("give {container} {n} GPUs"),
+            source: io::Error::other(format!("free GPUs: {n_free}")),
+        })?;
+        Ok((change, assignments))
+    }
+
+    /// Assigns GPUs to a Docker container.
+    pub(crate) fn grant(
+        &self,
+        container: &ContainerId,
+        resources: &[Resource],
+    ) -> Result<GpuGrant, IsolatorError> {
+        let held = self.resize(container, resources)?.1.held(container);
+        if held.is_empty() {
+            return Ok(GpuGrant::default());
+        }
+        Ok(GpuGrant {
+            indices: (0..self.found.len()).filter(|at| held.contains(&self.found[*at])).collect(),
+            devices: held.iter().map(device_file).chain(self.files[self.n..].iter().cloned()).collect(),
+            driver_files: self.volume.iter().map(|it| (it.source.clone(), it.target.clone())).collect(),
+        })
+    }
+
+    pub(crate) fn n_held(&self, container: &ContainerId) -> usize {
+        self.assignments().held(container).len()
+    }
+
+    /// Restores the `indices` of a recovered container's [`GpuGrant`].
+    pub(crate) fn restore(&self, container: &ContainerId, indices: &[usize]) {
+        self.assignments().restore(container, indices.iter().filter_map(|at| self.found.get(*at).copied()));
+    }
+
+    pub(crate) fn release(&self, container: &ContainerId) {
+        self.assignments().release(container);
+    }
+}
+
+pub(super) struct Gpus {
+    devices: Arc<dyn Devices>,
+    pool: Arc<GpuPool>,
+    controls: Vec<Device>,
 }
 
 impl Gpus {
@@ -138,9 +212,9 @@ impl Gpus {
         settings: &Settings,
         devices: Arc<dyn Devices>,
     ) -> Result<Gpus, GpuError> {
-        let gpus = settings.choose(&driver.gpus()?)?;
-        let mut files: Vec<_> =
-            gpus.iter().map(|minor| PathBuf::from(format!("/dev/nvidia{minor}"))).collect();
+        let found = driver.gpus()?;
+        let gpus = settings.choose(&found)?;
+        let mut files: Vec<_> = gpus.iter().map(device_file).collect();
         files.extend(CONTROLS.map(PathBuf::from));
         if let Some(missing) = files.iter().find(|path| driver.number(path).is_none()) {
             return Err(GpuError::NoDeviceFile(missing.clone()));
@@ -155,25 +229,15 @@ impl Gpus {
             read_only: true,
             ..Mount::default()
         });
-        Ok(Gpus {
-            devices,
-            n: gpus.len(),
-            volume: volume.collect(),
-            assignments: Mutex::new(Assignments::new(gpus)),
-            controls,
-            files,
-        })
+        let (n, assignments) = (gpus.len(), Mutex::new(Assignments::new(gpus)));
+        let pool = Arc::new(GpuPool { found, n, assignments, files, volume: volume.collect() });
+        Ok(Gpus { devices, pool, controls })
     }
 
     /// Assigns a container the number of GPUs in its resources.
     fn assign(&self, container: &ContainerId, resources: &[Resource]) -> Result<(), IsolatorError> {
-        let n = scalar_amount(resources, "gpus") as usize;
-        let mut assignments = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
-        let change = assignments.resize(container, n).map_err(|n_free| IsolatorError {
-            isolator: NAME,
-            what: format!("give {container} {n} GPUs"),
-            source: io::Error::other(format!("free GPUs: {n_free}")),
-        })?;
+        // No other container may gain a GPU before this one has lost it.
+        let (change, _locked) = self.pool.resize(container, resources)?;
         let set = |gpus: Vec<u32>, is_allowed| {
             gpus.into_iter().try_for_each(|minor| self.devices.allow(container, (MAJOR, minor), is_allowed))
         };
@@ -197,7 +261,11 @@ impl Isolator for Gpus {
     }
 
     fn gpus(&self) -> Option<usize> {
-        Some(self.n)
+        Some(self.pool.n)
+    }
+
+    fn gpu_pool(&self) -> Option<Arc<GpuPool>> {
+        Some(self.pool.clone())
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
@@ -210,10 +278,10 @@ impl Isolator for Gpus {
         if has_image(config.container.as_ref()) {
             let same =
                 |path: &PathBuf| Mount { source: path.clone(), target: path.clone(), ..Mount::default() };
-            mounts.extend(self.files.iter().map(same));
+            mounts.extend(self.pool.files.iter().map(same));
         }
         if config.image.as_ref().is_some_and(|image| wants_driver(image)) {
-            mounts.extend(self.volume.iter().cloned());
+            mounts.extend(self.pool.volume.iter().cloned());
         }
         Ok(Preparation { mounts, ..Preparation::default() })
     }
@@ -228,7 +296,7 @@ impl Isolator for Gpus {
     }
 
     fn recover(&self, running: &[ContainerId]) -> Result<(), IsolatorError> {
-        let mut assignments = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut assignments = self.pool.assignments();
         for container in running.iter().filter(|id| id.parent.is_none()) {
             let devices = self.devices.allowed(container).into_iter();
             let gpus = devices.filter(|(major, _)| *major == MAJOR).map(|(_, minor)| minor);
@@ -238,7 +306,7 @@ impl Isolator for Gpus {
     }
 
     fn cleanup(&self, container: &ContainerId) -> Result<(), IsolatorError> {
-        self.assignments.lock().unwrap_or_else(PoisonError::into_inner).release(container);
+        self.pool.release(container);
         Ok(())
     }
 }
