@@ -141,6 +141,23 @@ fn agent_reregisters_after_the_leader_crashes() {
 }
 
 #[test]
+fn an_unregistered_agent_obeys_only_the_leader() {
+    let stage = FailoverFixture::new(LONG);
+    let [one, two] = &stage.masters;
+    one.get(|it| it.silent = true);
+    one.reports_leader(1, Some(one));
+    one.until("an attempt", |it| it.registrations == 1);
+    let agent = one.get(|it| it.agent.clone());
+    two.get(|it| it.agent = agent);
+    two.send(ShutdownMessage { message: Some("from a standby".to_owned()) });
+    two.send(PingSlaveMessage { connected: false });
+    two.until("the agent has handled both", |it| it.pongs == 1);
+    one.send(ShutdownMessage { message: Some("from the leader".to_owned()) });
+    stage.agent.ended().wait(DEADLINE).unwrap();
+    assert!(stage.agent.failure().unwrap().contains("from the leader"));
+}
+
+#[test]
 fn a_busy_master_sets_the_time_of_the_next_attempt() {
     let stage = FailoverFixture::new(LONG);
     let [one, _] = &stage.masters;

@@ -228,6 +228,15 @@ impl Upid {
         Upid::from_parts(id.into(), self.0.address, self.0.claimed_from, None)
     }
 
+    /// Returns `other` as it would appear as a sender, if this sender may speak for it: if both are on one node, or if this
+    /// sender is only claimed and `other` differs in its port. Apache's wire protocol cannot tell the programs of a machine
+    /// apart anyway. The result is then claimed too, so it never equals a verified sender or a sender on another machine.
+    pub fn vouch_for(&self, other: &Upid) -> Option<Upid> {
+        let (own, address) = (self.0.address, other.0.address);
+        let may = own == address || self.0.claimed_from.is_some() && own.ip() == address.ip();
+        may.then(|| Upid::from_parts(other.id().into(), address, self.0.claimed_from, None))
+    }
+
     /// Whether both processes are on the same node.
     pub fn is_on_same_node(&self, other: &Upid) -> bool {
         self.0.address == other.0.address && self.0.claimed_from == other.0.claimed_from

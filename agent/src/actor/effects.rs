@@ -96,9 +96,7 @@ impl Agent {
             }
             Effect::ExitedExecutor { framework_id, executor_id, status } => {
                 let slave_id = self.workload.agent_id();
-                if let Some(master) = self.registration.registered_with() {
-                    ctx.send(master, ExitedExecutorMessage { slave_id, framework_id, executor_id, status });
-                }
+                self.report_exit(ExitedExecutorMessage { slave_id, framework_id, executor_id, status }, ctx);
             }
             Effect::After { delay, container_id, timeout } => {
                 let id = container_id.clone();

@@ -13,6 +13,11 @@ use super::{Agent, AgentState};
 use crate::status_updates::TaskKey;
 use crate::workload::RunTask;
 
+/// Returns the PID of a framework's driver. For an HTTP framework, Apache's master sends the null PID `@0.0.0.0:0`.
+fn driver_pid(pid: Option<String>) -> Option<String> {
+    pid.filter(|pid| !pid.starts_with('@'))
+}
+
 impl Agent {
     pub(super) fn run_task(&mut self, from: &Upid, message: RunTaskMessage, ctx: &mut Context<Self>) {
         if !self.admit_from_master(from, "run task", ctx) || self.state == AgentState::Terminating {
@@ -22,7 +27,7 @@ impl Agent {
         framework.id = framework.id.or(message.framework_id);
         let run = RunTask {
             framework,
-            framework_pid: message.pid,
+            framework_pid: driver_pid(message.pid),
             task: message.task,
             resource_versions: message.resource_version_uuids,
             launch_executor: message.launch_executor,
@@ -77,7 +82,11 @@ impl Agent {
     }
 
     pub(super) fn kill_task(&mut self, from: &Upid, message: KillTaskMessage, ctx: &mut Context<Self>) {
-        if self.accept_from_master(from, "kill task", ctx) && self.state != AgentState::Terminating {
+        // Without an ID, the agent could not report that the task is unknown.
+        if self.accept_from_master(from, "kill task", ctx)
+            && self.state != AgentState::Terminating
+            && self.id().is_some()
+        {
             self.act(ctx, |workload| {
                 workload.kill_task(&message.framework_id, &message.task_id, message.kill_policy);
             });
@@ -119,7 +128,7 @@ impl Agent {
             return;
         }
         self.act(ctx, |workload| {
-            workload.update_framework(&message.framework_id, message.pid, message.framework_info);
+            workload.update_framework(&message.framework_id, driver_pid(message.pid), message.framework_info);
         });
         // The scheduler may have failed over, so resend all unacknowledged updates.
         self.resume_updates();
@@ -137,14 +146,16 @@ impl Agent {
         {
             return;
         }
-        if message.slave_id == self.workload.agent_id() {
+        // A reregistration on its way lists the task, so the master would wait forever for an update that is not resent.
+        if self.state != AgentState::Disconnected && message.slave_id == self.workload.agent_id() {
             let key = TaskKey { framework_id: message.framework_id, task_id: message.task_id };
             self.acknowledged(key, message.uuid, ctx);
         }
     }
 
     pub(super) fn drain(&mut self, from: &Upid, message: DrainSlaveMessage, ctx: &mut Context<Self>) {
-        if self.accept_from_master(from, "drain", ctx) && self.state == AgentState::Running {
+        // Apache's master sends this only once, and after a failover before it confirms the reregistration.
+        if self.accept_from_master(from, "drain", ctx) && self.state != AgentState::Terminating {
             self.act(ctx, |workload| workload.drain(message.config));
         }
     }

@@ -77,7 +77,7 @@ impl Agent {
 
     /// Handles an overloaded master's request to retry the registration later.
     pub(super) fn come_back(&mut self, from: &Upid, message: RetryAfter, ctx: &mut Context<Self>) {
-        if !self.admit_answer(from, "come back", ctx) || self.state != AgentState::Disconnected {
+        if !self.admit_from_master(from, "come back", ctx) || self.state != AgentState::Disconnected {
             return;
         }
         let wait = message.wait(ctx.rng());

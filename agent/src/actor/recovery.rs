@@ -180,7 +180,7 @@ impl Agent {
     /// Unregisters from the master, shuts down all executors and terminates the agent. The master does not
     /// wait for the agent to return, and the next agent on this host gets a new ID.
     pub(crate) fn retire(&mut self, reason: &str, ctx: &mut Context<Self>) {
-        if let Some(master) = self.registration.registered_with() {
+        if let Some(master) = self.registration.master().filter(|_| self.id().is_some()) {
             ctx.send(master, UnregisterSlaveMessage { slave_id: self.workload.agent_id() });
         }
         self.shut_down(reason, ctx);

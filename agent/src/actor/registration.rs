@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use libprocess::{Backoff, Context, Limiter, Timer, Upid};
 use mesos_api::internal::{
-    ClockReadingMessage, PingSlaveMessage, PongSlaveMessage, ReadClockMessage, RegisterSlaveMessage,
-    SlaveRegisteredMessage, SlaveReregisteredMessage, UpdateSlaveMessage, update_slave_message,
+    ClockReadingMessage, ExitedExecutorMessage, PingSlaveMessage, PongSlaveMessage, ReadClockMessage,
+    RegisterSlaveMessage, SlaveRegisteredMessage, SlaveReregisteredMessage, UpdateSlaveMessage,
+    update_slave_message,
 };
 use mesos_api::v1::agent_info::{Capability, capability};
 use mesos_api::v1::{AgentId, Uuid};
@@ -15,6 +16,7 @@ use mesos_checkpoint::journal;
 use mesos_detector::{Follower, Lineage, Masters};
 
 use super::{Agent, AgentState};
+use crate::workload::ExecutorState;
 
 /// The default ping timeout. The master may send a different one.
 const PING_TIMEOUT: Duration = Duration::from_secs(75);
@@ -51,6 +53,9 @@ pub(crate) struct Registration {
     pub(super) registered_with: Option<Upid>,
     /// The master that this agent has authenticated with.
     pub(super) authenticated_with: Option<Upid>,
+    /// The executors that have exited since the agent sent a reregistration, which may list them. `None` unless a
+    /// reregistration awaits its confirmation.
+    unreported_exits: Option<Vec<ExitedExecutorMessage>>,
     /// Identifies the latest authentication attempt.
     n_authentications: u64,
     pub(super) attempt: Option<Timer>,
@@ -72,6 +77,7 @@ impl Registration {
             spread: Duration::MAX,
             registered_with: None,
             authenticated_with: None,
+            unreported_exits: None,
             n_authentications: 0,
             attempt: None,
             ping: None,
@@ -103,8 +109,8 @@ impl Registration {
     }
 
     /// Returns the master that this agent is registered or registering with.
-    fn master(&self) -> Option<&Upid> {
-        self.registered_with.as_ref().or(self.leader())
+    pub(super) fn master(&self) -> Option<&Upid> {
+        self.registered_with.as_ref().or(self.leader().filter(|_| !self.awaits_lineage()))
     }
 
     /// Returns whether to answer a ping: it must come from the master's node. An unregistered agent answers
@@ -122,19 +128,17 @@ pub(crate) fn capabilities() -> Vec<Capability> {
 impl Agent {
     /// Returns whether a message is from the master. If not, logs that it is ignored.
     pub(super) fn admit_from_master(&mut self, from: &Upid, what: &str, ctx: &Context<Self>) -> bool {
-        let is_master = self.registration.master() == Some(from);
+        let is_master =
+            self.registration.master().is_some_and(|master| match self.registration.registered_with {
+                Some(_) => from == master,
+                // Only the confirmation tells how the leader appears as a sender: with another address, or unverified under
+                // Apache's protocol. A master may send a drain, a kill or a shutdown before the confirmation, or instead of it.
+                None => ctx.is_same_process(from, master),
+            });
         if !is_master {
             self.log_unknown_sender(from, what, ctx);
         }
         is_master
-    }
-
-    /// Like `is_from_master`, for registration responses. The master may respond from a different address
-    /// than the agent used; the agent then switches to that address.
-    pub(super) fn admit_answer(&mut self, from: &Upid, what: &str, ctx: &mut Context<Self>) -> bool {
-        self.launch_queued_tasks(ctx);
-        let asked = self.registration.leader().filter(|_| self.registration.registered_with.is_none());
-        asked.is_some_and(|asked| ctx.is_same_process(from, asked)) || self.admit_from_master(from, what, ctx)
     }
 
     /// Logs an ignored message from another process, at most once per [`UNKNOWN_SENDER_LOG_INTERVAL`].
@@ -200,6 +204,7 @@ impl Agent {
             ctx.send(&master, message);
         } else {
             self.launch_queued_tasks(ctx);
+            self.registration.unreported_exits.get_or_insert_default();
             let mut message = self.workload.reregistration();
             message.version = version;
             message.conditions = self.health.conditions();
@@ -268,7 +273,10 @@ impl Agent {
         // request.
         let reregisters = self.state == AgentState::Disconnected && self.workload.info.id.is_some();
         let is_late = reregisters && self.workload.info.id.as_ref() != Some(&message.slave_id);
-        if !self.admit_answer(from, "registered", ctx) || is_late || !self.accept_id(&message.slave_id, ctx) {
+        if !self.accept_from_master(from, "registered", ctx)
+            || is_late
+            || !self.accept_id(&message.slave_id, ctx)
+        {
             return;
         }
         let timeout = message.connection.and_then(|connection| connection.total_ping_timeout_seconds);
@@ -287,7 +295,7 @@ impl Agent {
         // An agent without an ID never asked to reregister. The response is for a previous agent at this
         // address.
         let is_late = self.workload.info.id.is_none();
-        if !self.admit_answer(from, "re-registered", ctx)
+        if !self.accept_from_master(from, "re-registered", ctx)
             || is_late
             || !self.accept_id(&message.slave_id, ctx)
         {
@@ -329,7 +337,9 @@ impl Agent {
             timeout.map_or(PING_TIMEOUT, |secs| Duration::from_secs_f64(secs.min(1e9)));
         self.expect_ping(ctx);
         if self.state == AgentState::Running {
-            return;
+            // The master has handled a retry, which made it forget the revocable resources. Apache's master also waits for
+            // this report before it considers an agent drained.
+            return self.report_resources(master, ctx);
         }
         if let Some(attempt) = self.registration.attempt.take() {
             attempt.cancel();
@@ -341,6 +351,32 @@ impl Agent {
         ctx.link(master);
         self.checkpoint_registration(ctx);
         self.resume_updates();
+        self.report_resources(master, ctx);
+        for exit in self.registration.unreported_exits.take().into_iter().flatten() {
+            let successor = self.workload.caller(&exit.framework_id, &exit.executor_id);
+            if !successor.is_ok_and(|it| it.state != ExecutorState::Terminated) {
+                ctx.send(master, exit);
+            }
+        }
+        self.report_health(ctx);
+        self.report_routes(master, ctx);
+        if let Some(features) = &self.features {
+            ctx.send(master, features.clone());
+        }
+        self.retry_operations(ctx);
+    }
+
+    /// Reports an executor's exit, so that the master releases the executor's resources.
+    pub(super) fn report_exit(&mut self, exit: ExitedExecutorMessage, ctx: &mut Context<Self>) {
+        if let Some(master) = self.registration.registered_with() {
+            ctx.send(master, exit);
+        } else if let Some(exits) = &mut self.registration.unreported_exits {
+            exits.push(exit);
+        }
+    }
+
+    /// Sends the revocable resources and the unacknowledged operations.
+    fn report_resources(&self, master: &Upid, ctx: &mut Context<Self>) {
         let (_, resource_version_uuid) = self.version();
         let message = UpdateSlaveMessage {
             slave_id: self.workload.agent_id(),
@@ -353,13 +389,7 @@ impl Agent {
             ..Default::default()
         };
         ctx.send(master, message);
-        self.report_health(ctx);
-        self.report_routes(master, ctx);
-        if let Some(features) = &self.features {
-            ctx.send(master, features.clone());
-        }
         self.send_operation_updates(ctx);
-        self.retry_operations(ctx);
     }
 
     fn expect_ping(&mut self, ctx: &mut Context<Self>) {

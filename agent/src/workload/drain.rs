@@ -10,7 +10,7 @@ use super::framework::is_capable_of;
 use super::{Effect, Workload, task_state};
 
 impl Workload {
-    /// Starts or updates a drain. The master resends the request until the agent is drained.
+    /// Starts or updates a drain. The master may repeat the request.
     pub(crate) fn drain(&mut self, config: DrainConfig) {
         if self.frameworks.is_empty() {
             return;

@@ -86,6 +86,15 @@ fn calls() -> Vec<(Value, u16, u16)> {
             200,
         ),
         (of("READ_FILE", json!({ "path": "/slave/log", "offset": 0 })), 403, 200),
+        (of("READ_LOG", json!({ "source": "AGENT" })), 403, 200),
+        (
+            of(
+                "UPDATE_CONTAINER_MEMORY_LIMIT",
+                json!({ "container_id": alone, "memory_limit": { "value": 1 } }),
+            ),
+            501,
+            501,
+        ),
         (of("LAUNCH_NESTED_CONTAINER", json!({ "container_id": inside })), 403, 400),
         (of("WAIT_NESTED_CONTAINER", json!({ "container_id": inside })), 403, 404),
         (of("KILL_NESTED_CONTAINER", json!({ "container_id": inside })), 403, 404),

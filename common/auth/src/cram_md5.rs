@@ -137,6 +137,11 @@ impl Sessions {
         }
     }
 
+    /// Returns the number of the open attempt that authenticates `client`.
+    pub fn attempt_of(&self, client: &Upid) -> Option<u64> {
+        self.latest.get(client).copied()
+    }
+
     /// Removes an attempt and returns its session process, if the attempt was still open.
     pub fn remove_attempt(&mut self, attempt: u64) -> Option<Upid> {
         let (client, session) = self.open.remove(&attempt)?;

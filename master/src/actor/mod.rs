@@ -26,6 +26,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authentication::{WaitingRegistrations, after_authentication};
 use lease::LeaseGate;
 use libprocess::access::Network;
 use libprocess::http::{Method, Realm, RouteOptions};
@@ -159,6 +160,7 @@ pub struct Master {
     /// Operator requests waiting for a registry write.
     requests: BTreeMap<RequestId, Promise<Result<(), OperatorError>>>,
     authenticating: cram_md5::Sessions,
+    waiting_registrations: WaitingRegistrations,
     /// The credential with which each connected driver or agent has authenticated.
     peer_credentials: BTreeMap<Upid, mesos_auth::Account>,
     passwords: passwords::PasswordQueue,
@@ -175,8 +177,8 @@ impl Process for Master {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         // Schedulers.
         ctx.install(Self::submit_scheduler);
-        ctx.install(on(Cluster::register_framework));
-        ctx.install(on(Cluster::reregister_framework));
+        ctx.install(after_authentication(on(Cluster::register_framework), |_| true));
+        ctx.install(after_authentication(on(Cluster::reregister_framework), |_| true));
         ctx.install(on(Cluster::unregister_framework));
         ctx.install(on(Cluster::deactivate_framework_message));
         ctx.install(on(Cluster::resource_request));
@@ -186,13 +188,13 @@ impl Process for Master {
         ctx.install(on(Cluster::acknowledge_status));
         ctx.install(on(Cluster::framework_to_executor));
         ctx.install(on(Cluster::reconcile_tasks));
-        ctx.install(on(Cluster::driver_call));
+        ctx.install(after_authentication(on(Cluster::driver_call), |call| call.subscribe.is_some()));
         ctx.install_raw(ProblemReport::name(), Self::problem_report);
         ctx.install_raw(TableUpdate::name(), Self::table_update);
         ctx.install_raw(CapacityRequest::name(), Self::capacity_request);
         // Agents. Their pongs go to the observer.
-        ctx.install(on(Cluster::register_agent));
-        ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_agent);
+        ctx.install(after_authentication(on(Cluster::register_agent), |_| true));
+        ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_after_authentication);
         ctx.install(on(Cluster::unregister_slave));
         ctx.install(on(Cluster::update_agent));
         ctx.install(on(Cluster::agent_health));
@@ -395,7 +397,7 @@ impl Process for Master {
 /// Adapts a cluster event method into a rate-limited, lease-checked message handler.
 fn on<M: Message>(
     event: impl Fn(&mut Cluster, &Upid, M) + Copy + Send + 'static,
-) -> impl Fn(&mut Master, &Upid, M, &mut Context<Master>) + Send + 'static {
+) -> impl Fn(&mut Master, &Upid, M, &mut Context<Master>) + Copy + Send + 'static {
     move |master, from, message, ctx| {
         let principal = master.cluster.frameworks.principal_at(from).map(str::to_owned);
         if let Some(principal) = &principal {
@@ -451,6 +453,7 @@ impl Master {
             whitelist: Whitelist::new(setup.whitelist.clone()),
             requests: BTreeMap::new(),
             authenticating: cram_md5::Sessions::new(MAX_AUTHENTICATING),
+            waiting_registrations: WaitingRegistrations::default(),
             peer_credentials: BTreeMap::new(),
             passwords: passwords::PasswordQueue::new(),
             directory_edits: Default::default(),

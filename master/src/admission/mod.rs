@@ -47,7 +47,7 @@ impl Admission {
 
 impl Master {
     /// Queues an undecoded `ReregisterSlaveMessage`.
-    pub(crate) fn reregister_agent(&mut self, from: &Upid, _: &str, body: Bytes, ctx: &mut Context<Self>) {
+    pub(crate) fn reregister_agent(&mut self, from: &Upid, body: Bytes, ctx: &mut Context<Self>) {
         if !self.leads {
             return self.count(Cow::Borrowed("master/dropped_messages"), ctx);
         }

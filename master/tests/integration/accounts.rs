@@ -124,6 +124,7 @@ fn calls() -> Vec<(Value, u16, u16)> {
         (of("SET_LOGGING_LEVEL", json!({ "level": 0, "duration": { "nanoseconds": 1 } })), 501),
         (of("LIST_FILES", json!({ "path": "/master/log" })), 200),
         (of("READ_FILE", json!({ "path": "/master/log", "offset": 0 })), 200),
+        (of("READ_LOG", json!({})), 200),
         (of("UPDATE_WEIGHTS", json!({ "weight_infos": [{ "role": "prod", "weight": 2 }] })), 200),
         (of("UPDATE_QUOTA", json!({ "quota_configs": [{ "role": "dev" }] })), 200),
         (of("SET_QUOTA", json!({ "quota_request": { "role": "dev" } })), 400),

@@ -52,6 +52,22 @@ fn a_driver_runs_a_task() {
 }
 
 #[test]
+fn a_verified_sender_cannot_authenticate_another_port() {
+    let dir = tempfile::tempdir().unwrap();
+    let credentials = dir.path().join("credentials");
+    std::fs::write(&credentials, r#"{"credentials":[{"principal":"a","secret":"b"}]}"#).unwrap();
+    let mut flags = in_memory();
+    flags.security.credentials = Some(credentials);
+    let node = node();
+    let master = mesos_master::start(&node, flags).unwrap();
+    let (driver, scheduler) = Driver::spawn(&node, "scheduler", master.pid.upid(), framework());
+    scheduler.expect("registered");
+    Driver::send(&driver, AuthenticateMessage { pid: format!("victim@{}:1", node.address().ip()) });
+    scheduler.expect("unauthenticated the pid to authenticate must have");
+    node.shutdown().wait(TIMEOUT).unwrap();
+}
+
+#[test]
 fn messages_that_wait_under_a_limit_are_bounded() {
     let limits =
         r#"{"limits":[{"principal":"many","qps":0.001,"capacity":2},{"principal":"large","qps":0.001}]}"#;

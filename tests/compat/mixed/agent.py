@@ -188,18 +188,29 @@ class Agent(Workload):
         )
         if sender != self.master and name.removeprefix("internal.") not in from_anyone:
             return self.wrong("%s is ignored: it comes from %s, not from %s", name, sender, self.master)
-        handler(sender, message)
+        once_registered = (
+            "ShutdownExecutorMessage",
+            "ShutdownFrameworkMessage",
+            "UpdateFrameworkMessage",
+            "StatusUpdateAcknowledgementMessage",
+            "FrameworkToExecutorMessage",
+            "ExecutorToFrameworkMessage",
+        )
+        if self.registered or name.removeprefix("internal.") not in once_registered:
+            handler(sender, message)
 
     def on_SlaveRegisteredMessage(self, _, message):
         self.joined(message)
 
     def on_SlaveReregisteredMessage(self, _, message):
-        for framework in message.get("reconciliations", []):
-            for status in framework["statuses"]:
-                self.update(
-                    framework["framework_id"], status["task_id"], "TASK_DROPPED", "SOURCE_SLAVE", reason="REASON_RECONCILIATION"
-                )
         self.joined(message)
+        for framework in message.get("reconciliations", []):
+            id = framework["framework_id"]
+            is_aware = {"type": "PARTITION_AWARE"} in framework.get("framework", {}).get("capabilities", [])
+            for status in framework["statuses"]:
+                if (id, status["task_id"]) not in self.disk.tasks:
+                    state = "TASK_DROPPED" if is_aware else "TASK_LOST"
+                    self.update(id, status["task_id"], state, "SOURCE_SLAVE", reason="REASON_RECONCILIATION")
 
     def on_PingSlaveMessage(self, sender, message):
         self.pings += 1
@@ -210,6 +221,7 @@ class Agent(Workload):
     def on_ShutdownMessage(self, _, message):
         self.registered = False
         self.attempt += 1
+        self.end_all()
 
     def on_UpdateFrameworkMessage(self, _, message):
         framework = self.disk.frameworks.get(message["framework_id"])

@@ -9,9 +9,10 @@ from sasl import Authenticatee
 
 
 class Driver:
-    """Runs `command` on each offered agent, up to `wanted` tasks. With `until`, a custom executor waits for that file."""
+    """Runs `command` on each offered agent, up to `wanted` tasks. With `until`, a custom executor waits for that file.
+    With `second_port`, it authenticates from another port, as the Go driver does."""
 
-    def __init__(self, master, command=None, wanted=1, until=None, credential=None, info=None, id=None):
+    def __init__(self, master, command=None, wanted=1, until=None, credential=None, info=None, id=None, second_port=False):
         self.node = Node(Codec())
         self.upid, self.master = self.node.spawn("scheduler-1", self), "master@" + master
         self.command, self.wanted, self.until, self.credential, self.id = command, wanted, until, credential, id
@@ -19,6 +20,7 @@ class Driver:
         self.states, self.errors, self.heard, self.messages, self.agents, self.registered = {}, [], [], [], {}, False
         # Messages for executors go directly to the agents that were offered.
         self.upids = {}
+        self.failover, self.detects, self.second_port = bool(id), True, Node(Codec()) if second_port else None
         self.node.events.put(self.join)
 
     def send(self, kind, **body):
@@ -33,13 +35,16 @@ class Driver:
         self.registered = False
         self.node.link(self.upid.split("@")[0], self.master)
         if self.credential:
-            Authenticatee(self.node, self.upid, self.master, self.credential, self.authenticated)
+            Authenticatee(self.second_port or self.node, self.upid, self.master, self.credential, self.authenticated)
         else:
             self.subscribe()
 
     def authenticated(self, result):
+        if self.second_port:
+            self.node.wrong += self.second_port.wrong
+            self.second_port.kill()
         if result == "completed":
-            self.subscribe()
+            self.node.events.put(self.subscribe)
         else:
             self.errors.append("Master refused authentication: " + result)
 
@@ -47,21 +52,26 @@ class Driver:
         if self.registered or self.errors:
             return
         info = {**self.info, "id": self.id} if self.id else self.info
-        self.send("SUBSCRIBE", framework_info=info, force=bool(self.id))
+        self.send("SUBSCRIBE", framework_info=info, **({"force": self.failover} if self.id else {}))
         self.node.later(1, self.subscribe)
 
     def exited(self, _):
         self.heard.append("exited")
         self.registered = False
         # Apache's driver waits for its detector to report the next leader.
-        self.node.later(0.5, self.join)
+        if self.detects:
+            self.node.later(0.5, self.join)
 
     def receive(self, sender, name, message):
         name = name.removeprefix("internal.").removesuffix("Message")
         self.heard.append(name)
+        if self.errors:
+            return  # Any error aborts Apache's driver.
+        if sender != self.master and name not in ("ExecutorToFramework", "FrameworkError"):
+            return self.node.wrong.append("%s is ignored: it comes from %s, not from %s" % (name, sender, self.master))
         if name in ("FrameworkRegistered", "FrameworkReregistered"):
-            self.id, self.registered = message["framework_id"], True
-        elif name == "ResourceOffers":
+            self.id, self.registered, self.failover = message["framework_id"], True, False
+        elif name == "ResourceOffers" and self.registered:
             for offer, agent in zip(message["offers"], message["pids"], strict=True):
                 self.upids[offer["slave_id"]] = agent
                 self.offered(offer)
@@ -69,9 +79,8 @@ class Driver:
         elif name == "StatusUpdate" and self.registered:
             status, update = message["update"]["status"], message["update"]
             self.states.setdefault(status["task_id"], []).append(status["state"])
-            # Only an update that has a UUID and comes from an agent is acknowledged.
-            if update.get("uuid") and message.get("pid"):
-                self.send("ACKNOWLEDGE", slave_id=update["slave_id"], task_id=status["task_id"], uuid=update["uuid"])
+            if update.get("uuid") or message.get("pid", "")[:1] not in ("", "@"):
+                self.send("ACKNOWLEDGE", slave_id=update["slave_id"], task_id=status["task_id"], uuid=update.get("uuid", b""))
         elif name == "ExecutorToFramework":
             self.messages.append(message["data"])
         elif name == "FrameworkError":

@@ -19,6 +19,7 @@ class Executor:
         self.ids = {"framework_id": os.environ["MESOS_FRAMEWORK_ID"], "executor_id": os.environ["MESOS_EXECUTOR_ID"]}
         # Not yet acknowledged by the agent. Resent when the executor reregisters.
         self.tasks, self.updates, self.end = {}, {}, threading.Event()
+        self.connected = False
         self.node.link("executor(1)", self.agent)
         self.send("RegisterExecutorMessage", self.ids)
 
@@ -26,8 +27,9 @@ class Executor:
         self.node.send(self.upid, self.agent, "internal." + name, message)
 
     def exited(self, _):
-        if os.environ["MESOS_CHECKPOINT"] != "1":
+        if os.environ["MESOS_CHECKPOINT"] != "1" or not self.connected:
             self.end.set()
+        self.connected = False
 
     def receive(self, sender, name, message):
         if name == "internal.ReconnectExecutorMessage":
@@ -37,8 +39,12 @@ class Executor:
                 "ReregisterExecutorMessage",
                 {**self.ids, "tasks": list(self.tasks.values()), "updates": list(self.updates.values())},
             )
-        elif sender != self.agent:
-            print("ignoring %s from %s" % (name, sender))
+        elif name in ("internal.ExecutorRegisteredMessage", "internal.ExecutorReregisteredMessage"):
+            self.connected = True
+        elif name == "internal.ShutdownExecutorMessage":
+            self.end.set()
+        elif not self.connected:
+            print("ignoring %s while disconnected" % name)
         elif name == "internal.RunTaskMessage":
             task = message["task"]
             self.tasks[task["task_id"]] = task
@@ -49,8 +55,6 @@ class Executor:
             self.tasks.pop(message["task_id"], None)
         elif name == "internal.FrameworkToExecutorMessage":
             self.send("ExecutorToFrameworkMessage", {**message, "data": b"heard " + message["data"]})
-        elif name == "internal.ShutdownExecutorMessage":
-            self.end.set()
 
     def wait(self, task):
         if os.path.exists(task["data"].decode()):

@@ -8,7 +8,7 @@ from codec import Codec
 from node import Node, address
 from resources import Pool
 from sasl import Session
-from schedulers import ENDED, Framework, Schedulers
+from schedulers import ENDED, NULL_PID, Framework, Schedulers
 
 OLD = {"SlaveInfo.Capability.Type": 3, "TaskStatus.Reason": 30, "scheduler.Call.Type": 14, "Offer.Operation.Type": 6}
 
@@ -19,15 +19,17 @@ class Agent:
         self.info = {**message["slave"], "id": id}
         self.capabilities = [it.get("type") for it in message.get("agent_capabilities", [])]
         self.tasks, self.executors, self.operations, self.updated, self.timeouts = {}, {}, {}, None, 0
+        self.killed = set()
         self.resource_version = message.get("resource_version_uuid")
         self.checkpointed = message.get("checkpointed_resources", [])
         self.free = Pool(self.info["resources"])
 
 
 class Master(Schedulers):
-    """If `accounts` is set, agents and schedulers must authenticate. `old` emulates version 1.4."""
+    """If `accounts` is set, agents and schedulers must authenticate. `old` emulates version 1.4. `agents`, `draining` and
+    `gone` are the agent IDs in the registry. With `slow`, a reregistration waits for the registry until `commit` is called."""
 
-    def __init__(self, port=0, accounts=None, old=False, agents=(), ping_timeout=1.0):
+    def __init__(self, port=0, accounts=None, old=False, agents=(), draining=(), gone=(), slow=False, ping_timeout=1.0):
         self.node = Node(Codec(OLD if old else ()), port)
         self.upid, self.id, self.old, self.accounts = self.node.spawn("master", self), str(uuid.uuid4()), old, accounts
         self.address = "127.0.0.1:%d" % self.node.port
@@ -36,6 +38,9 @@ class Master(Schedulers):
         self.completed, self.ping_timeout, self.counter, self.heard, self.operations = set(), ping_timeout, 0, [], {}
         self.ended = set()
         self.forwarded = set()
+        self.draining, self.gone, self.slow, self.reregistering = set(draining), set(gone), slow, {}
+        # The registrations that wait for each client's authentication.
+        self.authenticating = {}
         self.node.documents["/slaves"] = lambda: {
             "slaves": [{"id": it.id, "pid": it.upid} for it in list(self.agents.values())]
         }
@@ -70,7 +75,9 @@ class Master(Schedulers):
         short = name.removeprefix("internal.")
         self.heard.append(message.get("type", "a call") if name == "scheduler.Call" else short)
         handler = self.call if name == "scheduler.Call" else getattr(self, "on_" + short, None)
-        if handler:
+        if sender in self.authenticating and self.heard[-1] in ("SUBSCRIBE", "RegisterSlaveMessage", "ReregisterSlaveMessage"):
+            self.authenticating[sender].append(lambda: handler(sender, message))
+        elif handler:
             handler(sender, message)
         else:
             self.wrong("%s is not for masters", name)
@@ -83,6 +90,7 @@ class Master(Schedulers):
                 self.rescind(lambda offer: offer["slave_id"] == agent.id)
         for framework in self.frameworks.values():
             if framework.upid == peer:
+                self.send(peer, "FrameworkErrorMessage", {"message": "Framework disconnected"})
                 framework.connected = False
                 self.rescind(lambda offer: offer["framework_id"] == framework.id)
                 self.node.later(framework.info.get("failover_timeout", 0), self.remove_if_gone, framework)
@@ -95,9 +103,16 @@ class Master(Schedulers):
         if not self.accounts:
             return self.send(sender, "AuthenticationErrorMessage", {"error": "No authenticator loaded"})
 
+        waiting = self.authenticating[client] = []
+
         def done(principal):
+            if self.authenticating.get(client) is not waiting:
+                return
+            del self.authenticating[client]
             if principal:
                 self.authenticated[client] = principal
+            for registration in waiting:
+                registration()
 
         Session(self.node, sender, self.accounts, done)
 
@@ -152,10 +167,24 @@ class Master(Schedulers):
         self.welcome(agent, "SlaveRegisteredMessage")
 
     def on_ReregisterSlaveMessage(self, sender, message):
-        if not self.may(sender):
+        id = message["slave"].get("id")
+        if not self.may(sender) or id in self.reregistering:
             return
+        if id in self.gone:
+            return self.send(sender, "ShutdownMessage", {"message": "Agent has been marked gone"})
         if problem := self.check_agent(message) or self.check_workload(message):
             return self.wrong("an agent is ignored because of %s", problem)
+        self.reregistering[id] = sender, message
+        if not self.slow:
+            self.commit()
+
+    def commit(self):
+        self.slow = False
+        while self.reregistering:
+            self.readmit(*self.reregistering.popitem()[1])
+
+    def readmit(self, sender, message):
+        """The order of the messages depends on whether this master has had the agent before."""
         id = message["slave"]["id"]
         before = self.agents.get(id)
         if before and address(before.upid)[0] != address(sender)[0]:
@@ -175,22 +204,33 @@ class Master(Schedulers):
             if (framework, task_id) not in agent.tasks:
                 lost.setdefault(framework, []).append({"task_id": task_id, "state": task["state"]})
                 agent.tasks[framework, task_id] = task
+        if not before:
+            self.send_drain(agent)
         self.welcome(
             agent,
             "SlaveReregisteredMessage",
             reconciliations=[{"framework_id": framework, "statuses": statuses} for framework, statuses in lost.items()],
         )
-        for info in message.get("frameworks", []):
-            if info["id"] in self.completed:
-                self.send(sender, "ShutdownFrameworkMessage", {"framework_id": info["id"]})
-                continue
-            framework = self.frameworks.get(info["id"])
-            if framework:
-                self.introduce(framework, agent)
+        agent.killed = before.killed if before else set()
+        for task in message.get("tasks", []):
+            if task["state"] not in ENDED and (task["framework_id"], task["task_id"]) in agent.killed:
+                self.send(sender, "KillTaskMessage", {key: task[key] for key in ("framework_id", "task_id")})
+        frameworks = {it["id"]: it for it in message.get("frameworks", [])}
+        for framework in self.completed & set(frameworks):
+            self.send(sender, "ShutdownFrameworkMessage", {"framework_id": framework})
+        if before:
+            self.send_drain(agent)
+        for framework in set(frameworks) - self.completed:
+            if framework in self.frameworks:
+                self.introduce(self.frameworks[framework], agent)
             else:
-                self.frameworks[info["id"]] = Framework(info["id"], "", info)
-        if "RESOURCE_PROVIDER" not in agent.capabilities:
+                self.frameworks[framework] = Framework(framework, "", frameworks[framework])
+        if before and "RESOURCE_PROVIDER" not in agent.capabilities:
             self.send(sender, "CheckpointResourcesMessage", {"resources": agent.checkpointed})
+
+    def send_drain(self, agent):
+        if agent.id in self.draining:
+            self.send(agent.upid, "DrainSlaveMessage", {"config": {"mark_gone": False}})
 
     def admit(self, id, sender, message):
         self.admitted.add(id)
@@ -211,7 +251,11 @@ class Master(Schedulers):
         self.send(
             agent.upid,
             "UpdateFrameworkMessage",
-            {"framework_id": framework.id, "pid": framework.upid, "framework_info": {**framework.info, "id": framework.id}},
+            {
+                "framework_id": framework.id,
+                "pid": framework.upid or NULL_PID,
+                "framework_info": {**framework.info, "id": framework.id},
+            },
         )
 
     def on_UnregisterSlaveMessage(self, sender, message):

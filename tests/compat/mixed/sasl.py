@@ -12,9 +12,11 @@ def proof(principal, secret, challenge):
 
 
 class Authenticatee:
-    """Authenticates the process `client` with a master. Calls `done` with `completed`, `failed` or an error."""
+    """Authenticates the process `client` with a master. Calls `done` with `completed`, `failed` or an error.
+    Calls `meanwhile` before it answers the challenge."""
 
-    def __init__(self, node, client, master, credential, done):
+    def __init__(self, node, client, master, credential, done, meanwhile=lambda: None):
+        self.meanwhile = meanwhile
         self.node, self.credential, self.done, self.state = node, credential, done, "mechanisms"
         self.name = "crammd5-authenticatee(%d)" % next(numbers)
         self.upid = node.spawn(self.name, self)
@@ -25,9 +27,10 @@ class Authenticatee:
         step = name.removeprefix("internal.Authentication").removesuffix("Message").lower()
         if step == "mechanisms" and self.state == step and "CRAM-MD5" in message.get("mechanisms", []):
             self.state = "step"
-            self.node.send(self.upid, sender, "internal.AuthenticationStartMessage", {"mechanism": "CRAM-MD5"})
+            self.node.send(self.upid, sender, "internal.AuthenticationStartMessage", {"mechanism": "CRAM-MD5", "data": b""})
         elif step == "step" and self.state == step:
             self.state = "end"
+            self.meanwhile()
             answer = proof(*self.credential, message["data"])
             self.node.send(self.upid, sender, "internal.AuthenticationStepMessage", {"data": answer})
         elif step == "completed" and self.state == "end" or step in ("failed", "error"):

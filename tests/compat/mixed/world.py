@@ -97,6 +97,11 @@ class World:
     def master(self, **options):
         return self.add(Master(**options))
 
+    def fail_over(self, master, **options):
+        """Replaces a master with a new one, which has its address and its registry."""
+        master.node.kill()
+        return self.master(port=master.node.port, agents=master.admitted, **options)
+
     def agent(self, master, disk=None, **options):
         return self.add(Agent(master, disk or Disk(tempfile.mkdtemp(dir=self.folder)), **options))
 

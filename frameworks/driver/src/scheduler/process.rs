@@ -243,9 +243,13 @@ impl<S: Scheduler> SchedulerProcess<S> {
         let attempt = self.n_authentications;
         ctx.then(proved, move |this, proved, ctx| {
             // A new attempt voids this one at the master, which would then refuse the subscription.
-            if attempt != this.n_authentications || this.session.master() != Some(&master) {
+            if attempt != this.n_authentications {
                 return;
             }
+            // A message from the master may have changed the address under which the session knows it.
+            let Some(master) = this.session.master().filter(|it| ctx.is_same_process(it, &master)).cloned() else {
+                return;
+            };
             match proved {
                 Ok(Ok(())) => {
                     this.session.authenticated_as(principal);

@@ -242,9 +242,11 @@ impl Session {
         }
     }
 
-    /// Records an agent's address.
+    /// Records an agent's address. The updates that Apache's master generates have the null PID `@0.0.0.0:0` instead.
     pub(super) fn set_agent_address(&mut self, agent: &AgentId, pid: String) {
-        self.agents.insert(agent.clone(), pid);
+        if !pid.is_empty() && !pid.starts_with('@') {
+            self.agents.insert(agent.clone(), pid);
+        }
     }
 
     pub(super) fn agent(&self, agent: &AgentId) -> Option<Upid> {
@@ -341,6 +343,15 @@ mod tests {
         session.registered(&upid("master"), "f".into());
         assert_eq!(session.suppression_change(|_| false), SuppressionChange::default());
         assert_eq!(session.suppression_change(|_| true).revive, ["*"]);
+    }
+
+    #[test]
+    fn the_null_pid_does_not_replace_the_address_of_an_agent() {
+        let mut session = session(FrameworkInfo::default());
+        for pid in ["slave(1)@127.0.0.1:5050", "@0.0.0.0:0", ""] {
+            session.set_agent_address(&"a".into(), pid.to_owned());
+            assert_eq!(session.agent(&"a".into()), Some(upid("slave(1)")), "after `{pid}`");
+        }
     }
 
     #[test]

@@ -93,6 +93,10 @@ impl Cluster {
                 }
                 _ => drop(self.call(&id, call)),
             },
+            // Apache's drivers abort on any error, and this call may only have crossed the election.
+            Some(framework) if framework.recovered && from.claimed_from().is_some() => {
+                tracing::warn!(from = %quoted(from), framework = %quoted(&id), "ignoring a call of a framework that has not resubscribed")
+            }
             Some(framework) if !framework.is_connected() => {
                 self.refuse(Connection::Driver(from.clone()), "Framework disconnected");
             }
