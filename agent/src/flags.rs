@@ -249,8 +249,8 @@ pub struct Flags {
     /// "image_disk_watch_interval":{"nanoseconds":3600000000000},"excluded_images":[{"docker":{"name":"alpine:3"}}]}.
     #[arg(long, value_name = "JSON", value_parser = ImageGcConfig::parse)]
     pub image_gc_config: Option<ImageGcConfig>,
-    /// Supported image formats. The only value is DOCKER, which includes OCI.
-    #[arg(long, value_name = "NAMES", ignore_case = true, value_parser = ["DOCKER"])]
+    /// Comma-separated image formats. DOCKER includes OCI. APPC causes a warning, and tasks with such images fail.
+    #[arg(long, value_name = "NAMES", value_parser = image_providers)]
     pub image_providers: Option<String>,
     /// With linux/capabilities: capabilities granted to containers of any user, unless they request fewer:
     /// {"capabilities":["NET_RAW"]}.
@@ -352,6 +352,16 @@ impl Flags {
         self.security.http.access_policy(senders, self.hostname.clone())
     }
 
+    /// Warns of values that are accepted only because start scripts for Apache Mesos set them.
+    pub(crate) fn warn_of_ignored_values(&self) {
+        if self.image_providers.as_ref().is_some_and(|names| names.to_ascii_lowercase().contains("appc")) {
+            tracing::warn!("--image_providers: `appc` has no effect: tasks with Appc images fail");
+        }
+        if self.containerizers.docker.is_some() {
+            tracing::warn!("--docker has no effect: {}", FlagError::DockerClientUnsupported);
+        }
+    }
+
     /// Returns the isolator settings.
     pub(crate) fn isolators(&self) -> isolators::Settings {
         isolators::Settings {
@@ -432,6 +442,7 @@ impl Flags {
             stop_timeout: *flags.docker_stop_timeout,
             remove_delay: *flags.docker_remove_delay,
             kills_orphans: flags.docker_kill_orphans,
+            gpus: None,
             dns: self.containers.default_container_dns.clone().unwrap_or_default(),
         })
     }
@@ -470,6 +481,8 @@ enum FlagError {
     Read { path: String, source: std::io::Error },
     #[error("expected mesos, docker, or both separated by a comma")]
     Containerizers,
+    #[error("expected DOCKER, APPC, or both separated by a comma")]
+    ImageProviders,
     #[error(
         "a containerized agent does not launch containers from its own image: mount its work directory at the same path, and use the \
         host's PID and network namespaces"
@@ -484,6 +497,11 @@ fn masters(text: &str) -> Result<String, FlagError> {
     let masters: Masters = text.parse()?;
     masters.read()?;
     Ok(masters.to_string())
+}
+
+fn image_providers(text: &str) -> Result<String, FlagError> {
+    let is_known = |name: &str| ["", "docker", "appc"].iter().any(|it| it.eq_ignore_ascii_case(name.trim()));
+    if text.split(',').all(is_known) { Ok(text.to_owned()) } else { Err(FlagError::ImageProviders) }
 }
 
 fn variables(json: &str) -> Result<BTreeMap<String, String>, FlagError> {

@@ -45,12 +45,15 @@ mod workload;
 
 pub use mesos_checkpoint::{CheckpointError, Disk, Records, Write, read_records};
 pub use mesos_containerizer::dns::DefaultDns;
+pub use mesos_containerizer::docker::check_parameter as check_docker_parameter;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
 pub use mesos_containerizer::isolators::cni::{AddressPool, is_on_bridge};
-pub use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Limitation};
-pub use mesos_containerizer::launch::Preparation;
+pub use mesos_containerizer::isolators::{
+    IsolationError, Isolator, IsolatorError, Limitation, check_name as check_isolator,
+};
+pub use mesos_containerizer::launch::{Preparation, unsupported_features};
 pub use mesos_containerizer::rotation::counter_file as rotation_counter_file;
 pub use mesos_containerizer::tracker::Stat;
 pub use mesos_containerizer::{
@@ -62,6 +65,7 @@ pub use self::flags::{
     ContainerizerFlags, DiskFlags, Flags, OversubscriptionFlags, ReconfigurationPolicy, Recover,
     SecurityFlags,
 };
+pub use self::recovery::resources::ReservationsError;
 pub use self::resources::Machine;
 pub use self::resources::oversubscription::{
     Estimate, Estimator, MakeEstimator, Observation, ObservedContainer, SystemLoad,

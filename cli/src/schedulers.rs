@@ -43,6 +43,7 @@ pub(crate) struct ServicesFlags {
     #[arg(long = "max_shipping_size", value_name = "SIZE", default_value_t = SHIPPING_SIZE)]
     pub(crate) max_shipping_size: Bytes,
     #[command(flatten)]
+    #[serde(flatten)]
     pub(crate) jobs: JobPorts,
 }
 

@@ -1,16 +1,17 @@
 //! Frameworks and operators reserve resources and create persistent volumes.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::Node;
 use mesos_api::v1::offer::Operation;
-use mesos_api::v1::{FrameworkInfo, Offer, Resource, TaskStatus};
+use mesos_api::v1::{AgentId, AgentInfo, FrameworkInfo, Offer, Resource, TaskStatus};
+use mesos_checkpoint::{Layout, Write, read_records};
 use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, get_json, mesos, post,
+    Cluster, Daemon, SOON, agent_command, agent_command_at, capture, eventually, get_json, mesos, post,
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -76,7 +77,11 @@ impl Framework {
     fn until(&self, id: &str, state: &str) {
         eventually(SOON, &format!("{id} is {state}"), || {
             let updates = &self.shared.lock().updates;
-            updates.iter().any(|it| it.task_id.value == id && it.state().as_str_name() == state)
+            let Some(last) = updates.iter().rfind(|it| it.task_id.value == id) else { return false };
+            let is_reached =
+                updates.iter().any(|it| it.task_id.value == id && it.state().as_str_name() == state);
+            assert!(is_reached || !last.state().is_terminal(), "{id} has ended: {last:?}");
+            is_reached
         });
     }
 
@@ -177,6 +182,58 @@ fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
     eventually(SOON, "its data is gone", || !directory(&cluster, "v").exists());
     eventually(SOON, "nothing is reserved", || {
         get_json(cluster.port, "/slaves")["slaves"][0]["reserved_resources"] == json!({})
+    });
+}
+
+/// Leaves the work directory as a drained agent of Apache Mesos 1.7 does.
+fn leave_as_apache_1_7(work_dir: &Path) {
+    let layout = Layout::new(work_dir);
+    let old_format = |resource: &Value| {
+        let mut resource = read(resource);
+        mesos_api::resources::downgrade(&mut resource).expect("not refined");
+        resource
+    };
+    let id = AgentId::from("apache-S7");
+    let info = AgentInfo { hostname: "a71".to_owned(), id: Some(id.clone()), ..AgentInfo::default() };
+    for write in [
+        Write::message(layout.agent_info(&id), &info),
+        Write::Link { path: layout.latest_agent(), target: layout.agent_meta(&id) },
+        Write::messages(
+            layout.resources_info(),
+            &[old_format(&volume("v")), old_format(&reserved("mem", 32.0))],
+        ),
+    ] {
+        write.perform().expect("written");
+    }
+    let directory = layout.volumes().join("db/v");
+    fs::create_dir_all(&directory)
+        .and_then(|()| fs::write(directory.join("rows"), "precious"))
+        .expect("written");
+}
+
+#[test]
+fn an_agent_takes_over_the_volumes_of_apache_mesos_and_leaves_them_for_a_rollback() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let work_dir = dir.path().join("agent");
+    leave_as_apache_1_7(&work_dir);
+    let cluster = Cluster::start_in(dir);
+    assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["id"], "apache-S7");
+
+    let from = format!("--from={}", cluster.address());
+    let (code, report) = capture(mesos().args(["masters", "import", "--check", &from])).into_combined();
+    assert_eq!(code, Some(0), "{report}");
+    assert!(report.contains("Persistent volumes stay in the agent's work directory: v\n"), "{report}");
+
+    let framework = Framework::start(cluster.port);
+    eventually(SOON, "the volume is offered", || framework.is_offered("v"));
+    framework.accept(&[
+        json!({"type": "RESERVE", "reserve": {"resources": [reserved("cpus", 1.0)]}}),
+        launch("reads", "grep precious data/rows", &[volume("v"), reserved("mem", 32.0)]),
+    ]);
+    framework.until("reads", "TASK_FINISHED");
+    eventually(SOON, "Apache Mesos would find the new reservation", || {
+        let records = read_records::<Resource>(&Layout::new(&work_dir).resources_info(), "Resource");
+        records.expect("readable").records.iter().filter(|it| it.reservation.is_some()).count() == 3
     });
 }
 

@@ -1,6 +1,6 @@
 //! Containerizer and Docker flags.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{ArgAction, Args};
 use mesos_api::flag::Duration;
@@ -30,8 +30,8 @@ pub struct ContainerizerFlags {
     /// Not supported.
     #[arg(long, hide = true, value_parser = no_agent_image)]
     pub docker_mesos_image: Option<String>,
-    /// Not supported.
-    #[arg(long, hide = true, value_parser = no_docker_client)]
+    /// Has no effect. Another program than `docker`, such as a wrapper, is refused.
+    #[arg(long, hide = true, value_parser = plain_docker_client)]
     pub docker: Option<String>,
 }
 
@@ -55,8 +55,11 @@ fn no_agent_image(_: &str) -> Result<String, FlagError> {
     Err(FlagError::AgentImageUnsupported)
 }
 
-fn no_docker_client(_: &str) -> Result<String, FlagError> {
-    Err(FlagError::DockerClientUnsupported)
+fn plain_docker_client(path: &str) -> Result<String, FlagError> {
+    match Path::new(path).ends_with("docker") {
+        true => Ok(path.to_owned()),
+        false => Err(FlagError::DockerClientUnsupported),
+    }
 }
 
 #[cfg(test)]
@@ -77,6 +80,10 @@ mod tests {
         assert!(both.names("mesos"));
         let text = parse("--containerizers=docker,docker").unwrap_err();
         assert!(text.contains("or both"), "{text:?}");
+        assert!(parse("--docker=/usr/bin/docker").is_ok());
+        assert!(parse("--docker=nvidia-docker").is_err());
+        assert!(parse("--image_providers=APPC,docker").is_ok());
+        assert!(parse("--image_providers=docker,rkt").is_err());
         let text = parse("--docker_mesos_image=i").unwrap_err();
         assert!(text.contains("does not launch containers"), "{text:?}");
     }

@@ -16,6 +16,7 @@ fn isolators_are_found_by_name_and_an_error_contains_the_unknown_one() {
     assert_eq!(named("posix/mem").unwrap()[0].name(), "posix/mem");
     assert!(matches!(named("posix/cpu,posix/cpu"), Err(IsolationError::Twice(name)) if name == "posix/cpu"));
     assert!(matches!(named("gpu"), Err(IsolationError::Unknown(name)) if name == "gpu"));
+    assert_eq!(named("process,appc/runtime,docker/volume").unwrap().len(), 5, "these cause only a warning");
     let error = named("volume/csi").err().unwrap().to_string();
     assert!(error.contains("no resource providers"), "{error:?}");
     let error = named("linux/seccomp").err().unwrap().to_string();

@@ -2,6 +2,12 @@
 //!
 //! The tables are consulted only for flags that the daemon does not define.
 
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+
+use serde::de::IgnoredAny;
+
 use super::FlagError;
 
 /// How an unsupported flag is handled, with the reason.
@@ -12,9 +18,11 @@ enum Handling {
     /// The daemon refuses to start, because ignoring the flag would change the behavior that the operator
     /// expects.
     Refused(&'static str),
+    /// The value is a directory or a JSON object that lists things. It is refused unless it lists nothing.
+    RefusedUnlessEmpty(&'static str),
 }
 
-use Handling::{Ignored, Refused};
+use Handling::{Ignored, Refused, RefusedUnlessEmpty};
 
 const FIXED_ATTEMPT: &str = "the timeout of each authentication attempt is fixed at 5 s";
 const NO_APPC: &str = "Appc images are not supported";
@@ -24,7 +32,7 @@ const NO_EXECUTOR_LIMIT: &str =
 const NO_IP6: &str = "the agent advertises a single address, from --advertise_ip or --ip";
 const NO_MODULES: &str = "Apache Mesos modules cannot be loaded";
 const NO_NET_CLS: &str = "the agent does not assign net_cls handles to containers";
-const NO_OWN_CGROUP: &str = "the agent sets no cgroup limits on itself; set limits in its systemd unit";
+const NO_OWN_CGROUP: &str = "the agent stays in the cgroups of its systemd unit";
 const NO_PERF: &str = "the agent does not sample perf events";
 const NO_PORT_MAPPING: &str = "the network/port_mapping isolator is not supported; use network/cni";
 const NO_PROVIDERS: &str = "this agent has no resource providers";
@@ -33,14 +41,20 @@ const NO_SLICE: &str = "executors need no systemd slice; the unit has KillMode=p
 const NO_SOCKETS: &str = "executors reach this agent by TCP only";
 
 const COMMON_FLAGS: &[(&str, Handling)] = &[
+    // This flag and `http_cors_allowed_origins` are Clusterd's.
+    ("cleanup_log_files", Ignored("old log files are not removed by age; use logrotate or the journal")),
     ("hooks", Refused(NO_MODULES)),
+    (
+        "http_cors_allowed_origins",
+        Ignored("no other origin gets CORS headers; the built-in web UI needs none"),
+    ),
     ("initialize_driver_logging", Ignored("only drivers use it")),
     ("ip_discovery_command", Ignored("the command is not run; pass its output as --ip")),
     ("logbufsecs", Ignored("the log is not buffered")),
     ("master_detector", Refused(NO_MODULES)),
     ("memory_profiling", Ignored("/memory-profiler/statistics is always on")),
-    ("modules", Refused(NO_MODULES)),
-    ("modules_dir", Refused(NO_MODULES)),
+    ("modules", RefusedUnlessEmpty(NO_MODULES)),
+    ("modules_dir", RefusedUnlessEmpty(NO_MODULES)),
 ];
 
 const MASTER_FLAGS: &[(&str, Handling)] = &[
@@ -55,8 +69,16 @@ const MASTER_FLAGS: &[(&str, Handling)] = &[
 
 const AGENT_FLAGS: &[(&str, Handling)] = &[
     ("agent_features", Ignored("all agent capabilities are always enabled")),
-    ("agent_subsystems", Refused(NO_OWN_CGROUP)),
-    ("allowed_devices", Refused("cgroups/devices allows a fixed list of devices, and the GPUs of a task")),
+    (
+        "agent_subsystems",
+        Ignored(
+            "the agent stays in the cgroups of its systemd unit, and exec sessions need no `container_exec`",
+        ),
+    ),
+    (
+        "allowed_devices",
+        RefusedUnlessEmpty("cgroups/devices allows a fixed list of devices, and the GPUs of a task"),
+    ),
     ("appc_simple_discovery_uri_prefix", Ignored(NO_APPC)),
     ("appc_store_dir", Ignored(NO_APPC)),
     (
@@ -75,7 +97,7 @@ const AGENT_FLAGS: &[(&str, Handling)] = &[
         "container_ports_isolated_range",
         Refused("network/ports checks all ports, or the agent's with --check_agent_port_range_only"),
     ),
-    ("csi_plugin_config_dir", Refused(NO_PROVIDERS)),
+    ("csi_plugin_config_dir", RefusedUnlessEmpty(NO_PROVIDERS)),
     ("disk_profile_adaptor", Refused(NO_MODULES)),
     ("docker_ignore_runtime", Refused("docker/runtime always uses the settings of an image")),
     ("docker_volume_checkpoint_dir", Ignored(NO_DOCKER_VOLUMES)),
@@ -87,7 +109,7 @@ const AGENT_FLAGS: &[(&str, Handling)] = &[
     ("egress_rate_limit_per_container", Refused(NO_SHAPING)),
     ("egress_rate_per_cpu", Refused(NO_SHAPING)),
     ("egress_unique_flow_per_container", Refused(NO_SHAPING)),
-    ("ephemeral_ports_per_container", Refused(NO_PORT_MAPPING)),
+    ("ephemeral_ports_per_container", Ignored(NO_PORT_MAPPING)),
     ("eth0_name", Ignored(NO_PORT_MAPPING)),
     ("http_command_executor", Ignored("there is only one command executor")),
     ("http_executor_domain_sockets", Refused(NO_SOCKETS)),
@@ -116,10 +138,10 @@ const AGENT_FLAGS: &[(&str, Handling)] = &[
     ("perf_duration", Ignored(NO_PERF)),
     ("perf_events", Ignored(NO_PERF)),
     ("perf_interval", Ignored(NO_PERF)),
-    ("resource_provider_config_dir", Refused(NO_PROVIDERS)),
+    ("resource_provider_config_dir", RefusedUnlessEmpty(NO_PROVIDERS)),
     ("runtime_dir", Ignored("container state is stored in --work_dir")),
     ("secret_resolver", Refused(NO_MODULES)),
-    ("slave_subsystems", Refused(NO_OWN_CGROUP)),
+    ("slave_subsystems", Ignored(NO_OWN_CGROUP)),
     ("systemd_enable_support", Ignored(NO_SLICE)),
     ("systemd_runtime_directory", Ignored(NO_SLICE)),
     ("zk_session_timeout", Ignored("the agent's session timeout is fixed")),
@@ -128,11 +150,25 @@ const AGENT_FLAGS: &[(&str, Handling)] = &[
 /// Formats the flags in `--ignored_flags`, each with the reason it has no effect.
 pub(crate) fn with_reasons(names: &str) -> String {
     let explained = names.split(',').filter_map(|name| {
-        let (_, Ignored(why) | Refused(why)) =
+        let (_, Ignored(why) | Refused(why) | RefusedUnlessEmpty(why)) =
             COMMON_FLAGS.iter().chain(MASTER_FLAGS).chain(AGENT_FLAGS).find(|it| it.0 == name)?;
         Some(format!("--{name} ({why})"))
     });
     explained.collect::<Vec<_>>().join(", ")
+}
+
+/// Returns whether `value` is JSON such as `{"libraries":[]}`, a file with such JSON, or a directory that has only such files.
+fn lists_nothing(value: &str) -> bool {
+    let is_empty = |json: &str| {
+        serde_json::from_str::<BTreeMap<String, Vec<IgnoredAny>>>(json)
+            .is_ok_and(|lists| lists.values().all(Vec::is_empty))
+    };
+    let is_empty_file = |path: &Path| fs::read_to_string(path).is_ok_and(|json| is_empty(&json));
+    let path = Path::new(value.strip_prefix("file://").unwrap_or(value));
+    match fs::read_dir(path) {
+        Ok(mut entries) => entries.all(|entry| entry.is_ok_and(|it| is_empty_file(&it.path()))),
+        Err(_) => is_empty(value) || is_empty_file(path),
+    }
 }
 
 /// Collects the Apache-only flags found on the command line and in the environment.
@@ -162,6 +198,9 @@ impl ApacheFlags {
         };
         match how {
             Refused(why) if !is_off => Err(FlagError::Refused { flag: name.to_owned(), why }),
+            RefusedUnlessEmpty(why) if !is_off && !value.is_some_and(lists_nothing) => {
+                Err(FlagError::Refused { flag: name.to_owned(), why })
+            }
             _ => {
                 if !self.ignored.contains(&name) {
                     self.ignored.push(name);
@@ -203,10 +242,40 @@ mod tests {
     }
 
     #[test]
+    fn the_flags_of_clusterd_are_accepted() {
+        for flag in ["--cleanup_log_files=7", "--http_cors_allowed_origins=https://m1:5050"] {
+            assert!(given("master", flag).is_ok() && given("agent", flag).is_ok(), "{flag}");
+        }
+        assert!(given("agent", "--agent_subsystems=container_exec").is_ok());
+    }
+
+    #[test]
     fn a_flag_that_is_switched_off_is_not_refused() {
         assert!(given("agent", "--docker_ignore_runtime").is_err());
         assert!(given("agent", "--docker_ignore_runtime=false").is_ok());
         assert!(given("agent", "--no-docker_ignore_runtime").is_ok());
+    }
+
+    #[test]
+    fn a_flag_that_lists_nothing_is_not_refused() {
+        let directory = tempfile::tempdir().unwrap();
+        let manifest = directory.path().join("a.json");
+        let flags = [
+            format!("--modules_dir={}", directory.path().display()),
+            format!("--modules=file://{}", manifest.display()),
+        ];
+        let accepted = || flags.each_ref().map(|flag| given("master", flag).is_ok());
+        assert_eq!(accepted(), [true, false], "the manifest does not exist yet");
+        fs::write(&manifest, r#"{"libraries":[]}"#).unwrap();
+        assert_eq!(accepted(), [true, true]);
+        fs::write(&manifest, r#"{"libraries":[{"name":"logger"}]}"#).unwrap();
+        assert_eq!(accepted(), [false, false]);
+        assert!(given("agent", r#"--allowed_devices={"allowed_devices":[]}"#).is_ok());
+        let separate = ["--modules_dir".to_owned(), directory.path().display().to_string()];
+        let normalized = || normalize(&clap::Command::new("agent"), &separate, std::iter::empty());
+        assert!(normalized().is_err());
+        fs::remove_file(&manifest).unwrap();
+        assert_eq!(normalized().unwrap(), ["--ignored_flags=modules_dir"]);
     }
 
     #[test]

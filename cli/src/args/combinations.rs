@@ -101,6 +101,13 @@ pub(crate) struct IneffectiveFlag {
     circumstance: String,
 }
 
+impl IneffectiveFlag {
+    /// `name` has no leading dashes.
+    pub(crate) fn is_about(&self, name: &str) -> bool {
+        self.flag.strip_prefix("--") == Some(name)
+    }
+}
+
 /// A parsed command line.
 pub(super) struct Invocation<'a> {
     /// The command and subcommand, e.g. `apps scale`.

@@ -123,6 +123,8 @@ pub(crate) fn normalize(
             Some((name, value)) => (underscored(name), Some(value.to_owned())),
             None => (underscored(body), None),
         };
+        // Daemons have no positional arguments, so this is the value of a flag of Apache Mesos.
+        let next_word = rest.as_slice().first().map(String::as_str).filter(|next| !next.starts_with('-'));
         let (flag, value) = if let Some(flag) = flags.get(&name) {
             // The value may be the next argument: `--port 5050`.
             let value = if flag.boolean { value } else { value.or_else(|| rest.next().cloned()) };
@@ -135,9 +137,8 @@ pub(crate) fn normalize(
                 return Err(FlagError::NegatedWithValue(flag.name.clone()));
             }
             (flag, Some("false".to_owned()))
-        } else if apache.take(&name, value.as_deref())? {
-            // Daemons have no positional arguments, so the next word is this flag's value.
-            if value.is_none() && rest.as_slice().first().is_some_and(|next| !next.starts_with('-')) {
+        } else if apache.take(&name, value.as_deref().or(next_word))? {
+            if value.is_none() && next_word.is_some() {
                 rest.next();
             }
             continue;

@@ -1,6 +1,7 @@
 //! `mesos masters`: lists the masters, changes the membership of their Raft group, and backs up their registry.
 
 mod backup;
+mod check;
 mod review;
 
 use std::collections::BTreeSet;
@@ -40,6 +41,8 @@ use crate::{flags, keys, lists};
                                               start a new group from a backup, after most disks were lost
   mesos masters diff                          show what the restored cluster would kill, replace and delete
   mesos masters accept                        agree to that, and resume apps and jobs
+  mesos masters import --check --from=apache:5050
+                                              list what would not carry over from an Apache Mesos cluster
   mesos masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos
                                               take over the agents and quotas of an Apache Mesos cluster
 
@@ -127,21 +130,33 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
         own: HostPort,
     },
     /// Import the registry of an Apache Mesos cluster. Run this on the first master of the new group.
+    #[command(after_help = "Examples:
+  mesos masters import --check --from=apache:5050
+  mesos masters import m1:5050 --from=apache:5050 --work_dir=/var/lib/mesos-new
+
+--check exits with 1 if something blocks the migration, or could not be checked. See docs/migration.md.")]
     Import {
+        /// Import nothing. List the flags, modules, Docker options, volumes and frameworks of the running cluster that
+        /// would not carry over, with what to do about each.
+        #[arg(long = "check", default_value_t = false, action = ArgAction::Set)]
+        check: bool,
         /// HOST:PORT of the leading Apache Mesos master, or the `<work_dir>/replicated_log` directory of the
         /// last leader. Stop the Apache masters right after importing from an address, or before importing
         /// from a directory.
         #[arg(long = "from", value_name = "HOST:PORT|DIR")]
         from: String,
         /// The first master's --work_dir. Must not contain a registry.
-        #[arg(long = "work_dir", value_name = "DIR")]
-        work_dir: PathBuf,
+        #[arg(long = "work_dir", value_name = "DIR", required_unless_present = "check")]
+        work_dir: Option<PathBuf>,
         /// Credential file for the Apache Mesos master, containing {"principal":"me","secret":"…"}.
         #[arg(long = "credential", value_name = "FILE")]
         credential: Option<PathBuf>,
+        /// With --check: credential file for agents that require HTTP authentication. It is sent to every agent.
+        #[arg(long = "agent_credential", value_name = "FILE", requires = "check")]
+        agent_credential: Option<PathBuf>,
         /// Address of the first master, as in its own --masters.
-        #[arg(value_name = "HOST:PORT", value_parser = flags::master)]
-        own: HostPort,
+        #[arg(value_name = "HOST:PORT", value_parser = flags::master, required_unless_present = "check")]
+        own: Option<HostPort>,
     },
 }
 
@@ -191,7 +206,19 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
             let newer_than = newer_than.unwrap_or(0).max(review::now().0);
             return restore(&from, &work_dir, &own, RestoreOptions { newer_than, is_rehearsal: rehearsal });
         }
-        Some(MastersCommand::Import { from, work_dir, credential, own }) => {
+        Some(MastersCommand::Import { check: true, from, credential, agent_credential, .. }) => {
+            let master = flags::master(&from).map_err(|error| {
+                CommandError::Usage(format!("--check needs HOST:PORT of a running master in --from: {error}"))
+            })?;
+            keys::install_credentials(None, credential.as_deref())?;
+            return check::run(&master, agent_credential.as_deref());
+        }
+        Some(MastersCommand::Import { from, work_dir, credential, own, .. }) => {
+            let (work_dir, own) = work_dir.zip(own).ok_or_else(|| {
+                CommandError::Usage(
+                    "an import needs --work_dir and the address of the first master".to_owned(),
+                )
+            })?;
             return import(&from, &work_dir, credential.as_deref(), &own);
         }
         Some(MastersCommand::Add(master)) => ("add", master),

@@ -1,0 +1,235 @@
+//! Checks the agents of `/slaves`, and the frameworks and tasks of `/frameworks`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use mesos_api::error::with_causes;
+use mesos_api::v1::resource::reservation_info;
+use mesos_api::v1::{ContainerInfo, Resource, container_info};
+use mesos_api::{json, resources};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::flags::Flags;
+use super::report::{Report, Severity, Subject, listed};
+
+/// The failover timeout, in seconds, that leaves an operator time to repair a scheduler's connection.
+const SAFE_FAILOVER_TIMEOUT_SECS: f64 = 300.0;
+
+#[derive(Deserialize)]
+pub(super) struct Agent {
+    pub(super) hostname: String,
+    /// `slave(1)@IP:PORT`
+    pub(super) pid: String,
+    #[serde(default)]
+    version: String,
+    /// `Resource` messages, by role.
+    #[serde(default)]
+    reserved_resources_full: BTreeMap<String, Vec<Value>>,
+    #[serde(default)]
+    unreserved_resources_full: Vec<Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Framework {
+    name: String,
+    /// Only schedulers that use a driver have one.
+    pid: String,
+    checkpoint: bool,
+    /// In seconds.
+    failover_timeout: f64,
+    tasks: Vec<Task>,
+    unreachable_tasks: Vec<Task>,
+    completed_tasks: Vec<Task>,
+}
+
+impl Framework {
+    /// Includes completed tasks, because a batch framework may have no running task right now.
+    pub(super) fn tasks(&self) -> impl Iterator<Item = &Task> {
+        self.tasks.iter().chain(&self.unreachable_tasks).chain(&self.completed_tasks)
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct Task {
+    name: String,
+    /// A `ContainerInfo` message.
+    container: Option<Value>,
+}
+
+pub(super) fn check_agent(agent: &Agent, flags: Option<&Flags>, report: &mut Report) {
+    let subject = Subject::Agent(agent.hostname.clone());
+    let mut add = |severity, problem: &str, advice: &str| report.add(severity, problem, advice, &subject);
+    let mut numbers = agent.version.split('.').map(|it| it.parse::<u32>().ok());
+    let version = numbers.next().flatten().zip(numbers.next().flatten());
+    if version < Some((1, 4)) {
+        let problem = format!("The version `{}` is older than 1.4", agent.version);
+        add(Severity::Blocker, &problem, "Upgrade the agent to Apache Mesos 1.4 or later first.");
+    } else if version < Some((1, 9)) {
+        let advice = "Schedule maintenance instead, and stop its tasks through their frameworks.";
+        add(Severity::Note, "Agents older than 1.9 cannot be drained", advice);
+    }
+
+    let (mut volumes, mut roles) = (BTreeSet::new(), BTreeSet::new());
+    for resource in agent.reserved_resources_full.values().flatten().chain(&agent.unreserved_resources_full) {
+        let upgraded = |mut it: Resource| resources::upgrade(&mut it).is_ok().then_some(it);
+        let Some(resource) = json::from_value::<Resource>(resource).ok().and_then(upgraded) else {
+            add(Severity::Unchecked, &format!("A resource is not valid: {resource}"), "Check it by hand.");
+            continue;
+        };
+        let volume = resource.disk.as_ref().and_then(|disk| Some(disk.persistence.as_ref()?.id.clone()));
+        if resource.provider_id.is_some() {
+            let what = volume.map_or(resource.name, |id| format!("persistent volume {id}"));
+            let advice =
+                "Move the data to a PATH or MOUNT disk in --resources, or keep this agent on Apache Mesos.";
+            add(Severity::Blocker, &format!("Resource providers are not supported: {what}"), advice);
+            continue;
+        }
+        volumes.extend(volume);
+        let dynamic =
+            resource.reservations.into_iter().filter(|it| it.r#type() == reservation_info::Type::Dynamic);
+        roles.extend(dynamic.filter_map(|it| it.role));
+    }
+    let problem = match (volumes.is_empty(), roles.is_empty()) {
+        (false, _) => format!("Persistent volumes stay in the agent's work directory: {}", listed(volumes)),
+        (true, false) => {
+            format!("Dynamic reservations stay in the agent's work directory: {}", listed(roles))
+        }
+        (true, true) => return,
+    };
+    let work_dir = flags.and_then(|it| it.get("work_dir")).map(|it| format!("={it}")).unwrap_or_default();
+    let advice = format!(
+        "Start the new agent with the same --work_dir{work_dir} and the same --resources. Do not mark the agent as gone."
+    );
+    add(Severity::Note, &problem, &advice);
+}
+
+pub(super) fn check_scheduler(framework: &Framework, report: &mut Report) {
+    let subject = Subject::Framework(framework.name.clone());
+    if !framework.checkpoint {
+        let advice = "Enable `checkpoint` in the framework, or expect to relaunch its tasks.";
+        report.add(
+            Severity::Note,
+            "Tasks are lost when their agent restarts or disconnects",
+            advice,
+            &subject,
+        );
+    }
+    if framework.failover_timeout < SAFE_FAILOVER_TIMEOUT_SECS {
+        let problem =
+            format!("Tasks are killed if the scheduler is disconnected for {} s", framework.failover_timeout);
+        report.add(
+            Severity::Note,
+            &problem,
+            "Set the framework's `failover_timeout` to 5 minutes or more.",
+            &subject,
+        );
+    }
+}
+
+pub(super) fn check_tasks(framework: &Framework, report: &mut Report) {
+    for task in framework.tasks() {
+        let Some(container) = &task.container else { continue };
+        let subject = Subject::Task { framework: framework.name.clone(), task: task.name.clone() };
+        let container: ContainerInfo = match json::from_value(container) {
+            Ok(container) => container,
+            Err(error) => {
+                let problem = format!("A container is not valid: {error}");
+                report.add(Severity::Unchecked, &problem, "Check it by hand.", &subject);
+                continue;
+            }
+        };
+        let problems = match container.r#type() {
+            container_info::Type::Mesos => mesos_agent::unsupported_features(&container),
+            container_info::Type::Docker => (container.docker.iter().flat_map(|it| &it.parameters))
+                .filter_map(|it| mesos_agent::check_docker_parameter(&it.key, &it.value).err())
+                .map(|error| with_causes(&error))
+                .collect(),
+        };
+        for problem in problems {
+            let advice = "Change the task's definition, or keep agents for it on Apache Mesos.";
+            report.add(Severity::Blocker, &format!("A task would fail: {problem}"), advice, &subject);
+        }
+    }
+}
+
+pub(super) fn check_addresses(
+    agents: &[Agent],
+    frameworks: &[Framework],
+    master: &Subject,
+    report: &mut Report,
+) {
+    let pids = agents.iter().map(|it| &it.pid).chain(frameworks.iter().map(|it| &it.pid));
+    let addresses = pids.filter_map(|pid| pid.split_once('@')?.1.parse::<SocketAddr>().ok());
+    let remote: BTreeSet<IpAddr> = addresses.map(|it| it.ip()).filter(|ip| !ip.is_loopback()).collect();
+    if !remote.is_empty() {
+        let advice = format!(
+            "Start the masters and agents with --trusted_networks. It must cover the masters, every HTTP client that does not \
+             authenticate, and {}.",
+            listed(remote)
+        );
+        report.add(
+            Severity::Note,
+            "The new daemons refuse remote peers that do not authenticate",
+            &advice,
+            master,
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn volumes_providers_and_old_versions_are_reported() {
+        let disk = |mut fields: Value| {
+            let plain = json!({"name": "disk", "type": "SCALAR", "scalar": {"value": 9.0}, "role": "db"});
+            fields.as_object_mut().unwrap().extend(plain.as_object().unwrap().clone());
+            fields
+        };
+        let agent = json!({"hostname": "a1", "pid": "slave(1)@10.0.0.1:5051", "version": "1.7.3", "reserved_resources_full": {
+            "db": [
+                disk(json!({"reservation": {}, "disk": {"persistence": {"id": "ledger"}}})),
+                disk(json!({"provider_id": {"value": "p"}, "disk": {"persistence": {"id": "lvm"}}})),
+            ],
+        }});
+        let (agent, mut report) = (serde_json::from_value(agent).unwrap(), Report::default());
+        check_agent(&agent, Some(&[("work_dir".to_owned(), "/srv/mesos".to_owned())].into()), &mut report);
+        check_addresses(&[agent], &[], &Subject::Master("m".to_owned()), &mut report);
+        let text = report.to_string();
+        for expected in [
+            "blocker: Resource providers are not supported: persistent volume lvm\n",
+            "note: Agents older than 1.9",
+            "work directory: ledger\n",
+            "--work_dir=/srv/mesos",
+            "and 10.0.0.1.\n",
+            "blockers: 1, unchecked: 0, notes: 3",
+        ] {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+    }
+
+    #[test]
+    fn tasks_that_would_fail_are_reported_also_after_they_have_completed() {
+        let docker = |key: &str| json!({"type": "DOCKER", "docker": {"image": "i", "parameters": [{"key": key, "value": "x"}]}});
+        let appc = json!({"type": "MESOS", "mesos": {"image": {"type": "APPC", "appc": {"name": "i"}}}});
+        let framework = json!({
+            "name": "marathon",
+            "tasks": [{"name": "web", "container": docker("net-alias")}, {"name": "old", "container": appc}, {"name": "plain"}],
+            "completed_tasks": [{"name": "job", "container": docker("no-such-option")}],
+        });
+        let (framework, mut report) = (serde_json::from_value(framework).unwrap(), Report::default());
+        check_tasks(&framework, &mut report);
+        check_scheduler(&framework, &mut report);
+        let text = report.to_string();
+        for expected in
+            ["task old of marathon", "no-such-option", "task job of", "blockers: 2, unchecked: 0, notes: 2"]
+        {
+            assert!(text.contains(expected), "{expected}: {text}");
+        }
+    }
+}
