@@ -45,7 +45,7 @@ mod workload;
 
 pub use mesos_checkpoint::{CheckpointError, Disk, Records, Write, read_records};
 pub use mesos_containerizer::dns::DefaultDns;
-pub use mesos_containerizer::docker::check_parameter as check_docker_parameter;
+pub use mesos_containerizer::docker::check as check_docker_container;
 pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
@@ -72,3 +72,4 @@ pub use self::resources::oversubscription::{
 };
 pub use self::router::PortHolder;
 pub use self::start::{Handle, Prepared, RELEASE_TIMEOUT, StartError, clean_up, prepare, reset_umask, start};
+pub use self::workload::unenforced_limit;

@@ -777,6 +777,8 @@ impl Process for Container {
                 self.helpers.containers.call(move |containers, _| containers.leave(&id));
             }
             State::Waiting(_) | State::Running => {
+                // The command of a session in a Docker container is not among the tracked processes.
+                self.isolation.kill();
                 self.settings.tracker.kill_and_wait(&self.config.id);
             }
             State::Queued | State::Preparing | State::Terminated => {}

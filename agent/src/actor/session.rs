@@ -128,6 +128,8 @@ pub(crate) struct Session {
     name: String,
     /// The exit code, once the command has exited.
     exit: Option<i32>,
+    /// Whether the agent is shutting down, so that the command's exit is not its own.
+    is_aborted: bool,
     output_ended: bool,
     /// Whether clients may still wait for the exit status after the session closes.
     is_kept: bool,
@@ -151,6 +153,7 @@ impl Session {
             input: None,
             name,
             exit: None,
+            is_aborted: false,
             output_ended: false,
             is_kept: false,
             permissions,
@@ -376,6 +379,7 @@ impl Session {
             let Ok(Ok(ended)) = waits else { return ctx.terminate_self() };
             ctx.then(ended, |session, ended, ctx| {
                 drop(input);
+                session.is_aborted = ended.is_err();
                 let status = ended.ok().and_then(|ended| ended.status).unwrap_or(9);
                 session.exit = Some(wait_status::exit_code(status).unwrap_or(128 + (status & 0x7f)));
                 session.close_if_done(ctx);
@@ -412,7 +416,12 @@ impl Session {
     /// Closes the session once the command has exited and its output has reached EOF, in either order.
     fn close_if_done(&mut self, ctx: &mut Context<Self>) {
         if let (Some(exit), true) = (self.exit, self.output_ended) {
-            self.close_with(&ServerMessage::Exit(exit), ctx);
+            // Without an exit code, the client reports a lost connection.
+            if self.is_aborted {
+                ctx.terminate_self()
+            } else {
+                self.close_with(&ServerMessage::Exit(exit), ctx)
+            }
         }
     }
 }

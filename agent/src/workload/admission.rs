@@ -16,6 +16,24 @@ pub(crate) fn own_user() -> Vec<String> {
     name.into_iter().chain([geteuid().to_string()]).collect()
 }
 
+/// Returns why an agent with this `--isolation`, in which `auto` is resolved, rejects the task's `limits`.
+pub fn unenforced_limit(task: &TaskInfo, isolation: &str) -> Option<String> {
+    if task.labels.iter().flat_map(|it| &it.labels).any(|it| it.key == OPTIONAL_LIMITS_LABEL) {
+        return None;
+    }
+    let is_enforced = |resource: &str| {
+        let isolators = match resource {
+            "cpus" => ["cgroups/cpu", "cgroups/all", "cgroups"],
+            "mem" => ["cgroups/mem", "cgroups/all", "cgroups"],
+            _ => return false,
+        };
+        isolation.split(',').any(|name| isolators.contains(&name.trim()))
+    };
+    // An infinite limit needs no enforcement.
+    let (name, _) = task.limits.iter().find(|(name, it)| it.value != f64::INFINITY && !is_enforced(name))?;
+    Some(format!("a limit of {name} needs an isolator that enforces it, and this agent has none"))
+}
+
 impl Workload {
     /// Returns the framework's ID if the tasks have valid IDs and are addressed to this agent.
     pub(super) fn admit(&self, framework: &FrameworkInfo, tasks: &[TaskInfo]) -> Option<FrameworkId> {
@@ -62,18 +80,9 @@ impl Workload {
         if self.draining.is_some() {
             return Some((Reason::AgentDraining, "the agent is being drained".to_owned()));
         }
-        // An infinite limit needs no enforcement.
-        let limited = tasks
-            .iter()
-            .filter(|task| {
-                !task.labels.iter().flat_map(|it| &it.labels).any(|it| it.key == OPTIONAL_LIMITS_LABEL)
-            })
-            .flat_map(|task| &task.limits)
-            .filter(|(_, it)| it.value != f64::INFINITY)
-            .map(|(name, _)| name);
-        if let Some(name) = limited.filter(|name| !self.enforces_limit(name)).min() {
-            let message =
-                format!("a limit of {name} needs an isolator that enforces it, and this agent has none");
+        if let Some(message) =
+            tasks.iter().filter_map(|it| unenforced_limit(it, &self.settings.flags.isolation)).min()
+        {
             return Some((Reason::GcError, message));
         }
         let ours = |version: &&ResourceVersionUuid| version.resource_provider_id.is_none();
@@ -123,16 +132,6 @@ impl Workload {
             |task: &&TaskInfo| task.labels.iter().flat_map(|it| &it.labels).any(|it| it.key == TEAM_LABEL);
         let mut users = tasks.iter().filter(has_team).flat_map(|task| Needs::of_task(task, None).users);
         users.find(|user| !self.settings.own_user.contains(user))
-    }
-
-    /// Returns whether an enabled isolator can enforce a limit on `resource` above the task's request.
-    fn enforces_limit(&self, resource: &str) -> bool {
-        let isolators = match resource {
-            "cpus" => ["cgroups/cpu", "cgroups/all", "cgroups"],
-            "mem" => ["cgroups/mem", "cgroups/all", "cgroups"],
-            _ => return false,
-        };
-        self.settings.flags.isolation.split(',').any(|name| isolators.contains(&name.trim()))
     }
 
     fn is_checkpointed(&self, resource: &Resource) -> bool {

@@ -40,6 +40,7 @@ use mesos_containerizer::{ContainerConfig, ResourceLimits};
 use uuid::Uuid;
 
 pub(crate) use self::admission::own_user;
+pub use self::admission::unenforced_limit;
 pub(crate) use self::command_task::EXECUTOR_ARGUMENTS;
 pub(crate) use self::environment::java_library;
 pub(crate) use self::executor::{Executor, ExecutorState};

@@ -250,6 +250,17 @@ mod tests {
     }
 
     #[test]
+    fn an_empty_path_is_unset_only_if_that_is_the_default_of_apache_mesos() {
+        let mesos = crate::cli::command();
+        let given = ["--frameworks_home=", "--credential="].map(str::to_owned);
+        let env = [("MESOS_HADOOP_HOME".to_owned(), String::new())].into_iter();
+        assert_eq!(
+            normalize(mesos.find_subcommand("agent").unwrap(), &given, env).unwrap(),
+            ["--credential="]
+        );
+    }
+
+    #[test]
     fn a_flag_that_is_switched_off_is_not_refused() {
         assert!(given("agent", "--docker_ignore_runtime").is_err());
         assert!(given("agent", "--docker_ignore_runtime=false").is_ok());

@@ -79,6 +79,10 @@ enum FileUrl {
 /// Flags that keep the URL, because the file is re-read at run time.
 const KEEP_FILE_URL: &[&str] = &["master", "docker_config"];
 
+/// The agent flags whose default in Apache Mesos is an empty path. Any other empty path stays an error, because an unset
+/// variable in `--credential=$FILE` must not turn authentication off.
+const EMPTY_DEFAULTS: &[&str] = &["--frameworks_home=", "--hadoop_home="];
+
 /// Normalizes a command's arguments and adds the flags set in `env`, the environment. Flags in `given` take
 /// precedence, and unknown variables are ignored. Flags specific to the Apache Mesos daemons are dropped or
 /// rejected.
@@ -170,6 +174,9 @@ pub(crate) fn normalize(
     for (flag, value) in variables.into_values() {
         // At the front, because `--` ends the flags.
         out.insert(0, flag.argument(Some(value))?);
+    }
+    if command.get_name() == "agent" {
+        out.retain(|it| !EMPTY_DEFAULTS.contains(&it.as_str()));
     }
     if let Some(ignored) = apache.into_argument() {
         out.insert(0, ignored);

@@ -21,9 +21,9 @@ const SESSION_FAILED: u8 = 125;
   mesos exec web -- tar c . > web.tar  output is binary-safe
   mesos exec -i=false web -- cat       without stdin
 
-On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code, which is 1 if the program does not exist. Exits
-with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with 141 if stdout is closed. Each of
-these kills the command.")]
+On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code. If the program does not exist, that is 1, or 126 or
+127 in a Docker container. Exits with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with
+141 if stdout is closed. Each of these kills the command.")]
 pub(crate) struct ExecFlags {
     /// Name or ID of a running task, app:NAME, pod:NAME or job:NAME.
     #[arg(value_name = "TASK")]

@@ -17,7 +17,10 @@ use mesos_api::v1::{
     check_info, container_info, health_check, value, volume,
 };
 use mesos_testkit::framework::Framework;
-use mesos_testkit::{Cluster, Daemon, SOON, agent_command_at, eventually, get, get_json};
+use mesos_testkit::{
+    Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, eventually_is, free_port, get,
+    get_json, master_command, post,
+};
 use serde_json::{Value, json};
 
 use super::{cluster, root_of};
@@ -127,6 +130,8 @@ impl Engine {
     /// Pushes a busybox image to the registry and removes the local copy.
     pub(super) fn make_image(&self) {
         let mut files = tar::Builder::new(Vec::new());
+        // Docker 20.10 gives a directory without an entry the mode 0600, which locks out every user but root.
+        files.append_dir("bin", "/usr/bin").expect("added");
         files.append_path_with_name("/bin/busybox", "bin/busybox").expect("added");
         for name in ["sh", "cat", "dd", "env", "grep", "httpd", "id", "ls", "sleep", "touch", "wget"] {
             let mut link = tar::Header::new_gnu();
@@ -299,6 +304,35 @@ fn tasks_run_in_docker_containers() {
     framework.kill("serves");
     framework.until("serves", "TASK_KILLED");
     eventually(SOON, "all containers are removed", || engine.containers().is_empty());
+    drop((framework, cluster));
+    write_to_a_persistent_volume(&directory.join("marathon"), &[flags[0], &socket]);
+}
+
+/// Marathon's recipe for a database: a relative `hostPath` names the persistent volume.
+fn write_to_a_persistent_volume(directory: &Path, flags: &[&str]) {
+    let (port, services) = (free_port(), free_port());
+    fs::create_dir(directory).expect("created");
+    let _master = Daemon::start(
+        master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
+    );
+    let mut agent = Daemon::start(agent_command(port, directory).args(flags).arg("--isolation=posix/cpu"));
+    let mapped = |from: &str, to: &str| json!({ "hostPath": from, "containerPath": to, "mode": "RW" });
+    let app = json!({ "id": "/db", "cmd": "touch /a/1 /b/2 /c/data/3; exec sleep 1000", "cpus": 0.1, "mem": 32,
+        "taskKillGracePeriodSeconds": 0,
+        "container": { "type": "DOCKER", "docker": { "image": IMAGE }, "volumes": [
+            { "containerPath": "data", "mode": "RW", "persistent": { "size": 10 } },
+            mapped("data", "/a"), mapped("./data/sub/", "/b"), mapped(".", "/c")] } });
+    eventually_is(SOON, "the app is created", Some(201), || {
+        post(services, "/v2/apps", &[("Content-Type", "application/json")], app.to_string().as_bytes())
+            .map(|it| it.0)
+    });
+    eventually(SOON, "the files are in the volume", || {
+        let entries = |path: PathBuf| fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path());
+        let mut volumes = entries(directory.join("agent/volumes/roles")).flat_map(entries);
+        volumes.any(|volume| ["1", "sub/2", "3"].iter().all(|file| volume.join(file).exists()))
+    });
+    agent.signal("-USR1");
+    agent.wait(SOON);
 }
 
 pub(super) fn ports(port: u16) -> Resource {

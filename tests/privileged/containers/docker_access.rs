@@ -1,11 +1,12 @@
 //! Exec sessions, attaching, GPUs and the options of `docker run`, against a real Docker engine.
 
-use std::io::{Seek, Write};
+use std::io::{BufRead, BufReader, Seek, Write};
+use std::process::Stdio;
 
 use mesos_api::v1::container_info::docker_info::Network;
 use mesos_api::v1::framework_info::capability;
-use mesos_api::v1::{LinuxInfo, Parameter, TaskInfo, TtyInfo};
-use mesos_testkit::{CapturedOutput, capture, sleepers, unique_sleep};
+use mesos_api::v1::{Parameter, TaskInfo, TtyInfo};
+use mesos_testkit::{CapturedOutput, capture, eventually_some, sleepers, unique_sleep};
 use serde_json::Value;
 
 use super::docker::{Engine, IMAGE, enter, in_docker, run};
@@ -71,12 +72,19 @@ fn docker_tasks_have_sessions_options_and_gpus() {
     assert!(framework.until("greedy", "TASK_FAILED").message().contains("needs the `gpus` resource"));
 
     // The next agent recovers the assignment, and both containerizers share the GPUs.
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
-    let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
-    change(command.arg("--executor_reregistration_timeout=15secs"));
-    cluster.agent = Daemon::start(command.arg(format!("--cgroups_root={}", root_of("docker-access"))));
-    eventually(SOON, "exec works again", || cluster.run(&["exec", "first", "--", "id"]).code == Some(0));
+    for signal in ["-TERM", "-KILL"] {
+        stop_agent_during_sessions(&mut cluster, signal);
+        let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
+        change(command.arg("--executor_reregistration_timeout=15secs"));
+        cluster.agent = Daemon::start(command.arg(format!("--cgroups_root={}", root_of("docker-access"))));
+        let files = eventually_some(SOON, "exec works again", || {
+            Some(cluster.run(&["exec", "first", "--", "ls", "/"])).filter(|it| it.code == Some(0))
+        });
+        assert!(
+            files.stdout.contains("upload") && !files.stdout.contains("committed"),
+            "{signal}: {files:?}"
+        );
+    }
     assert_eq!(launch(&cluster, "second", None), [false, true]);
     framework.kill("first");
     framework.until("first", "TASK_KILLED");
@@ -88,6 +96,31 @@ fn docker_tasks_have_sessions_options_and_gpus() {
         framework.kill(id);
         framework.until(id, "TASK_KILLED");
     }
+}
+
+/// One session in the task `first` is in the middle of an upload, and the input of another has ended.
+fn stop_agent_during_sessions(cluster: &mut Cluster, signal: &str) {
+    let sleep = unique_sleep();
+    let mut clients = [(Stdio::piped(), "cat >/upload && touch /committed"), (Stdio::null(), &*sleep)].map(
+        |(input, script)| {
+            let script = format!("touch /upload; {sleep} & echo started; {script}");
+            let mut command = mesos();
+            command.args(["exec", "first", "--", "sh", "-c", &script]).env("MESOS_MASTER", cluster.address());
+            let mut client = command.stdin(input).stdout(Stdio::piped()).spawn().expect("started");
+            BufReader::new(client.stdout.as_mut().expect("a pipe"))
+                .read_line(&mut String::new())
+                .expect("read");
+            client
+        },
+    );
+    eventually_is(SOON, "the commands run", 3, || sleepers(&sleep).len());
+    cluster.agent.signal(signal);
+    cluster.agent.wait(SOON);
+    for client in &mut clients {
+        let status = eventually_some(SOON, "the client exits", || client.try_wait().expect("a child"));
+        assert_eq!(status.code(), Some(125), "{signal}");
+    }
+    eventually(SOON, "the commands are killed", || sleepers(&sleep).is_empty());
 }
 
 /// A task as mesos-compose builds it, with further options.
@@ -111,13 +144,18 @@ fn options(cluster: &Cluster, framework: &Framework, engine: &Engine, directory:
     ];
     let volume = json!({ "mode": "RO", "container_path": "/variables",
         "source": { "type": "DOCKER_VOLUME", "docker_volume": { "driver": "local", "name": file } } });
+    let fields = json!({ "volumes": [volume], "linux_info": { "effective_capabilities": { "capabilities": ["NET_ADMIN"] } },
+        "rlimit_info": { "rlimits": [{ "type": "RLMT_NOFILE", "soft": 99, "hard": 99 }] } });
+    let ContainerInfo { volumes, linux_info, rlimit_info, .. } = described(fields).expect("a container");
     let container = ContainerInfo {
         network_infos: vec![NetworkInfo { name: Some("backend".into()), ..Default::default() }],
-        linux_info: Some(LinuxInfo::default()),
-        volumes: described(json!({ "volumes": [volume] })).expect("a container").volumes,
+        linux_info,
+        rlimit_info,
+        volumes,
         ..with(Network::User, &parameters)
     };
-    let script = "echo $COLOR; cat /variables; grep -c /scratch /proc/mounts; grep -c . $MESOS_SANDBOX/id";
+    let script =
+        "echo $COLOR; cat /variables; grep -c /scratch /proc/mounts; grep -c . $MESOS_SANDBOX/id; ulimit -n";
     framework.launch_with("options", script, |task| {
         let scalar = Some(Scalar { value: 0.0 });
         task.resources.push(Resource { name: "gpus".into(), scalar, ..task.resources[0].clone() });
@@ -129,7 +167,9 @@ fn options(cluster: &Cluster, framework: &Framework, engine: &Engine, directory:
     assert_eq!([&endpoint["Aliases"][0], &endpoint["IPAMConfig"]["IPv4Address"]], ["store", "192.0.2.77"]);
     assert_eq!(inspected[0]["Config"]["StopTimeout"], 7);
     framework.until("options", "TASK_FINISHED");
-    assert_eq!(cluster.run(&["logs", "--stdout", "options"]).stdout, "red\nCOLOR=red\n1\n1\n");
+    assert_eq!(cluster.run(&["logs", "--stdout", "options"]).stdout, "red\nCOLOR=red\n1\n1\n99\n");
+    assert_eq!(inspected[0]["HostConfig"]["CapAdd"], Value::Null);
+    assert!(cluster.run(&["files", "options:stderr"]).stdout.contains("ignores `linux_info`"));
     eventually(SOON, "`rm` removes the container", || engine.containers().is_empty());
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -17,10 +17,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
+use super::description::PersistentVolume;
 use super::engine::{Engine, EngineError, EngineRequest};
 use super::{CreateRequest, SupervisorConfig, files, parameters};
 use crate::environment::variables;
 use crate::images::{InvalidReference, Reference, account};
+use crate::isolators::filesystem_linux::create_dirs_beneath;
+use crate::launch::open_path;
 use crate::output_tail::OutputTail;
 
 /// The interval between attempts to reconnect to an engine that is down, for example for an upgrade.
@@ -51,9 +54,19 @@ pub enum RunError {
     #[error("could not create `{path}` for a volume")]
     Volume {
         /// The path on the host.
-        path: String,
+        path: PathBuf,
         /// The error of mkdir(2).
         source: io::Error,
+    },
+    /// A path in a persistent volume has a symlink, or is missing and cannot be created.
+    #[error(
+        "cannot mount `{path}`: a path in a persistent volume must have no symlink, and must exist if the volume is read-only"
+    )]
+    PersistentPath {
+        /// The path on the host.
+        path: PathBuf,
+        /// The error of mkdirat(2) or openat2(2).
+        source: rustix::io::Errno,
     },
     /// The file that a parameter names cannot be read or written.
     #[error("cannot use the file `{path}` of the parameter `{option}`")]
@@ -95,6 +108,7 @@ pub(crate) fn start(
     description: &CreateRequest,
     is_cancelled: &AtomicBool,
 ) -> Result<(Container, impl Read + use<>), RunError> {
+    description.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let engine = Engine::connect(&config.socket)?;
     let image: Reference = description.image.parse().map_err(RunError::Image)?;
     let image = image.or_latest();
@@ -121,7 +135,7 @@ pub(crate) fn start(
     if pulls {
         super::pulls::timed(&config.agent_config, || pull(&engine, config, &image, platform, is_cancelled))?;
     }
-    create_bind_sources(&description.bind_sources)?;
+    create_bind_sources(&description.bind_sources, &config.agent_config.volumes)?;
     let name = config.agent_config.name.clone();
     let made = creator.post(&EngineRequest {
         query: &[("name", &name), ("platform", platform)],
@@ -195,11 +209,17 @@ fn credentials(authorization: &str) -> Option<String> {
 }
 
 /// Creates the missing host directories of bind mounts, as `docker run --volume` does.
-fn create_bind_sources(sources: &[String]) -> Result<(), RunError> {
-    for source in sources {
-        if !Path::new(source).exists() {
-            fs::create_dir_all(source)
-                .map_err(|error| RunError::Volume { path: source.to_owned(), source: error })?;
+fn create_bind_sources(sources: &[PathBuf], volumes: &[PersistentVolume]) -> Result<(), RunError> {
+    for path in sources {
+        // The engine would follow a symlink, which an earlier task with fewer privileges may have left in the volume.
+        if let Some(volume) = volumes.iter().find(|it| path.starts_with(&it.source)) {
+            let found = match volume.read_only {
+                true => open_path(path, &volume.source).map(drop),
+                false => create_dirs_beneath(&volume.source, path, None, false),
+            };
+            found.map_err(|source| RunError::PersistentPath { path: path.clone(), source })?;
+        } else if !path.exists() {
+            fs::create_dir_all(path).map_err(|source| RunError::Volume { path: path.clone(), source })?;
         }
     }
     Ok(())
@@ -439,6 +459,22 @@ mod tests {
         fs::remove_file(&own).unwrap();
         fs::write(&own, "own").unwrap();
         assert_eq!(read_docker_config(sandbox.path()).as_deref(), Some("own"));
+    }
+
+    #[test]
+    fn no_symlink_is_followed_in_a_persistent_volume() {
+        let [volume, host] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(host.path(), volume.path().join("link")).unwrap();
+        fs::write(volume.path().join("file"), "").unwrap();
+        let is_usable = |path: &str, read_only| {
+            let persistent =
+                PersistentVolume { source: volume.path().into(), target: "/x".into(), read_only };
+            create_bind_sources(&[volume.path().join(path)], &[persistent]).is_ok()
+        };
+        let paths = ["a/b", "file", "link", "link/new"];
+        assert_eq!(paths.map(|it| is_usable(it, true)), [false, true, false, false]);
+        assert_eq!(paths.map(|it| is_usable(it, false)), [true, true, false, false]);
+        assert!(volume.path().join("a/b").is_dir() && !host.path().join("new").exists());
     }
 
     #[test]

@@ -6,13 +6,14 @@ use std::path::{Component, Path, PathBuf};
 use mesos_api::v1::container_info::docker_info;
 use mesos_api::v1::container_info::docker_info::Network;
 use mesos_api::v1::volume::{Mode, source};
-use mesos_api::v1::{CommandInfo, ContainerInfo, Resource, Volume, mount_propagation, value};
+use mesos_api::v1::{CommandInfo, ContainerInfo, Resource, Volume, mount_propagation, r_limit_info, value};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::parameters::{self, ClientOptions, ParameterError, push};
 use crate::dns::DefaultDns;
 use crate::environment::variables;
+use crate::images::{InvalidReference, Reference};
 use crate::isolators::gpu::GpuGrant;
 use crate::machine::scalar_amount;
 use crate::{ResourceLimits, dns, terminal};
@@ -21,6 +22,10 @@ use crate::{ResourceLimits, dns, terminal};
 pub(super) const LABEL: &str = "mesos.work_dir";
 
 const VISIBLE_GPUS: &str = "NVIDIA_VISIBLE_DEVICES";
+
+/// mesos-compose sends both `cap_add` and `cap_drop` as `effective_capabilities`, so granting them could invert the request.
+const IGNORED_LINUX_INFO: &str = "a Docker container ignores `linux_info`, as in Apache Mesos; use the parameters cap-add, \
+    cap-drop, ipc, pid, security-opt and shm-size";
 
 const SHARES_PER_CPU: f64 = 1024.0;
 /// The kernel's minimum for `cpu.shares`.
@@ -31,7 +36,7 @@ const MEGABYTE: f64 = 1024.0 * 1024.0;
 const MEGABYTES_MIN: f64 = 32.0;
 
 /// The parts of a Docker container's configuration that the agent determines.
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct AgentConfig {
     /// `mesos-<container ID>`.
     pub(crate) name: String,
@@ -41,11 +46,21 @@ pub struct AgentConfig {
     pub(crate) sandbox_directory: PathBuf,
     /// `--cgroups_enable_cfs`
     pub(crate) limits_cpu: bool,
-    /// The persistent volumes, as mounts.
-    pub(crate) volumes: Vec<Value>,
+    pub(crate) volumes: Vec<PersistentVolume>,
     pub(crate) dns: DefaultDns,
     /// The container's GPUs. `None` on an agent without `gpu/nvidia`.
     pub(crate) gpus: Option<GpuGrant>,
+}
+
+/// A persistent volume of a container. Only the container sees it in the sandbox; the host has an empty directory there.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct PersistentVolume {
+    /// The directory on the host.
+    pub(crate) source: PathBuf,
+    /// The path inside the container.
+    pub(crate) target: PathBuf,
+    pub(crate) read_only: bool,
 }
 
 /// The command and resources that a framework requests for a container.
@@ -76,7 +91,10 @@ pub struct CreateRequest {
     pub(crate) options: ClientOptions,
     /// The host paths of volumes, which are created if they are missing.
     #[serde(default)]
-    pub(crate) bind_sources: Vec<String>,
+    pub(crate) bind_sources: Vec<PathBuf>,
+    /// What the container does not get although it was requested. Printed to the task's stderr.
+    #[serde(default)]
+    pub warnings: Vec<String>,
     /// The terminal's initial size, as `[columns, rows]`.
     pub(crate) window_size: Option<[u16; 2]>,
 }
@@ -87,14 +105,14 @@ pub enum DescribeError {
     /// `ContainerInfo.docker` is not set.
     #[error("the container has no `docker`")]
     NoDockerInfo,
-    /// A field is set that only the Mesos containerizer supports.
-    #[error("a Docker container has no `{field}`, but `parameters`: {instead}")]
-    UnsupportedField {
-        /// The field of `ContainerInfo`.
-        field: &'static str,
-        /// The Docker parameters that replace the field.
-        instead: &'static str,
-    },
+    /// The image name is invalid.
+    #[error("{0}")]
+    Image(InvalidReference),
+    /// The entry of `rlimit_info` with this type is invalid.
+    #[error(
+        "the rlimit {0} needs a known type, and either no values or a `soft` value that is at most its `hard` value"
+    )]
+    Rlimit(&'static str),
     /// The resources include GPUs, and neither the agent nor a parameter selects their devices.
     #[error(
         "the `gpus` resource needs an agent with the isolator `gpu/nvidia`, or the parameter `gpus` or `device`"
@@ -141,10 +159,13 @@ pub enum MountError {
     /// The source lacks this field, which its type requires.
     #[error("`{0}` is not set")]
     MissingField(&'static str),
-    /// The source is neither a host path nor a Docker volume.
+    /// The source is in the sandbox of a parent container.
+    #[error("a Docker container has no parent; use a `sandbox_path` of the type SELF")]
+    NoParent,
+    /// The source is not a host path, a sandbox path or a Docker volume.
     #[error("a Docker container has no volumes of the type {}", .0.as_str_name())]
     UnsupportedType(source::Type),
-    /// This path is empty or contains `..`.
+    /// This path is empty, contains `..`, or is absolute although it must be in the sandbox.
     #[error("`{0}` is not a valid volume path")]
     InvalidPath(PathBuf),
 }
@@ -157,29 +178,16 @@ impl AgentConfig {
     pub fn describe(&self, wanted: &ContainerRequest<'_>) -> Result<CreateRequest, DescribeError> {
         let container = wanted.container;
         let docker = container.docker.as_ref().ok_or(DescribeError::NoDockerInfo)?;
+        docker.image.parse::<Reference>().map_err(DescribeError::Image)?;
         // mesos-compose always sends an empty `linux_info`.
         let has_linux_info = container.linux_info.as_ref().is_some_and(|it| *it != Default::default());
-        let refused = [
-            (has_linux_info, "linux_info", "cap-add, cap-drop, ipc, pid and shm-size"),
-            (container.rlimit_info.is_some(), "rlimit_info", "ulimit"),
-        ];
-        if let Some(&(_, field, instead)) = refused.iter().find(|(is_set, ..)| *is_set) {
-            return Err(DescribeError::UnsupportedField { field, instead });
-        }
         let mut variables = wanted.command.environment.iter().flat_map(|it| &it.variables);
         let is_reference = variables.find(|it| it.secret.as_ref().is_some_and(|it| it.value.is_none()));
         if let Some(variable) = is_reference {
             return Err(DescribeError::SecretReference(variable.name.clone()));
         }
         let network = network(container, docker)?;
-        let mut mounts = self.volumes.clone();
-        for volume in &container.volumes {
-            let mount = self.mount(volume, docker.volume_driver.as_deref());
-            mounts.push(mount.map_err(|error| DescribeError::Volume(volume.container_path.clone(), error))?);
-        }
-        mounts.push(bind(&self.sandbox, &self.sandbox_directory, false));
-        let binds = mounts.iter().filter(|mount| mount["Type"] == "bind");
-        let bind_sources = binds.filter_map(|mount| Some(mount["Source"].as_str()?.to_owned())).collect();
+        let (mounts, bind_sources) = self.mounts(&container.volumes, docker.volume_driver.as_deref())?;
         let mut host = shares(wanted.resources, wanted.limits, self.limits_cpu);
         if let Some(score) = wanted.limits.oom_score(wanted.resources) {
             host["OomScoreAdj"] = json!(score);
@@ -230,6 +238,9 @@ impl AgentConfig {
         let mut options =
             parameters::apply(&mut body, docker.parameters.iter().map(|it| (&*it.key, &*it.value)))?;
         self.add_gpus(&mut body, std::mem::take(&mut options.gpus), wanted.resources)?;
+        for limit in container.rlimit_info.iter().flat_map(|it| &it.rlimits) {
+            add_rlimit(&mut body["HostConfig"]["Ulimits"], limit)?;
+        }
         // The agent finds its containers by this label.
         body["Labels"][LABEL] = json!(self.work_dir);
         Ok(CreateRequest {
@@ -238,6 +249,7 @@ impl AgentConfig {
             body,
             options,
             bind_sources,
+            warnings: has_linux_info.then(|| IGNORED_LINUX_INFO.to_owned()).into_iter().collect(),
             window_size,
         })
     }
@@ -295,11 +307,72 @@ impl AgentConfig {
         all.into_iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 
-    fn mount(&self, volume: &Volume, driver: Option<&str>) -> Result<Value, MountError> {
+    /// Returns the mounts, and the host paths that they need.
+    fn mounts(
+        &self,
+        volumes: &[Volume],
+        driver: Option<&str>,
+    ) -> Result<(Vec<Value>, Vec<PathBuf>), DescribeError> {
+        let mut mounts: Vec<_> =
+            self.volumes.iter().map(|it| bind(&it.source, &it.target, it.read_only)).collect();
+        let mut nested = Vec::new();
+        for volume in volumes {
+            let mount = self.mount(volume, driver, &mut nested);
+            mounts.push(mount.map_err(|error| DescribeError::Volume(volume.container_path.clone(), error))?);
+        }
+        mounts.push(bind(&self.sandbox, &self.sandbox_directory, false));
+        let path = |value: &Value| PathBuf::from(value.as_str().unwrap_or_default());
+        let binds = mounts.iter().filter(|mount| mount["Type"] == "bind");
+        let mut sources: Vec<_> = binds.map(|mount| path(&mount["Source"])).collect();
+        for (mount_point, mount) in nested {
+            // The engine refuses two mounts at one target, and cannot create a mount point in a read-only mount.
+            if mounts.iter().all(|it| path(&it["Target"]) != path(&mount["Target"])) {
+                sources.push(mount_point);
+                mounts.push(mount);
+            }
+        }
+        Ok((mounts, sources))
+    }
+
+    /// Binds a path of the sandbox as the container sees it, that is, with its persistent volumes (MESOS-7770). Adds the
+    /// persistent volumes below the path to `nested`, each with its mount point on the host.
+    fn bind_from_sandbox(
+        &self,
+        path: &Path,
+        target: &Path,
+        read_only: bool,
+        nested: &mut Vec<(PathBuf, Value)>,
+    ) -> Value {
+        let inside = self.sandbox_directory.join(path);
+        let containing =
+            self.volumes.iter().filter_map(|it| Some((it, inside.strip_prefix(&it.target).ok()?)));
+        let (source, is_volume_read_only) = match containing.min_by_key(|(_, below)| below.iter().count()) {
+            Some((volume, below)) => (volume.source.join(below), volume.read_only),
+            None => (self.sandbox.join(path), false),
+        };
+        let source: PathBuf = source.components().collect();
+        for volume in self.volumes.iter().filter(|it| it.target != inside) {
+            if let Ok(below) = volume.target.strip_prefix(&inside) {
+                let mount = bind(&volume.source, &target.join(below), read_only || volume.read_only);
+                nested.push((source.join(below), mount));
+            }
+        }
+        bind(&source, target, read_only || is_volume_read_only)
+    }
+
+    fn mount(
+        &self,
+        volume: &Volume,
+        driver: Option<&str>,
+        nested: &mut Vec<(PathBuf, Value)>,
+    ) -> Result<Value, MountError> {
         let target = self.sandbox_directory.join(checked_path(&volume.container_path)?);
         let read_only = volume.mode() == Mode::Ro;
-        let bound = |path: &str| -> Result<Value, MountError> {
-            Ok(bind(&self.sandbox.join(checked_path(path)?), &target, read_only))
+        let mut bound = |path: &str| -> Result<Value, MountError> {
+            Ok(match checked_path(path)? {
+                path if path.is_absolute() => bind(path, &target, read_only),
+                path => self.bind_from_sandbox(path, &target, read_only, nested),
+            })
         };
         let named = |name: &str, driver: Option<&str>, options: BTreeMap<&str, &str>| {
             let driver = driver.map(|driver| json!({ "Name": driver, "Options": options }));
@@ -326,6 +399,13 @@ impl AgentConfig {
                 mount["BindOptions"] = json!({ "Propagation": propagation });
                 Ok(mount)
             }
+            source::Type::SandboxPath => {
+                match source.sandbox_path.as_ref().ok_or(MountError::MissingField("sandbox_path"))? {
+                    it if it.r#type() == source::sandbox_path::Type::Parent => Err(MountError::NoParent),
+                    it if it.path.starts_with('/') => Err(MountError::InvalidPath(it.path.clone().into())),
+                    it => bound(&it.path),
+                }
+            }
             source::Type::DockerVolume => {
                 let volume =
                     source.docker_volume.as_ref().ok_or(MountError::MissingField("docker_volume"))?;
@@ -342,8 +422,61 @@ impl AgentConfig {
     }
 }
 
+/// Describes a container as an agent would, but without an agent or an engine. Returns the warnings. `n_gpus` is the
+/// `gpus` resource, and `allocates_gpus` tells whether the agent has `gpu/nvidia`.
+///
+/// # Errors
+/// As [`AgentConfig::describe`], except for the command and for host ports, which it does not know.
+pub fn check(
+    container: &ContainerInfo,
+    n_gpus: f64,
+    allocates_gpus: bool,
+) -> Result<Vec<String>, DescribeError> {
+    let gpus = allocates_gpus
+        .then(|| GpuGrant { indices: Vec::from_iter((n_gpus > 0.0).then_some(0)), ..GpuGrant::default() });
+    let ranges = Some(value::Ranges { range: vec![value::Range { begin: 0, end: u64::MAX }] });
+    let resources = [
+        Resource {
+            name: "ports".to_owned(),
+            r#type: value::Type::Ranges as i32,
+            ranges,
+            ..Resource::default()
+        },
+        Resource {
+            name: "gpus".to_owned(),
+            scalar: Some(value::Scalar { value: n_gpus }),
+            ..Resource::default()
+        },
+    ];
+    let described = AgentConfig { gpus, ..AgentConfig::default() }.describe(&ContainerRequest {
+        container,
+        command: &CommandInfo { shell: Some(false), ..CommandInfo::default() },
+        environment: BTreeMap::new(),
+        labels: BTreeMap::new(),
+        resources: &resources,
+        limits: ResourceLimits::default(),
+    });
+    Ok(described?.warnings)
+}
+
+/// Adds an rlimit to the engine's `Ulimits`, unless the parameter `ulimit` has set it.
+fn add_rlimit(ulimits: &mut Value, limit: &r_limit_info::RLimit) -> Result<(), DescribeError> {
+    const UNLIMITED: i64 = -1;
+    let kind = limit.r#type().as_str_name();
+    let name = kind.strip_prefix("RLMT_").ok_or(DescribeError::Rlimit(kind))?.to_ascii_lowercase();
+    let [soft, hard] = match (limit.soft, limit.hard) {
+        (Some(soft), Some(hard)) if soft <= hard => [soft, hard].map(|it| it.try_into().unwrap_or(UNLIMITED)),
+        (None, None) => [UNLIMITED; 2],
+        _ => return Err(DescribeError::Rlimit(kind)),
+    };
+    if ulimits.as_array().into_iter().flatten().all(|it| it["Name"] != name) {
+        push(ulimits, json!({ "Name": name, "Soft": soft, "Hard": hard }));
+    }
+    Ok(())
+}
+
 /// Returns a bind mount in the Engine API's format.
-pub(super) fn bind(source: &Path, target: &Path, read_only: bool) -> Value {
+fn bind(source: &Path, target: &Path, read_only: bool) -> Value {
     json!({ "Type": "bind", "Source": source, "Target": target, "ReadOnly": read_only })
 }
 
@@ -470,6 +603,61 @@ mod tests {
             add(Some(vec![2])).unwrap(),
             json!({ "Env": ["NVIDIA_VISIBLE_DEVICES=2"], "HostConfig": host })
         );
+    }
+
+    #[test]
+    fn a_path_in_the_sandbox_leads_to_its_persistent_volumes() {
+        let persistent = |source: &str, target: &str, read_only| PersistentVolume {
+            source: source.into(),
+            target: target.into(),
+            read_only,
+        };
+        let volumes = vec![persistent("/v/rw", "/mnt/data", false), persistent("/v/ro", "/mnt/a/b", true)];
+        let config = AgentConfig { volumes, ..agent_config() };
+        let mounts = |mut volume: Value| {
+            (volume["container_path"], volume["mode"]) = (json!("/x"), json!("RW"));
+            let (mut mounts, _) = config.mounts(&[mesos_api::json::from_value(&volume).unwrap()], None)?;
+            mounts.retain(|it| it["Target"].as_str().unwrap().starts_with("/x"));
+            Ok::<_, DescribeError>(mounts)
+        };
+        let at = |source: &str, target: &str, read_only| bind(source.as_ref(), target.as_ref(), read_only);
+        let in_sandbox = |kind, path| json!({ "source": { "type": "SANDBOX_PATH", "sandbox_path": { "type": kind, "path": path } } });
+        for (path, expected) in [
+            ("data", vec![at("/v/rw", "/x", false)]),
+            ("./data/", vec![at("/v/rw", "/x", false)]),
+            ("data/sub", vec![at("/v/rw/sub", "/x", false)]),
+            ("database", vec![at("/w/s/database", "/x", false)]),
+            ("a/b", vec![at("/v/ro", "/x", true)]),
+            ("a", vec![at("/w/s/a", "/x", false), at("/v/ro", "/x/b", true)]),
+            (".", vec![at("/w/s", "/x", false), at("/v/rw", "/x/data", false), at("/v/ro", "/x/a/b", true)]),
+        ] {
+            assert_eq!(mounts(json!({ "host_path": path })).unwrap(), expected, "{path}");
+            assert_eq!(mounts(in_sandbox("SELF", path)).unwrap(), expected, "{path}");
+        }
+        assert!(mounts(in_sandbox("SELF", "/etc")).is_err() && mounts(in_sandbox("PARENT", "data")).is_err());
+    }
+
+    #[test]
+    fn rlimits_become_ulimits() {
+        let ulimits = |rlimits: Value| {
+            let docker = json!({ "image": "i", "parameters": [{ "key": "ulimit", "value": "nproc=9" }] });
+            let container =
+                json!({ "type": "DOCKER", "docker": docker, "rlimit_info": { "rlimits": rlimits } });
+            describe(
+                mesos_api::json::from_value(&container).unwrap(),
+                shell("true"),
+                ResourceLimits::default(),
+            )
+            .map(|body| body["HostConfig"]["Ulimits"].clone())
+        };
+        let given = json!([{ "type": "RLMT_NPROC" }, { "type": "RLMT_CORE" }, { "type": "RLMT_NOFILE", "soft": 1, "hard": 2 }]);
+        let expected = [("nproc", 9, 9), ("core", -1, -1), ("nofile", 1, 2)]
+            .map(|(name, soft, hard)| json!({ "Name": name, "Soft": soft, "Hard": hard }));
+        assert_eq!(ulimits(given).unwrap(), json!(expected));
+        assert!(matches!(
+            ulimits(json!([{ "type": "RLMT_CORE", "soft": 1 }])),
+            Err(DescribeError::Rlimit(_))
+        ));
     }
 
     fn shell(line: &str) -> CommandInfo {

@@ -17,7 +17,7 @@ use mesos_checkpoint::Layout;
 use serde_json::{Value, json};
 
 use super::container::{Container, networks_in, pid_in};
-use super::description::{LABEL, bind, shares};
+use super::description::{LABEL, PersistentVolume, shares};
 use super::engine::{Engine, EngineError, EngineRequest};
 use super::parameters::REMOVE_LABEL;
 use super::{AgentConfig, ContainerRequest, SupervisorConfig, session};
@@ -27,6 +27,7 @@ use crate::isolators::gpu::{GpuGrant, GpuPool};
 use crate::isolators::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Program};
 use crate::machine::scalar_amount;
+use crate::stdio::Stdio;
 use crate::tracker::{Stat, process_tree};
 use crate::{ContainerConfig, ResourceLimits};
 
@@ -192,6 +193,7 @@ impl Shared {
     fn prepare_session(
         &self,
         parent: &ContainerId,
+        stdio: &Stdio,
         config: &ContainerConfig,
     ) -> Result<Preparation, IsolatorError> {
         let preparing = || failed("prepare the session");
@@ -200,9 +202,10 @@ impl Shared {
         let exec = session::create(&self.engine, parent, command, config)
             .map_err(|error| preparing()(with_causes(&error)))?;
         self.sessions().insert(config.id.clone(), exec.clone());
-        let [path, socket] =
-            [&self.settings.launcher, &self.settings.socket].map(|it| it.display().to_string());
-        let arguments = [&*path, "containerizer", "docker", "exec", &socket, &exec].map(str::to_owned).into();
+        let [path, socket, input] =
+            [&self.settings.launcher, &self.settings.socket, &stdio.input].map(|it| it.display().to_string());
+        let arguments =
+            [&*path, "containerizer", "docker", "exec", &socket, &exec, &input].map(str::to_owned).into();
         Ok(Preparation {
             program: Some(Program { path, arguments }),
             runs_as_agent: true,
@@ -293,13 +296,13 @@ impl Shared {
         outcome
     }
 
-    /// The persistent volumes of a container, as mounts.
-    fn volumes(&self, config: &ContainerConfig) -> Vec<Value> {
+    fn volumes(&self, config: &ContainerConfig) -> Vec<PersistentVolume> {
         let resources = Resources::from_checked(&config.resources);
         let mounts = resources.iter().filter_map(|entry| {
             let mounted = entry.disk()?.volume.as_ref()?;
             let target = self.settings.sandbox_directory.join(&mounted.container_path);
-            Some(bind(&self.settings.layout.volume(entry)?, &target, mounted.mode() == Mode::Ro))
+            let source = self.settings.layout.volume(entry)?;
+            Some(PersistentVolume { source, target, read_only: mounted.mode() == Mode::Ro })
         });
         mounts.collect()
     }
@@ -312,12 +315,12 @@ impl Isolator for Docker {
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
         let preparing = || failed("prepare the container");
-        match config.id.parent.as_deref() {
-            None => {}
-            Some(parent) if config.stdio.is_some() && parent.parent.is_none() => {
-                return self.0.prepare_session(parent, config);
+        match (config.id.parent.as_deref(), &config.stdio) {
+            (None, _) => {}
+            (Some(parent), Some(stdio)) if parent.parent.is_none() => {
+                return self.0.prepare_session(parent, stdio, config);
             }
-            Some(_) => {
+            (Some(_), _) => {
                 return Err(preparing()("a Docker container cannot have nested containers".to_owned()));
             }
         }

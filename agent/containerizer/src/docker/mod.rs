@@ -20,10 +20,10 @@ mod supervisor;
 use mesos_api::v1::{ContainerInfo, container_info};
 
 pub use self::container::{Exit, RunError};
-pub use self::description::{AgentConfig, ContainerRequest, CreateRequest, DescribeError, MountError};
+pub use self::description::{AgentConfig, ContainerRequest, CreateRequest, DescribeError, MountError, check};
 pub use self::engine::EngineError;
 pub use self::isolator::{Docker, Settings};
-pub use self::parameters::{ParameterError, check_parameter};
+pub use self::parameters::ParameterError;
 pub use self::session::{AttachError, attach};
 pub use self::supervisor::{Supervisor, SupervisorConfig, main};
 

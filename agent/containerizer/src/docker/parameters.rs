@@ -284,11 +284,6 @@ struct NamedEndpoint {
     endpoint: Map<String, Value>,
 }
 
-/// Checks that a task could be launched with the option `--key=value`. Reads no file and calls no engine.
-pub fn check_parameter(key: &str, value: &str) -> Result<(), ParameterError> {
-    apply(&mut json!({}), [(key, value)]).map(drop)
-}
-
 /// Applies the options `--key=value` to the body of a create request.
 pub(super) fn apply<'a>(
     body: &mut Value,
@@ -575,6 +570,10 @@ fn nanoseconds(text: &str) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn check_parameter(key: &str, value: &str) -> Result<(), ParameterError> {
+        apply(&mut json!({}), [(key, value)]).map(drop)
+    }
 
     #[test]
     fn options_become_fields() {

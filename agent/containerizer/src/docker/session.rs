@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use mesos_api::v1::ContainerId;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use rustix::fs::{fstat, stat};
 use rustix::termios::{OptionalActions, tcgetattr, tcgetwinsize, tcsetattr};
 use serde_json::{Value, json};
 
@@ -32,6 +31,8 @@ const WHAT: &str = "run a command in the container";
 const SIZE_INTERVAL_MS: u16 = 100;
 /// The engine may close the stream shortly before it records the exit code.
 const EXIT_INTERVAL: Duration = Duration::from_millis(20);
+/// How often the relay tries to kill its command, which has no pid until the engine has started it.
+const KILL_ATTEMPTS: u32 = 250;
 /// The EOF character of a terminal.
 const CTRL_D: u8 = 4;
 
@@ -103,26 +104,49 @@ pub(super) fn kill_processes(engine: &Engine, exec: &str) -> Result<(), EngineEr
     let found = inspect(engine, exec)?;
     let pid = found["Pid"].as_u64().filter(|_| found["Running"] == true);
     if let Some(pid) = pid.filter(|pid| is_in_container(*pid, &found["ContainerID"])) {
-        let descendants = process_tree::descendants(pid as u32);
-        for pid in [pid as u32].into_iter().chain(descendants) {
-            let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
-        }
+        // All are stopped first, so that no stage of a pipeline sees EOF.
+        process_tree::kill_any_tree(pid as u32);
     }
     Ok(())
 }
 
-/// Starts an exec instance with this process's standard streams, and returns its exit code.
+/// Kills the command of a session whose agent is gone. The relay exits as soon as the command has.
 #[expect(clippy::disallowed_methods, reason = "a process of its own, not an actor")]
-pub(super) fn relay(socket: &Path, exec: &str) -> Result<Option<i64>, EngineError> {
+fn abort(engine: &Engine, exec: &str) {
+    for _ in 0..KILL_ATTEMPTS {
+        let _ = kill_processes(engine, exec);
+        std::thread::sleep(EXIT_INTERVAL);
+    }
+}
+
+/// Returns whether stdin still exists at `path`, where the agent keeps it for the whole session. A dying process loses
+/// `/proc/PID/fd` before its pipes close, so this tells the end of the input from the death of the agent without a race.
+fn is_held_by_agent(path: &Path) -> bool {
+    matches!((stat(path), fstat(io::stdin())), (Ok(a), Ok(b)) if (a.st_dev, a.st_ino) == (b.st_dev, b.st_ino))
+}
+
+/// Starts an exec instance with this process's standard streams, and returns its exit code. `input` is the path from
+/// which stdin was opened. Kills the command if the agent exits.
+#[expect(clippy::disallowed_methods, reason = "a process of its own, not an actor")]
+pub(super) fn relay(socket: &Path, exec: &str, input: &Path) -> Result<Option<i64>, EngineError> {
     let is_terminal = io::stdin().is_terminal();
     let typed = if is_terminal { make_raw() } else { Vec::new() };
     let (engine, path) = (Engine::connect(socket)?, format!("/exec/{exec}"));
     let start = json!({ "Tty": is_terminal }).to_string();
     let stream = Arc::new(engine.upgrade(WHAT, &format!("{path}/start"), &start)?);
-    let (to, resizer) = (stream.clone(), engine.clone());
+    let (to, client, id, input) = (stream.clone(), engine.clone(), exec.to_owned(), input.to_owned());
     std::thread::spawn(move || {
-        let _ = copy_input(&to, &typed, |size| resizer.resize(&path, size));
-        let _ = to.shutdown(Shutdown::Write);
+        let _ = copy_input(&to, &typed, |size| client.resize(&path, size));
+        // After an EOF, the command would take truncated input for complete.
+        if is_held_by_agent(&input) { drop(to.shutdown(Shutdown::Write)) } else { abort(&client, &id) }
+    });
+    let (client, id) = (engine.clone(), exec.to_owned());
+    std::thread::spawn(move || {
+        // Without events, poll(2) returns only when the agent's end is closed.
+        while poll(&mut [PollFd::new(io::stdout().as_fd(), PollFlags::empty())], PollTimeout::NONE)
+            == Err(nix::Error::EINTR)
+        {}
+        abort(&client, &id);
     });
     copy_output(&*stream, is_terminal);
     loop {

@@ -92,7 +92,7 @@ impl Supervisor {
 /// `mesos containerizer docker`: runs a custom executor in a container and exits with its exit code. On
 /// SIGTERM, sends the stop signal to the executor.
 ///
-/// With the further arguments `exec SOCKET ID`, it relays an exec session instead.
+/// With the further arguments `exec SOCKET ID STDIN`, it relays an exec session instead.
 pub fn main() -> ExitCode {
     let exit_code = |code: Option<i64>| {
         code.and_then(|it| u8::try_from(it).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
@@ -101,10 +101,11 @@ pub fn main() -> ExitCode {
         eprintln!("{}", with_causes(error));
         ExitCode::from(NOT_STARTED)
     };
-    if let [_, _, _, word, socket, exec] = &std::env::args().collect::<Vec<_>>()[..]
+    if let [_, _, _, word, socket, exec, input] = &std::env::args().collect::<Vec<_>>()[..]
         && word == "exec"
     {
-        return session::relay(socket.as_ref(), exec).map_or_else(|error| not_started(&error), exit_code);
+        return session::relay(socket.as_ref(), exec, input.as_ref())
+            .map_or_else(|error| not_started(&error), exit_code);
     }
     let config = SupervisorConfig::from_environment();
     let Some((description, config)) = config.and_then(|it| Some((it.executor.clone()?, it))) else {

@@ -340,7 +340,7 @@ fn sandbox_subdirectory(
 
 /// Creates the missing directories of `path`. Never follows symlinks under `base`, because tasks can modify
 /// it. With `is_shared`, all users can write to the new directories.
-fn create_dirs_beneath(
+pub(crate) fn create_dirs_beneath(
     base: &Path,
     path: &Path,
     owner: Option<(Uid, Gid)>,

@@ -319,7 +319,7 @@ fn disks<M: DiskMeter>(
 }
 
 /// Returns the isolators that one element of `--isolation` stands for.
-fn expand_alias(name: &str) -> Vec<&str> {
+pub(crate) fn expand_alias(name: &str) -> Vec<&str> {
     match name.trim() {
         "" => Vec::new(),
         "process" => vec!["posix/cpu", "posix/mem"],

@@ -7,7 +7,10 @@ use mesos_api::v1::{
 };
 
 use super::{IsolationFeature, SandboxError};
+use crate::isolators::cgroups::is_cgroup_isolator;
+use crate::isolators::expand_alias;
 use crate::isolators::filesystem_linux::secret_in;
+use crate::rootless::network;
 
 fn shares_mounts(volume: &Volume) -> bool {
     let source = volume.source.as_ref().and_then(|source| source.host_path.as_ref());
@@ -40,9 +43,23 @@ fn refusals(container: &ContainerInfo) -> impl Iterator<Item = SandboxError> + u
         .chain(unsupported)
 }
 
-/// Returns the errors with which every agent refuses a container of type `MESOS`, whatever its isolators are.
-pub fn unsupported_features(container: &ContainerInfo) -> Vec<String> {
-    refusals(container).map(|error| error.to_string()).collect()
+/// Returns the errors with which an agent refuses a container of type `MESOS`. Without the agent's `--isolation`, in which
+/// `auto` must be resolved, returns only the errors of every agent.
+pub fn unsupported_features(container: &ContainerInfo, isolation: Option<&str>) -> Vec<String> {
+    let mut errors: Vec<_> = refusals(container).collect();
+    if let Some(isolation) = isolation.filter(|_| errors.is_empty()) {
+        let names = || isolation.split(',').flat_map(expand_alias);
+        let has = |name: &str| names().any(|it| it == name);
+        let is_granted = |feature, isolator: &str| match feature {
+            // Without a mount namespace, volumes are symlinks and secrets are copies.
+            IsolationFeature::Volumes | IsolationFeature::Secrets if !has("filesystem/linux") => true,
+            IsolationFeature::Cgroups => names().any(is_cgroup_isolator),
+            IsolationFeature::Network => has(isolator) || has(network::NAME),
+            _ => has(isolator),
+        };
+        errors.extend(missing_isolators(container, is_granted));
+    }
+    errors.iter().map(ToString::to_string).collect()
 }
 
 /// Returns the first field of a `MESOS` container that would have no effect, with the reason.
@@ -79,15 +96,21 @@ pub(super) fn refuse_unsupported(
     grants: &[IsolationFeature],
 ) -> Result<(), SandboxError> {
     let Some(container) = container else { return Ok(()) };
-    let named = |network: &NetworkInfo| network.name.is_some();
-    let linux = container.linux_info.as_ref();
-    let asks = |what: fn(&LinuxInfo) -> bool| linux.is_some_and(what);
     if container.r#type() == container_info::Type::Docker {
         return Err(SandboxError::Containerizer("a Docker container"));
     }
-    if let Some(error) = refusals(container).next() {
-        return Err(error);
-    }
+    let missing = missing_isolators(container, |feature, _| grants.contains(&feature));
+    refusals(container).chain(missing).next().map_or(Ok(()), Err)
+}
+
+/// Returns an error for each requested feature that is not granted. `is_granted` also gets the feature's usual isolator.
+fn missing_isolators(
+    container: &ContainerInfo,
+    is_granted: impl Fn(IsolationFeature, &str) -> bool,
+) -> Vec<SandboxError> {
+    let named = |network: &NetworkInfo| network.name.is_some();
+    let linux = container.linux_info.as_ref();
+    let asks = |what: fn(&LinuxInfo) -> bool| linux.is_some_and(what);
     let features = [
         (IsolationFeature::Image, images(container).next().is_some(), "an image", "docker/runtime"),
         (IsolationFeature::Volumes, !container.volumes.is_empty(), "a volume", "filesystem/linux"),
@@ -134,10 +157,9 @@ pub(super) fn refuse_unsupported(
         ),
         (IsolationFeature::Seccomp, asks(|it| it.seccomp.is_some()), "a seccomp profile", "linux/seccomp"),
     ];
-    match features.into_iter().find(|(feature, asked, ..)| *asked && !grants.contains(feature)) {
-        Some((_, _, what, isolator)) => Err(SandboxError::MissingIsolator(what, isolator)),
-        None => Ok(()),
-    }
+    let missing =
+        features.into_iter().filter(|&(feature, asked, _, isolator)| asked && !is_granted(feature, isolator));
+    missing.map(|(_, _, what, isolator)| SandboxError::MissingIsolator(what, isolator)).collect()
 }
 
 #[cfg(test)]

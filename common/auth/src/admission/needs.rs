@@ -125,7 +125,7 @@ impl Needs {
             host_path,
             docker_volume,
             r#type: _,
-            sandbox_path: _,
+            sandbox_path,
             secret: _,
             csi_volume: _,
         }) = source
@@ -133,6 +133,8 @@ impl Needs {
             return;
         };
         self.privileges.extend(host_path.as_ref().and_then(|it| of_host_path(&it.path, is_docker)));
+        self.privileges
+            .extend(sandbox_path.iter().filter(|_| is_docker).filter_map(|it| of_host_path(&it.path, true)));
         // A named volume has no owner, and the options of the `local` driver can bind any host path.
         self.privileges.extend(docker_volume.as_ref().map(|_| docker_option("volume-driver")));
     }

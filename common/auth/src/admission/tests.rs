@@ -67,6 +67,11 @@ fn host_paths_count_in_both_forms() {
             assert_needs(json!({"container": {"type": kind, "volumes": [volume]}}), privileges);
         }
     }
+    let volume =
+        json!({"mode": "RO", "container_path": "v", "source": {"sandbox_path": {"path": "scratch"}}});
+    for (kind, privileges) in [("MESOS", ""), ("DOCKER", "host-path=/ docker")] {
+        assert_needs(json!({"container": {"type": kind, "volumes": [volume]}}), privileges);
+    }
 }
 
 #[test]

@@ -116,7 +116,7 @@ pub(crate) struct Cgroups {
 }
 
 /// Returns whether `name` is a cgroup isolator or `cgroups/all`.
-pub(super) fn is_cgroup_isolator(name: &str) -> bool {
+pub(crate) fn is_cgroup_isolator(name: &str) -> bool {
     name == "cgroups/all" || all(&Settings::default()).iter().any(|it| it.name() == name)
 }
 

@@ -75,6 +75,7 @@ pub(super) fn run(master: &HostPort, agent_credential: Option<&Path>) -> anyhow:
         Ok(response) => checker.check(Daemon::Master, &response.flags, &subject, &mut report),
         Err(error) => unreadable_flags(&error, "--credential", &subject, &mut report),
     }
+    let mut isolations = BTreeMap::new();
     for (agent, flags) in agents.slaves.iter().zip(flags_of_agents(&agent_client, &agents.slaves)) {
         let subject = Subject::Agent(agent.hostname.clone());
         match &flags {
@@ -82,6 +83,7 @@ pub(super) fn run(master: &HostPort, agent_credential: Option<&Path>) -> anyhow:
             Err(error) => unreadable_flags(error, "--agent_credential", &subject, &mut report),
         }
         workloads::check_agent(agent, flags.as_ref().ok(), &mut report);
+        isolations.extend(flags.ok().and_then(|mut it| Some((agent.id.as_str(), it.remove("isolation")?))));
     }
     for agent in agents.recovered_slaves {
         let advice = "Check again when it has reregistered.";
@@ -89,7 +91,7 @@ pub(super) fn run(master: &HostPort, agent_credential: Option<&Path>) -> anyhow:
     }
     frameworks.frameworks.iter().for_each(|it| workloads::check_scheduler(it, &mut report));
     let all = || frameworks.frameworks.iter().chain(&frameworks.completed_frameworks);
-    all().for_each(|it| workloads::check_tasks(it, &mut report));
+    all().for_each(|it| workloads::check_tasks(it, &isolations, &mut report));
     workloads::check_addresses(&agents.slaves, &frameworks.frameworks, &subject, &mut report);
 
     output::print(&output::wrapped(&format!(

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use mesos_api::error::with_causes;
 use mesos_api::v1::resource::reservation_info;
-use mesos_api::v1::{ContainerInfo, Resource, container_info};
+use mesos_api::v1::{ContainerInfo, Label, Labels, Resource, TaskInfo, container_info, value};
 use mesos_api::{json, resources};
 use serde::Deserialize;
 use serde_json::Value;
@@ -18,6 +18,8 @@ const SAFE_FAILOVER_TIMEOUT_SECS: f64 = 300.0;
 
 #[derive(Deserialize)]
 pub(super) struct Agent {
+    #[serde(default)]
+    pub(super) id: String,
     pub(super) hostname: String,
     /// `slave(1)@IP:PORT`
     pub(super) pid: String,
@@ -51,11 +53,38 @@ impl Framework {
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
+#[serde(default)]
 pub(super) struct Task {
     name: String,
+    slave_id: String,
     /// A `ContainerInfo` message.
     container: Option<Value>,
+    resources: TaskResources,
+    /// Numbers, or the string `Infinity`.
+    limits: BTreeMap<String, Value>,
+    labels: Vec<TaskLabel>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TaskResources {
+    gpus: f64,
+}
+
+#[derive(Deserialize)]
+struct TaskLabel {
+    key: String,
+}
+
+impl Task {
+    fn unenforced_limit(&self, isolation: &str) -> Option<String> {
+        let scalar = |it: &Value| value::Scalar { value: it.as_f64().unwrap_or(f64::INFINITY) };
+        let limits = self.limits.iter().map(|(name, it)| (name.clone(), scalar(it))).collect();
+        let labels = self.labels.iter().map(|it| Label { key: it.key.clone(), value: None }).collect();
+        let task = TaskInfo { limits, labels: Some(Labels { labels }), ..TaskInfo::default() };
+        mesos_agent::unenforced_limit(&task, isolation)
+    }
 }
 
 pub(super) fn check_agent(agent: &Agent, flags: Option<&Flags>, report: &mut Report) {
@@ -128,10 +157,16 @@ pub(super) fn check_scheduler(framework: &Framework, report: &mut Report) {
     }
 }
 
-pub(super) fn check_tasks(framework: &Framework, report: &mut Report) {
+/// Checks each task with the functions that launch it. `isolations` has the `--isolation` of the agents, by ID.
+pub(super) fn check_tasks(framework: &Framework, isolations: &BTreeMap<&str, String>, report: &mut Report) {
     for task in framework.tasks() {
-        let Some(container) = &task.container else { continue };
         let subject = Subject::Task { framework: framework.name.clone(), task: task.name.clone() };
+        let isolation = isolations.get(task.slave_id.as_str()).map(String::as_str);
+        if let Some(problem) = isolation.and_then(|it| task.unenforced_limit(it)) {
+            let advice = "Add cgroups/cpu and cgroups/mem to the new agent's --isolation, or remove the task's `limits`.";
+            report.add(Severity::Blocker, &format!("A task would fail: {problem}"), advice, &subject);
+        }
+        let Some(container) = &task.container else { continue };
         let container: ContainerInfo = match json::from_value(container) {
             Ok(container) => container,
             Err(error) => {
@@ -141,14 +176,27 @@ pub(super) fn check_tasks(framework: &Framework, report: &mut Report) {
             }
         };
         let problems = match container.r#type() {
-            container_info::Type::Mesos => mesos_agent::unsupported_features(&container),
-            container_info::Type::Docker => (container.docker.iter().flat_map(|it| &it.parameters))
-                .filter_map(|it| mesos_agent::check_docker_parameter(&it.key, &it.value).err())
-                .map(|error| with_causes(&error))
-                .collect(),
+            container_info::Type::Mesos => mesos_agent::unsupported_features(&container, isolation),
+            container_info::Type::Docker => {
+                let n_gpus = task.resources.gpus;
+                // Assume that an unknown agent suits the task.
+                let allocates_gpus =
+                    isolation.map_or(n_gpus > 0.0, |it| it.split(',').any(|it| it.trim() == "gpu/nvidia"));
+                let checked = mesos_agent::check_docker_container(&container, n_gpus, allocates_gpus);
+                for warning in checked.iter().flatten() {
+                    let problem = format!("A task would run with a warning: {warning}");
+                    report.add(
+                        Severity::Note,
+                        &problem,
+                        "Change the task's definition if it needs the setting.",
+                        &subject,
+                    );
+                }
+                checked.err().iter().map(|error| with_causes(error)).collect()
+            }
         };
         for problem in problems {
-            let advice = "Change the task's definition, or keep agents for it on Apache Mesos.";
+            let advice = "Change the task's definition or the new agent's --isolation, or keep agents for it on Apache Mesos.";
             report.add(Severity::Blocker, &format!("A task would fail: {problem}"), advice, &subject);
         }
     }
@@ -214,6 +262,34 @@ mod tests {
     }
 
     #[test]
+    fn a_task_is_checked_against_the_isolators_of_its_agent() {
+        let check = |mut task: Value, isolation: &str| {
+            task["slave_id"] = json!("S0");
+            let (framework, mut report) =
+                (serde_json::from_value(json!({"tasks": [task]})).unwrap(), Report::default());
+            check_tasks(&framework, &[("S0", isolation.to_owned())].into(), &mut report);
+            (report.is_clear(), report.to_string())
+        };
+        let docker = |field: &str, value: Value| json!({"container": {"type": "DOCKER", "docker": {"image": "i"}, field: value}});
+        let mut gpus = docker("linux_info", json!({}));
+        gpus["resources"] = json!({"gpus": 1.0, "ports": "[1-2]"});
+        for (task, isolator) in [
+            (json!({"limits": {"cpus": 2.0, "mem": "Infinity"}}), "cgroups/cpu"),
+            (json!({"container": {"type": "MESOS", "rlimit_info": {}}}), "posix/rlimits"),
+            (json!({"container": {"type": "MESOS", "network_infos": [{"name": "n"}]}}), "network/cni"),
+            (gpus, "gpu/nvidia"),
+        ] {
+            let (is_clear, text) = check(task.clone(), "posix/cpu");
+            assert!(!is_clear && text.contains(isolator), "{text}");
+            assert!(check(task, isolator).0, "{isolator}");
+        }
+        assert!(!check(docker("hostname", json!("on-the-host-network")), "").0);
+        assert!(check(docker("rlimit_info", json!({"rlimits": [{"type": "RLMT_CORE"}]})), "").0);
+        let (is_clear, text) = check(docker("linux_info", json!({"effective_capabilities": {}})), "");
+        assert!(is_clear && text.contains("ignores `linux_info`"), "{text}");
+    }
+
+    #[test]
     fn tasks_that_would_fail_are_reported_also_after_they_have_completed() {
         let docker = |key: &str| json!({"type": "DOCKER", "docker": {"image": "i", "parameters": [{"key": key, "value": "x"}]}});
         let appc = json!({"type": "MESOS", "mesos": {"image": {"type": "APPC", "appc": {"name": "i"}}}});
@@ -223,7 +299,7 @@ mod tests {
             "completed_tasks": [{"name": "job", "container": docker("no-such-option")}],
         });
         let (framework, mut report) = (serde_json::from_value(framework).unwrap(), Report::default());
-        check_tasks(&framework, &mut report);
+        check_tasks(&framework, &BTreeMap::new(), &mut report);
         check_scheduler(&framework, &mut report);
         let text = report.to_string();
         for expected in
