@@ -34,6 +34,7 @@ const CHECK_GRACE: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The consecutive failed checks after which an executor kills its task.
 const CHECK_FAILURES_MAX: usize = 3;
+const ACKNOWLEDGEMENT_CHECKS_MAX: usize = 600;
 
 /// The tasks of an agent.
 #[derive(Default)]
@@ -300,8 +301,16 @@ impl Sleeper {
         if let Some(task_id) = self.task.take() {
             self.tasks.lock().stop(&task_id);
             calls.report(task_id, state, None).expect("a state that executors may report");
-            calls.after(Duration::from_millis(100), |_, calls| calls.stop());
+            Sleeper::exit_when_acknowledged(calls, ACKNOWLEDGEMENT_CHECKS_MAX);
         }
+    }
+
+    /// Like the command executor. An earlier exit would lose the terminal update if the agent crashes before its checkpoint.
+    fn exit_when_acknowledged(calls: &mut ExecutorCalls<'_, Self>, n_checks: usize) {
+        calls.after(Duration::from_millis(100), move |_, calls| match calls.has_unacknowledged_updates() {
+            true if n_checks > 1 => Sleeper::exit_when_acknowledged(calls, n_checks - 1),
+            _ => calls.stop(),
+        });
     }
 }
 
