@@ -122,6 +122,27 @@ fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
 }
 
 #[test]
+fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
+    let output = run(&format!(
+        "echo 0 > checkpoint
+        mesos submit --ship=always --name=first --user=$(id -un) -- '{} submit -d --name=next --user=$(id -un) \\
+            --after=$SLURM_JOB_ID -- cp checkpoint seen && echo 1 > checkpoint' >&2
+        mesos jobs wait next >&2; cat seen
+        mkdir sub; id=$(cd sub; mesos submit -d --ship=always -- 'echo new > data')
+        mesos submit --after=$id -- cat sub/data > ../refusal 2>&1 || cat ../refusal >&2
+        grep -o 'submit both jobs' ../refusal
+        mesos jobs wait $id >&2; mesos submit --ship=always --after=$id -- cat sub/data",
+        binary().display()
+    ));
+    assert_eq!(output, "1\nsubmit both jobs\nnew\n");
+}
+
+#[test]
+fn a_single_job_has_no_placeholders() {
+    assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
+}
+
+#[test]
 fn output_is_complete_and_a_refusal_leaves_nothing() {
     let output = run("mesos submit --cpus=99 -- true || ls
         mesos submit --ship=always -- 'seq 500000; sleep 0.5' | wc -l

@@ -26,7 +26,7 @@ pub(super) fn program(options: &Options, command: Command, output: Output) -> an
     if let Some(directory) = &options.chdir {
         program.directory = submitter::path_text(&std::path::absolute(directory)?)?;
     }
-    if Shipment::is_in_copy(Path::new(&program.directory)) {
+    if Shipment::copy_around(Path::new(&program.directory)).is_some() {
         eprintln!(
             "warning: the new job's directory is a temporary copy on this node, which is deleted when the current job ends; \
              use `mesos submit`, or --chdir with a shared directory"

@@ -49,14 +49,14 @@ pub enum ShipMode {
 impl Shipment {
     /// The name of a worker's copy in its sandbox.
     pub const COPY: &str = "work";
-    /// A file beside the copy, by which commands in the job recognize it.
+    /// A file beside the copy, by which commands in the job recognize it. It has the job's ID.
     pub const COPY_MARKER: &str = ".work-is-temporary";
 
-    /// Returns whether `directory`, an absolute path, is in a worker's copy, which is deleted when the worker exits.
-    pub fn is_in_copy(directory: &Path) -> bool {
+    /// Returns the root of the worker's copy that contains `directory`, an absolute path. It is deleted when the worker exits.
+    pub fn copy_around(directory: &Path) -> Option<&Path> {
         directory
             .ancestors()
-            .any(|it| it.ends_with(Self::COPY) && it.with_file_name(Self::COPY_MARKER).exists())
+            .find(|it| it.ends_with(Self::COPY) && it.with_file_name(Self::COPY_MARKER).exists())
     }
 
     /// Returns the path of the file by which a worker recognizes the submitter's output directory.

@@ -63,13 +63,14 @@ impl Sweep {
         argv.iter().map(|word| self.expand(word, index, self.is_shell)).collect()
     }
 
-    /// Returns the variables that a task gets in addition to the submitter's environment.
-    pub fn variables(&self, index: u32) -> Vec<(String, String)> {
+    /// Returns the variables that a task gets in addition to the submitter's environment. A job that is not an array has
+    /// no `index`, and no placeholders.
+    pub fn variables(&self, index: Option<u32>) -> Vec<(String, String)> {
+        let step = ("MESOS_STEP".to_owned(), index.unwrap_or(1).to_string());
+        let Some(index) = index else { return self.env.clone().into_iter().chain([step]).collect() };
         let own = self.env.iter().map(|(name, value)| (name.clone(), self.expand(value, index, false)));
-        let values =
-            self.values(index).into_values().enumerate().filter(|(_, it)| self.is_shell && !is_plain(it));
-        let values = values.map(|(n, value)| (variable(n), value.to_owned()));
-        own.chain(values).chain([("MESOS_STEP".to_owned(), index.to_string())]).collect()
+        let values = self.values(index).into_values().enumerate().filter(|_| self.is_shell);
+        own.chain(values.map(|(n, value)| (variable(n), value.to_owned()))).chain([step]).collect()
     }
 
     /// Makes one pass, so that braces in a value stay as they are.
@@ -82,7 +83,7 @@ impl Sweep {
             let placeholder =
                 part.split_once('}').filter(|(name, _)| name.is_empty() || !text.ends_with('$'));
             match placeholder.map(|(name, rest)| (name, values.get(name), rest)) {
-                Some((name, Some(value), rest)) if is_shell && !is_plain(value) => {
+                Some((name, Some(value), rest)) if is_shell && (!is_plain(value) || text.contains("<<")) => {
                     let variable = variable(values.keys().take_while(|it| **it != name).count());
                     text += &match Quoting::at_end_of(&text) {
                         Quoting::None => format!("\"${variable}\""),
@@ -101,7 +102,7 @@ impl Sweep {
     }
 }
 
-/// Returns whether a shell reads `value` literally, however it is quoted.
+/// Returns whether a shell reads `value` literally, however it is quoted. It could still end a here-document.
 fn is_plain(value: &str) -> bool {
     !value.is_empty() && value.chars().all(|c| c.is_ascii_alphanumeric() || "+-./:_".contains(c))
 }
@@ -198,17 +199,21 @@ mod tests {
     #[test]
     fn a_shell_reads_values_literally() {
         let value = r#"it's  "$HOME"; \ \\ `id` *"#;
-        let parameters = vec![parameter("", &[value]), parameter("n", &["a b"])];
+        let parameters = vec![parameter("", &[value]), parameter("n", &["a b"]), parameter("o", &["X"])];
         let sweep = Sweep { parameters, is_shell: true, ..Sweep::default() };
         for (script, expected) in [
             (r#"printf '%s|' {} "{}" '{}' "$(printf %s {})" "`printf %s {}`" {n}"#, "V|V|V|V|V|a b|"),
             ("cat <<X\nit's {}\nX\nprintf %s {}", "it's V\nV"),
+            ("cat <<X\n{o}\nexit\nX", "X\nexit\n"),
             ("cat <<-'X' && cat <<Y\n\t{}\n\tX\n{n}\nY", "V\na b\n"),
             ("# it's {}\nprintf %s a#{} $((1 << 2))\nprintf %s {}", "a#V4V"),
         ] {
             let mut shell = std::process::Command::new("sh");
-            let output =
-                shell.arg("-c").args(sweep.arguments(&[script.into()], 1)).envs(sweep.variables(1)).output();
+            let output = shell
+                .arg("-c")
+                .args(sweep.arguments(&[script.into()], 1))
+                .envs(sweep.variables(Some(1)))
+                .output();
             assert_eq!(
                 String::from_utf8(output.unwrap().stdout).unwrap(),
                 expected.replace('V', value),

@@ -82,8 +82,8 @@ pub(crate) fn gpus(node: &NodeShare) -> Vec<String> {
 pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Environment) -> Environment {
     let Launch { job, program, .. } = launch;
     let mut all = program.env.clone();
-    if all.contains_key("SLURM_JOB_GPUS") {
-        // These are the devices of the job that has submitted this job.
+    if all.contains_key("SLURM_JOB_GPUS") || job.spec.origin == Origin::Submit {
+        // These are the devices of the submitter's machine, or of the job that has submitted this job.
         all.remove("CUDA_VISIBLE_DEVICES");
     }
     all.retain(|name, _| !describes_job(name) && program.secret_env.iter().all(|it| it.name != *name));
@@ -107,7 +107,7 @@ pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Envi
 pub(crate) fn of_attempt(launch: &Launch, attempt: &Attempt) -> Environment {
     let mut all = Environment::from_iter(attempt_variables(attempt));
     if launch.job.spec.origin == Origin::Submit {
-        all.extend(launch.program.sweep.variables(attempt.index.unwrap_or(1)));
+        all.extend(launch.program.sweep.variables(attempt.index));
     }
     all
 }

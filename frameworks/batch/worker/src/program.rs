@@ -68,8 +68,8 @@ impl MainProgram {
         stdio: [BorrowedFd<'_>; 3],
         limits: &Limits,
     ) -> Result<ProcessGroup, WorkerError> {
-        let words = match launch.job.spec.origin {
-            Origin::Submit => launch.program.sweep.arguments(&self.argv, attempt.index.unwrap_or(1)),
+        let words = match (launch.job.spec.origin, attempt.index) {
+            (Origin::Submit, Some(index)) => launch.program.sweep.arguments(&self.argv, index),
             _ => self.argv.clone(),
         };
         let name = words.first().ok_or(WorkerError::NoCommand)?;

@@ -68,7 +68,7 @@ impl Workspace {
         }
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
         let marker = sandbox.join(Shipment::COPY_MARKER);
-        File::create(&marker).map_err(WorkerError::file("create", &marker))?;
+        fs::write(&marker, job.id.to_string()).map_err(WorkerError::file("write", &marker))?;
         // Task IDs can repeat after a restore.
         let worker = worker_id(&format!(
             "{:?} {:?}",
@@ -222,7 +222,7 @@ fn is_shared(shipment: &Shipment, output: &Path) -> bool {
     // Opening a directory revalidates what an NFS client has cached of it.
     let _ = output.parent().map(fs::read_dir);
     fs::read_dir(output).is_ok()
-        && !Shipment::is_in_copy(output)
+        && Shipment::copy_around(output).is_none()
         && shipment.marker(output).exists()
         && access(output, AccessFlags::W_OK).is_ok()
 }

@@ -10,7 +10,7 @@ use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use libprocess::Upid;
 use mesos_api::flag::Bytes;
-use mesos_batch_api::{Dependency, ShipMode, Shipment, State, Submission};
+use mesos_batch_api::{Dependency, JobId, JobView, ShipMode, Shipment, State, Submission};
 use mesos_batch_shipping::protocol::{INPUT, RELEASED, REQUIRED, SHARED, WANTED, WITHHELD};
 use mesos_batch_shipping::{ARCHIVE_BYTES_MAX, Remote, ShipError, Stamp, Tree, Versions};
 
@@ -68,8 +68,12 @@ pub(crate) fn prepare(
     submission: &Submission,
     output: &Path,
 ) -> anyhow::Result<Shipment> {
-    let is_in_copy = Shipment::is_in_copy(&std::env::current_dir()?);
+    let root = std::env::current_dir()?;
+    let is_in_copy = Shipment::copy_around(flags.chdir.as_ref().map_or(&root, Path::new)).is_some();
     let mode = match flags.shipping.ship {
+        _ if flags.chdir.is_some() && is_in_copy => bail!(CommandError::Usage(
+            "--chdir names a job's temporary copy, so another job cannot share it; omit --chdir".to_owned()
+        )),
         _ if flags.chdir.is_some() => ShipMode::OutputOnly,
         // The new job may outlive the job that submits it, and with it this directory.
         When::Auto if is_in_copy => ShipMode::Always,
@@ -83,15 +87,17 @@ pub(crate) fn prepare(
     };
     let mut shipment = Shipment { id: rand::random(), mode, ..Shipment::default() };
     if mode != ShipMode::OutputOnly {
-        submission.spec.dependencies.iter().try_for_each(|it| add_dependency(queue, &mut shipment, it))?;
+        for dependency in &submission.spec.dependencies {
+            let Dependency::AfterOk(job) = dependency else { continue };
+            add_dependency(queue, &mut shipment, &queue.view(job.clone())?, &root)?;
+        }
     }
     let (path, limit) = (shipment.marker(output), Some(flags.shipping.ship_max.0));
     crate::output_file::write(&path, "{}")?;
     Marker { limit, submitted: Stamp::of(&path.metadata()?), ..Marker::default() }.write(&path)?;
-    let upload =
-        Upload { shipment: shipment.id, root: std::env::current_dir()?, output: output.to_owned(), limit };
+    let upload = Upload { shipment: shipment.id, root, output: output.to_owned(), limit };
     let may_share = mode == ShipMode::Auto && submission.program.image.is_none();
-    match mode {
+    match shipment.mode {
         ShipMode::Never | ShipMode::OutputOnly => {}
         _ if may_share && seems_shared(queue, &upload.root) => {
             let small = Upload { limit: limit.min(Some(PRECAUTION_BYTES_MAX)), ..upload };
@@ -124,22 +130,48 @@ pub(crate) fn prepare(
 fn add_dependency(
     queue: &QueueSession,
     shipment: &mut Shipment,
-    dependency: &Dependency,
+    view: &JobView,
+    root: &Path,
 ) -> anyhow::Result<()> {
-    let Dependency::AfterOk(job) = dependency else { return Ok(()) };
-    let view = queue.view(job.clone())?;
-    // A relative path means that the job is from this directory.
-    let output = local_directory(&view.job).filter(|it| it.is_relative());
-    let Some((earlier, output)) = view.job.spec.shipment.as_ref().zip(output) else { return Ok(()) };
-    let Some(marker) = Marker::read(&earlier.marker(&output))? else { return Ok(()) };
+    let (job, Some(earlier)) = (view.job.id, &view.job.spec.shipment) else { return Ok(()) };
     let remote = Remote::new(queue, earlier.id);
+    let is_its_copy = |copy: &&Path| {
+        std::fs::read_to_string(copy.with_file_name(Shipment::COPY_MARKER))
+            .is_ok_and(|it| it == job.to_string())
+    };
+    if let Some(copy) = Shipment::copy_around(root).filter(is_its_copy) {
+        // The job submits its own successor. The files of the job's dependencies are already in this directory.
+        anyhow::ensure!(copy == root, other_directory(job, copy));
+        shipment.after.push(earlier.id);
+        return Ok(remote.mark(REQUIRED)?);
+    }
+    let Some(output) = local_directory(&view.job) else { return Ok(()) };
+    let Some(marker) = Marker::read(&earlier.marker(&output))? else { return Ok(()) };
+    // A relative path means that the job is from this directory.
+    let (is_from_here, directory) = (output.is_relative(), Path::new(&view.job.directory));
+    let overlaps = directory.starts_with(root) || root.starts_with(directory);
+    if !is_from_here && (!overlaps || earlier.mode == ShipMode::OutputOnly) {
+        return Ok(());
+    }
     if !marker.lost.is_empty() || earlier.is_uploaded && !remote.has(INPUT)? {
         bail!(CommandError::Conflict(format!(
             "the masters no longer have the files of job {job}; see `mesos jobs wait {job}`"
         )));
     }
-    let (has_ended, results) = (overall_state(&view) == State::Completed, remote.results()?);
+    let (has_ended, results) = (overall_state(view) == State::Completed, remote.results()?);
     if has_ended && !results.is_empty() && results.iter().all(|it| marker.has_result(it)) {
+        return Ok(());
+    }
+    if !is_from_here {
+        // Its results cannot be merged into a copy of another directory, so both jobs must work on the originals.
+        let stays_shared = matches!(earlier.mode, ShipMode::Auto | ShipMode::Never) && results.is_empty();
+        match (stays_shared, has_ended) {
+            (true, true) => {}
+            (true, false) if shipment.mode != ShipMode::Always && seems_shared(queue, root) => {
+                shipment.mode = ShipMode::Never;
+            }
+            _ => bail!(other_directory(job, directory)),
+        }
         return Ok(());
     }
     let expects_sharing = !earlier.is_uploaded && earlier.mode != ShipMode::OutputOnly;
@@ -158,6 +190,14 @@ fn add_dependency(
     }
     shipment.predates_dependencies |= !has_ended;
     Ok(())
+}
+
+fn other_directory(job: JobId, directory: &Path) -> CommandError {
+    CommandError::Conflict(format!(
+        "job {job} writes to a copy of {}, whose files cannot be passed to a job in this directory; submit both jobs from \
+         one directory, or run `mesos jobs wait {job}` first",
+        directory.display()
+    ))
 }
 
 /// Returns a file that a dependency has brought to this directory, but that `shipped` lacks, if one is known.
