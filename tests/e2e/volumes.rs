@@ -171,7 +171,9 @@ fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
     framework.shared.lock().offered.clear();
     cluster.agent = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
     eventually(SOON, "the volume is offered again", || framework.is_offered("v"));
-    framework.accept(&[launch("second", "grep kept data/file", &[volume("v"), reserved("mem", 32.0)])]);
+    let mut read_only = volume("v");
+    read_only["disk"]["volume"] = json!({"container_path": "input", "mode": "RO"});
+    framework.accept(&[launch("second", "grep kept input/file", &[read_only, reserved("mem", 32.0)])]);
     framework.until("second", "TASK_FINISHED");
     framework.shared.lock().offered.clear();
     eventually(SOON, "the volume is free", || framework.is_offered("v"));

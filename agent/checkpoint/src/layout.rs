@@ -128,7 +128,7 @@ impl Layout {
     }
 
     /// The root directory of a disk resource: its `PATH` or `MOUNT` root, or else the work directory.
-    fn disk(&self, resource: &Entry) -> PathBuf {
+    pub fn disk(&self, resource: &Entry) -> PathBuf {
         let source = resource.disk().and_then(|disk| disk.source.as_ref());
         let root = source.and_then(|source| match source.r#type() {
             source::Type::Path => source.path.as_ref()?.root.as_deref(),

@@ -13,7 +13,7 @@ use mesos_api::error::with_causes;
 use mesos_api::internal::ResourceState;
 use mesos_api::resources::{ResourceError, Resources, downgrade};
 use mesos_api::v1::{OperationState, Resource};
-use mesos_checkpoint::{CheckpointError, Disk, Layout, Write, parse_records};
+use mesos_checkpoint::{CheckpointError, Disk, Layout, Write, is_mount, parse_records};
 use prost::Message;
 
 /// Why the agent cannot tell which of its resources are reserved.
@@ -39,17 +39,17 @@ pub enum ReservationsError {
         has completed the change and removed `{0}`, or remove the file to discard the change"
     )]
     Unfinished(PathBuf),
-    /// A disk has a volume with data, but the work directory has no checkpoint.
+    /// A disk has a volume with data that the checkpoints do not explain.
     #[error(
-        "`{volume}` is a persistent volume with data, but --work_dir has no record of it, so its disk would be offered as free. \
-        Use the --work_dir of the agent that created the volume. To start without its reservation, and keep its files, create the \
-        empty file `{checkpoint}`"
+        "`{volume}` may be a persistent volume with data, but --work_dir has no record of it, so its disk would be offered as \
+        free. Use the --work_dir of the agent that created the volume. To start without its reservation, and keep its files, \
+        create the file `{consent}`"
     )]
     UnknownVolume {
         /// The first such volume.
         volume: PathBuf,
-        /// The missing checkpoint.
-        checkpoint: PathBuf,
+        /// The file by which an operator accepts such volumes.
+        consent: PathBuf,
     },
 }
 
@@ -81,15 +81,13 @@ pub(crate) fn read(
     let info = records::<Resource>(disk, &info_path, "Resource")?;
     let info = info.map(|resources| upgraded(&resources, &info_path)).transpose()?;
     let Some(ResourceState { mut operations, resources }) = state else {
-        if info.is_none()
-            && let Some(volume) = volume_with_data(disk, layout, total)
-        {
-            return Err(ReservationsError::UnknownVolume { volume, checkpoint: info_path });
-        }
-        return Ok(ResourceState {
-            operations: Vec::new(),
-            resources: info.unwrap_or_default().to_messages(),
-        });
+        let info = info.unwrap_or_default();
+        // An operator may have filled a `MOUNT` disk, so it counts only if the checkpoint seems to be lost.
+        let mounts =
+            info.is_empty().then(|| mount_disks_with_data(disk, layout, total)).into_iter().flatten();
+        let unknown = volumes_with_data(disk, layout, total).filter(|it| !has_volume(layout, &info, it));
+        refuse_unknown(disk, layout, unknown.chain(mounts).next())?;
+        return Ok(ResourceState { operations: Vec::new(), resources: info.to_messages() });
     };
     let resources = upgraded(&resources, &state_path)?;
     // Apache Mesos checkpoints an operation before it applies it. Reconciliation reports such an operation as dropped.
@@ -102,7 +100,13 @@ pub(crate) fn read(
             state = ResourceState { operations: Vec::new(), resources: info.to_messages() };
             Write::message(state_path, &state).durable()
         }
-        _ => write_for_rollback(layout, state.resources.clone()),
+        info => {
+            // This agent moves a volume away before it drops the record.
+            let was_known = |it: &PathBuf| info.as_ref().is_some_and(|info| has_volume(layout, info, it));
+            let mut dropped = volumes_with_data(disk, layout, total).filter(was_known);
+            refuse_unknown(disk, layout, dropped.find(|it| !has_volume(layout, &resources, it)))?;
+            write_for_rollback(layout, state.resources.clone())
+        }
     };
     // A full disk must not keep the agent from recovering its tasks.
     if let Err(error) = disk.write(&repair) {
@@ -134,9 +138,27 @@ fn upgraded(resources: &[Resource], path: &Path) -> Result<Resources, Reservatio
         .map_err(|source| ReservationsError::Invalid { path: path.to_owned(), source })
 }
 
-/// Finds a volume with data on the root disk or on a `PATH` disk. The first launch checks a `MOUNT` disk instead, because an
-/// operator may have filled it.
-fn volume_with_data(disk: &dyn Disk, layout: &Layout, total: &Resources) -> Option<PathBuf> {
+fn has_volume(layout: &Layout, resources: &Resources, path: &Path) -> bool {
+    resources.iter().any(|it| layout.volume(it).is_some_and(|it| it == path))
+}
+
+/// Fails if there is such a volume, unless an operator has accepted that.
+fn refuse_unknown(
+    disk: &dyn Disk,
+    layout: &Layout,
+    volume: Option<PathBuf>,
+) -> Result<(), ReservationsError> {
+    let consent = layout.resources_info().with_file_name("ignore_unknown_volumes");
+    match volume {
+        Some(volume) if disk.read(&consent)?.is_none() => {
+            Err(ReservationsError::UnknownVolume { volume, consent })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Lists the volumes with data on the root disk and on `PATH` disks.
+fn volumes_with_data(disk: &dyn Disk, layout: &Layout, total: &Resources) -> impl Iterator<Item = PathBuf> {
     let children = |directory: PathBuf| {
         disk.list(&directory).unwrap_or_default().into_iter().map(move |name| directory.join(name))
     };
@@ -145,7 +167,18 @@ fn volume_with_data(disk: &dyn Disk, layout: &Layout, total: &Resources) -> Opti
     roots
         .flat_map(children)
         .flat_map(children)
-        .find(|volume| !disk.list(volume).is_ok_and(|it| it.is_empty()))
+        .filter(|volume| !disk.list(volume).is_ok_and(|it| it.is_empty()))
+}
+
+fn mount_disks_with_data(
+    disk: &dyn Disk,
+    layout: &Layout,
+    total: &Resources,
+) -> impl Iterator<Item = PathBuf> {
+    let has_data = |root: &PathBuf| {
+        disk.list(root).unwrap_or_default().iter().any(|name| name != "lost+found" && name != "volumes")
+    };
+    total.iter().filter(|it| is_mount(it)).map(|it| layout.disk(it)).filter(has_data)
 }
 
 #[cfg(test)]
@@ -288,12 +321,38 @@ mod tests {
             fs::create_dir_all(&ledger).unwrap();
             assert!(it.read_with(&total).is_ok());
             fs::write(ledger.join("rows"), "1").unwrap();
-            let Err(ReservationsError::UnknownVolume { volume, checkpoint }) = it.read_with(&total) else {
+            let Err(ReservationsError::UnknownVolume { volume, consent }) = it.read_with(&total) else {
                 panic!("the volume in `{root}` was not found");
             };
             assert_eq!(volume, ledger);
-            Write::marker(checkpoint).perform().unwrap();
+            it.write_info(&[], 1);
+            assert!(it.read_with(&total).is_err(), "an empty checkpoint explains nothing");
+            Write::marker(consent).perform().unwrap();
             assert_eq!(it.read_with(&total).unwrap().resources, []);
         }
+    }
+
+    #[test]
+    fn a_mount_disk_with_data_needs_a_checkpoint() {
+        let it = WorkDir::new();
+        let data = it.directory.path().join("data");
+        let source = format!(r#""disk":{{"source":{{"type":"MOUNT","mount":{{"root":{data:?}}}}}}}"#);
+        let total = Resources::from_checked([&disk_with(&source)]);
+        fs::create_dir_all(data.join("lost+found")).unwrap();
+        assert!(it.read_with(&total).is_ok());
+        fs::write(data.join("rows"), "1").unwrap();
+        assert!(
+            matches!(it.read_with(&total), Err(ReservationsError::UnknownVolume { volume, .. }) if volume == data)
+        );
+    }
+
+    #[test]
+    fn a_checkpoint_does_not_drop_a_volume_with_data() {
+        let it = WorkDir::new();
+        let fields = r#""role":"db","reservation":{},"disk":{"persistence":{"id":"v"},"volume":{"container_path":"v","mode":"RW"}}"#;
+        it.write_info(&[disk_with(fields)], 1);
+        it.write_state(Vec::new(), Vec::new(), 2);
+        Write::text(it.layout.volumes().join("db/v/rows"), "1").perform().unwrap();
+        assert!(matches!(it.read(), Err(ReservationsError::UnknownVolume { .. })));
     }
 }

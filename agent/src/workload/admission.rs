@@ -139,7 +139,13 @@ impl Workload {
         let bare = Resource { allocation_info: None, ..resource.clone() };
         let amount = |r: &Resource| r.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         self.checkpointed_resources.iter().any(|known| {
+            // As in Apache Mesos, each task chooses where it mounts a volume, and whether read-only.
+            let volume = bare.disk.as_ref().and_then(|it| it.volume.clone());
             let same = Resource {
+                disk: known.disk.clone().map(|mut disk| {
+                    disk.volume = volume;
+                    disk
+                }),
                 scalar: bare.scalar,
                 ranges: bare.ranges.clone(),
                 set: bare.set.clone(),

@@ -23,7 +23,8 @@ const SESSION_FAILED: u8 = 125;
 
 On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code. If the program does not exist, that is 1, or 126 or
 127 in a Docker container. Exits with 125 if the session cannot be opened, its connection is lost or stdin cannot be read, and with
-141 if stdout is closed. Each of these kills the command.")]
+141 if stdout is closed. Each of these kills the command. If the agent crashes, a command outside Docker sees the end of its input
+and runs until the agent is back, so have it verify an upload before it uses the upload.")]
 pub(crate) struct ExecFlags {
     /// Name or ID of a running task, app:NAME, pod:NAME or job:NAME.
     #[arg(value_name = "TASK")]

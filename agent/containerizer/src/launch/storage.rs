@@ -26,6 +26,11 @@ pub(crate) enum StorageError {
     UnknownData { root: PathBuf, identity: String, record: PathBuf },
     #[error("the disk `{root}` is not mounted; mount it")]
     NotMounted { root: PathBuf },
+    #[error(
+        "`{root}` should have the volume of an earlier agent, but is empty and not a mount point; mount the disk, or create the \
+         directory `{records}` to start with an empty volume"
+    )]
+    InheritedEmpty { root: PathBuf, records: PathBuf },
     #[error("the disk at `{root}` belongs at another mount point, according to `{record}`; mount it there")]
     Misplaced { root: PathBuf, record: PathBuf },
     #[error("the disk `{root}` has data, but a new volume needs an empty disk; move the data away")]
@@ -96,6 +101,10 @@ fn verify_disk(layout: &Layout, root: &Path, volume_id: &str) -> Result<(), Stor
             return Err(StorageError::OtherDisk { root: disk.root, record: disk.identity });
         }
         _ if is_new && has_data()? => return Err(StorageError::NotEmpty { root: disk.root }),
+        DiskMatch::Inherited if !is_mounted && !has_data()? => {
+            let records = disk.identity.with_file_name("");
+            return Err(StorageError::InheritedEmpty { root: disk.root, records });
+        }
         DiskMatch::Same if !is_new => {}
         // Each volume gets a new label, so that an image of the disk's previous volume does not match.
         DiskMatch::Same | DiskMatch::Unrecorded | DiskMatch::Inherited => {
@@ -122,6 +131,10 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let (layout, root) = (Layout::new(dir.path().join("agent")), dir.path().join("disk"));
         fs::create_dir(&root).unwrap();
+        let Err(StorageError::InheritedEmpty { records, .. }) = verify_disk(&layout, &root, "v") else {
+            panic!("a bare mount point was taken for the volume");
+        };
+        fs::create_dir_all(records).unwrap();
         verify_disk(&layout, &root, "v").unwrap();
         assert_eq!(fs::read_dir(&root).unwrap().count(), 0);
         fs::rename(&root, dir.path().join("old")).unwrap();
@@ -156,6 +169,7 @@ mod tests {
         let [a, b] = ["a", "b"].map(|name| dir.path().join(name));
         for root in [&a, &b] {
             fs::create_dir(root).unwrap();
+            Write::marker(layout.mount_disk(root, "v").unused).perform().unwrap();
             verify_disk(&layout, root, "v").unwrap();
         }
         fs::rename(&b, &a).unwrap();
