@@ -138,6 +138,14 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
 }
 
 #[test]
+fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
+    let output = run("echo old > x; mesos submit -d --ship=always --name=a -- 'echo new > x' >&2
+        mesos submit --ship=always --name=b --after=a -- 'cp x y'
+        mesos submit --ship=always --name=c --after=b -- 'cat x y'");
+    assert_eq!(output, "new\nnew\n");
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

@@ -212,7 +212,7 @@ fn clean_up(queue: &QueueSession, directory: &Path, is_new: bool) {
     }
 }
 
-/// Resolves a word of `--after`, preferring results in this directory. Returns `None` if they are complete.
+/// Resolves a word of `--after`, preferring results in this directory. Returns `None` if nothing is left to wait for.
 fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Dependency>> {
     let directory = results_directory(word);
     let journal = Journal::read(&directory)?;
@@ -224,7 +224,11 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
     };
     let n_succeeded = indices.intersection(&journal.succeeded).len();
     if n_succeeded == indices.len() {
-        return Ok(None);
+        // The files of its own dependencies may not be here yet.
+        let view = submitted_here(queue, word)?.filter(|it| overall_state(it) == State::Completed);
+        return Ok(view
+            .filter(|it| !it.job.spec.dependencies.is_empty())
+            .map(|it| Dependency::AfterOk(it.job.id.into())));
     }
     match submitted_here(queue, word)? {
         Some(view) if matches!(overall_state(&view), State::Pending | State::Running | State::Completed) => {

@@ -9,14 +9,14 @@ use crate::is_default;
 /// The parameters of an array. Task 1 has the first value of each parameter, and the last parameter varies fastest.
 ///
 /// `{NAME}` stands for a parameter's value and `{#}` for the index. `{}` stands for the parameter with the empty name,
-/// or else for the index. Other braces are kept.
+/// or for the index if there are no parameters. Other braces are kept.
 ///
 /// ```
 /// use mesos_batch_api::{Parameter, Sweep};
 ///
 /// let rate = Parameter { name: "rate".into(), values: vec!["0.1".into(), "0.2".into()] };
 /// let sweep = Sweep { parameters: vec![rate], ..Sweep::default() };
-/// assert_eq!(sweep.arguments(&["--rate={rate}".into(), "{}.log".into()], 2), ["--rate=0.2", "2.log"]);
+/// assert_eq!(sweep.arguments(&["--rate={rate}".into(), "{#}{}".into()], 2), ["--rate=0.2", "2{}"]);
 /// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -94,7 +94,9 @@ impl Sweep {
                     text += rest;
                 }
                 Some((_, Some(value), rest)) => text.extend([*value, rest]),
-                Some(("" | "#", None, rest)) => text.extend([&*number, rest]),
+                Some((name, None, rest)) if name == "#" || name.is_empty() && values.is_empty() => {
+                    text.extend([&*number, rest])
+                }
                 _ => text.extend(["{", part]),
             }
         }

@@ -1,5 +1,6 @@
 //! Decides when to upload the working directory, and uploads it.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -10,7 +11,7 @@ use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use libprocess::Upid;
 use mesos_api::flag::Bytes;
-use mesos_batch_api::{Dependency, JobId, JobView, ShipMode, Shipment, State, Submission};
+use mesos_batch_api::{Dependency, JobId, JobRef, JobSpec, JobView, ShipMode, Shipment, State, Submission};
 use mesos_batch_shipping::protocol::{INPUT, RELEASED, REQUIRED, SHARED, WANTED, WITHHELD};
 use mesos_batch_shipping::{ARCHIVE_BYTES_MAX, Remote, ShipError, Stamp, Tree, Versions};
 
@@ -87,9 +88,8 @@ pub(crate) fn prepare(
     };
     let mut shipment = Shipment { id: rand::random(), mode, ..Shipment::default() };
     if mode != ShipMode::OutputOnly {
-        for dependency in &submission.spec.dependencies {
-            let Dependency::AfterOk(job) = dependency else { continue };
-            add_dependency(queue, &mut shipment, &queue.view(job.clone())?, &root)?;
+        for view in ancestors(queue, &submission.spec, &root)? {
+            add_dependency(queue, &mut shipment, &view, &root)?;
         }
     }
     let (path, limit) = (shipment.marker(output), Some(flags.shipping.ship_max.0));
@@ -126,7 +126,41 @@ pub(crate) fn prepare(
     Ok(shipment)
 }
 
-/// Adds the shipments of a dependency and of its dependencies, unless their files have come back to this directory.
+/// Returns the jobs that must succeed before the job `spec`, directly or not, oldest first. A job in between may have been
+/// fetched, or be from another directory, while the files of an earlier job are still on the masters.
+fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Result<Vec<JobView>> {
+    let parents = |spec: &JobSpec| -> Vec<JobRef> {
+        let required = spec.dependencies.iter().filter_map(|it| match it {
+            Dependency::AfterOk(job) => Some(job.clone()),
+            _ => None,
+        });
+        required.collect()
+    };
+    let (mut found, mut pending) = (BTreeMap::new(), parents(spec));
+    while let Some(job) = pending.pop() {
+        if found.contains_key(&job.id) {
+            continue;
+        }
+        // The history may have dropped an indirect dependency. The queue refuses a missing direct dependency.
+        let Some(view) = queue.find(job)? else { continue };
+        // A job's copy already has the files of the job's dependencies.
+        if copy_of(view.job.id, root).is_none() {
+            pending.extend(parents(&view.job.spec));
+        }
+        found.insert(view.job.id, view);
+    }
+    Ok(found.into_values().collect())
+}
+
+/// Returns the root of the copy around `directory`, if `job` runs in it.
+fn copy_of(job: JobId, directory: &Path) -> Option<&Path> {
+    Shipment::copy_around(directory).filter(|copy| {
+        std::fs::read_to_string(copy.with_file_name(Shipment::COPY_MARKER))
+            .is_ok_and(|it| it == job.to_string())
+    })
+}
+
+/// Adds the shipment of a dependency, unless its files have come back to this directory.
 fn add_dependency(
     queue: &QueueSession,
     shipment: &mut Shipment,
@@ -135,12 +169,8 @@ fn add_dependency(
 ) -> anyhow::Result<()> {
     let (job, Some(earlier)) = (view.job.id, &view.job.spec.shipment) else { return Ok(()) };
     let remote = Remote::new(queue, earlier.id);
-    let is_its_copy = |copy: &&Path| {
-        std::fs::read_to_string(copy.with_file_name(Shipment::COPY_MARKER))
-            .is_ok_and(|it| it == job.to_string())
-    };
-    if let Some(copy) = Shipment::copy_around(root).filter(is_its_copy) {
-        // The job submits its own successor. The files of the job's dependencies are already in this directory.
+    if let Some(copy) = copy_of(job, root) {
+        // The job submits its own successor.
         anyhow::ensure!(copy == root, other_directory(job, copy));
         shipment.after.push(earlier.id);
         return Ok(remote.mark(REQUIRED)?);
@@ -165,9 +195,10 @@ fn add_dependency(
     if !is_from_here {
         // Its results cannot be merged into a copy of another directory, so both jobs must work on the originals.
         let stays_shared = matches!(earlier.mode, ShipMode::Auto | ShipMode::Never) && results.is_empty();
+        let is_shared = || earlier.mode == ShipMode::Never || seems_shared(queue, root);
         match (stays_shared, has_ended) {
             (true, true) => {}
-            (true, false) if shipment.mode != ShipMode::Always && seems_shared(queue, root) => {
+            (true, false) if shipment.mode != ShipMode::Always && is_shared() => {
                 shipment.mode = ShipMode::Never;
             }
             _ => bail!(other_directory(job, directory)),
@@ -194,8 +225,8 @@ fn add_dependency(
 
 fn other_directory(job: JobId, directory: &Path) -> CommandError {
     CommandError::Conflict(format!(
-        "job {job} writes to a copy of {}, whose files cannot be passed to a job in this directory; submit both jobs from \
-         one directory, or run `mesos jobs wait {job}` first",
+        "job {job} may write to a copy of {}, whose files cannot be passed to a job in this directory; submit both jobs from \
+         one directory, pass --ship=never to both, or run `mesos jobs wait {job}` first",
         directory.display()
     ))
 }
