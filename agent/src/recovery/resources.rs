@@ -103,7 +103,9 @@ pub(crate) fn read(
         info => {
             // This agent moves a volume away before it drops the record.
             let was_known = |it: &PathBuf| info.as_ref().is_some_and(|info| has_volume(layout, info, it));
-            let mut dropped = volumes_with_data(disk, layout, total).filter(was_known);
+            let with_data =
+                volumes_with_data(disk, layout, total).chain(mount_disks_with_data(disk, layout, total));
+            let mut dropped = with_data.filter(was_known);
             refuse_unknown(disk, layout, dropped.find(|it| !has_volume(layout, &resources, it)))?;
             write_for_rollback(layout, state.resources.clone())
         }
@@ -344,6 +346,15 @@ mod tests {
         assert!(
             matches!(it.read_with(&total), Err(ReservationsError::UnknownVolume { volume, .. }) if volume == data)
         );
+        let volume = source.replacen(
+            '{',
+            r#"{"persistence":{"id":"v"},"volume":{"container_path":"v","mode":"RW"},"#,
+            1,
+        );
+        it.write_info(&[disk_with(&format!(r#""role":"db","reservation":{{}},{volume}"#))], 1);
+        assert!(it.read_with(&total).is_ok());
+        it.write_state(Vec::new(), Vec::new(), 2);
+        assert!(matches!(it.read_with(&total), Err(ReservationsError::UnknownVolume { .. })));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use mesos_api::internal::ResourceVersionUuid;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskInfo, resource};
 use mesos_auth::admission::{Needs, TEAM_LABEL};
+use mesos_containerizer::docker::is_for_docker;
 use mesos_discovery::OPTIONAL_LIMITS_LABEL;
 use nix::unistd::{User, geteuid};
 use tracing::warn;
@@ -27,7 +28,9 @@ pub fn unenforced_limit(task: &TaskInfo, isolation: &str) -> Option<String> {
             "mem" => ["cgroups/mem", "cgroups/all", "cgroups"],
             _ => return false,
         };
-        isolation.split(',').any(|name| isolators.contains(&name.trim()))
+        // The Docker engine enforces both limits itself.
+        is_for_docker(task.container.as_ref())
+            || isolation.split(',').any(|name| isolators.contains(&name.trim()))
     };
     // An infinite limit needs no enforcement.
     let (name, _) = task.limits.iter().find(|(name, it)| it.value != f64::INFINITY && !is_enforced(name))?;

@@ -82,7 +82,8 @@ impl Task {
         let scalar = |it: &Value| value::Scalar { value: it.as_f64().unwrap_or(f64::INFINITY) };
         let limits = self.limits.iter().map(|(name, it)| (name.clone(), scalar(it))).collect();
         let labels = self.labels.iter().map(|it| Label { key: it.key.clone(), value: None }).collect();
-        let task = TaskInfo { limits, labels: Some(Labels { labels }), ..TaskInfo::default() };
+        let container = self.container.as_ref().and_then(|it| json::from_value(it).ok());
+        let task = TaskInfo { container, limits, labels: Some(Labels { labels }), ..TaskInfo::default() };
         mesos_agent::unenforced_limit(&task, isolation)
     }
 }
@@ -283,6 +284,9 @@ mod tests {
             assert!(!is_clear && text.contains(isolator), "{text}");
             assert!(check(task, isolator).0, "{isolator}");
         }
+        let mut limited = docker("volumes", json!([]));
+        limited["limits"] = json!({"mem": 512.0});
+        assert!(check(limited, "posix/mem").0);
         assert!(!check(docker("hostname", json!("on-the-host-network")), "").0);
         assert!(check(docker("rlimit_info", json!({"rlimits": [{"type": "RLMT_CORE"}]})), "").0);
         let (is_clear, text) = check(docker("linux_info", json!({"effective_capabilities": {}})), "");
