@@ -22,11 +22,10 @@ fn files_come_back_without_overwriting_local_edits() {
         gate=$(mesos submit -d --name=gate --ship=always -- sh -c 'echo first > made')
         id=$(mesos submit -d --after=$gate --ship=always -- sh -c 'test ! -e secret && cat made | tee edited kept')
         sleep 0.05; echo mine > edited
+        until [ -e ../other/made ]; do mesos jobs fetch $gate --to=../other >&2; done
         mesos jobs wait $id >&2
-        cat edited edited.job-* kept sh.results/replaced/$id/kept sh.results/1.out
-        mesos jobs fetch $gate --to=../other --release >&2
-        cat ../other/made");
-    assert_eq!(output, "mine\nfirst\nfirst\nold\nfirst\nfirst\n");
+        cat edited edited.job-* kept sh.results/replaced/$id/kept sh.results/1.out ../other/made made");
+    assert_eq!(output, "mine\nfirst\nfirst\nold\nfirst\nfirst\nfirst\n");
 }
 
 #[test]
@@ -140,9 +139,28 @@ fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
 #[test]
 fn a_job_gets_the_unfetched_files_of_an_indirect_dependency() {
     let output = run("echo old > x; mesos submit -d --ship=always --name=a -- 'echo new > x' >&2
-        mesos submit --ship=always --name=b --after=a -- 'cp x y'
-        mesos submit --ship=always --name=c --after=b -- 'cat x y'");
-    assert_eq!(output, "new\nnew\n");
+        mesos submit --chdir=/ --name=b --after=a -- true
+        mesos submit --ship=always --name=c --after=b -- 'cat x'");
+    assert_eq!(output, "new\n");
+}
+
+#[test]
+fn following_a_job_fetches_its_dependencies_first() {
+    let output = run("for n in 1 2; do
+            rm -rf parts; echo 0 > f
+            N=$n mesos submit -d --ship=always --name=a -- 'mkdir -p parts; touch parts/$N; echo 1 > f' >&2
+            mesos submit --ship=always --name=b --after=a -- 'ls parts; echo 0 > f'
+            mesos submit --ship=always --name=c --after=b --array=1 -- cp f g 2>&1 | grep -o 'older than job b' || cat g
+        done");
+    assert_eq!(output, "1\n0\n2\nolder than job b\n");
+}
+
+#[test]
+fn files_can_be_fetched_elsewhere_and_released() {
+    let output = run("id=$(mesos submit -d --ship=always -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
+        mesos jobs wait $id 2>&1 | grep -o 'not fetched'
+        mesos jobs fetch $id --to=. --release >&2; cat made");
+    assert_eq!(output, "not fetched\n1\n");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use tokio::signal::unix::SignalKind;
 use super::array_tasks;
 use super::output::LiveOutput;
 use super::results::{Results, local_directory};
-use super::shipping::{Fetcher, mention_foreign, mention_unfetched, recreate_results};
+use super::shipping::{Fetcher, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::signalled;
@@ -29,25 +29,41 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_SIZE: usize = 200;
 
 /// Waits for a job, and returns its exit code. Records the results if the job was submitted from this machine.
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for another process")]
 pub(crate) fn wait(queue: &QueueSession, job: &Job) -> anyhow::Result<u8> {
     recreate_results(job)?;
+    let mut results = lock_results(job)?;
+    let mut follower = Follower::new(queue, job, results.as_mut());
+    let view = follower.collect()?;
+    outln!("{}", follower.summary(&view));
+    Ok(exit_code(&view))
+}
+
+/// Returns the job's results directory if it is on this machine, once no other process is writing to it.
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for another process")]
+fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
     let mut report_at = Some(now() + QUIET_SECS);
     // The files are not here until another follower has finished, and that follower may be killed.
-    let mut results = loop {
-        let Some(directory) = local_directory(job) else { break None };
+    while let Some(directory) = local_directory(job) {
         if let Some(results) = Results::lock(&directory)? {
-            break local_directory(job).and(Some(results));
+            return Ok(local_directory(job).and(Some(results)));
         }
         if report_at.take_if(|at| now() > *at).is_some() {
             eprintln!("waiting: another process is writing results to `{}`", directory.display());
         }
         std::thread::sleep(LOCK_INTERVAL);
-    };
-    let mut follower = Follower::new(queue, job, results.as_mut());
-    let view = follower.collect()?;
-    outln!("{}", follower.summary(&view));
-    Ok(exit_code(&view))
+    }
+    Ok(None)
+}
+
+/// Fetches the files of the job's dependencies, oldest first, so that the directory changes in the order in which the jobs ran.
+fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
+    for view in unfetched_ancestors(queue, job)? {
+        let mut results = lock_results(&view.job)?;
+        let follower = Follower::new(queue, &view.job, results.as_mut());
+        let fetched = Follower { awaits_dependencies: false, ..follower }.collect();
+        fetched.with_context(|| format!("cannot fetch the files of its dependency, job {}", view.job.id))?;
+    }
+    Ok(())
 }
 
 pub(super) struct Follower<'a> {
@@ -59,13 +75,24 @@ pub(super) struct Follower<'a> {
     failures: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
+    /// Whether the files of the job's dependencies are still to be fetched.
+    awaits_dependencies: bool,
 }
 
 impl<'a> Follower<'a> {
     pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
         // The job is durable, so no outage is a reason to give up.
         let queue = queue.with_timeout(Duration::MAX);
-        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0 }
+        let awaits_dependencies = results.is_some();
+        Follower {
+            queue,
+            job,
+            results,
+            output: None,
+            failures: BTreeMap::new(),
+            ended_ms: 0,
+            awaits_dependencies,
+        }
     }
 
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
@@ -98,6 +125,11 @@ impl<'a> Follower<'a> {
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
             let mut progress = self.queue.watch(&watch)?;
+            if (progress.is_done || !progress.results.is_empty())
+                && std::mem::take(&mut self.awaits_dependencies)
+            {
+                fetch_dependencies(&queue, self.job)?;
+            }
             fetcher.as_mut().map(|it| it.update(&mut progress)).transpose()?;
             self.record(&progress)?;
             display.update(&progress);

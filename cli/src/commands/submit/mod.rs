@@ -46,6 +46,9 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     }
     let rest = indices.difference(&results.journal.succeeded);
     let all = array_tasks(indices.len());
+    if rest != indices && earlier.is_none() {
+        warn_of_newer_dependencies(&queue, &flags, &directory)?;
+    }
     if rest.is_empty() && earlier.is_none() {
         let text = format!("{all} had succeeded before; remove {} to run them again", directory.display());
         if flags.detach {
@@ -78,6 +81,27 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     Follower::new(&queue, &view.job, Some(&mut results)).attend().map(ExitCode::from)
+}
+
+/// Tasks that have succeeded are not run again, even if a dependency has run since.
+fn warn_of_newer_dependencies(
+    queue: &QueueSession,
+    flags: &SubmitFlags,
+    directory: &Path,
+) -> anyhow::Result<()> {
+    let Some(receipt) = Receipt::read(directory)? else { return Ok(()) };
+    for word in &flags.after {
+        // An unknown dependency is reported at the submission.
+        if let Ok(view) = queue.resolve(word).and_then(|job| queue.view(job))
+            && view.job.submitted_at > receipt.submitted_at
+        {
+            eprintln!(
+                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again",
+                directory.display()
+            );
+        }
+    }
+    Ok(())
 }
 
 fn results_directory(name: &str) -> PathBuf {

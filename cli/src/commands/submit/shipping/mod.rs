@@ -18,7 +18,7 @@ pub(crate) use self::download::{FetchFlags, fetch, mention_old_copy};
 pub(super) use self::download::{
     Fetcher, mention_foreign, mention_unfetched, recreate_results, release_unused,
 };
-pub(super) use self::upload::{ShipFlags, prepare};
+pub(super) use self::upload::{ShipFlags, prepare, unfetched_ancestors};
 use super::results::open_if_present;
 use crate::commands::jobs::session::QueueSession;
 use crate::output::now;

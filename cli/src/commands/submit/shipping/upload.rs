@@ -11,7 +11,9 @@ use clap::{Args, ValueEnum};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use libprocess::Upid;
 use mesos_api::flag::Bytes;
-use mesos_batch_api::{Dependency, JobId, JobRef, JobSpec, JobView, ShipMode, Shipment, State, Submission};
+use mesos_batch_api::{
+    Dependency, Job, JobId, JobRef, JobSpec, JobView, ShipMode, Shipment, State, Submission,
+};
 use mesos_batch_shipping::protocol::{INPUT, RELEASED, REQUIRED, SHARED, WANTED, WITHHELD};
 use mesos_batch_shipping::{ARCHIVE_BYTES_MAX, Remote, ShipError, Stamp, Tree, Versions};
 
@@ -150,6 +152,23 @@ fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Resul
         found.insert(view.job.id, view);
     }
     Ok(found.into_values().collect())
+}
+
+/// Returns the dependencies of `job` that have succeeded in copies of the same directory and were not collected, oldest first.
+pub(crate) fn unfetched_ancestors(queue: &QueueSession, job: &Job) -> anyhow::Result<Vec<JobView>> {
+    let mut unfetched = Vec::new();
+    for view in ancestors(queue, &job.spec, Path::new(&job.directory))? {
+        if let Some((shipment, output)) = view.job.spec.shipment.as_ref().zip(local_directory(&view.job))
+            && view.job.directory == job.directory
+            && overall_state(&view) == State::Completed
+            && shipment.mode != ShipMode::OutputOnly
+            && shipment.marker(&output).exists()
+            && !Remote::new(queue, shipment.id).results()?.is_empty()
+        {
+            unfetched.push(view);
+        }
+    }
+    Ok(unfetched)
 }
 
 /// Returns the root of the copy around `directory`, if `job` runs in it.
