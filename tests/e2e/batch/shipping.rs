@@ -156,6 +156,16 @@ fn following_a_job_fetches_its_dependencies_first() {
 }
 
 #[test]
+fn a_retried_pipeline_is_fetched_in_order() {
+    let output = run("echo 0 > f
+        mesos submit -d --hold --ship=always --name=a -- '[ -e ck ] || { touch ck; exit 3; }; sleep 0.3; echo 1 | tee f n' >&2
+        mesos submit -d --ship=always --name=b --after=a -- 'echo 0 > f' >&2
+        mesos jobs release a >&2; mesos jobs wait b >&2 || echo cancelled
+        mesos jobs retry a >&2; mesos jobs retry b >&2; mesos jobs wait b >&2; cat f n");
+    assert_eq!(output, "cancelled\n0\n1\n");
+}
+
+#[test]
 fn files_can_be_fetched_elsewhere_and_released() {
     let output = run("id=$(mesos submit -d --ship=always -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
         mesos jobs wait $id 2>&1 | grep -o 'not fetched'

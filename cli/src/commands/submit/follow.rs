@@ -56,11 +56,10 @@ fn lock_results(job: &Job) -> anyhow::Result<Option<Results>> {
 }
 
 /// Fetches the files of the job's dependencies, oldest first, so that the directory changes in the order in which the jobs ran.
-fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
+pub(super) fn fetch_dependencies(queue: &QueueSession, job: &Job) -> anyhow::Result<()> {
     for view in unfetched_ancestors(queue, job)? {
         let mut results = lock_results(&view.job)?;
-        let follower = Follower::new(queue, &view.job, results.as_mut());
-        let fetched = Follower { awaits_dependencies: false, ..follower }.collect();
+        let fetched = Follower::new(queue, &view.job, results.as_mut()).collect();
         fetched.with_context(|| format!("cannot fetch the files of its dependency, job {}", view.job.id))?;
     }
     Ok(())
@@ -75,24 +74,13 @@ pub(super) struct Follower<'a> {
     failures: BTreeMap<u32, String>,
     /// The latest end of a task, in Unix milliseconds.
     ended_ms: u64,
-    /// Whether the files of the job's dependencies are still to be fetched.
-    awaits_dependencies: bool,
 }
 
 impl<'a> Follower<'a> {
     pub(super) fn new(queue: &QueueSession, job: &'a Job, results: Option<&'a mut Results>) -> Follower<'a> {
         // The job is durable, so no outage is a reason to give up.
         let queue = queue.with_timeout(Duration::MAX);
-        let awaits_dependencies = results.is_some();
-        Follower {
-            queue,
-            job,
-            results,
-            output: None,
-            failures: BTreeMap::new(),
-            ended_ms: 0,
-            awaits_dependencies,
-        }
+        Follower { queue, job, results, output: None, failures: BTreeMap::new(), ended_ms: 0 }
     }
 
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
@@ -125,11 +113,6 @@ impl<'a> Follower<'a> {
         let mut watch = Watch { id: self.job.id, ..Watch::default() };
         loop {
             let mut progress = self.queue.watch(&watch)?;
-            if (progress.is_done || !progress.results.is_empty())
-                && std::mem::take(&mut self.awaits_dependencies)
-            {
-                fetch_dependencies(&queue, self.job)?;
-            }
             fetcher.as_mut().map(|it| it.update(&mut progress)).transpose()?;
             self.record(&progress)?;
             display.update(&progress);

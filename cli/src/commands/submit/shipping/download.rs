@@ -19,6 +19,7 @@ use super::{Marker, repair_shipments};
 use crate::client::ClusterFlags;
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::{MASTER_TIMEOUT, QueueSession};
+use crate::commands::submit::follow::fetch_dependencies;
 use crate::commands::submit::results::{Receipt, Results, local_directory};
 use crate::error::CommandError;
 use crate::output::{counted, outln};
@@ -183,6 +184,8 @@ pub(crate) struct Fetcher<'a> {
     n_records: u32,
     /// Whether the warning of a task has been shown.
     has_warned: bool,
+    /// Whether the files of the job's dependencies must come first. They go only to the directory of the submission.
+    awaits_dependencies: bool,
     /// Dropping it stops the uploads.
     _upload: Option<OnDemand>,
 }
@@ -225,6 +228,8 @@ impl<'a> Fetcher<'a> {
             marker,
             n_records: 0,
             has_warned: false,
+            awaits_dependencies: local_directory(job)
+                .is_some_and(|it| std::path::absolute(it).is_ok_and(|it| it == results)),
             _upload: None,
         })
     }
@@ -330,6 +335,10 @@ impl<'a> Fetcher<'a> {
     pub(crate) fn finish(self, view: &JobView) -> anyhow::Result<()> {
         match overall_state(view) {
             State::Completed => {
+                // The job itself has returned nothing.
+                if self.awaits_dependencies {
+                    fetch_dependencies(self.queue, self.job)?;
+                }
                 self.record_fetched()?;
                 release(self.queue, self.shipment.id, &self.marker_path)
             }
@@ -352,6 +361,9 @@ impl<'a> Fetcher<'a> {
         results.retain(|it| !marker.has_result(it));
         if results.is_empty() {
             return Ok(0);
+        }
+        if std::mem::take(&mut self.awaits_dependencies) {
+            fetch_dependencies(self.queue, self.job)?;
         }
         let (mut dirty, mut downloaded) = (BTreeSet::new(), Ok(()));
         // An attempt in the shared directory has no result, so only the queue knows about it.

@@ -14,10 +14,10 @@ use mesos_api::flag::Bytes;
 use mesos_batch_api::{
     Dependency, Job, JobId, JobRef, JobSpec, JobView, ShipMode, Shipment, State, Submission,
 };
-use mesos_batch_shipping::protocol::{INPUT, RELEASED, REQUIRED, SHARED, WANTED, WITHHELD};
+use mesos_batch_shipping::protocol::{INPUT, RELEASED, REQUIRED, ResultName, SHARED, WANTED, WITHHELD};
 use mesos_batch_shipping::{ARCHIVE_BYTES_MAX, Remote, ShipError, Stamp, Tree, Versions};
 
-use super::Marker;
+use super::{Marker, recreate_results};
 use crate::commands::jobs::describe::overall_state;
 use crate::commands::jobs::session::QueueSession;
 use crate::commands::submit::SubmitFlags;
@@ -158,14 +158,21 @@ fn ancestors(queue: &QueueSession, spec: &JobSpec, root: &Path) -> anyhow::Resul
 pub(crate) fn unfetched_ancestors(queue: &QueueSession, job: &Job) -> anyhow::Result<Vec<JobView>> {
     let mut unfetched = Vec::new();
     for view in ancestors(queue, &job.spec, Path::new(&job.directory))? {
-        if let Some((shipment, output)) = view.job.spec.shipment.as_ref().zip(local_directory(&view.job))
-            && view.job.directory == job.directory
-            && overall_state(&view) == State::Completed
-            && shipment.mode != ShipMode::OutputOnly
-            && shipment.marker(&output).exists()
-            && !Remote::new(queue, shipment.id).results()?.is_empty()
+        let Some(shipment) = view.job.spec.shipment.as_ref() else { continue };
+        if view.job.directory != job.directory
+            || overall_state(&view) != State::Completed
+            || shipment.mode == ShipMode::OutputOnly
         {
-            unfetched.push(view);
+            continue;
+        }
+        let records = Remote::new(queue, shipment.id).records()?;
+        if records.iter().any(|it| ResultName::parse(it).is_some())
+            && !records.iter().any(|it| it == RELEASED)
+        {
+            recreate_results(&view.job)?;
+            if local_directory(&view.job).is_some_and(|it| shipment.marker(&it).exists()) {
+                unfetched.push(view);
+            }
         }
     }
     Ok(unfetched)
