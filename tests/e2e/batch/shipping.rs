@@ -166,6 +166,15 @@ fn a_retried_pipeline_is_fetched_in_order() {
 }
 
 #[test]
+fn ignored_files_of_a_resumed_array_cause_a_warning() {
+    let output = run("echo '*.model' > .gitignore; task='[ {} = 1 -o -e ok ] && touch {}.model'
+        mesos submit --ship=always --name=a --array=1-2 -- \"$task\" >&2 || touch ok
+        mesos submit -d --ship=always --name=a --array=1-2 -- \"$task\" >&2
+        mesos submit --ship=always --after=a -- true 2>&1 | grep -o '1.model. from job a is ignored'");
+    assert_eq!(output, "1.model\" from job a is ignored\n");
+}
+
+#[test]
 fn files_can_be_fetched_elsewhere_and_released() {
     let output = run("id=$(mesos submit -d --ship=always -- 'echo 1 > made'); mv ../project ../hidden; mkdir ../other; cd ../other
         mesos jobs wait $id 2>&1 | grep -o 'not fetched'

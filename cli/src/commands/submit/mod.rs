@@ -164,7 +164,7 @@ fn resume(
         return Ok(None);
     };
     let (id, state) = (view.job.id, overall_state(&view));
-    let is_active = matches!(state, State::Pending | State::Running);
+    let is_active = !state.is_terminal();
     let is_unnoticed = state == State::Completed && !receipt.is_collected && !receipt.is_detached;
     // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
     if is_same && !detaches && (is_active || is_unnoticed) {
@@ -201,9 +201,13 @@ fn submit(
     submission.program.output = Output::Directory(results.directory.display().to_string());
     submission.spec.shipment = Some(shipping::prepare(queue, flags, &submission, &results.directory)?);
     submission.spec.array.iter().try_for_each(|it| results.clear_failed(&it.indices))?;
-    let unanswered = Receipt::read(&results.directory)?.filter(|it| it.id.is_none());
+    let previous = Receipt::read(&results.directory)?;
+    // The files of the tasks that are not run again are not among the new job's files.
+    let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
+    let fetched = resumed.map(|it| it.fetched.clone()).unwrap_or_default();
+    let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
-    let receipt = unanswered.unwrap_or_else(Receipt::new);
+    let receipt = unanswered.unwrap_or_else(|| Receipt { fetched, ..Receipt::new() });
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     let submitted = queue.submit(submission);
@@ -255,7 +259,7 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
             .map(|it| Dependency::AfterOk(it.job.id.into())));
     }
     match submitted_here(queue, word)? {
-        Some(view) if matches!(overall_state(&view), State::Pending | State::Running | State::Completed) => {
+        Some(view) if !overall_state(&view).is_terminal() || overall_state(&view) == State::Completed => {
             Ok(Some(Dependency::AfterOk(view.job.id.into())))
         }
         _ => {

@@ -88,7 +88,7 @@ pub(super) struct Receipt {
     pub(super) is_collected: bool,
     /// Whether the job was submitted with `--detach`.
     pub(super) is_detached: bool,
-    /// A sample of the paths that came back from copies, once the job has succeeded.
+    /// A sample of the paths that came back from copies, for this job and the jobs that it resumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) fetched: Vec<PathBuf>,
 }

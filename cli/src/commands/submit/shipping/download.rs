@@ -28,7 +28,7 @@ use crate::output::{counted, outln};
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
 /// How many results are downloaded before the queue is asked for the latest attempts again.
 const TASKS_PER_QUERY: usize = 100;
-/// The maximum length of [`Receipt::fetched`].
+/// How many of a job's paths go into [`Receipt::fetched`].
 const SAMPLE_MAX: usize = 100;
 const LOST: &str =
     "the masters no longer have its files: they were released, have expired, or were lost in a restore";
@@ -333,13 +333,13 @@ impl<'a> Fetcher<'a> {
 
     /// Releases the shipment of a job that has succeeded. Any other job may be retried.
     pub(crate) fn finish(self, view: &JobView) -> anyhow::Result<()> {
+        self.record_fetched()?;
         match overall_state(view) {
             State::Completed => {
                 // The job itself has returned nothing.
                 if self.awaits_dependencies {
                     fetch_dependencies(self.queue, self.job)?;
                 }
-                self.record_fetched()?;
                 release(self.queue, self.shipment.id, &self.marker_path)
             }
             _ => Marker { is_collected: true, ..self.marker }.write(&self.marker_path),
@@ -350,7 +350,9 @@ impl<'a> Fetcher<'a> {
         let (directory, paths) = (self.root.join(&self.output), self.marker.written.keys());
         let step = paths.len().div_ceil(SAMPLE_MAX);
         let Some(receipt) = Receipt::read(&directory)?.filter(|_| step > 0) else { return Ok(()) };
-        Receipt { fetched: paths.step_by(step).map(PathBuf::from).collect(), ..receipt }.write(&directory)
+        let earlier = receipt.fetched.iter().take(SAMPLE_MAX).cloned();
+        let fetched = BTreeSet::from_iter(earlier.chain(paths.step_by(step).map(PathBuf::from)));
+        Receipt { fetched: fetched.into_iter().collect(), ..receipt }.write(&directory)
     }
 
     /// Returns the number of new files, once they are fsynced. If a file cannot be written, fetches the others before it fails.
