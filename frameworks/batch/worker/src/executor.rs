@@ -102,6 +102,9 @@ impl Executor for Worker {
         if let Some(task) = &mut self.task {
             task.disconnected_at = None;
             task.report(calls, true);
+        } else if !calls.has_unacknowledged_updates() {
+            // The previous agent died before sending the task, and the new agent has dropped it.
+            calls.stop();
         }
     }
 
