@@ -26,14 +26,14 @@ type oneTask struct{ launched bool }
 func (s *oneTask) ResourceOffers(d driver, offers []*mesos.Offer) {
 	for _, offer := range offers {
 		if s.launched {
-			d.DeclineOffer(offer.Id, nil)
+			d.DeclineOffer(offer.Id, &mesos.Filters{})
 			continue
 		}
 		s.launched = true
 		resources := []*mesos.Resource{util.NewScalarResource("cpus", 0.1), util.NewScalarResource("mem", 32)}
 		task := util.NewTaskInfo("go", util.NewTaskID("go"), offer.SlaveId, resources)
 		task.Command = util.NewCommandInfo("true")
-		if _, err := d.LaunchTasks([]*mesos.OfferID{offer.Id}, []*mesos.TaskInfo{task}, nil); err != nil {
+		if _, err := d.LaunchTasks([]*mesos.OfferID{offer.Id}, []*mesos.TaskInfo{task}, &mesos.Filters{}); err != nil {
 			log.Fatal(err)
 		}
 	}
