@@ -18,7 +18,7 @@ use crate::tls::CertificateSubject;
 pub(crate) enum Socket {
     Plain(TcpStream),
     #[cfg(feature = "tls")]
-    Tls(Box<tokio_rustls::TlsStream<TcpStream>>),
+    Tls(Box<tokio_rustls::TlsStream<crate::tls::ReadAhead<TcpStream>>>),
 }
 
 impl Socket {
@@ -26,7 +26,7 @@ impl Socket {
         match self {
             Socket::Plain(stream) => stream,
             #[cfg(feature = "tls")]
-            Socket::Tls(stream) => stream.get_ref().0,
+            Socket::Tls(stream) => stream.get_ref().0.get_ref(),
         }
     }
 

@@ -6,6 +6,7 @@
 mod configuration;
 mod environment;
 mod explain;
+mod read_ahead;
 mod secure;
 mod subject;
 mod verifier;
@@ -17,6 +18,7 @@ pub use configuration::{TlsError, subject_alt_names};
 pub(crate) use environment::Variables;
 pub use explain::explain;
 pub(crate) use explain::is_tls_error;
+pub(crate) use read_ahead::ReadAhead;
 pub(crate) use secure::TlsContext;
 pub(crate) use subject::CertificateSubject;
 

@@ -17,7 +17,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::configuration::TlsConfigs;
 use super::explain::is_without_tls;
 use super::subject::HostnameCache;
-use super::{CertificateSubject, Tls, TlsError, explain};
+use super::{CertificateSubject, ReadAhead, Tls, TlsError, explain};
 use crate::host::runtime::Runtime;
 use crate::recent::RecentAddresses;
 use crate::socket::{Socket, is_within_machine};
@@ -112,7 +112,7 @@ impl TlsContext {
             let server = self.loaded.read().server.clone();
             let acceptor =
                 TlsAcceptor::from(server.ok_or_else(|| io::Error::other(TlsError::MissingIdentity))?);
-            return match acceptor.accept(stream).await {
+            return match acceptor.accept(ReadAhead::new(stream)).await {
                 Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
                 Err(error) => {
                     tracing::warn!(%peer, error = explain(&error), "TLS handshake with a client failed");
@@ -150,7 +150,7 @@ impl TlsContext {
         let within_machine = is_within_machine(&stream);
         let connector = TlsConnector::from(self.loaded.read().client.clone());
         let name = ServerName::IpAddress(to.ip().into());
-        let stream = match timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream)).await {
+        let stream = match timeout(HANDSHAKE_TIMEOUT, connector.connect(name, ReadAhead::new(stream))).await {
             Ok(connected) => Socket::Tls(Box::new(connected?.into())),
             Err(_) => return Err(io::ErrorKind::TimedOut.into()),
         };
