@@ -5,14 +5,15 @@
 //! with JSON.
 //!
 //! - Memory: resident set size of each idle daemon, two seconds after startup.
-//! - `mesos execute`: wall time of the command, median of 20.
+//! - `mesos --version`: wall time above that of `/bin/true`, median of 100 pairs.
+//! - `mesos execute`: wall time of the command, without and with output, median of 20.
 //! - Launch: from sending the ACCEPT to receiving TASK_RUNNING, one task at a time, median of 20.
-//! - 100 tasks: from one ACCEPT that launches `true` 100 times to the last TASK_FINISHED, with every update
-//!   acknowledged, median of 5.
+//!
+//! `--bench peers` measures the throughput of short tasks.
 
 use std::error::Error;
 use std::io;
-use std::process::Output;
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use mesos_api::v1::TaskState;
@@ -46,11 +47,16 @@ fn bench() -> Result<(), Box<dyn Error>> {
     }
 
     let mut took = Vec::new();
-    for _ in 0..sized(20) {
-        took.push(execute(&master)?);
+    for _ in 0..sized(100) {
+        took.push(time(mesos(&["--version"])?)? - time(Command::new("/bin/true"))?);
     }
-    row("mesos execute --command='echo hi', median", percentile(&mut took, 0.5), "ms", Target::AtMost(60.0));
-    note("  the slowest", percentile(&mut took, 1.0), "ms");
+    row("mesos --version, above /bin/true, median", percentile(&mut took, 0.5), "ms", Target::AtMost(3.0));
+    let master_flag = format!("--master={}", master.address);
+    for (command, bound) in [("true", 10.0), ("echo hi", 60.0)] {
+        let took = (0..sized(20)).map(|_| time(mesos(&["execute", &master_flag, "--", command])?));
+        let median = percentile(&mut took.collect::<io::Result<Vec<_>>>()?, 0.5);
+        row(&format!("mesos execute -- {command}, median"), median, "ms", Target::AtMost(bound));
+    }
 
     let mut scheduler = Scheduler::subscribe(master.address)?;
     let mut took = Vec::new();
@@ -60,27 +66,19 @@ fn bench() -> Result<(), Box<dyn Error>> {
     row("launch to TASK_RUNNING, HTTP API, median", percentile(&mut took, 0.5), "ms", Target::AtMost(8.0));
     note("  the slowest", percentile(&mut took, 1.0), "ms");
 
-    let mut per_second = Vec::new();
-    for n in 0..sized(5) {
-        per_second.push(launch_many(&mut scheduler, n)?);
-    }
-    let what = "100 `true` tasks at once, HTTP API, median";
-    row(what, percentile(&mut per_second, 0.5), "tasks/s", Target::AtLeast(800.0));
     scheduler.call(of(call::Type::Teardown))?;
     scheduler.settle()?;
     Ok(())
 }
 
-/// Returns the wall time of one `mesos execute` in milliseconds.
-fn execute(master: &Daemon) -> io::Result<f64> {
-    let master = format!("--master={}", master.address);
-    let mut command = mesos(&["execute", &master, "--name=bench", "--command=echo hi"])?;
+/// Returns the wall time of a command in milliseconds.
+fn time(mut command: Command) -> io::Result<f64> {
     let start = Instant::now();
     let Output { status, stderr, .. } = command.output()?;
     let took = start.elapsed().as_secs_f64() * 1e3;
     if !status.success() {
         let said = String::from_utf8_lossy(&stderr);
-        return Err(io::Error::other(format!("`mesos execute` failed: {status}: {said}")));
+        return Err(io::Error::other(format!("{command:?} failed: {status}: {said}")));
     }
     Ok(took)
 }
@@ -99,21 +97,4 @@ fn launch_one(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
     scheduler.wait_for(TaskState::TaskKilled)?;
     scheduler.settle()?;
     Ok(took)
-}
-
-/// Launches 100 tasks at once and returns the tasks finished per second.
-fn launch_many(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
-    let offer = offer_of(scheduler, "cpus:64")?;
-    let n_tasks = sized(100);
-    let tasks =
-        (0..n_tasks).map(|task_n| task(&offer, format!("many-{n}-{task_n}"), "true", "cpus:0.1;mem:32"));
-    let tasks = tasks.collect();
-    let start = Instant::now();
-    accept(scheduler, offer, tasks)?;
-    for _ in 0..n_tasks {
-        scheduler.wait_for(TaskState::TaskFinished)?;
-    }
-    let took = start.elapsed();
-    scheduler.settle()?;
-    Ok(n_tasks as f64 / took.as_secs_f64())
 }

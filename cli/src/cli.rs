@@ -1,6 +1,6 @@
 //! The top-level subcommands. Each one's flags are defined in its module under `commands/`.
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::Subcommand;
 
 use crate::commands::accounts::AccountsFlags;
 use crate::commands::actors::ActorsFlags;
@@ -49,16 +49,32 @@ use crate::commands::volumes::VolumesFlags;
 use crate::commands::why::WhyFlags;
 use crate::lists::ListFlags;
 
-#[derive(Parser, Debug)]
-#[command(name = "mesos", version, about, arg_required_else_help = true, disable_help_subcommand = false)]
-#[command(help_template = "{about}\n\n{usage-heading} {usage}{after-help}")]
-pub(crate) struct Cli {
-    #[command(subcommand)]
-    pub(crate) command: Command,
+/// Defines [`Command`], and `define_subcommand`, which builds one of its variants without the others.
+macro_rules! subcommands {
+    ($($(#[$meta:meta])* $variant:ident $(($flags:ty))? $({ $($fields:tt)* })?,)*) => {
+        #[derive(Subcommand, Debug)]
+        pub(crate) enum Command {
+            $($(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,)*
+        }
+
+        /// Adds one subcommand to `root`. Returns `None` for an alias or an unknown name.
+        fn define_subcommand(root: clap::Command, name: &str) -> Option<clap::Command> {
+            $({
+                #[derive(Subcommand)]
+                #[allow(dead_code, reason = "only its definition is used")]
+                enum Only {
+                    $(#[$meta])* $variant $(($flags))? $({ $($fields)* })?,
+                }
+                if Only::has_subcommand(name) {
+                    return Some(Only::augment_subcommands(root));
+                }
+            })*
+            None
+        }
+    };
 }
 
-#[derive(Subcommand, Debug)]
-pub(crate) enum Command {
+subcommands! {
     /// Create a secure cluster, with a master and an agent on this machine.
     Init(InitFlags),
     /// Add this machine to a cluster.
@@ -224,9 +240,35 @@ Examples:
 Flag names match Apache Mesos. --work_dir can also be written --work-dir, or set in the environment as
 MESOS_WORK_DIR. A value of the form file:///path is read from that file. `mesos COMMAND --help` describes the flags.";
 
-/// Builds the clap command, with subcommands grouped in its help.
+/// The clap command without its subcommands.
+fn root() -> clap::Command {
+    clap::Command::new("mesos")
+        .version(env!("CARGO_PKG_VERSION"))
+        .about(env!("CARGO_PKG_DESCRIPTION"))
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .help_template("{about}\n\n{usage-heading} {usage}{after-help}")
+}
+
+/// Builds as much of the clap command as is needed to parse arguments that start with `first`. Building the flags of all
+/// subcommands takes longer than most commands run.
+pub(crate) fn command_for(first: &str) -> clap::Command {
+    match first {
+        "--version" | "-V" => root(),
+        name => define_subcommand(root(), name).unwrap_or_else(command),
+    }
+}
+
+/// Parses a command line that needs no normalization.
+#[cfg(test)]
+pub(crate) fn parse(words: &[&str]) -> Command {
+    clap::FromArgMatches::from_arg_matches(&command_for(words[1]).try_get_matches_from(words).unwrap())
+        .unwrap()
+}
+
+/// Builds the whole clap command, with subcommands grouped in its help.
 pub(crate) fn command() -> clap::Command {
-    let command = Cli::command();
+    let command = Command::augment_subcommands(root());
     let mut help = String::new();
     for (group, names) in GROUPS {
         help.push_str(&format!("\n{group}:\n"));
@@ -245,13 +287,13 @@ mod tests {
 
     #[test]
     fn the_definitions_of_the_flags_are_consistent() {
-        Cli::command().debug_assert();
+        command().debug_assert();
     }
 
     /// `args` lets every switch take `=true` or `=false`, which clap rejects for other actions.
     #[test]
     fn no_switch_has_the_action_set_true() {
-        let mut commands = vec![Cli::command()];
+        let mut commands = vec![command()];
         while let Some(command) = commands.pop() {
             for argument in command.get_arguments() {
                 let is_set_true = matches!(argument.get_action(), clap::ArgAction::SetTrue);
@@ -262,8 +304,18 @@ mod tests {
     }
 
     #[test]
+    fn a_subcommand_is_built_without_the_others() {
+        let names = |first| {
+            command_for(first).get_subcommands().map(|it| it.get_name().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(names("pi-executor"), ["pi-executor"]);
+        assert!(names("--version").is_empty());
+        assert_eq!(names("help").len(), command().get_subcommands().count());
+    }
+
+    #[test]
     fn every_command_is_in_a_group() {
-        for command in Cli::command().get_subcommands().filter(|it| !it.is_hide_set()) {
+        for command in command().get_subcommands().filter(|it| !it.is_hide_set()) {
             let name = command.get_name();
             assert!(GROUPS.iter().any(|(_, names)| names.contains(&name)), "{name}");
         }

@@ -36,7 +36,7 @@ fn run(mesos: &Mesos) -> ExitCode {
         (Some("executor"), Some("batch")) => return mesos_batch_worker::main(),
         _ => {}
     }
-    let outcome = parse().and_then(|cli| execute(cli, mesos));
+    let outcome = parse().and_then(|command| execute(command, mesos));
     match outcome.and_then(|code| crate::output::check_written().map(|()| code).map_err(Failure::Failed)) {
         Ok(code) => {
             logging::finish("");
@@ -61,14 +61,14 @@ enum Failure {
     Failed(anyhow::Error),
 }
 
-fn parse() -> Result<cli::Cli, Failure> {
-    let mut command = args::with_switches(cli::command());
+fn parse() -> Result<cli::Command, Failure> {
     let given: Result<Vec<String>, _> = std::env::args_os().map(|word| word.into_string()).collect();
     let given = given.map_err(|word| {
         let text = format!("`{}` is not UTF-8", word.to_string_lossy());
-        Failure::Usage(command.error(clap::error::ErrorKind::InvalidUtf8, text))
+        Failure::Usage(cli::command().error(clap::error::ErrorKind::InvalidUtf8, text))
     })?;
     let given = args::translate_legacy_commands(args::move_context_after_command(given));
+    let mut command = args::with_switches(cli::command_for(given.get(1).map_or("", String::as_str)));
     if let [_, daemon, verb, ..] = &given[..]
         && matches!(&**daemon, "agent" | "master")
         && matches!(&**verb, "list" | "show")
@@ -99,13 +99,13 @@ fn parse() -> Result<cli::Cli, Failure> {
     for flag in ineffective {
         eprintln!("mesos: warning: {flag}");
     }
-    cli::Cli::from_arg_matches(&matches).map_err(Failure::Usage)
+    cli::Command::from_arg_matches(&matches).map_err(Failure::Usage)
 }
 
-fn execute(cli: cli::Cli, mesos: &Mesos) -> Result<ExitCode, Failure> {
+fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
     use cli::Command;
     libprocess::open_files::raise_limit();
-    let outcome = match cli.command {
+    let outcome = match command {
         Command::Init(flags) => commands::init::run(flags),
         Command::Join(flags) => commands::join::run(flags),
         Command::Nodes(flags) => commands::nodes::run(*flags),

@@ -16,8 +16,6 @@ use crate::task_io::{
 
 /// How often the output of running tasks is read.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
-/// A task's final output may be delayed by the logger process; see the agent's `--max_stdout_size`.
-const FINAL_OUTPUT_DELAY: Duration = Duration::from_millis(10);
 
 /// Returns whether this process may read from its terminal. A background job would be stopped by SIGTTIN.
 pub(super) fn is_in_foreground() -> bool {
@@ -157,11 +155,9 @@ fn retry_if<T>(condition: bool, mut request: impl FnMut() -> anyhow::Result<T>) 
     if condition { retry_during_outage(request) } else { request() }
 }
 
-#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the final output")]
+/// Reads to the end of the files, which are complete before the agent reports that the task has terminated.
 fn read_rest(output: &mut Output) -> anyhow::Result<()> {
-    while output.read(StartAt::Start)? {
-        std::thread::sleep(FINAL_OUTPUT_DELAY);
-    }
+    while output.read(StartAt::Start)? {}
     output.finish();
     Ok(())
 }

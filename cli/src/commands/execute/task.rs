@@ -139,14 +139,12 @@ fn container(flags: &ExecuteFlags) -> Result<Option<ContainerInfo>, CommandError
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::cli::{Command, parse};
 
     fn tasks(words: &[&str]) -> Result<Vec<TaskInfo>, CommandError> {
-        let cli = Cli::try_parse_from(["mesos", "execute"].iter().chain(words)).unwrap();
-        let Command::Execute(flags) = cli.command else { panic!("parsed as another command") };
+        let cli = parse(&[&["mesos", "execute"], words].concat());
+        let Command::Execute(flags) = cli else { panic!("parsed as another command") };
         of(&flags)
     }
 

@@ -489,15 +489,13 @@ fn table(mut group: Group) -> String {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-    use crate::cli::{Cli, Command};
+    use crate::cli::{Command, parse};
 
     #[test]
     fn add_takes_the_new_master_apart_from_the_masters_to_ask() {
-        let cli = Cli::try_parse_from(["mesos", "masters", "add", "m4", "--master=m1,m2"]).unwrap();
-        let Command::Masters(flags) = cli.command else { panic!("parsed as another command") };
+        let cli = parse(&["mesos", "masters", "add", "m4", "--master=m1,m2"]);
+        let Command::Masters(flags) = cli else { panic!("parsed as another command") };
         let Some(MastersCommand::Add(MemberArgs { changed, cluster })) = flags.command else {
             panic!("parsed as another change");
         };
