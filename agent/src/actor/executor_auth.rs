@@ -30,8 +30,8 @@ const RETRY: Duration = Duration::from_millis(50);
 /// The executor that a message claims to come from.
 pub(crate) enum SenderClaim {
     Named(FrameworkId, ExecutorId),
-    /// The executor of this framework that registered with the sender's address.
-    OfFramework(FrameworkId),
+    /// The executor of this framework that registered with the sender's address, and its likely ID.
+    OfFramework(FrameworkId, Option<ExecutorId>),
     /// The executor that registered with the sender's address.
     Registered,
 }
@@ -55,13 +55,13 @@ impl FromExecutor for ReregisterExecutorMessage {
 
 impl FromExecutor for StatusUpdateMessage {
     fn claim(&self) -> SenderClaim {
-        SenderClaim::OfFramework(self.update.framework_id.clone())
+        SenderClaim::OfFramework(self.update.framework_id.clone(), self.update.executor_id.clone())
     }
 }
 
 impl FromExecutor for ExecutorToFrameworkMessage {
     fn claim(&self) -> SenderClaim {
-        SenderClaim::OfFramework(self.framework_id.clone())
+        SenderClaim::OfFramework(self.framework_id.clone(), Some(self.executor_id.clone()))
     }
 }
 
@@ -165,11 +165,13 @@ impl Agent {
                 }
                 named
             }
-            SenderClaim::OfFramework(framework_id) => {
-                let executors =
-                    self.workload.framework(framework_id).into_iter().flat_map(|it| it.executors.values());
-                let senders = executors.filter(|it| driver_of(it) == Some(from));
-                senders.max_by_key(|it| is_live(it)).map(|it| &it.container_id)
+            SenderClaim::OfFramework(framework_id, executor_id) => {
+                let likely_id = executor_id.as_ref().map_or("", ExecutorId::as_str);
+                let framework = self.workload.framework(framework_id);
+                // A terminated executor has no address.
+                let sender =
+                    framework.and_then(|it| it.find_executor(likely_id, |it| driver_of(it) == Some(from)));
+                sender.map(|it| &it.container_id)
             }
             SenderClaim::Registered => self.workload.container_of(from),
         };

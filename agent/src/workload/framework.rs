@@ -39,7 +39,28 @@ impl Framework {
 
     /// The executor that has a task.
     pub(crate) fn executor_with(&self, task: &TaskId) -> Option<&Executor> {
-        self.executors.values().find(|executor| executor.has(task))
+        self.find_executor(task.as_str(), |executor| executor.has(task))
+    }
+
+    /// Returns an executor that `is_match` accepts, and tries the one with `likely_id` first. An agent can have thousands
+    /// of command executors, and each has the ID of its task.
+    pub(crate) fn find_executor(
+        &self,
+        likely_id: &str,
+        is_match: impl Fn(&Executor) -> bool,
+    ) -> Option<&Executor> {
+        let likely = self.executors.get(&ExecutorId::from(likely_id));
+        likely.into_iter().chain(self.executors.values()).find(|executor| is_match(executor))
+    }
+
+    /// Like [`Framework::find_executor`].
+    pub(super) fn find_executor_mut(
+        &mut self,
+        likely_id: &str,
+        is_match: impl Fn(&Executor) -> bool,
+    ) -> Option<&mut Executor> {
+        let id = self.find_executor(likely_id, is_match)?.id().clone();
+        self.executors.get_mut(&id)
     }
 
     pub(super) fn remember(&mut self, mut executor: Executor, at_most: usize) {

@@ -67,8 +67,9 @@ impl Workload {
             Some(framework) if framework.state == FrameworkState::Running => framework,
             _ => return Err(StatusUpdateError::Framework(framework_id.to_string())),
         };
+        let is_at_address = |executor: &Executor| executor.address.as_ref() == Some(&address);
         if let ExecutorAddress::Process(from) = &address
-            && !self.is_executor_of(&framework_id, from)
+            && framework.find_executor(task_id.as_str(), is_at_address).is_none()
         {
             return Err(StatusUpdateError::Sender(task_id.to_string(), from.clone()));
         }
@@ -78,7 +79,7 @@ impl Workload {
             .or_else(|| executor_id.as_ref().and_then(|id| framework.executors.get(id)));
         let is_sender = |it: &&Executor| match &address {
             ExecutorAddress::Stream { container_id } => it.container_id == *container_id,
-            ExecutorAddress::Process(_) => it.address.as_ref() == Some(&address),
+            ExecutorAddress::Process(_) => is_at_address(it),
         };
         if let Some(executor) = executor.filter(|it| !is_sender(it))
             && framework.executors.values().filter(is_sender).any(|sender| sender.user != executor.user)
@@ -102,11 +103,9 @@ impl Workload {
         self.apply_drain_reason(&framework_id, status);
         let timestamp = if update.timestamp > 0.0 { update.timestamp } else { self.now };
         status.timestamp.get_or_insert(timestamp);
-        let mut executors =
-            self.frameworks.get_mut(&framework_id).into_iter().flat_map(|it| it.executors.values_mut());
-        match executors
-            .find(|it| it.state == ExecutorState::Recovering && it.address.as_ref() == Some(&address))
-        {
+        let framework = self.frameworks.get_mut(&framework_id);
+        let sender = framework.and_then(|it| it.find_executor_mut(task_id.as_str(), is_at_address));
+        match sender.filter(|it| it.state == ExecutorState::Recovering) {
             Some(sender) => {
                 if sender.early_updates.len() == EARLY_UPDATES_MAX {
                     sender.early_updates.remove(0);
@@ -173,7 +172,7 @@ impl Workload {
         let by_task = self
             .frameworks
             .get_mut(&framework_id)
-            .and_then(|framework| framework.executors.values_mut().find(|executor| executor.has(&task_id)));
+            .and_then(|framework| framework.find_executor_mut(task_id.as_str(), |it| it.has(&task_id)));
         let Some(executor) = by_task else {
             // The task is unknown or already completed. The framework gets the update anyway.
             let then = confirm(update.executor_id.clone(), from);
@@ -215,19 +214,20 @@ impl Workload {
     /// The current state of a task whose update is being sent to the master.
     pub(crate) fn latest_state(&self, update: &StatusUpdate) -> Option<TaskState> {
         let id = &update.status.task_id;
-        let mut executors = self.frameworks.get(&update.framework_id)?.executors.values();
-        executors
-            .find_map(|it| it.launched.get(id).or_else(|| it.terminated.get(id)))
-            .map(task_state::of_task)
+        let executor = self
+            .frameworks
+            .get(&update.framework_id)?
+            .find_executor(id.as_str(), |it| has_dequeued(it, id))?;
+        executor.launched.get(id).or_else(|| executor.terminated.get(id)).map(task_state::of_task)
     }
 
     /// Records on the task which of its updates was last forwarded to the master.
     pub(crate) fn record_forwarded(&mut self, update: &StatusUpdate) {
         let Some(framework) = self.frameworks.get_mut(&update.framework_id) else { return };
         let id = &update.status.task_id;
-        let mut executors = framework.executors.values_mut();
+        let executor = framework.find_executor_mut(id.as_str(), |it| has_dequeued(it, id));
         if let Some(task) =
-            executors.find_map(|it| it.launched.get_mut(id).or_else(|| it.terminated.get_mut(id)))
+            executor.and_then(|it| it.launched.get_mut(id).or_else(|| it.terminated.get_mut(id)))
         {
             task.status_update_state = Some(update.status.state);
             task.status_update_uuid.clone_from(&update.uuid);
@@ -238,7 +238,8 @@ impl Workload {
     pub(crate) fn terminal_update_acknowledged(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
         let agent_id = self.agent_id();
         let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
-        let Some(executor) = framework.executors.values_mut().find(|e| e.terminated.contains_key(task_id))
+        let Some(executor) =
+            framework.find_executor_mut(task_id.as_str(), |it| it.terminated.contains_key(task_id))
         else {
             return;
         };
@@ -254,6 +255,11 @@ impl Workload {
         self.history_grew(bytes);
         self.remove_executor_if_done(&container_id);
     }
+}
+
+/// Returns whether a task has left its executor's queue, and has not completed.
+fn has_dequeued(executor: &Executor, task: &TaskId) -> bool {
+    executor.launched.contains_key(task) || executor.terminated.contains_key(task)
 }
 
 /// Fills in the fields of a container's status that the executor has left empty.

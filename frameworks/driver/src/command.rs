@@ -52,9 +52,10 @@ impl ExecutorCommand {
 
 /// Deletes this executor's copy of a shipped program, because a sandbox is kept for days after its executor has exited.
 pub(crate) fn delete_shipped_copy() {
-    let sandbox = std::env::var_os("MESOS_SANDBOX").and_then(|path| std::fs::canonicalize(path).ok());
-    if let (Some(sandbox), Ok(program)) = (sandbox, std::env::current_exe())
-        && program.parent() == Some(&sandbox.join(SHIPPED_DIRECTORY))
+    let sandbox = || std::fs::canonicalize(std::env::var_os("MESOS_SANDBOX")?).ok();
+    if let Ok(program) = std::env::current_exe()
+        && let Some(directory) = program.parent().filter(|it| it.ends_with(SHIPPED_DIRECTORY))
+        && sandbox().is_some_and(|sandbox| directory == sandbox.join(SHIPPED_DIRECTORY))
     {
         // After a failure, the agent's garbage collector deletes the copy.
         let _ = std::fs::remove_file(program);
