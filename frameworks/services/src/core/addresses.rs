@@ -37,13 +37,18 @@ impl ManagedService {
 }
 
 impl Services {
+    /// Returns a superset of the services that have a virtual IP or publish a port.
+    fn addressed(&self) -> impl Iterator<Item = (&PathId, &ManagedService)> {
+        self.index.addressed().filter_map(|id| self.all.get_key_value(id))
+    }
+
     /// Returns the subnet that contains all assigned addresses.
     pub(crate) fn subnet(&self) -> Subnet {
-        self.all.values().find_map(|it| it.virtual_ip).map_or(self.settings.subnet, |it| it.subnet)
+        self.addressed().find_map(|(_, it)| it.virtual_ip).map_or(self.settings.subnet, |it| it.subnet)
     }
 
     fn used_addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
-        let members = self.all.values().filter_map(|it| Some((it.virtual_ip?.address, &it.instances)));
+        let members = self.addressed().filter_map(|(_, it)| Some((it.virtual_ip?.address, &it.instances)));
         members.flat_map(|(own, instances)| instances.values().filter_map(|it| it.overlay_ip).chain([own]))
     }
 
@@ -103,7 +108,7 @@ impl Services {
                     .saturating_sub(old.map_or(0, |it| 1 + it.service().instances()));
             }
         }
-        let others = self.all.iter().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
+        let others = self.addressed().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
         for (_, other) in others.take_while(|_| !ports.is_empty()) {
             let latest = other.service().published_ports().into_iter().map(|(port, _)| port);
             for port in latest.chain(other.live_ports()) {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dependencies::{OrderError, levels};
 use super::deployment::{ActionKind, ServiceChange, Step, steps};
+use super::index::service_ports;
 use super::{Deployment, Group, ManagedService, Services, Timestamp};
 use crate::definition::{Invalid, PathId, Service, VersionInfo};
 
@@ -199,8 +200,12 @@ impl Services {
         changes: &BTreeMap<PathId, (ServiceChange, bool)>,
         request: &Request,
     ) -> Result<Vec<Step>, OrderError> {
-        let ids: BTreeSet<_> = self.all.keys().chain(changes.keys()).collect();
-        let ids: Vec<_> = ids.into_iter().collect();
+        let starting_with = |path: &PathId| {
+            let has_prefix = |id: &&PathId| id.as_str().starts_with(path.as_str());
+            let old = self.all.range::<PathId, _>(path..).map(|(id, _)| id).take_while(has_prefix);
+            let changed = changes.range::<PathId, _>(path..).map(|(id, _)| id).take_while(has_prefix);
+            old.chain(changed.filter(|id| !self.all.contains_key(*id))).collect()
+        };
         let dependencies_of = |id: &PathId| match (services.get(id), self.all.get(id)) {
             (Some(Some(new)), _) => self.effective_dependencies(id, new, request),
             // A deleted service stops in the dependency order that applied while it ran.
@@ -212,8 +217,8 @@ impl Services {
         let groups =
             request.groups.iter().filter(|(_, it)| it.as_ref().is_some_and(|it| !it.dependencies.is_empty()));
         let in_groups = groups.flat_map(|(group, _)| self.within(group)).map(|(id, _)| id);
-        let levels = levels(&ids, changes.keys().chain(in_groups), dependencies_of)?;
-        steps(changes, |id| ids.binary_search(&id).map_or(0, |n| levels[n]))
+        let levels = levels(changes.keys().chain(in_groups), starting_with, dependencies_of)?;
+        steps(changes, |id| levels.get(id).copied().unwrap_or(0))
     }
 
     /// Enforces the limits on concurrent deployments. `cancelled` holds the IDs of the deployments that the
@@ -339,6 +344,7 @@ impl Services {
         service.set_version(now.clone(), Some(VersionInfo { last_scaling_at: now, last_config_change_at }));
         match self.all.get_mut(&id) {
             Some(managed) => {
+                self.index.remove(&id, managed);
                 // A deleted service's data must not be mounted into different volumes of its successor.
                 if managed.is_being_deleted
                     && managed.service().persistent_volumes() != service.persistent_volumes()
@@ -356,6 +362,7 @@ impl Services {
             }
             None => _ = self.all.insert(id.clone(), ManagedService::new(service, version)),
         }
+        self.index.insert(&id, &self.all[&id]);
         self.dirty.services.insert(id);
     }
 
@@ -438,24 +445,24 @@ impl Services {
 
     /// Assigns a port to every service port that is 0.
     fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<Service>>) -> Result<(), ChangeError> {
-        let ports = |service: &Service| -> Vec<u16> {
-            service
-                .as_app()
-                .map(|app| app.ports().iter().map(|port| port.service).collect())
-                .unwrap_or_default()
-        };
-        let others = self.all.iter().filter(|(id, _)| !changes.contains_key(*id));
-        let others = others.flat_map(|(_, managed)| ports(managed.service()));
-        let mut taken: BTreeSet<u16> = others.chain(changes.values().flatten().flat_map(ports)).collect();
-        // Includes the ports of the services being changed, which keep them.
-        let in_use: BTreeSet<u16> = self.all.values().flat_map(|it| ports(it.service())).collect();
-        let mut unused = SERVICE_PORTS.filter(|port| !in_use.contains(port));
+        let old_ports =
+            |id: &PathId| self.all.get(id).map(|it| service_ports(it.service())).unwrap_or_default();
+        let mut n_replaced: BTreeMap<u16, usize> = BTreeMap::new();
+        changes.keys().flat_map(old_ports).for_each(|port| *n_replaced.entry(port).or_default() += 1);
+        let has_other_user =
+            |port: &u16| self.index.n_uses(*port) > n_replaced.get(port).copied().unwrap_or(0);
+        let mut taken: BTreeSet<u16> = changes.values().flatten().flat_map(service_ports).collect();
+        // Excludes the ports of the services being changed, which keep them.
+        let mut unused = SERVICE_PORTS.filter(|port| self.index.n_uses(*port) == 0);
         for (id, service) in changes.iter_mut() {
             let Some(Service::App(app)) = service else { continue };
             // A new definition keeps the previous version's ports.
-            let old = self.all.get(id).map(|it| ports(it.service())).unwrap_or_default();
+            let old = old_ports(id);
             for (n, port) in app.service_ports_mut().into_iter().enumerate().filter(|(_, port)| **port == 0) {
-                let kept = old.get(n).copied().filter(|port| *port > 0 && !taken.contains(port));
+                let kept = old
+                    .get(n)
+                    .copied()
+                    .filter(|port| *port > 0 && !taken.contains(port) && !has_other_user(port));
                 let free = || unused.find(|port| !taken.contains(port));
                 *port = kept.or_else(free).ok_or(ChangeError::NoServicePort)?;
                 taken.insert(*port);

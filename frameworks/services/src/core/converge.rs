@@ -289,7 +289,7 @@ impl Services {
     /// Moves a service one step toward its desired state.
     pub(super) fn settle(&mut self, id: &PathId, now: Timestamp) {
         self.changed.insert(id.clone());
-        self.queued.remove(id);
+        self.dequeue(id);
         self.stranded.remove(id);
         self.wakeups.remove(id);
         self.update_publication(id, now);
@@ -318,6 +318,7 @@ impl Services {
         } else {
             managed.queue.since.get_or_insert(now);
             self.queued.insert(id.clone());
+            self.index.queued.insert(id, managed.enforced());
         }
         if managed.instances.values().any(|it| it.is_stranded() || managed.is_stranded_with_named_volume(it))
         {

@@ -32,64 +32,81 @@ struct Node {
     dependents: Vec<usize>,
     n_unordered_dependencies: usize,
     level: usize,
-    is_visited: bool,
+    is_service: bool,
 }
 
-/// Returns, for each of `ids`, the length of its longest dependency chain. Only `roots` and their transitive
-/// dependencies are computed; the rest get 0. `ids` must be sorted. A dependency on a group means all other
-/// services in that group.
+/// The part of the dependency graph that has been reached.
+#[derive(Default)]
+struct Graph<'a> {
+    nodes: Vec<Node>,
+    /// The index of each service in `nodes`.
+    services: BTreeMap<&'a PathId, usize>,
+    /// The services whose dependencies are not in the graph yet.
+    unvisited: Vec<(&'a PathId, usize)>,
+}
+
+impl<'a> Graph<'a> {
+    /// Returns the index of a service's node, which it adds if necessary.
+    fn node_of(&mut self, id: &'a PathId) -> usize {
+        *self.services.entry(id).or_insert_with(|| {
+            self.unvisited.push((id, self.nodes.len()));
+            self.nodes.push(Node { is_service: true, ..Node::default() });
+            self.nodes.len() - 1
+        })
+    }
+
+    fn link(&mut self, dependent: usize, dependency: usize) {
+        self.nodes[dependency].dependents.push(dependent);
+        self.nodes[dependent].n_unordered_dependencies += 1;
+    }
+}
+
+/// Returns the length of the longest dependency chain of `roots` and of their transitive dependencies. A dependency on a group
+/// means all other services in that group. `starting_with` returns the services whose IDs have a prefix.
 ///
 /// # Errors
 ///
 /// - `Cycle` if the dependencies are cyclic.
 /// - `TooManyEdges` if the search reaches more than `EDGES_MAX` edges.
 pub(super) fn levels<'a>(
-    ids: &[&PathId],
     roots: impl Iterator<Item = &'a PathId>,
+    starting_with: impl Fn(&PathId) -> Vec<&'a PathId>,
     dependencies_of: impl Fn(&PathId) -> Vec<PathId>,
-) -> Result<Vec<usize>, OrderError> {
-    // Nodes from `ids.len()` on represent paths, so that n services that depend on m others need n + m edges
-    // instead of n × m.
-    let mut nodes = vec![Node::default(); ids.len()];
+) -> Result<BTreeMap<&'a PathId, usize>, OrderError> {
+    let mut graph = Graph::default();
+    // Paths have nodes, so that n services that depend on m others need n + m edges instead of n × m.
     let mut node_of_path: BTreeMap<PathId, usize> = BTreeMap::new();
-    let link = |nodes: &mut [Node], dependent: usize, dependency: usize| {
-        nodes[dependency].dependents.push(dependent);
-        nodes[dependent].n_unordered_dependencies += 1;
-    };
-    let mut unvisited: Vec<usize> = roots.filter_map(|id| ids.binary_search(&id).ok()).collect();
+    roots.for_each(|id| _ = graph.node_of(id));
     let mut n_edges = 0;
-    while let Some(service) = unvisited.pop() {
-        if std::mem::replace(&mut nodes[service].is_visited, true) {
-            continue;
-        }
-        for path in dependencies_of(ids[service]) {
+    while let Some((id, service)) = graph.unvisited.pop() {
+        for path in dependencies_of(id) {
             // A service does not depend on itself, so it cannot share the node of a path that contains it.
-            let is_shared = !ids[service].is_within(&path);
+            let is_shared = !id.is_within(&path);
             let shared = node_of_path.get(&path).copied().filter(|_| is_shared);
-            let node = shared.unwrap_or(nodes.len());
+            let node = shared.unwrap_or(graph.nodes.len());
             if shared.is_none() {
-                nodes.push(Node::default());
-                let from = ids.partition_point(|id| **id < path);
-                for other in (from..ids.len()).take_while(|n| ids[*n].as_str().starts_with(path.as_str())) {
+                graph.nodes.push(Node::default());
+                for other in starting_with(&path) {
                     n_edges += 1;
-                    if other != service && ids[other].is_within(&path) {
-                        link(&mut nodes, node, other);
-                        unvisited.push(other);
+                    if other != id && other.is_within(&path) {
+                        let other = graph.node_of(other);
+                        graph.link(node, other);
                     }
                 }
                 node_of_path.extend(is_shared.then_some((path, node)));
             }
-            link(&mut nodes, service, node);
+            graph.link(service, node);
             n_edges += 1;
             if n_edges > EDGES_MAX {
                 return Err(OrderError::TooManyEdges);
             }
         }
     }
+    let Graph { mut nodes, services, .. } = graph;
     // Kahn's algorithm.
     let mut ready: Vec<_> = (0..nodes.len()).filter(|n| nodes[*n].n_unordered_dependencies == 0).collect();
     while let Some(n) = ready.pop() {
-        let level = nodes[n].level + usize::from(n < ids.len());
+        let level = nodes[n].level + usize::from(nodes[n].is_service);
         for dependent in std::mem::take(&mut nodes[n].dependents) {
             let node = &mut nodes[dependent];
             node.level = node.level.max(level);
@@ -97,12 +114,12 @@ pub(super) fn levels<'a>(
             ready.extend((node.n_unordered_dependencies == 0).then_some(dependent));
         }
     }
-    let unordered = ids.iter().zip(&nodes).filter(|(_, node)| node.n_unordered_dependencies > 0);
+    let unordered = services.iter().filter(|(_, n)| nodes[**n].n_unordered_dependencies > 0);
     let unordered: Vec<_> = unordered.map(|(id, _)| (*id).clone()).take(NAMED_MAX).collect();
     if !unordered.is_empty() {
         return Err(OrderError::Cycle(unordered));
     }
-    Ok(nodes.iter().take(ids.len()).map(|node| node.level).collect())
+    Ok(services.into_iter().map(|(id, n)| (id, nodes[n].level)).collect())
 }
 
 #[cfg(test)]
@@ -114,7 +131,11 @@ mod tests {
     }
 
     fn levels_of(graph: &BTreeMap<PathId, Vec<PathId>>) -> Result<Vec<usize>, OrderError> {
-        levels(&graph.keys().collect::<Vec<_>>(), graph.keys(), |id| graph[id].clone())
+        let starting_with = |path: &PathId| {
+            let from = graph.range::<PathId, _>(path..).map(|(id, _)| id);
+            from.take_while(|id| id.as_str().starts_with(path.as_str())).collect()
+        };
+        Ok(levels(graph.keys(), starting_with, |id| graph[id].clone())?.into_values().collect())
     }
 
     fn graph(all: &[(&str, &[&str])]) -> BTreeMap<PathId, Vec<PathId>> {

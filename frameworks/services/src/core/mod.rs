@@ -21,6 +21,7 @@
 //! | `restore` | comparing restored state with what runs |
 //! | `clock` | steps of the wall clock |
 //! | `versions` | assigning versions, and renaming versions from the future |
+//! | `index` | services by role, and the service ports and addresses in use |
 //! | `stored` | persistence |
 
 mod addresses;
@@ -38,6 +39,7 @@ mod global;
 mod groups;
 mod health;
 mod host_ports;
+mod index;
 mod instance;
 mod launch;
 mod managed;
@@ -113,8 +115,7 @@ pub(super) struct Services {
     /// The global services that are not suspended.
     global: BTreeSet<PathId>,
     agents: agents::KnownAgents,
-    /// The roles of all services, as of the last write to the store.
-    roles: BTreeSet<String>,
+    index: index::Index,
     named_volumes: named_volumes::NamedVolumes,
     /// Volumes that await destruction, by the ID of their former instance.
     unneeded: BTreeMap<String, volumes::UnneededVolumes>,
@@ -246,7 +247,7 @@ impl Services {
         }
         if self.all.get(id).is_some_and(|managed| managed.instances.is_empty()) {
             self.event(id, "app_terminated_event", now, json!({"appId": id}));
-            self.all.remove(id);
+            self.all.remove(id).inspect(|managed| self.index.remove(id, managed));
             self.dirty.services.insert(id.clone());
         }
     }

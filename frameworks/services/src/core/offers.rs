@@ -17,25 +17,22 @@ use crate::definition::{PathId, Service};
 impl Services {
     /// Returns the roles that need offers now.
     pub(crate) fn wanted_roles(&self, now: Timestamp) -> BTreeSet<String> {
-        let roles = self.waiting(now).filter_map(|(_, managed)| managed.enforced().role());
+        let is_waiting = |id| self.all.get(id).is_some_and(|it| it.launchable_versions(now).next().is_some());
+        let roles =
+            self.index.queued.iter().filter(|(_, ids)| ids.iter().any(is_waiting)).map(|(role, _)| role);
         let watching = self.stranded.union(&self.global).filter_map(|id| self.all.get(id)?.enforced().role());
         roles.chain(watching).chain(self.roles_to_free()).map(str::to_owned).collect()
     }
 
     /// Returns all roles that the framework subscribes to.
     pub(crate) fn roles(&self) -> BTreeSet<&str> {
-        self.roles
-            .iter()
-            .map(String::as_str)
-            .chain(self.roles_to_free())
-            .chain([&*self.settings.role])
-            .collect()
+        self.index.roles().chain(self.roles_to_free()).chain([&*self.settings.role]).collect()
     }
 
-    pub(super) fn collect_roles(&mut self) {
-        let services = self.all.values().flat_map(|managed| [managed.service(), managed.enforced()]);
-        let roles: BTreeSet<_> = services.filter_map(|service| service.role()).collect();
-        self.roles = roles.into_iter().map(str::to_owned).collect();
+    pub(super) fn dequeue(&mut self, id: &PathId) {
+        if self.queued.remove(id) {
+            self.index.queued.remove(id);
+        }
     }
 
     /// Returns the services that have instances to launch and are not in backoff.
@@ -117,8 +114,6 @@ pub(super) fn fit(
     instance.set_agent(offer, &service);
     busy.claim(&instance)?;
     *pool = left;
-    // A `Vec` grows to a capacity of four, but most instances have one task.
-    instance.tasks.shrink_to_fit();
     instance.launches += 1;
     (instance.version, instance.config, instance.staged_at) = (version, config, now);
     instance.spare_since = None;
@@ -230,6 +225,7 @@ pub(super) fn take(
             .map(|(disk, volume)| volumes::make(disk, volume, principal))
             .collect();
     }
+    // A `Vec` grows to a capacity of four, but most instances have one task.
     tasks.shrink_to_fit();
     instance.tasks = tasks;
     Ok(InstanceResources { tasks: resources, executor, volumes: made })

@@ -277,7 +277,7 @@ impl Services {
         }
         if managed.to_launch == 0 {
             managed.search = None;
-            self.queued.remove(id);
+            self.dequeue(id);
         }
     }
 }

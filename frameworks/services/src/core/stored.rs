@@ -76,6 +76,8 @@ impl Services {
                 if managed.versions.is_empty() {
                     return Err(LoadError::MissingDefinition { key });
                 }
+                services.index.insert(&id, &managed);
+                services.index.set_roles(&id, Some(&managed));
                 services.all.insert(id, managed);
             }
         }
@@ -90,7 +92,6 @@ impl Services {
                 managed.instances.insert(instance.id.clone(), instance);
             }
         }
-        services.collect_roles();
         Ok(services)
     }
 
@@ -111,9 +112,7 @@ impl Services {
     pub(crate) fn take_dirty(&mut self) -> Vec<Entry> {
         self.assign_addresses();
         let dirty = std::mem::take(&mut self.dirty);
-        if !dirty.services.is_empty() {
-            self.collect_roles();
-        }
+        dirty.services.iter().for_each(|id| self.index.set_roles(id, self.all.get(id)));
         let service = |id: PathId| {
             (id.to_string(), self.all.get(&id).and_then(|managed| serde_json::to_string(managed).ok()))
         };

@@ -120,3 +120,26 @@ fn invalid_addresses_are_refused() {
         assert!(invalid.details[0].path.starts_with("/extensions/network"), "{network}");
     }
 }
+
+#[test]
+fn service_ports_and_roles_are_in_use_until_their_last_app_is_removed() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let deploy = |world: &mut ServicesFixture, name: &str, role: &str, port: u16| {
+        let app = json!({"id": name, "cmd": "x", "role": role, "portDefinitions": [{"port": port}]});
+        world.update(json!([app]), false).unwrap();
+        world.settle();
+        index::service_ports(world.services.all[&id(name)].service())[0]
+    };
+    assert_eq!(deploy(&mut world, "/team/a", "team", 0), 10_000);
+    assert_eq!(deploy(&mut world, "/team/a", "team", 0), 10_000, "an app keeps its port");
+    deploy(&mut world, "/team/b", "team", 10_000);
+    world.restart();
+    world.remove("/team/a");
+    world.settle();
+    assert_eq!(world.services.roles(), ["*", "team"].into());
+    assert_eq!(deploy(&mut world, "/c", "*", 0), 10_001);
+    world.remove("/team/b");
+    world.settle();
+    assert_eq!(world.services.roles(), ["*"].into());
+    assert_eq!(deploy(&mut world, "/d", "*", 0), 10_000);
+}

@@ -1,0 +1,87 @@
+//! Indexes over the services, so that a change to one service does not visit all the others.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::ManagedService;
+use crate::definition::{PathId, Service};
+
+/// Sets of services, by role. None of them is empty.
+#[derive(Default)]
+pub(super) struct ByRole(BTreeMap<String, BTreeSet<PathId>>);
+
+impl ByRole {
+    pub(super) fn insert(&mut self, id: &PathId, service: &Service) {
+        if let Some(role) = service.role() {
+            self.0.entry(role.to_owned()).or_default().insert(id.clone());
+        }
+    }
+
+    pub(super) fn remove(&mut self, id: &PathId) {
+        self.0.retain(|_, ids| !(ids.remove(id) && ids.is_empty()));
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &BTreeSet<PathId>)> {
+        self.0.iter().map(|(role, ids)| (role.as_str(), ids))
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Index {
+    /// [`Services::queued`](super::Services::queued), by the role of the enforced definition.
+    pub(super) queued: ByRole,
+    /// The services whose latest or enforced definition has a role, as of the last write to the store.
+    by_role: ByRole,
+    /// How often the latest definitions use each service port.
+    service_ports: BTreeMap<u16, usize>,
+    /// A superset of the services that have a virtual IP or publish a port.
+    addressed: BTreeSet<PathId>,
+}
+
+/// Returns the service ports of an app. Pods have none.
+pub(super) fn service_ports(service: &Service) -> Vec<u16> {
+    service.as_app().map(|app| app.ports().iter().map(|port| port.service).collect()).unwrap_or_default()
+}
+
+impl Index {
+    /// Adds a service that was loaded or has a new definition.
+    pub(super) fn insert(&mut self, id: &PathId, managed: &ManagedService) {
+        for port in service_ports(managed.service()) {
+            *self.service_ports.entry(port).or_default() += 1;
+        }
+        let has_address = |it: &Service| it.extensions().network.stack || !it.published_ports().is_empty();
+        if managed.virtual_ip.is_some() || managed.versions.values().any(|it| has_address(it)) {
+            self.addressed.insert(id.clone());
+        }
+    }
+
+    /// Undoes [`insert`](Self::insert), before a service is removed or gets a new definition.
+    pub(super) fn remove(&mut self, id: &PathId, managed: &ManagedService) {
+        for port in service_ports(managed.service()) {
+            match self.service_ports.get_mut(&port) {
+                Some(n @ 2..) => *n -= 1,
+                _ => _ = self.service_ports.remove(&port),
+            }
+        }
+        self.addressed.remove(id);
+    }
+
+    /// Records the current roles of a service. `None` means that it was removed.
+    pub(super) fn set_roles(&mut self, id: &PathId, managed: Option<&ManagedService>) {
+        self.by_role.remove(id);
+        for service in managed.into_iter().flat_map(|it| [it.service(), it.enforced()]) {
+            self.by_role.insert(id, service);
+        }
+    }
+
+    pub(super) fn roles(&self) -> impl Iterator<Item = &str> {
+        self.by_role.iter().map(|(role, _)| role)
+    }
+
+    pub(super) fn n_uses(&self, service_port: u16) -> usize {
+        self.service_ports.get(&service_port).copied().unwrap_or(0)
+    }
+
+    pub(super) fn addressed(&self) -> impl Iterator<Item = &PathId> {
+        self.addressed.iter()
+    }
+}
