@@ -133,11 +133,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
     }
 
     isolated.agent.stop();
-    // The agent does not remove its root cgroup.
-    for hierarchy in std::fs::read_dir("/sys/fs/cgroup")?.flatten() {
-        let _ = std::fs::remove_dir(hierarchy.path().join(&groups));
-    }
-    let _ = std::fs::remove_dir(Path::new("/sys/fs/cgroup").join(&groups));
+    daemons::remove_cgroups(&groups);
     Ok(())
 }
 

@@ -11,26 +11,32 @@
 //! - Failover: the leader is killed.
 //! - Placements: the short tasks take 4 s, so they finish faster than the master can replace them. Each sends
 //!   two status updates, which are acknowledged. Skipped if `AGENTS` is given.
-//! - Connections: the agents above share 1,000 connections. Here 8,000 agents have one each, to a single
-//!   master. The file descriptor limit allows no more.
+//! - Connections: the agents above share 1,000 connections. Here 20,000 agents have one each, to a single
+//!   master. That needs a hard limit of 27,000 open files; with a lower limit, fewer agents start.
 
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::{Command, Stdio};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-use mesos_benches::daemons::eventually;
+use mesos_benches::daemons::{eventually, free_port};
 use mesos_benches::emulated::{Frameworks, Group, Load, Racks};
 use mesos_benches::http::get_json;
 use mesos_benches::{
     Result, Target, chosen_parts, daemons, is_full, ms, note, percentile, print_load, rate, row, sized,
 };
+use nix::sys::resource::{Resource, getrlimit};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
     daemons::run(|| {
-        print_load();
         let parts = chosen_parts();
+        if parts.first().is_some_and(|it| it == "emulate") {
+            return emulate(&parts[1..]);
+        }
+        print_load();
         if parts.is_empty() {
             bench(if is_full() { 100_000 } else { 50 })?;
             return connections();
@@ -133,26 +139,66 @@ fn placements(masters: &Group, load: &Load) -> Result<()> {
 
 /// Measures the master's cost per agent when each agent has its own connection.
 fn connections() -> Result<()> {
-    let n_agents = if is_full() { 8_000 } else { 5 };
-    println!("{n_agents} agents with a connection each");
+    // An emulated agent needs two file descriptors, and a third while the master verifies its address.
+    const AGENTS_PER_PROCESS: u32 = 2_500;
+    // A master uses at most three quarters of its limit for connections. The frameworks and this benchmark need some.
+    let (wanted, limit) = (if is_full() { 20_000 } else { 5 }, getrlimit(Resource::RLIMIT_NOFILE)?.1);
+    let n_agents = (limit / 4 * 3 - 100).min(wanted) as u32;
+    println!(
+        "{n_agents} agents with a connection each, of {wanted}; the hard limit on open files is {limit}"
+    );
     let masters = Group::of(1, &["--allocation_interval=10ms"])?;
     let (master, before) = (masters.leader(), masters.leader().anonymous_bytes()?);
     let kilobytes_each =
-        || master.anonymous_bytes().map(|now| (now as f64 - before as f64) / 1e3 / n_agents as f64);
-    let agents = Racks::of(n_agents, &masters, n_agents, "cpus:10;mem:10240")?;
+        || master.anonymous_bytes().map(|now| (now as f64 - before as f64) / 1e3 / f64::from(n_agents));
+    let (mut emulators, port) = (Vec::new(), free_port()?);
+    for first in (0..n_agents).step_by(AGENTS_PER_PROCESS as usize) {
+        let end = n_agents.min(first + AGENTS_PER_PROCESS);
+        let mut emulator = Command::new(std::env::current_exe()?);
+        emulator.args(["emulate", &masters.list().to_string()]);
+        emulators.push(
+            emulator
+                .args([port.into(), first, end].map(|it| it.to_string()))
+                .stdin(Stdio::piped())
+                .spawn()?,
+        );
+        eventually("the agents register", || masters.metric("master/slaves_active") == Some(end.into()))?;
+    }
+    note(
+        "the master's CPU time to register an agent",
+        master.cpu_time()?.as_secs_f64() * 1e3 / f64::from(n_agents),
+        "ms",
+    );
     let (start, used) = (Instant::now(), master.cpu_time()?);
     // Two rounds of pings.
     std::thread::sleep(Duration::from_millis(sized(30_000)));
     note("the idle master uses", (master.cpu_time()? - used).div_duration_f64(start.elapsed()), "cores");
+    note("  file descriptors", master.n_descriptors()? as f64, "");
     note("  memory for each agent", kilobytes_each()?, "KB");
     let frameworks =
         Frameworks::start(&masters, 10, Load { mean_ms: sized(4_000).into(), ..Load::default() })?;
-    for n_each in (5..=if is_full() { 50 } else { 5 }).step_by(5) {
-        eventually("tasks start", || frameworks.load.n_started.load(Relaxed) >= n_each * n_agents as u64)?;
+    for n_each in [5, 10] {
+        eventually("tasks start", || {
+            frameworks.load.n_started.load(Relaxed) >= n_each * u64::from(n_agents)
+        })?;
     }
-    note("  with ten tasks, after it has run fifty", kilobytes_each()?, "KB");
+    note("  with ten tasks", kilobytes_each()?, "KB");
+    assert_eq!(masters.metric("master/slaves_active"), Some(n_agents.into()), "no agent is lost");
     masters.stop();
     frameworks.stop();
-    agents.stop();
+    emulators.iter_mut().try_for_each(|it| it.wait().map(drop))?;
     Ok(())
+}
+
+/// Runs the agents `FIRST..END` of [`connections`] until stdin is closed.
+fn emulate(arguments: &[String]) -> Result<()> {
+    let [masters, port, first, end] = arguments else { return Err("expected MASTERS PORT FIRST END".into()) };
+    libprocess::open_files::raise_limit();
+    // Each agent has its own IP, because the listeners and the connections would use up the ephemeral ports of one.
+    let (port, base) = (port.parse::<u16>()?, Ipv4Addr::new(127, 1, 0, 1).to_bits());
+    let address = |n: u32| SocketAddr::from((Ipv4Addr::from_bits(base + n), port));
+    let addresses: Vec<_> = (first.parse()?..end.parse()?).map(address).collect();
+    let _agents = Racks::spawn(&addresses, &masters.parse()?, addresses.len(), "cpus:10;mem:10240")?;
+    std::io::stdin().read_line(&mut String::new())?;
+    std::process::exit(0)
 }

@@ -123,15 +123,30 @@ pub fn scratch() -> io::Result<PathBuf> {
     Ok(path)
 }
 
+/// Removes the root cgroup `name`, which an agent leaves behind, and its descendants. Returns false if some are in use.
+pub fn remove_cgroups(name: &str) -> bool {
+    fn entries(path: &Path) -> impl Iterator<Item = PathBuf> {
+        std::fs::read_dir(path).into_iter().flatten().flatten().map(|it| it.path())
+    }
+    fn remove(path: &Path) -> bool {
+        !path.is_dir() || entries(path).all(|it| remove(&it)) && std::fs::remove_dir(path).is_ok()
+    }
+    let root = Path::new("/sys/fs/cgroup");
+    entries(root).chain([root.to_owned()]).all(|hierarchy| remove(&hierarchy.join(name)))
+}
+
+/// The benchmark is `target/release/deps/NAME`, or `target/debug/deps/NAME` as a smoke test.
+pub(crate) fn profile_directory() -> io::Result<PathBuf> {
+    Ok(std::env::current_exe()?.ancestors().nth(2).unwrap_or(Path::new("target/release")).to_owned())
+}
+
 /// Returns the path of the `mesos` binary from the same build profile as this benchmark.
 ///
 /// # Errors
 ///
 /// `NotFound` if the binary has not been built.
 pub fn binary() -> io::Result<PathBuf> {
-    // The benchmark is `target/release/deps/NAME`, or `target/debug/deps/NAME` as a smoke test.
-    let bench = std::env::current_exe()?;
-    let path = bench.ancestors().nth(2).unwrap_or(Path::new("target/release")).join("mesos");
+    let path = profile_directory()?.join("mesos");
     if !path.is_file() {
         let build = if is_full() { "cargo build --release" } else { "cargo test --workspace --no-run" };
         let what = format!("{} does not exist; build it with `{build}`", path.display());

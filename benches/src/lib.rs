@@ -16,6 +16,9 @@ pub mod peers;
 pub mod pipeline;
 pub mod plot;
 pub mod scheduler;
+pub mod shell;
+pub mod simulated;
+pub mod slurm;
 
 use std::ops::Div;
 use std::time::{Duration, Instant};

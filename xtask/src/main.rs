@@ -35,6 +35,13 @@ const TASKS: &[Task] = &[
                  RUSTDOCFLAGS='-D warnings' cargo doc --quiet --workspace --no-deps",
     },
     Task {
+        name: "instructions",
+        about: "Compare the instruction counts of the hot paths with their baseline; takes [update] (needs valgrind)",
+        // The counts depend on the build settings, so these are the settings of `.ci/run`.
+        script: "CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=false \
+                 cargo test --workspace --bench instructions -- \"$@\"",
+    },
+    Task {
         name: "deny",
         about: "Check the licences and sources of dependencies (needs cargo-deny)",
         script: "cargo deny check licenses bans sources",
@@ -84,7 +91,7 @@ const TASKS: &[Task] = &[
 ];
 
 fn usage() -> String {
-    let tasks: Vec<_> = TASKS.iter().map(|task| format!("  {:12}{}", task.name, task.about)).collect();
+    let tasks: Vec<_> = TASKS.iter().map(|task| format!("  {:14}{}", task.name, task.about)).collect();
     format!("Usage: cargo xtask TASK [ARGUMENT…]\n\nTasks:\n{}", tasks.join("\n"))
 }
 

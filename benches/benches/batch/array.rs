@@ -1,9 +1,9 @@
 //! The time per task of a durable array, beside `xargs -P` and HyperQueue.
 
+use mesos_benches::shell::Shell;
 use mesos_benches::{Result, Target, is_full, note, row};
 
 use crate::Cluster;
-use crate::shell::Shell;
 
 /// Submits `n` programs to a local two-core HyperQueue cluster and prints the milliseconds per program.
 const HYPERQUEUE: &str = "

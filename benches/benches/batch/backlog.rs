@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use mesos_batch_api::{Command, JobSpec, Origin, Program, Submission};
 use mesos_benches::daemons::eventually;
+use mesos_benches::shell::Shell;
 use mesos_benches::{Result, Target, is_full, ms, note, percentile, row};
 use mesos_client::queue::QueueClient;
 use mesos_client::{Client, HttpClient};
 
 use crate::Cluster;
-use crate::shell::Shell;
 
 const SCRIPT: &str = "touch started; exec sleep 999";
 const N_SUBMITTERS: usize = 10;

@@ -11,20 +11,16 @@
 
 mod array;
 mod backlog;
-mod shell;
-mod slurm;
 
 use std::os::unix::fs::PermissionsExt;
 
 use mesos_api::resources::Resources;
 use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
 use mesos_benches::emulated::Group;
-use mesos_benches::peers::is_installed;
+use mesos_benches::shell::Shell;
+use mesos_benches::slurm::Slurm;
 use mesos_benches::{Result, Target, daemons, is_full, note, print_load, row, runs, sized};
 use mesos_simulate::queue::{self, Nodes, Policy};
-
-use crate::shell::Shell;
-use crate::slurm::Slurm;
 
 /// The number of separate jobs, and the CPUs that the node declares for them. Even when tuned, Slurm refills a freed CPU only
 /// about once per second, so a node with fewer CPUs would measure that interval.
@@ -97,8 +93,12 @@ fn jobs() -> Result<()> {
     let cluster = Cluster::start(1, N_JOBS)?;
     let (srun, all) = measure_jobs("Mesos", &cluster.shell)?;
     cluster.stop();
-    if is_full() && is_installed("/usr/sbin/slurmctld") {
-        let (their_srun, their_all) = measure_jobs("Slurm", &Slurm::start()?.shell)?;
+    if is_full() {
+        let Some(slurm) = Slurm::start(N_JOBS)? else {
+            println!("Slurm is not installed, skipping the comparison");
+            return Ok(());
+        };
+        let (their_srun, their_all) = measure_jobs("Slurm", &slurm.shell)?;
         row("`srun true`: speed against Slurm", their_srun / srun, "x", Target::AtLeast(2.0));
         row("1,000 jobs: speed against Slurm", their_all / all, "x", Target::AtLeast(5.0));
     }

@@ -1,11 +1,12 @@
 //! Emulated agents, grouped into racks. The agents of a rack share one connection per master, because of the
 //! file descriptor limit.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use libprocess::{Context, Id, Node, Pid, Process, Runtime};
 use mesos_api::v1::AgentInfo;
-use mesos_detector::{Follower, Leader};
+use mesos_detector::{Follower, Leader, Masters};
 use mesos_simulate::EmulatedAgent;
 use rand::Rng as _;
 
@@ -25,23 +26,27 @@ pub struct Racks {
 impl Racks {
     /// Starts `n_agents` agents with the resources `each`, and waits until they are registered.
     pub fn start(group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
-        Racks::of(n_agents.min(RACKS_MAX), group, n_agents, each)
+        let addresses = vec![SocketAddr::from(([127, 0, 0, 1], 0)); n_agents.min(RACKS_MAX)];
+        let racks = Racks::spawn(&addresses, &group.list(), n_agents, each)?;
+        racks.wait_for_all(group)?;
+        Ok(racks)
     }
 
-    /// Like `start`, with `n_racks` racks.
-    pub fn of(n_racks: usize, group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
+    /// Like `start`, with a rack at each of `addresses`, and without waiting.
+    pub fn spawn(addresses: &[SocketAddr], masters: &Masters, n_agents: usize, each: &str) -> Result<Racks> {
         let runtime = Runtime::new(1)?;
         let mut racks = Racks { racks: Vec::new(), n_agents };
-        for n in 0..n_racks {
+        for (n, address) in addresses.iter().enumerate() {
             let info =
                 |n| AgentInfo { hostname: format!("a{n}"), resources: resources(each), ..Default::default() };
-            let infos = (n..n_agents).step_by(n_racks).map(info).collect();
-            let node = Node::builder().listen("127.0.0.1:0").runtime(runtime.clone()).start()?;
-            let rack = node
-                .spawn("rack", Rack { follower: Follower::new(group.list()), infos, agents: Vec::new() })?;
+            let infos = (n..n_agents).step_by(addresses.len()).map(info).collect();
+            let node = Node::builder().listen(address.to_string()).runtime(runtime.clone()).start()?;
+            let rack = node.spawn(
+                "rack",
+                Rack { follower: Follower::new(masters.clone()), infos, agents: Vec::new() },
+            )?;
             racks.racks.push((node, rack));
         }
-        racks.wait_for_all(group)?;
         Ok(racks)
     }
 

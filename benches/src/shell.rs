@@ -1,30 +1,33 @@
-//! Runs the same command lines against either queue.
+//! Runs the same command lines against different systems.
 
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use mesos_benches::{Result, ms, percentile, sized};
+use crate::{Result, ms, percentile, sized};
 
 const NOBODY: u32 = 65_534;
 
 /// A directory, and the environment that selects a cluster and its commands.
 #[derive(Clone)]
-pub(crate) struct Shell {
-    pub(crate) directory: PathBuf,
-    pub(crate) env: Vec<(&'static str, String)>,
+pub struct Shell {
+    /// The working directory.
+    pub directory: PathBuf,
+    /// Added to the benchmark's own environment.
+    pub env: Vec<(&'static str, String)>,
     /// `None` for the benchmark's own user.
-    pub(crate) uid: Option<u32>,
+    pub uid: Option<u32>,
 }
 
 impl Shell {
     /// Returns `None` unless the benchmark runs as root.
-    pub(crate) fn of_other_user(&self) -> Option<Shell> {
+    pub fn of_other_user(&self) -> Option<Shell> {
         nix::unistd::geteuid().is_root().then(|| Shell { uid: Some(NOBODY), ..self.clone() })
     }
 
-    pub(crate) fn command(&self, script: &str) -> Command {
+    /// Builds a command that runs `script` with `sh -e`.
+    pub fn command(&self, script: &str) -> Command {
         let mut command = Command::new("/bin/sh");
         command
             .args(["-ec", script])
@@ -40,7 +43,7 @@ impl Shell {
     }
 
     /// Returns the trimmed stdout of a script that must succeed.
-    pub(crate) fn run(&self, script: &str) -> Result<String> {
+    pub fn run(&self, script: &str) -> Result<String> {
         let output = self.command(script).output()?;
         if !output.status.success() {
             return Err(format!("`{script}` failed: {}", String::from_utf8_lossy(&output.stderr)).into());
@@ -49,13 +52,13 @@ impl Shell {
     }
 
     /// Returns the milliseconds that a script takes.
-    pub(crate) fn time(&self, script: &str) -> Result<f64> {
+    pub fn time(&self, script: &str) -> Result<f64> {
         let start = Instant::now();
         self.run(script).map(|_| ms(start))
     }
 
     /// Returns the median milliseconds of a command. The cluster gets time to become idle between runs.
-    pub(crate) fn latency(&self, command: &str) -> Result<f64> {
+    pub fn latency(&self, command: &str) -> Result<f64> {
         let once = |_| {
             std::thread::sleep(Duration::from_millis(100));
             self.time(&format!("exec {command}"))

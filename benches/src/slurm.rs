@@ -1,22 +1,28 @@
 //! A Slurm cluster of one node, from Debian's `slurmctld`, `slurmd` and `munge`.
 
+use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
-use mesos_benches::Result;
-use mesos_benches::daemons::{eventually, free_port, scratch};
-
-use crate::N_JOBS;
+use crate::Result;
+use crate::daemons::{eventually, free_port, scratch};
 use crate::shell::Shell;
 
 /// The daemons are killed on drop.
-pub(crate) struct Slurm {
-    pub(crate) shell: Shell,
+pub struct Slurm {
+    /// Has Slurm's commands.
+    pub shell: Shell,
     daemons: Vec<Child>,
 }
 
 impl Slurm {
     /// Starts Slurm without accounting, and with its scheduling delays turned off. See slurm.conf(5).
-    pub(crate) fn start() -> Result<Slurm> {
+    /// Returns `None` unless `slurmctld` is on `PATH` or in `/usr/sbin`.
+    pub fn start(n_cpus: u32) -> Result<Option<Slurm>> {
+        let path = std::env::var_os("PATH").unwrap_or_default();
+        let mut directories = std::env::split_paths(&path).chain([PathBuf::from("/usr/sbin")]);
+        let Some(sbin) = directories.find(|it| it.join("slurmctld").exists()) else { return Ok(None) };
+        // `PATH` may lead to our own `sbatch`.
+        let path = format!("{0}:{0}/../bin:/usr/bin:/usr/sbin", sbin.display());
         let (directory, controller_port, node_port) = (scratch()?, free_port()?, free_port()?);
         let dir = directory.display();
         let configuration = format!(
@@ -36,12 +42,11 @@ impl Slurm {
             SelectTypeParameters=CR_CPU
             SchedulerParameters=batch_sched_delay=0,sched_min_interval=0,sched_interval=1
             SlurmdParameters=config_overrides
-            NodeName=node NodeHostname=localhost NodeAddr=127.0.0.1 CPUs={N_JOBS}
+            NodeName=node NodeHostname=localhost NodeAddr=127.0.0.1 CPUs={n_cpus}
             PartitionName=main Nodes=node Default=YES\n"
         );
         std::fs::write(directory.join("slurm.conf"), configuration)?;
-        let env =
-            vec![("SLURM_CONF", format!("{dir}/slurm.conf")), ("PATH", "/usr/bin:/usr/sbin".to_owned())];
+        let env = vec![("SLURM_CONF", format!("{dir}/slurm.conf")), ("PATH", path)];
         let mut slurm = Slurm { shell: Shell { directory, env, uid: None }, daemons: Vec::new() };
         slurm.shell.run("mkdir state spool; mungekey --keyfile=key")?;
         slurm.spawn("munged -Ff --socket=$PWD/munge --key-file=key --pid-file=munge.pid --seed-file=seed")?;
@@ -49,7 +54,7 @@ impl Slurm {
         slurm.spawn("slurmctld -D")?;
         slurm.spawn("slurmd -D -N node")?;
         eventually("Slurm's node is idle", || slurm.shell.run("sinfo -ho %t").is_ok_and(|it| it == "idle"))?;
-        Ok(slurm)
+        Ok(Some(slurm))
     }
 
     fn spawn(&mut self, daemon: &str) -> Result<()> {
