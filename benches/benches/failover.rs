@@ -11,7 +11,7 @@
 //! - `process`: like `storm`, with the master in its own OS process. Also reports its memory usage.
 //! - `group`: like `storm`, with three masters in their own OS processes. 1,000 of the agents are registered
 //!   beforehand and are pinged every 2 s. The leader is polled every 2 ms for the time since it last heard
-//!   from the other masters; its lease lasts 675 ms from then. Fails if the leader changes or loses an agent.
+//!   from the other masters; its lease lasts at most 675 ms from then. Fails if the leader changes or loses an agent.
 //! - `takeover`: three master processes, with 100 agents and a scheduler driver on in-process nodes. The
 //!   leader is killed 50 times, then transfers leadership 20 times. Measures the time until the driver gets
 //!   the new leader's first offer.
@@ -118,7 +118,7 @@ fn takeover() -> Result<(), Box<dyn Error>> {
         agents.wait_for_all(&masters)?;
     }
     let (median, slowest) = (percentile(&mut took, 0.5), percentile(&mut took, 1.0));
-    row("from killing the leader to the first offer, median of 50", median, "s", Target::AtMost(2.0));
+    row("from killing the leader to the first offer, median of 50", median, "s", Target::AtMost(0.5));
     row("  the slowest", slowest, "s", Target::AtMost(3.0));
     let mut took = Vec::new();
     for _ in 0..sized(20) {

@@ -10,7 +10,7 @@
 //!
 //! | Event | Handling while the master may not act |
 //! | --- | --- |
-//! | message | queued in order, up to 1,000; the rest are dropped and their senders retry |
+//! | message | queued in order, up to 10,000; the rest are dropped and their senders retry |
 //! | agent reregistration | stays in the bounded `admission` queue |
 //! | scheduler call | waits, up to 1,000; the rest get 503, as do all other requests |
 //! | one-shot event: broken link, timer, registry or allocator reply | queued in order, and handled before any new event |
@@ -40,9 +40,12 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum capacity of the effects buffer that is reused for the next event.
 const MAX_EFFECTS_CAPACITY: usize = 256;
 
-/// Maximum number of deferred messages, and of deferred calls. A lease lapses for under a second unless
-/// leadership is lost, and registry recovery takes about as long.
-const MAX_DEFERRED: usize = 1_000;
+/// Maximum number of deferred messages. A lease lapses for under a second unless leadership is lost, and registry
+/// recovery takes about as long.
+const MAX_DEFERRED_MESSAGES: usize = 10_000;
+
+/// Maximum number of deferred calls.
+const MAX_DEFERRED_CALLS: usize = 1_000;
 
 type DeferredEvent = Box<dyn FnOnce(&mut Cluster) + Send>;
 
@@ -147,7 +150,7 @@ impl Master {
         event: impl FnOnce(&mut Cluster) + Send + 'static,
     ) -> bool {
         let acts = self.catch_up(ctx);
-        if !acts && (!self.leads || self.gate.deferred.len() >= MAX_DEFERRED) {
+        if !acts && (!self.leads || self.gate.deferred.len() >= MAX_DEFERRED_MESSAGES) {
             return false;
         }
         self.act_when_allowed(ctx, event);
@@ -162,7 +165,7 @@ impl Master {
         ctx: &mut Context<Self>,
         answer: fn(&mut Master, Request, &mut Context<Master>) -> Response,
     ) -> Answer {
-        if self.catch_up(ctx) || !self.leads || self.gate.n_calls >= MAX_DEFERRED {
+        if self.catch_up(ctx) || !self.leads || self.gate.n_calls >= MAX_DEFERRED_CALLS {
             return answer(self, request, ctx).into();
         }
         self.gate.n_calls += 1;

@@ -16,6 +16,9 @@ use mesos_registry::Lease;
 /// How long one poll may wait for a ZooKeeper watch. This bounds the delay between losing leadership and
 /// withdrawing the announcement.
 const WATCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the announcement outlives the lease. A short lease lapses whenever the master stalls briefly, and each
+/// withdrawal makes all of Apache's clients reregister.
+const LAPSE_TOLERATED: Duration = Duration::from_millis(400);
 /// The delay before retrying after an error.
 const RETRY: Duration = Duration::from_secs(2);
 
@@ -61,8 +64,8 @@ impl Announcer {
     fn poll(&mut self, ctx: &mut Context<Self>) {
         let Some(mut children) = self.children.take() else { return };
         // Do not announce without the lease: another master may already be the leader.
-        let now = ctx.now();
-        let wanted = self.wanted.clone().filter(|_| self.lease.holds(now));
+        let recently = ctx.now() - LAPSE_TOLERATED;
+        let wanted = self.wanted.clone().filter(|_| self.lease.holds(recently));
         if wanted.is_none() && children.own.is_none() {
             self.children = Some(children);
             ctx.delay(WATCH_TIMEOUT, Self::poll);

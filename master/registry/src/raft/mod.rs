@@ -48,13 +48,22 @@ pub(super) const TICK: Duration = Duration::from_millis(50);
 /// The heartbeat interval, in ticks.
 pub(super) const HEARTBEAT_TICKS: usize = 2;
 
-/// The minimum election timeout, in ticks. For this long after a message from its leader, a member neither
+/// The minimum election timeout, in ticks. For this long after a message from its leader, a connected member neither
 /// campaigns nor votes. Each member picks a random timeout between this value and twice this value.
 pub(super) const ELECTION_TICKS: usize = 16;
 
-/// The lease duration, measured from sending a heartbeat that a quorum then acknowledges.
-///
-/// A member that acknowledges does not vote for `ELECTION_TICKS` of its own ticks. The first tick may follow
-/// immediately, so at least `ELECTION_TICKS - 1` full ticks pass. The lease is 10% shorter than that, to
-/// allow for clock drift.
-pub(super) const LEASE: Duration = Duration::from_millis((ELECTION_TICKS as u64 - 1) * 50 * 9 / 10);
+/// For how many ticks a member does not vote after a heartbeat with a short lease, even if its connection to the leader
+/// closes. While the connection is open, or after a heartbeat with a long lease, it waits for `ELECTION_TICKS`.
+pub(super) const SHORT_PROMISE_TICKS: usize = 7;
+
+/// The duration of a long lease, measured from sending a heartbeat that a quorum then acknowledges.
+pub(super) const LEASE: Duration = lease_for(ELECTION_TICKS);
+
+/// The duration of a short lease.
+pub(super) const SHORT_LEASE: Duration = lease_for(SHORT_PROMISE_TICKS);
+
+/// Returns the lease that a promise not to vote for `n_ticks` supports. The first tick may follow immediately, so at least
+/// `n_ticks - 1` full ticks pass. The lease is 10% shorter than that, to allow for clock drift.
+const fn lease_for(n_ticks: usize) -> Duration {
+    Duration::from_millis((n_ticks as u64 - 1) * TICK.as_millis() as u64 * 9 / 10)
+}

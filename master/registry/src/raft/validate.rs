@@ -10,8 +10,8 @@ use super::log_cache::LogCache;
 use super::state_machine::{Image, Members, StateMachine};
 use crate::state::Batch;
 
-/// How far a message's term may be ahead of the receiver's. Elections are at least 0.8 s apart, so a member
-/// would have to be offline for a century to miss more terms.
+/// How far a message's term may be ahead of the receiver's. Elections are at least 0.3 s apart, so a member
+/// would have to be offline for decades to miss more terms.
 pub(super) const MAX_TERMS_AHEAD: u64 = 1 << 32;
 
 /// The maximum term and index, so that additions cannot overflow.

@@ -155,7 +155,7 @@ impl Registrar {
             if peer.linked.as_ref() == Some(upid) {
                 peer.linked = None;
                 peer.link_not_before = ctx.now() + RELINK_DELAY;
-                open.member.unreachable(id);
+                open.member.unreachable(id, ctx.now());
             }
         }
         self.drive(ctx);

@@ -33,6 +33,20 @@ impl Group {
         self.sim.network().partition(&[one], &others);
     }
 
+    /// Resets all connections of a member.
+    pub(super) fn reset(&mut self, n: usize) {
+        for other in (0..self.nodes.len()).filter(|other| *other != n) {
+            self.sim.network().reset(self.nodes[n], self.nodes[other]);
+        }
+    }
+
+    /// Pauses a member's process.
+    pub(super) fn stall(&mut self, n: usize, time: Duration) {
+        self.sim.stop(self.nodes[n]);
+        self.run_for(time);
+        self.sim.resume(self.nodes[n]);
+    }
+
     pub(super) fn random_fault(&mut self) {
         let size = self.nodes.len();
         let n = self.rng.random_range(0..size);

@@ -86,16 +86,22 @@ impl Group {
 }
 
 /// Partitions the leader while the other clocks run `rate` times as fast. Returns how long two members may
-/// both act as leader.
+/// both act as leader. Odd seeds use a long lease; even seeds use a short lease, and reset the connections.
 fn two_leaders(seed: u64, rate: f64) -> Duration {
     let mut group = Group::unstarted(seed, 3, 0);
     (0..3).for_each(|n| group.start(n));
     group.run_for(Duration::from_secs(4));
     let leader = group.leader().expect("a group without faults has a leader");
+    if !seed.is_multiple_of(2) {
+        group.stall(leader, Duration::from_millis(200));
+    }
     for n in (0..3).filter(|n| *n != leader) {
         group.sim.clock(group.nodes[n]).rate(rate);
     }
     group.sim.run_for(Duration::from_secs(1));
+    if seed.is_multiple_of(2) {
+        group.reset(leader);
+    }
     group.isolate(leader);
     let mut both = Duration::ZERO;
     for _ in 0..400 {

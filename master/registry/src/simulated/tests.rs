@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rand::Rng as _;
 
 use super::{FAULTS, Group, SETTLE, agent};
-use crate::raft::{ELECTION_TICKS, LEASE, TICK};
+use crate::raft::{ELECTION_TICKS, LEASE, SHORT_LEASE, SHORT_PROMISE_TICKS, TICK};
 use crate::{Operation, RegistrarError, RegistryOperation};
 
 /// Simulates one group. Returns the numbers of acknowledged operations, leaders and completed changes, and a
@@ -132,32 +132,79 @@ fn many_operations_can_wait_at_once() {
     assert!(outcomes.iter().all(|outcome| *outcome == Some(Ok(Ok(())))));
 }
 
-/// Failover takes an election timeout, the pre-vote and vote rounds, and one committed entry. One election in
-/// 150 is a split vote and takes another timeout.
-#[test]
-fn a_new_leader_is_elected_within_two_seconds() {
+/// Returns how long it takes until another member may act after `fault` has hit the leader: for 20 seeds, sorted.
+fn failover_times(fault: fn(&mut Group, usize)) -> Vec<Duration> {
     let mut took = Vec::new();
     for seed in 0..20 {
         let mut group = Group::new(seed, 3, 0);
-        group.run_for(Duration::from_secs(4));
+        group.run_for(Duration::from_millis(4_000 + 5 * seed));
         let leader = group.leader().expect("a group without faults has a leader");
-        group.crash(leader);
+        fault(&mut group, leader);
         let lost = group.sim.now();
-        while group.leader().is_none() {
+        while group.leader().is_none_or(|it| it == leader) {
             group.run_for(Duration::from_millis(10));
             assert!(group.sim.now() - lost < Duration::from_secs(5), "no leader, seed {seed}");
         }
         took.push(group.sim.now() - lost);
     }
     took.sort();
-    println!("the next leader acts after {:?}, at the latest after {:?}", took[10], took[19]);
+    took
+}
+
+/// Failover takes an election timeout, the pre-vote and vote rounds, and one committed entry. One election in
+/// 150 is a split vote and takes another timeout.
+#[test]
+fn a_silent_leader_is_replaced_within_two_seconds() {
+    let took = failover_times(Group::isolate);
+    assert!(took[0] > LEASE - 2 * TICK, "{took:?}");
     assert!(took[10] < Duration::from_millis(1_500), "{took:?}");
     assert!(took[18] < Duration::from_secs(2), "{took:?}");
+}
+
+#[test]
+fn a_leader_whose_connections_close_is_replaced_within_half_a_second() {
+    let took = failover_times(Group::crash);
+    assert!(took[19] < Duration::from_millis(500), "{took:?}");
+}
+
+/// A firewall resets the connections of a leader that keeps running. `run_for` checks that no two members hold a lease.
+#[test]
+fn a_leader_whose_connections_are_reset_loses_its_lease_before_it_is_replaced() {
+    failover_times(|group, leader| {
+        group.reset(leader);
+        group.isolate(leader);
+    });
+    failover_times(|group, leader| {
+        group.stall(leader, Duration::from_millis(200));
+        group.run_for(2 * TICK);
+        let now = group.sim.now_at(group.nodes[leader]);
+        let until = group.look(leader, |member| member.lease_until()).flatten();
+        assert!(until > Some(now + SHORT_LEASE), "a leader that has stalled asks for long leases");
+        group.reset(leader);
+        group.isolate(leader);
+    });
+}
+
+#[test]
+fn neither_a_reset_nor_a_short_stall_causes_an_election() {
+    for seed in 0..10 {
+        let mut group = Group::new(seed, 3, 0);
+        group.run_for(Duration::from_secs(4));
+        let leader = group.leader().expect("a group without faults has a leader");
+        let term = group.look(leader, |member| member.term());
+        group.reset(leader);
+        group.run_for(Duration::from_secs(2));
+        group.stall(leader, Duration::from_millis(550));
+        group.run_for(Duration::from_secs(2));
+        assert_eq!((group.leader(), group.look(leader, |member| member.term())), (Some(leader), term));
+    }
 }
 
 /// See `docs/failover.md` for the calculation.
 #[test]
 fn a_lease_expires_before_members_may_vote_again() {
-    let promised = TICK * (ELECTION_TICKS as u32 - 1);
-    assert!(LEASE.mul_f64(1.1) < promised, "{LEASE:?} of {promised:?}");
+    for (lease, n_ticks) in [(LEASE, ELECTION_TICKS), (SHORT_LEASE, SHORT_PROMISE_TICKS)] {
+        let promised = TICK * (n_ticks as u32 - 1);
+        assert!(lease.mul_f64(1.1) < promised, "{lease:?} of {promised:?}");
+    }
 }

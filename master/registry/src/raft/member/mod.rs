@@ -105,6 +105,10 @@ pub(crate) struct Member {
     /// Ticks since startup or since the last message from a leader. The member refuses to vote until this
     /// reaches `ELECTION_TICKS`.
     ticks_since_leader: usize,
+    /// Ticks until every lease that this member has granted has expired.
+    promised_ticks: usize,
+    /// The leader and the time at which its connection closed, unless it has sent something since.
+    disconnected_leader: Option<(u64, Time)>,
     /// The last term in which this member, as leader, applied an entry of its own.
     leads_in: Option<u64>,
     heartbeats: Heartbeats,
@@ -165,6 +169,8 @@ impl Member {
             now,
             n_ticks: 0,
             ticks_since_leader,
+            promised_ticks: ELECTION_TICKS - ticks_since_leader,
+            disconnected_leader: None,
             leads_in: None,
             heartbeats: Heartbeats::default(),
             next_write: None,
@@ -198,6 +204,12 @@ impl Member {
         self.now = now;
         self.n_ticks += 1;
         self.ticks_since_leader = self.ticks_since_leader.saturating_add(1);
+        self.promised_ticks = self.promised_ticks.saturating_sub(1);
+        if self.promised_ticks == 0
+            && self.disconnected_leader.take().is_some_and(|(id, _)| id == self.node.raft.leader_id)
+        {
+            self.skip_election_timeout();
+        }
         // Do not campaign while the log may lack entries, or before a snapshot from the leader is durable:
         // raft-rs would look up the entries that the snapshot replaced.
         let may_campaign = self.divergence.is_none() && self.applied() >= self.node.store().snapshot.index;
@@ -213,6 +225,18 @@ impl Member {
         if self.n_ticks.is_multiple_of(HEARTBEAT_TICKS) {
             self.renew_lease();
         }
+    }
+
+    /// Gives up on a leader that has probably crashed. This is safe even if it has not, because the leases that this
+    /// member granted have expired. A quorum must do the same before an election can succeed.
+    fn skip_election_timeout(&mut self) {
+        let leader = std::mem::take(&mut self.node.raft.leader_id);
+        self.ticks_since_leader = self.ticks_since_leader.max(ELECTION_TICKS);
+        // The other members get here within one tick. They campaign in the order of their IDs, to avoid a split vote.
+        let rank = self.voters().into_iter().filter(|id| *id != leader && *id < self.id()).count();
+        let raft = &mut self.node.raft;
+        let elapsed = raft.randomized_election_timeout().saturating_sub(2 * (rank + 1));
+        raft.election_elapsed = raft.election_elapsed.max(elapsed);
     }
 
     /// As leader, appends a batch to the log and returns its index and term. Returns `None` if this member is
@@ -237,8 +261,11 @@ impl Member {
     }
 
     /// Reports that the connection to a member broke.
-    pub(crate) fn unreachable(&mut self, id: u64) {
+    pub(crate) fn unreachable(&mut self, id: u64, now: Time) {
         self.node.report_unreachable(id);
+        if id == self.node.raft.leader_id && id != self.id() {
+            self.disconnected_leader = Some((id, now));
+        }
     }
 
     /// Overrides the election timeout that raft-rs picked. Its generator cannot be seeded, and simulations

@@ -89,10 +89,9 @@ impl Member {
 
         let (committed, reads) = (ready.take_committed_entries(), ready.take_read_states());
         self.node.advance_append_async(ready);
-        for read in reads {
-            if self.heartbeats.term == self.node.raft.term {
-                self.heartbeats.answered(&read.request_ctx);
-            }
+        // raft-rs also lists the heartbeats that precede an acknowledged one.
+        if let Some(read) = reads.last().filter(|_| self.heartbeats.term == self.node.raft.term) {
+            self.heartbeats.answered(&read.request_ctx);
         }
         if let Some(last) = committed.last().map(|entry| entry.index) {
             self.apply(committed, output)?;

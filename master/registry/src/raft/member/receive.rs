@@ -5,8 +5,9 @@ use raft::CAMPAIGN_TRANSFER;
 use raft::eraftpb::{Message, MessageType};
 
 use super::Member;
-use crate::raft::ELECTION_TICKS;
+use crate::raft::heartbeats::promised_ticks;
 use crate::raft::validate::is_valid;
+use crate::raft::{ELECTION_TICKS, TICK};
 
 impl Member {
     /// Processes a message from another member's [`Output::messages`](super::Output::messages). Invalid
@@ -38,11 +39,14 @@ impl Member {
             }
             _ => {}
         }
-        if let Err(error) = self.node.step(message) {
-            tracing::debug!(%error, from, "ignored a Raft message");
-        }
         if from_leader {
             self.ticks_since_leader = 0;
+            self.promised_ticks = self.promised_ticks.max(promised_ticks(&message.context));
+            // The last messages of a crashed leader can arrive just after the news that its connection has closed.
+            self.disconnected_leader.take_if(|(_, at)| now - *at > TICK);
+        }
+        if let Err(error) = self.node.step(message) {
+            tracing::debug!(%error, from, "ignored a Raft message");
         }
         self.randomize_election_timeout();
     }
