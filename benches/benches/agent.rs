@@ -5,16 +5,21 @@
 //!
 //! - Task group: from the ACCEPT to three TASK_RUNNING updates, median of 20.
 //! - Launch storm: one ACCEPT launches 1,000 `sleep` tasks. Time to the first and the last TASK_RUNNING.
+//!   The floor starts the same commands from a thread per core.
 //! - Memory: proportional set size (PSS) of each task's launcher process.
 //! - `mesos exec`: wall time of the command, median of 20.
 //! - Recovery: the agent is killed while it runs the 1,000 tasks. Time from its restart until it has
 //!   reregistered.
-//! - Fetcher cache: 50 tasks fetch the same 100 MB file from a local server, compared with a single task.
+//! - Fetcher cache: 50 tasks fetch the same archive of 100 MB from a local server, compared with a single task.
+//!   `TMPDIR` selects the filesystem; XFS and Btrfs have reflinks.
+//!
+//! `-- tasks` or `-- fetch` runs one half.
 
 use std::error::Error;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::process::{Child, Command};
 use std::time::Instant;
 
 use mesos_api::v1::scheduler::call;
@@ -23,7 +28,10 @@ use mesos_benches::daemons::{Daemon, eventually, mesos, scratch};
 use mesos_benches::http::get_json;
 use mesos_benches::launch::{accept, accept_operation, offer_of, resources, task};
 use mesos_benches::scheduler::{Scheduler, of};
-use mesos_benches::{Target, daemons, is_full, ms, note, percentile, print_load, row, sized};
+use mesos_benches::{Target, daemons, is_full, ms, note, percentile, print_load, row, runs, sized};
+
+const RESOURCES: &str = "--resources=cpus:1000;mem:262144;disk:65536";
+const SLEEP: &str = "exec sleep 10000";
 
 fn main() {
     daemons::run(bench)
@@ -34,10 +42,25 @@ fn bench() -> Result<(), Box<dyn Error>> {
     print_load();
     let work = scratch()?;
     let master = Daemon::master(&[&format!("--work_dir={}", work.join("master").display())])?;
+    if runs("tasks") {
+        tasks(&master, &work)?;
+    }
+    // Runs last because it keeps the disk busy for a while, and on a fresh agent because the first one has
+    // been under load.
+    if runs("fetch") {
+        let work_dir = format!("--work_dir={}", work.join("fresh").display());
+        let agent = Daemon::agent(&master, &[&*work_dir, RESOURCES])?;
+        fetch(&master)?;
+        agent.stop();
+    }
+    Ok(())
+}
+
+fn tasks(master: &Daemon, work: &Path) -> Result<(), Box<dyn Error>> {
     let work_dir = format!("--work_dir={}", work.join("agent").display());
     let reregistration_timeout = "--executor_reregistration_timeout=15secs";
-    let flags = [&*work_dir, "--resources=cpus:1000;mem:262144;disk:65536", reregistration_timeout];
-    let agent = Daemon::agent(&master, &flags)?;
+    let flags = [&*work_dir, RESOURCES, reregistration_timeout];
+    let agent = Daemon::agent(master, &flags)?;
     let mut scheduler = Scheduler::subscribe(master.address)?;
     let mut took = Vec::new();
     for n in 0..sized(20) {
@@ -46,9 +69,9 @@ fn bench() -> Result<(), Box<dyn Error>> {
     row("a group of three, to TASK_RUNNING, median", percentile(&mut took, 0.5), "ms", Target::AtMost(15.0));
 
     let n_tasks = sized(1000);
+    let floor = floor(n_tasks)?;
     let offer = offer_of(&mut scheduler, "cpus:900")?;
-    let tasks =
-        (0..n_tasks).map(|n| task(&offer, format!("storm-{n}"), "exec sleep 10000", "cpus:0.1;mem:32"));
+    let tasks = (0..n_tasks).map(|n| task(&offer, format!("storm-{n}"), SLEEP, "cpus:0.1;mem:32"));
     let (tasks, start) = (tasks.collect(), Instant::now());
     accept(&mut scheduler, offer, tasks)?;
     scheduler.wait_for(TaskState::TaskRunning)?;
@@ -56,9 +79,11 @@ fn bench() -> Result<(), Box<dyn Error>> {
     for _ in 1..n_tasks {
         scheduler.wait_for(TaskState::TaskRunning)?;
     }
-    row("  the last one", ms(start) / 1e3, "s", Target::AtMost(2.0));
+    let last = ms(start) / 1e3;
+    note("  the last one", last, "s");
+    row("  relative to the floor", last / floor, "x", Target::AtMost(1.7));
     scheduler.settle()?;
-    row("  launcher memory per task (PSS)", launcher_bytes(&work) / 1e6, "MB", Target::AtMost(0.7));
+    row("  launcher memory per task (PSS)", launcher_bytes(work) / 1e6, "MB", Target::AtMost(0.7));
 
     let mut took = Vec::new();
     for _ in 0..sized(20) {
@@ -74,10 +99,10 @@ fn bench() -> Result<(), Box<dyn Error>> {
 
     let port = agent.address.port();
     agent.kill();
-    eventually("the master marks the agent inactive", || is_active(&master) == Some(false))?;
+    eventually("the master marks the agent inactive", || is_active(master) == Some(false))?;
     let start = Instant::now();
-    let agent = Daemon::agent_at(port, &master, &flags)?;
-    eventually("the agent reregisters", || is_active(&master) == Some(true))?;
+    let agent = Daemon::agent_at(port, master, &flags)?;
+    eventually("the agent reregisters", || is_active(master) == Some(true))?;
     row("agent recovery with 1,000 tasks", ms(start) / 1e3, "s", Target::AtMost(1.0));
     let running = get_json(master.address, "/metrics/snapshot")?["master/tasks_running"].as_f64();
     if running != Some(n_tasks as f64) {
@@ -85,17 +110,27 @@ fn bench() -> Result<(), Box<dyn Error>> {
     }
     scheduler.call(of(call::Type::Teardown))?;
     scheduler.settle()?;
-    eventually("all tasks have exited", || daemons::processes_in(&work).is_empty())?;
+    eventually("all tasks have exited", || daemons::processes_in(work).is_empty())?;
 
-    agent.stop();
-
-    // Runs last because it keeps the disk busy for a while, and on a fresh agent because the first one has
-    // been under load.
-    let work_dir = format!("--work_dir={}", work.join("fresh").display());
-    let agent = Daemon::agent(&master, &[&*work_dir, flags[1]])?;
-    fetch(&master)?;
     agent.stop();
     Ok(())
+}
+
+/// Returns the seconds in which `n` shells execute `sleep`, without a cluster manager.
+fn floor(n: usize) -> io::Result<f64> {
+    let n_threads = std::thread::available_parallelism()?.get();
+    let spawn = |first: usize| -> Vec<io::Result<Child>> {
+        (first..n).step_by(n_threads).map(|_| Command::new("sh").args(["-c", SLEEP]).spawn()).collect()
+    };
+    let start = Instant::now();
+    let children: Vec<_> = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..n_threads).map(|first| scope.spawn(move || spawn(first))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap_or_default()).collect()
+    });
+    let took = ms(start) / 1e3;
+    let stop = |mut child: Child| child.kill().and_then(|()| child.wait());
+    let stopped: Vec<_> = children.into_iter().map(|child| child.and_then(stop)).collect();
+    stopped.into_iter().try_for_each(|status| status.map(drop)).map(|()| took)
 }
 
 /// Returns whether the master lists the agent as active.
@@ -157,15 +192,15 @@ fn launch_group(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
 /// Measures the fetcher cache with tasks that fetch the same URI.
 fn fetch(master: &Daemon) -> Result<(), Box<dyn Error>> {
     let bytes = if is_full() { 100_000_000 } else { 1_000_000 };
-    let server = serve(bytes)?;
+    let server = serve(archive(bytes)?)?;
     let mut took = Vec::new();
     for (round, n_tasks) in [1, sized(50)].into_iter().enumerate() {
         let mut scheduler = Scheduler::subscribe(master.address)?;
         let offer = offer_of(&mut scheduler, "cpus:900")?;
         let tasks = (0..n_tasks).map(|n| {
-            let mut task = task(&offer, format!("fetch-{round}-{n}"), "true", "cpus:0.1;mem:32");
+            let mut task = task(&offer, format!("fetch-{round}-{n}"), "test -s data/9", "cpus:0.1;mem:32");
             // Use a different file in each round, so that each round downloads once.
-            let value = format!("http://{server}/file-{round}");
+            let value = format!("http://{server}/file-{round}.tgz");
             let uri = command_info::Uri { value, cache: Some(true), ..Default::default() };
             task.command.get_or_insert_default().uris = vec![uri];
             task
@@ -179,17 +214,31 @@ fn fetch(master: &Daemon) -> Result<(), Box<dyn Error>> {
         scheduler.call(of(call::Type::Teardown))?;
         scheduler.settle()?;
     }
-    note("one task fetches 100 MB", took[0], "s");
-    row("  fifty tasks fetch the same: longer by", (took[1] - took[0]).max(0.001), "s", Target::AtMost(0.1));
+    note("one task fetches an archive of 100 MB", took[0], "s");
+    note("  fifty tasks fetch the same", took[1], "s");
+    row("  relative to one task", took[1] / took[0], "x", Target::AtMost(2.0));
     Ok(())
 }
 
-/// Starts an HTTP server that answers every request with a body of `bytes` bytes.
-fn serve(bytes: usize) -> io::Result<SocketAddr> {
+/// Returns a gzipped tar archive of ten files with `bytes` bytes in all, which compress to about half.
+fn archive(bytes: usize) -> io::Result<Vec<u8>> {
+    let mut tar = tar::Builder::new(flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast()));
+    let content: Vec<u8> = (0..bytes / 10).map(|_| rand::random::<u8>() % 16).collect();
+    for n in 0..10 {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(content.len() as u64);
+        header.set_mode(0o644);
+        tar.append_data(&mut header, format!("data/{n}"), &content[..])?;
+    }
+    tar.into_inner()?.finish()
+}
+
+/// Starts an HTTP server that answers every request with `body`.
+fn serve(body: Vec<u8>) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
-        let body = vec![b'x'; bytes];
+        let bytes = body.len();
         for mut stream in listener.incoming().flatten() {
             let Ok(copy) = stream.try_clone() else { continue };
             BufReader::new(copy).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).for_each(drop);

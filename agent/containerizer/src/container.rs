@@ -405,8 +405,8 @@ impl Container {
     fn fetch_uris(&mut self, confinement: Confinement, ctx: &mut Context<Self>) {
         let cached = self.config.command.uris.iter().map(|uri| match &self.helpers.cache {
             Some(cache) if uri.cache.unwrap_or(false) => {
-                let (config, uri) = (self.config.clone(), uri.value.clone());
-                cache.dispatch(move |cache, ctx| cache.get(config, uri, ctx)).flatten()
+                let (config, uri, confinement) = (self.config.clone(), uri.clone(), confinement.clone());
+                cache.dispatch(move |cache, ctx| cache.get(config, uri, confinement, ctx)).flatten()
             }
             _ => Future::ready(None),
         });
@@ -416,11 +416,10 @@ impl Container {
                 return;
             }
             container.cached = cached.unwrap_or_default();
-            let paths: Vec<_> =
-                container.cached.iter().map(|file| file.as_ref().map(|it| it.path.clone())).collect();
+            let cached = container.cached.clone();
             container.starts_fetcher = true;
             let started = container.spawn_blocking(ctx, move |settings, config, _| {
-                launch::fetch(settings, config, confinement, &paths, None)
+                launch::fetch(settings, config, confinement, &cached, None)
             });
             ctx.then(started, Self::fetching);
         });

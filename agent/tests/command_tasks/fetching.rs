@@ -80,3 +80,37 @@ fn a_file_with_a_digest_is_verified_and_cached_by_its_content() {
     assert_eq!(std::fs::read_to_string(cluster.sandbox("missing").join("missing")).unwrap(), "abc");
     cluster.stop();
 }
+
+#[test]
+fn an_archive_that_many_tasks_want_is_extracted_once_and_each_task_may_change_its_copy() {
+    let cluster = AgentFixture::start();
+    let source = tempfile::tempdir().unwrap();
+    let pack = "mkdir -p app/lib && echo old > app/conf && ln app/conf app/same && ln -s conf app/link && mkfifo app/fifo \
+                && echo 'echo ran' > app/lib/run && chmod 750 app/lib/run && touch -d @1000 app/lib/run app/lib && chmod 710 app/lib \
+                && tar czf app.tgz app";
+    assert!(
+        std::process::Command::new("sh").args(["-c", pack]).current_dir(&source).status().unwrap().success()
+    );
+    let run = |id: &str| {
+        let show = "app/lib/run; echo new >> app/link; cat app/same; stat -c '%a %Y' app/lib/run; stat -c '%a %Y' app/lib; \
+                    stat -c %F app/fifo; ls";
+        let mut task = shell(id, show);
+        let value = source.path().join("app.tgz").display().to_string();
+        task.command.as_mut().unwrap().uris =
+            vec![command_info::Uri { value, cache: Some(true), ..Default::default() }];
+        cluster.run(&framework(), task);
+        cluster.until_state(id, TaskState::TaskFinished);
+        let shown = std::fs::read_to_string(cluster.sandbox(id).join("stdout")).unwrap();
+        assert_eq!(shown, "ran\nold\nnew\n750 1000\n710 1000\nfifo\napp\nstderr\nstdout\n", "task {id}");
+    };
+    ["t0", "t1", "t2"].into_iter().for_each(run);
+    let sandbox = cluster.sandbox("t0");
+    let cache = sandbox.ancestors().map(|it| it.join("fetch")).find(|it| it.exists()).unwrap();
+    let entries = std::fs::read_dir(cache).unwrap().map(|it| it.unwrap().path());
+    let trees: Vec<_> = entries.filter(|it| it.join("app").exists()).collect();
+    assert_eq!(trees.len(), 1);
+    // No task gets an incomplete tree.
+    std::fs::remove_file(trees[0].join("app/lib/run")).unwrap();
+    run("t3");
+    cluster.stop();
+}

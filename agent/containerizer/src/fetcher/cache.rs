@@ -2,8 +2,11 @@
 //!
 //! Entries are per user, so no user gets a file that they could not fetch themselves. Containers copy from
 //! the cache, so they cannot modify each other's files. The cache is cleared when the agent starts.
+//!
+//! An archive that a second container asks for is also extracted into the cache, so that it is not decompressed for each
+//! container. Extracted archives use only the space that downloads leave free.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,23 +17,53 @@ use mesos_api::error::with_causes;
 use mesos_api::v1::CommandInfo;
 use mesos_api::v1::command_info::Uri;
 
-use crate::http::RedactedUri;
+use super::Item;
+use super::tree::{self, TreeSize};
 use crate::images::Account;
-use crate::{ContainerConfig, ContainerizerSettings, ResourceLimits, launch};
+use crate::launch::{Confinement, SandboxError};
+use crate::{ContainerConfig, ContainerizerSettings, launch};
 
 /// The number of characters kept from each end of a long file name. The extension identifies the archive
 /// format.
 const NAME_PART: usize = 10;
 
-/// A file in the cache. It is deleted once neither the cache nor a container references it.
+/// A file or an extracted archive in the cache. It is deleted once neither the cache nor a container references it.
 #[derive(Debug)]
 pub(crate) struct CachedFile {
-    pub(crate) path: PathBuf,
+    path: PathBuf,
+    /// The archive, if `path` is the directory that it was extracted into.
+    archive: Option<Arc<CachedFile>>,
+}
+
+impl CachedFile {
+    /// Returns the item that fetches `uri` from this entry.
+    pub(crate) fn item(&self, uri: &Uri) -> Item {
+        let cached = Some(self.archive.as_deref().unwrap_or(self).path.clone());
+        Item { cached, extracted: self.is_tree().then(|| self.path.clone()), ..Item::from(uri) }
+    }
+
+    fn is_tree(&self) -> bool {
+        self.archive.is_some()
+    }
+
+    /// Returns `None` if the file is missing or cannot be used. Blocks.
+    fn size(&self) -> Option<TreeSize> {
+        match self.is_tree() {
+            true => tree::measure(&self.path),
+            false => fs::metadata(&self.path).ok().map(|it| TreeSize { bytes: it.len(), n_entries: 1 }),
+        }
+    }
 }
 
 impl Drop for CachedFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.path);
+        let path = std::mem::take(&mut self.path);
+        if self.is_tree() {
+            // This runs on an actor's thread, and a tree can have many files.
+            let _ = std::thread::Builder::new().spawn(move || clear(&path));
+        } else {
+            let _ = fs::remove_file(path);
+        }
     }
 }
 
@@ -38,8 +71,8 @@ impl Drop for CachedFile {
 type CacheResult = Option<Arc<CachedFile>>;
 
 enum CacheEntry {
-    Downloading(Vec<Promise<CacheResult>>),
-    Ready { file: Arc<CachedFile>, bytes: u64 },
+    Pending(Vec<Promise<CacheResult>>),
+    Ready { file: Arc<CachedFile>, size: TreeSize },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -54,6 +87,11 @@ struct CacheKey {
 enum Content {
     Uri(String),
     Sha256(String),
+    /// The contents of a cached archive. The name selects the format.
+    Extracted {
+        archive: PathBuf,
+        name: String,
+    },
 }
 
 /// The actor that manages the cache.
@@ -77,80 +115,157 @@ impl Cache {
         Cache { settings, entries: IndexMap::new(), n_files: 0, used_bytes: 0, metrics: None }
     }
 
-    /// Returns the cached file for a URI and the container's user. On a miss, downloads it and writes the
-    /// progress to this container's stderr.
+    /// Returns the cached file or extracted archive for a URI and the container's user. On a miss, downloads it and
+    /// writes the progress to this container's stderr.
     pub(crate) fn get(
         &mut self,
         container: Arc<ContainerConfig>,
-        uri: String,
+        uri: Uri,
+        confinement: Confinement,
         ctx: &mut Context<Self>,
     ) -> Future<CacheResult> {
-        let content = match super::split_digest(&uri) {
+        let content = match super::split_digest(&uri.value) {
             (_, Some(digest)) => Content::Sha256(digest.to_ascii_lowercase()),
-            (_, None) => Content::Uri(uri.clone()),
+            (_, None) => Content::Uri(uri.value.clone()),
         };
         let key = CacheKey { user: container.user.clone(), account: container.account.clone(), content };
-        if let Some(entry) = self.entries.shift_remove(&key) {
-            // Reinsert the entry to mark it as most recently used.
-            let (_, entry) = (self.entries.insert(key.clone(), entry), self.entries.get_mut(&key));
-            match entry {
-                Some(CacheEntry::Ready { file, .. }) => {
-                    let file = file.clone();
-                    return Self::verify(key, file, ctx);
-                }
-                Some(CacheEntry::Downloading(waiting)) => {
-                    let (promise, future) = Promise::new();
-                    waiting.push(promise);
-                    return future;
-                }
-                None => {}
-            }
-        }
+        let Some(file) = self.look_up(&key, ctx) else {
+            return self.download(key, &uri.value, container, ctx);
+        };
+        let keeps_query = self.settings.fetcher.keeps_query;
+        let Some(name) = super::archive_name(&uri, &container.command.uris, keeps_query) else { return file };
         let (promise, future) = Promise::new();
-        self.entries.insert(key.clone(), CacheEntry::Downloading(vec![promise]));
-        self.n_files += 1;
-        let config = self.download_of(&key, &uri);
-        let (settings, own) = (self.settings.clone(), config.clone());
-        let started = ctx
-            .blocking(move || launch::fetch_to_cache(&settings, &own, launch::open_stderr(&container).ok()));
-        ctx.then(started, move |cache, started, ctx| match started {
-            Ok(Ok(pid)) => {
-                let exit = ctx.reap(pid);
-                ctx.then(exit, move |cache, status, ctx| {
-                    cache.settings.tracker.collected(&config.id, pid);
-                    let path = path_of(&config);
-                    // Create the guard even on failure, so that a partial file is deleted.
-                    let file = Arc::new(CachedFile { path: path.clone() });
-                    let size = ctx.blocking(move || fs::metadata(path).ok().map(|it| it.len()));
-                    let succeeded = matches!(status, Ok(Some(0)));
-                    ctx.then(size, move |cache, size, _| {
-                        cache.downloaded(
-                            key,
-                            size.ok().flatten().filter(|_| succeeded).map(|size| (file, size)),
-                        );
-                    });
-                });
-            }
-            Ok(Err(error)) => {
-                tracing::warn!(uri = %RedactedUri::from(uri.as_str()), error = %with_causes(&error), "cannot download to the cache");
-                cache.downloaded(key, None);
-            }
-            Err(_) => cache.downloaded(key, None),
+        ctx.then(file, move |cache, archive, ctx| {
+            let Ok(Some(archive)) = archive else { return promise.set(None) };
+            let content = Content::Extracted { archive: archive.path.clone(), name: name.clone() };
+            let key = CacheKey { content, ..key };
+            let tree = cache.look_up(&key, ctx).unwrap_or_else(|| {
+                cache.extract(key, Uri { output_file: Some(name), ..uri }, &archive, confinement, ctx)
+            });
+            // Without a tree, the container extracts the archive itself and reports any error.
+            ctx.then(tree, move |_, tree, _| promise.set(tree.ok().flatten().or(Some(archive))));
         });
         future
     }
 
-    /// Returns a cached file, or evicts it if it has been deleted, for example by systemd-tmpfiles(8).
-    fn verify(key: CacheKey, file: Arc<CachedFile>, ctx: &mut Context<Self>) -> Future<CacheResult> {
+    /// Returns `None` on a miss.
+    fn look_up(&mut self, key: &CacheKey, ctx: &mut Context<Self>) -> Option<Future<CacheResult>> {
+        // Mark the entry as most recently used.
+        self.entries.move_index(self.entries.get_index_of(key)?, self.entries.len() - 1);
+        Some(match self.entries.get_mut(key)? {
+            CacheEntry::Ready { file, size } => Self::verify(key.clone(), file.clone(), *size, ctx),
+            CacheEntry::Pending(waiting) => {
+                let (promise, future) = Promise::new();
+                waiting.push(promise);
+                future
+            }
+        })
+    }
+
+    /// Downloads a file. Several containers may wait for it, so the fetcher is in none of their cgroups.
+    fn download(
+        &mut self,
+        key: CacheKey,
+        uri: &str,
+        container: Arc<ContainerConfig>,
+        ctx: &mut Context<Self>,
+    ) -> Future<CacheResult> {
+        self.n_files += 1;
+        let name = format!("c{}-{}", self.n_files, short_name(uri));
+        // User names cannot contain a colon, so no task user shares the agent's directory.
+        let of_account = key.account.as_ref().map(|account| format!(":{}", account.uid));
+        let directory = of_account.as_deref().or(key.user.as_deref()).unwrap_or(":agent");
+        let uri = Uri {
+            value: uri.to_owned(),
+            extract: Some(false),
+            output_file: Some(name.clone()),
+            ..Uri::default()
+        };
+        let config = self.config_of(&key, uri, directory);
+        let file = CachedFile { path: config.sandbox.join(name), archive: None };
+        self.fill(key, config, file, ctx, move |settings, config| {
+            let errors = launch::open_stderr(&container).ok();
+            launch::fetch_to_cache(settings, config, Confinement::default(), &[], errors)
+        })
+    }
+
+    /// Extracts a cached archive within the limits of one container, because an archive can take any amount of memory.
+    fn extract(
+        &mut self,
+        key: CacheKey,
+        uri: Uri,
+        archive: &Arc<CachedFile>,
+        confinement: Confinement,
+        ctx: &mut Context<Self>,
+    ) -> Future<CacheResult> {
+        self.n_files += 1;
+        // Not in the user's directory, where the user could put a symlink in its place. The name is random, because a
+        // previous agent's fetcher may have left a directory behind.
+        let config = self.config_of(&key, uri, &format!(":extracted-{}", ctx.uuid()));
+        let archive = Some(archive.clone());
+        let tree = CachedFile { path: config.sandbox.clone(), archive: archive.clone() };
+        self.fill(key, config, tree, ctx, move |settings, config| {
+            let null = File::options().write(true).open("/dev/null");
+            let null =
+                null.map_err(|source| SandboxError::Sandbox { what: "`/dev/null`".to_owned(), source })?;
+            launch::fetch_to_cache(settings, config, confinement, &[archive], Some(null))
+        })
+    }
+
+    /// Adds an entry for `file`. `spawn` starts the fetcher that creates it, and returns the fetcher's pid.
+    fn fill(
+        &mut self,
+        key: CacheKey,
+        config: ContainerConfig,
+        file: CachedFile,
+        ctx: &mut Context<Self>,
+        spawn: impl FnOnce(&ContainerizerSettings, &ContainerConfig) -> Result<u32, SandboxError> + Send + 'static,
+    ) -> Future<CacheResult> {
         let (promise, future) = Promise::new();
-        let found = ctx.blocking(move || file.path.exists().then_some(file));
+        self.entries.insert(key.clone(), CacheEntry::Pending(vec![promise]));
+        let (settings, id) = (self.settings.clone(), config.id.clone());
+        let started = ctx.blocking(move || spawn(&settings, &config));
+        ctx.then(started, move |cache, started, ctx| match started {
+            Ok(Ok(pid)) => {
+                let exit = ctx.reap(pid);
+                ctx.then(exit, move |cache, status, ctx| {
+                    cache.settings.tracker.collected(&id, pid);
+                    let size = ctx.blocking(move || {
+                        let size = file.size().filter(|_| matches!(status, Ok(Some(0))));
+                        if size.is_none() {
+                            // Free the space before the containers fetch the file themselves.
+                            clear(&file.path);
+                        }
+                        size.map(|size| (Arc::new(file), size))
+                    });
+                    ctx.then(size, move |cache, got, _| cache.filled(key, got.ok().flatten()));
+                });
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(error = %with_causes(&error), "cannot start a fetcher for the cache");
+                cache.filled(key, None);
+            }
+            Err(_) => cache.filled(key, None),
+        });
+        future
+    }
+
+    /// Returns a cached file, or evicts it if any of it has been deleted, for example by systemd-tmpfiles(8).
+    fn verify(
+        key: CacheKey,
+        file: Arc<CachedFile>,
+        size: TreeSize,
+        ctx: &mut Context<Self>,
+    ) -> Future<CacheResult> {
+        let (promise, future) = Promise::new();
+        let found = ctx.blocking(move || (file.size() == Some(size)).then_some(file));
         ctx.then(found, move |cache, found, _| {
             let found = found.ok().flatten();
             if found.is_none()
-                && let Some(&CacheEntry::Ready { bytes, .. }) = cache.entries.get(&key)
+                && let Some(&CacheEntry::Ready { size, .. }) = cache.entries.get(&key)
             {
                 cache.entries.shift_remove(&key);
-                cache.used_bytes -= bytes;
+                cache.used_bytes -= size.bytes;
                 cache.evict();
             }
             promise.set(found);
@@ -158,14 +273,14 @@ impl Cache {
         future
     }
 
-    fn downloaded(&mut self, key: CacheKey, got: Option<(Arc<CachedFile>, u64)>) {
-        let Some(CacheEntry::Downloading(waiting)) = self.entries.shift_remove(&key) else { return };
+    fn filled(&mut self, key: CacheKey, got: Option<(Arc<CachedFile>, TreeSize)>) {
+        let Some(CacheEntry::Pending(waiting)) = self.entries.shift_remove(&key) else { return };
         for promise in waiting {
             promise.set(got.as_ref().map(|(file, _)| file.clone()));
         }
-        if let Some((file, bytes)) = got.filter(|(_, bytes)| *bytes <= self.settings.fetcher.cache_bytes) {
-            self.entries.insert(key, CacheEntry::Ready { file, bytes });
-            self.used_bytes += bytes;
+        if let Some((file, size)) = got.filter(|(_, size)| size.bytes <= self.settings.fetcher.cache_bytes) {
+            self.entries.insert(key, CacheEntry::Ready { file, size });
+            self.used_bytes += size.bytes;
         }
         self.evict();
     }
@@ -177,71 +292,50 @@ impl Cache {
         }
     }
 
-    /// Evicts the least recently used files until the cache is within its size limit.
+    /// Evicts the least recently used entries, extracted archives first, until the cache is within its size limit.
     fn evict(&mut self) {
         while self.used_bytes > self.settings.fetcher.cache_bytes {
-            let oldest = self.entries.iter().position(|(_, entry)| matches!(entry, CacheEntry::Ready { .. }));
-            let Some((_, CacheEntry::Ready { bytes, .. })) =
-                oldest.and_then(|at| self.entries.shift_remove_index(at))
+            let oldest = |is_tree| {
+                let mut entries = self.entries.values();
+                entries.position(
+                    |entry| matches!(entry, CacheEntry::Ready { file, .. } if file.is_tree() == is_tree),
+                )
+            };
+            let Some((_, CacheEntry::Ready { size, .. })) =
+                oldest(true).or_else(|| oldest(false)).and_then(|at| self.entries.shift_remove_index(at))
             else {
                 break;
             };
-            self.used_bytes -= bytes;
+            self.used_bytes -= size.bytes;
         }
         if let Some(metrics) = &self.metrics {
             metrics.used.set(self.used_bytes as f64);
         }
     }
 
-    /// Returns the config of a pseudo-container, without a command, for the download process.
-    fn download_of(&self, key: &CacheKey, uri: &str) -> ContainerConfig {
-        let name: Vec<char> = super::base_name(uri).chars().collect();
-        let name: String = match name.len() {
-            0..=20 => name.iter().collect(),
-            length => {
-                let part = |part: &[char]| part.iter().collect::<String>();
-                format!("{}_{}", part(&name[..NAME_PART]), part(&name[length - NAME_PART..]))
-            }
-        };
-        let uri = Uri {
-            value: uri.to_owned(),
-            executable: Some(false),
-            extract: Some(false),
-            cache: None,
-            output_file: Some(format!("c{}-{name}", self.n_files)),
-        };
-        let of_account = key.account.as_ref().map(|account| format!(":{}", account.uid));
+    /// Returns the config of a pseudo-container, without a command, that fetches `uri` into a directory of the cache.
+    fn config_of(&self, key: &CacheKey, uri: Uri, directory: &str) -> ContainerConfig {
         ContainerConfig {
             id: format!("fetcher-{}", self.n_files).into(),
             command: CommandInfo { uris: vec![uri], ..CommandInfo::default() },
-            container: None,
-            environment: Default::default(),
-            // User names cannot contain a colon, so no task user shares the agent's directory.
-            sandbox: self
-                .settings
-                .fetcher
-                .cache
-                .join(of_account.as_deref().or(key.user.as_deref()).unwrap_or(":agent")),
+            sandbox: self.settings.fetcher.cache.join(directory),
             user: key.user.clone(),
-            trusts_image_users: false,
             account: key.account.clone(),
-            parent: None,
-            resources: Vec::new(),
-            limits: ResourceLimits::default(),
-            stdio: None,
-            image: None,
-            volume_images: Vec::new(),
-            forked_pid: None,
+            ..ContainerConfig::default()
         }
     }
 }
 
-fn path_of(config: &ContainerConfig) -> PathBuf {
-    let name = config.command.uris.first().and_then(|uri| uri.output_file.as_deref());
-    config.sandbox.join(name.unwrap_or_default())
+/// Returns the file name of a URI, without its middle if it is long.
+fn short_name(uri: &str) -> String {
+    let name: Vec<char> = super::base_name(uri).chars().collect();
+    if name.len() <= 2 * NAME_PART {
+        return name.iter().collect();
+    }
+    name[..NAME_PART].iter().chain(&['_']).chain(&name[name.len() - NAME_PART..]).collect()
 }
 
-/// Deletes the cache that a previous agent run left behind.
+/// Deletes an entry of the cache, or the whole cache that a previous agent run left behind.
 pub fn clear(directory: &Path) {
     if let Err(error) = mesos_checkpoint::remove_tree(directory)
         && error.kind() != std::io::ErrorKind::NotFound

@@ -24,6 +24,15 @@ const BLOCK_BYTES: f64 = 4096.0;
 /// Returns how many more bytes may be written.
 type Spare<'a> = &'a dyn Fn() -> f64;
 
+/// The extensions of archives that contain several files.
+const TREE_EXTENSIONS: &[&str] = &[".tar", ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"];
+
+/// Returns whether `name` has the extension of an archive.
+pub(super) fn is_archive(name: &str) -> bool {
+    let lower = name.to_lowercase();
+    TREE_EXTENSIONS.iter().chain(&[".gz"]).any(|extension| lower.ends_with(extension))
+}
+
 /// Extracts an archive into a directory. Returns false if `name` lacks the extension of an archive. The content
 /// selects the format, as in libarchive.
 pub(super) fn extract(archive: &Path, name: &str, directory: &Path) -> Result<bool, FetchError> {
@@ -39,7 +48,7 @@ fn extract_within(
     let lower = name.to_lowercase();
     let ends = |suffixes: &[&str]| suffixes.iter().any(|suffix| lower.ends_with(suffix));
     let open = || File::open(archive).map(BufReader::new);
-    let extracted = if ends(&[".tar", ".tgz", ".tar.gz", ".tbz2", ".tar.bz2", ".txz", ".tar.xz", ".zip"]) {
+    let extracted = if ends(TREE_EXTENSIONS) {
         open().and_then(|mut file| match Compression::detect(&mut file)? {
             // A self-extracting zip file starts with a program.
             Compression::None if ends(&[".zip"]) || file.fill_buf()?.starts_with(b"PK\x03\x04") => {
@@ -170,11 +179,12 @@ impl<R: Seek> Seek for DiskSpaceGuard<'_, R> {
     }
 }
 
-fn full() -> io::Error {
+pub(super) fn full() -> io::Error {
     io::Error::other("its content would fill the disk")
 }
 
-fn spare_bytes(directory: &Path) -> f64 {
+/// Returns how many more bytes may be written to the filesystem of `directory`.
+pub(super) fn spare_bytes(directory: &Path) -> f64 {
     nix::sys::statvfs::statvfs(directory).map_or(f64::INFINITY, |it| {
         (it.blocks_available() as f64 - FREE_MIN * it.blocks() as f64) * it.fragment_size() as f64
     })

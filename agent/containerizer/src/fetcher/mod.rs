@@ -7,6 +7,7 @@ pub mod cache;
 mod destination;
 pub mod download;
 mod extract;
+mod tree;
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -100,6 +101,9 @@ pub(crate) struct Item {
     pub(crate) output_file: Option<String>,
     /// The path of the file in the fetcher cache, if it is cached.
     pub(crate) cached: Option<PathBuf>,
+    /// The directory with the extracted contents of the cached file, if there is one.
+    #[serde(default)]
+    pub(crate) extracted: Option<PathBuf>,
     /// Where [`Item::host_path`] is mounted, if the fetcher has its own root filesystem.
     pub(crate) mounted: Option<PathBuf>,
 }
@@ -122,6 +126,7 @@ impl From<&Uri> for Item {
             extract: uri.extract.unwrap_or(true),
             output_file: uri.output_file.clone(),
             cached: None,
+            extracted: None,
             mounted: None,
         }
     }
@@ -177,6 +182,11 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
     let (name, directory) = (to.file_name().unwrap_or_default().to_string_lossy(), request.sandbox.as_path());
     let extracts = item.extract && !item.executable;
     let visible = |path: &Path| item.mounted.clone().unwrap_or_else(|| path.to_owned());
+    if let Some(tree) = &item.extracted
+        && tree::copy(tree, directory).map_err(failed)?
+    {
+        return Ok(());
+    }
     match (&item.cached, source) {
         // The archive itself stays in the cache.
         (Some(cached), _) if extracts && extract(&visible(cached), &name, directory)? => return Ok(()),
@@ -213,6 +223,15 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
         extract(&to, &name, directory)?;
     }
     Ok(())
+}
+
+/// Returns the file name of a command's URI, if the fetcher extracts that file.
+fn archive_name(uri: &Uri, all: &[Uri], keeps_query: bool) -> Option<String> {
+    let (item, all): (Item, Vec<Item>) = (uri.into(), all.iter().map(Item::from).collect());
+    let keeps_query = keeps_query || has_ambiguous_name(&item, &all);
+    let item = Item { uri: split_digest(&item.uri).0.to_owned(), ..item };
+    let name = target(&item, keeps_query).ok()?.file_name()?.to_str()?.to_owned();
+    (item.extract && !item.executable && extract::is_archive(&name)).then_some(name)
 }
 
 /// Splits `URI#sha256=HEX` into the URI and the digest that its content must have. PEP 503 defines this syntax.
@@ -315,6 +334,7 @@ mod tests {
             extract: true,
             output_file: None,
             cached: None,
+            extracted: None,
             mounted: None,
         }
     }

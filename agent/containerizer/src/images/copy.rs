@@ -49,7 +49,7 @@ fn copy_directory(
 }
 
 /// Copies a regular file, symlink or special file, without its attributes.
-pub(super) fn copy_file(from: &Path, metadata: &Metadata, to: &Path) -> io::Result<()> {
+pub(crate) fn copy_file(from: &Path, metadata: &Metadata, to: &Path) -> io::Result<()> {
     match FileType::from_raw_mode(metadata.mode()) {
         FileType::Symlink => symlink(fs::read_link(from)?, to),
         FileType::RegularFile => io::copy(&mut File::open(from)?, &mut File::create_new(to)?).map(drop),

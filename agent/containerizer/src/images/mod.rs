@@ -4,7 +4,7 @@
 mod accounts;
 mod address;
 mod attributes;
-mod copy;
+pub(crate) mod copy;
 mod credentials;
 mod error;
 mod layer;

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use nix::unistd::geteuid;
 
@@ -14,7 +15,8 @@ use super::sandbox::{SandboxError, chown_to, failed, make_private, outputs, owne
 use super::start::{launch, plan};
 use super::{Access, Capabilities, LaunchPlan, Mount, Namespace, Preparation, ProcessLimit, Profile, Run};
 use crate::environment::DEFAULT_PATH;
-use crate::fetcher::{FetchRequest, Item};
+use crate::fetcher::FetchRequest;
+use crate::fetcher::cache::CachedFile;
 use crate::{ContainerConfig, ContainerizerSettings};
 
 /// The only variables of a task that reach the fetcher, in either case. Others, such as `PATH`, `LD_PRELOAD` and
@@ -78,12 +80,12 @@ impl Confinement {
 }
 
 /// Spawns the fetcher for the command's URIs and returns its pid. Blocks until it has started. `cached` holds
-/// the cache path, if any, for each URI. The fetcher's stderr is `errors`, or else the sandbox's `stderr`.
+/// the cache entry, if any, for each URI. The fetcher's output goes to `errors`, or else to the sandbox's files.
 pub(crate) fn fetch(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
     Confinement { cgroups, limits, capabilities, seccomp }: Confinement,
-    cached: &[Option<PathBuf>],
+    cached: &[Option<Arc<CachedFile>>],
     errors: Option<File>,
 ) -> Result<u32, SandboxError> {
     let owner = owner_of(config)?;
@@ -93,7 +95,7 @@ pub(crate) fn fetch(
     let linked = volumes.filter(|_| !settings.has("filesystem/linux"));
     let mut request = FetchRequest {
         linked_volumes: linked.map(|it| PathBuf::from(&it.container_path)).collect(),
-        items: items.map(|(uri, cached)| Item { cached, ..Item::from(uri) }).collect(),
+        items: items.map(|(uri, cached)| cached.map_or_else(|| uri.into(), |it| it.item(uri))).collect(),
         // The fetcher's working directory is the sandbox. Its user may be unable to traverse the absolute
         // path.
         sandbox: ".".into(),
@@ -131,7 +133,10 @@ pub(crate) fn fetch(
     if settings.has("namespaces/ipc") {
         plan.namespaces.push(Namespace::Ipc);
     }
-    let outputs = outputs(config, errors.into_iter().map(|file| (2, file.into())).collect(), owner.as_ref())?;
+    let outputs = match errors {
+        Some(file) => [file.try_clone().map_err(failed("`stderr`"))?.into(), file.into()],
+        None => outputs(config, BTreeMap::new(), owner.as_ref())?,
+    };
     let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
     let pid = fetcher.pid;
     fetcher
@@ -140,11 +145,12 @@ pub(crate) fn fetch(
     Ok(pid)
 }
 
-/// Spawns the fetcher for a download into the cache. Several containers may wait for it, so it is in none of their
-/// cgroups.
+/// Like [`fetch`], into a directory of the cache, which is created for the user.
 pub(crate) fn fetch_to_cache(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
+    confinement: Confinement,
+    cached: &[Option<Arc<CachedFile>>],
     errors: Option<File>,
 ) -> Result<u32, SandboxError> {
     let owner = owner_of(config)?;
@@ -152,7 +158,7 @@ pub(crate) fn fetch_to_cache(
     fs::create_dir_all(&config.sandbox).map_err(making())?;
     make_private(&config.sandbox)?;
     chown_to(&config.sandbox, owner.as_ref())?;
-    fetch(settings, config, Confinement::default(), &[], errors)
+    fetch(settings, config, confinement, cached, errors)
 }
 
 /// Returns the contents of the fetcher's own root filesystem, and points `request` to the mounted sources.
@@ -176,6 +182,10 @@ fn mounts(
         let target = Path::new("/sources").join(n.to_string()).join(source.file_name().unwrap_or_default());
         mounts.push(Mount { access: Access::User, ..Mount::bind(source, &target).read_only() });
         item.mounted = Some(target);
+        if let Some(tree) = &mut item.extracted {
+            let source = std::mem::replace(tree, Path::new("/extracted").join(n.to_string()));
+            mounts.push(Mount { access: Access::User, ..Mount::bind(source, &*tree).read_only() });
+        }
     }
     mounts
 }
