@@ -135,6 +135,10 @@ impl<T> Outbox<T> {
                 if inner.state == OutboxState::Finishing {
                     return Poll::Ready(None);
                 }
+                // While the writer waits, its spare buffer stays where `was_used` can free it.
+                if written.capacity() > 0 {
+                    inner.buffer = std::mem::take(&mut written);
+                }
                 if !inner.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
                     inner.waker = Some(cx.waker().clone());
                 }
@@ -198,8 +202,30 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// Whether anything was appended since the last call.
+    /// Whether anything was appended since the last call. If not, frees the spare buffer, because one burst to each of
+    /// a thousand peers would otherwise hold a hundred megabytes forever.
     pub(crate) fn was_used(&self) -> bool {
-        std::mem::take(&mut self.0.lock().used)
+        let mut inner = self.0.lock();
+        if !inner.used && inner.buffer.is_empty() {
+            inner.buffer = Vec::new();
+        }
+        std::mem::take(&mut inner.used)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn an_idle_outbox_frees_its_buffer() {
+        let outbox = Outbox::new(());
+        outbox.append(100_000, |out, ()| out.resize(100_000, 0)).unwrap();
+        let written = outbox.take(Vec::new()).now_or_never().flatten().unwrap();
+        assert_eq!(outbox.take(written).now_or_never(), None);
+        let tick = || (outbox.was_used(), outbox.0.lock().buffer.capacity());
+        assert_eq!([tick(), tick()], [(true, 100_000), (false, 0)]);
     }
 }
