@@ -2,17 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::{self, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, BufWriter, Write};
 use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{Instance, Service, ServiceTable, Subnet};
 
-/// The number of changes that are kept. A replica that is further behind gets a snapshot.
-const LOG_MAX: usize = 4096;
+/// The number of changes that are kept for a small table. A replica that is further behind gets a snapshot.
+const LOG_MIN: usize = 4096;
+/// A large table keeps one change for this many instances. With a fixed bound, every burst of changes would cost a
+/// snapshot of the whole table.
+const INSTANCES_PER_LOGGED_CHANGE: usize = 4;
 
 /// Identifies the contents of a [`VersionedTable`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,11 +44,11 @@ enum Change {
         is_partial: bool,
     },
     /// Sets everything but the service's instances, or removes the service.
-    Service(String, Option<Service>),
+    Service(String, Option<Box<Service>>),
     Instance {
         service: String,
         id: String,
-        instance: Option<Instance>,
+        instance: Option<Box<Instance>>,
     },
 }
 
@@ -65,8 +68,23 @@ pub struct VersionedTable {
     table: ServiceTable,
     are_agents_partial: bool,
     revision: Option<Revision>,
-    /// Ends with the change that led to `revision`.
+    /// Ends with the change that led to `revision`. A changed instance is logged by its ID only, because an update
+    /// always reaches the current revision and can take the instance from `table`.
     log: VecDeque<Change>,
+    n_instances: usize,
+}
+
+/// Serializes like the snapshot from [`VersionedTable::update_since`], without a copy of the table.
+#[derive(Serialize)]
+struct SavedTable<'a> {
+    base: Option<Revision>,
+    revision: Option<Revision>,
+    #[serde(serialize_with = "write_snapshot")]
+    changes: &'a VersionedTable,
+}
+
+fn write_snapshot<S: Serializer>(table: &&VersionedTable, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(table.snapshot())
 }
 
 impl VersionedTable {
@@ -114,19 +132,28 @@ impl VersionedTable {
         let n_missing = self.revision.zip(base).filter(|(own, base)| own.includes(*base));
         let n_missing = n_missing.and_then(|(own, base)| usize::try_from(own.number - base.number).ok());
         if let Some(first) = n_missing.and_then(|n| self.log.len().checked_sub(n)) {
-            return TableUpdate {
-                base,
-                revision: self.revision,
-                changes: self.log.range(first..).cloned().collect(),
-            };
+            let changes = self.log.range(first..).map(|it| self.with_instance(it.clone())).collect();
+            return TableUpdate { base, revision: self.revision, changes };
         }
+        TableUpdate { base: None, revision: self.revision, changes: self.snapshot().collect() }
+    }
+
+    /// Completes a logged change.
+    fn with_instance(&self, mut change: Change) -> Change {
+        if let Change::Instance { service, id, instance } = &mut change {
+            let current = self.table.services.get(service).and_then(|it| it.instances.get(id));
+            *instance = current.cloned().map(Box::new);
+        }
+        change
+    }
+
+    /// Returns the changes that build the table from an empty one.
+    fn snapshot(&self) -> impl Iterator<Item = Change> {
         let ServiceTable { framework_id, subnet, agents, services } = &self.table;
-        let mut changes = vec![
-            Change::Owner { framework_id: framework_id.clone(), subnet: *subnet },
-            Change::Agents { all: agents.clone(), is_partial: self.are_agents_partial },
-        ];
-        changes.extend(services.iter().flat_map(|(id, service)| differences(id, None, Some(service))));
-        TableUpdate { base: None, revision: self.revision, changes }
+        let owner = Change::Owner { framework_id: framework_id.clone(), subnet: *subnet };
+        let agents = Change::Agents { all: agents.clone(), is_partial: self.are_agents_partial };
+        let services = services.iter().flat_map(|(id, service)| differences(id, None, Some(service)));
+        [owner, agents].into_iter().chain(services)
     }
 
     /// Applies an update to a replica, and returns the IDs of the services that may have changed. Ignores an update that
@@ -139,15 +166,14 @@ impl VersionedTable {
         }
         if is_snapshot {
             changed.extend(std::mem::take(&mut self.table.services).into_keys());
+            // Without a revision, nothing is logged.
+            (self.revision, self.log, self.n_instances) = (None, VecDeque::new(), 0);
         }
         for change in update.changes {
             if let Change::Service(service, _) | Change::Instance { service, .. } = &change {
                 changed.insert(service.clone());
             }
             self.record(change);
-        }
-        if is_snapshot {
-            self.log = VecDeque::new();
         }
         self.revision = update.revision;
         changed
@@ -156,10 +182,15 @@ impl VersionedTable {
     fn record(&mut self, change: Change) {
         if let Some(revision) = &mut self.revision {
             revision.number = revision.number.saturating_add(1);
-            if self.log.len() == LOG_MAX {
+            while self.log.len() >= LOG_MIN.max(self.n_instances / INSTANCES_PER_LOGGED_CHANGE) {
                 self.log.pop_front();
             }
-            self.log.push_back(change.clone());
+            self.log.push_back(match &change {
+                Change::Instance { service, id, .. } => {
+                    Change::Instance { service: service.clone(), id: id.clone(), instance: None }
+                }
+                other => other.clone(),
+            });
         }
         let table = &mut self.table;
         match change {
@@ -171,17 +202,25 @@ impl VersionedTable {
                 table.agents.extend(all);
                 self.are_agents_partial = is_partial;
             }
-            Change::Service(id, None) => _ = table.services.remove(&id),
+            Change::Service(id, None) => {
+                self.n_instances -= table.services.remove(&id).map_or(0, |it| it.instances.len());
+            }
             Change::Service(id, Some(new)) => {
                 let service = table.services.entry(id).or_default();
-                *service = Service { instances: std::mem::take(&mut service.instances), ..new };
+                *service = Service { instances: std::mem::take(&mut service.instances), ..*new };
             }
             Change::Instance { service, id, instance } => {
                 let instances = &mut table.services.entry(service).or_default().instances;
+                self.n_instances -= instances.len();
                 match instance {
-                    Some(instance) => instances.insert(id, instance),
+                    Some(mut instance) => {
+                        // A decoded `Vec` has room for four, and most instances have one port.
+                        instance.endpoints.shrink_to_fit();
+                        instances.insert(id, *instance)
+                    }
                     None => instances.remove(&id),
                 };
+                self.n_instances += instances.len();
             }
         }
     }
@@ -201,9 +240,14 @@ impl VersionedTable {
     pub fn save(&self, path: &Path) {
         let temporary = path.with_extension("tmp");
         let write = || -> io::Result<()> {
-            let mut file =
+            let file =
                 OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-            file.write_all(&serde_json::to_vec(&self.update_since(None))?)?;
+            let mut writer = BufWriter::with_capacity(64 << 10, &file);
+            serde_json::to_writer(
+                &mut writer,
+                &SavedTable { base: None, revision: self.revision, changes: self },
+            )?;
+            writer.flush()?;
             file.sync_data()?;
             fs::rename(&temporary, path)
         };
@@ -224,7 +268,7 @@ fn differences(service: &str, old: Option<&Service>, new: Option<&Service>) -> V
     };
     let mut changes = Vec::new();
     if old.map(settings) != new.map(settings) {
-        changes.push(Change::Service(service.to_owned(), new.map(settings)));
+        changes.push(Change::Service(service.to_owned(), new.map(settings).map(Box::new)));
     }
     let Some(new) = new else { return changes };
     let removed = old.iter().flat_map(|it| it.instances.keys()).filter(|id| !new.instances.contains_key(*id));
@@ -233,7 +277,7 @@ fn differences(service: &str, old: Option<&Service>, new: Option<&Service>) -> V
     changes.extend(removed.chain(updated.map(|(id, _)| id)).map(|id| Change::Instance {
         service: service.to_owned(),
         id: id.clone(),
-        instance: new.instances.get(id).cloned(),
+        instance: new.instances.get(id).cloned().map(Box::new),
     }));
     changes
 }
@@ -288,6 +332,15 @@ mod tests {
         table.set_service("/web", Some(&service(10_000, 1)));
         assert_eq!(table.update_since(base).changes.len(), 1);
         assert_eq!(table.update_since(empty).base, None, "the log is bounded");
+    }
+
+    #[test]
+    fn a_burst_of_changes_to_a_large_table_needs_no_snapshot() {
+        let mut table = original(1);
+        table.set_service("/web", Some(&service(20_000, 0)));
+        let base = table.revision();
+        table.set_service("/web", Some(&service(20_000, 5_000)));
+        assert_eq!(table.update_since(base).changes.len(), 5_000);
     }
 
     #[test]

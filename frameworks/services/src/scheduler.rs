@@ -156,7 +156,7 @@ impl Hosted for Marathon {
         self.framework = framework.clone();
         self.services.settings.principal.clone_from(&framework.principal);
         if let Some(server) = names {
-            server.set_names(Some(self.directory.names()));
+            server.set_names(Some(self.directory.watch_names()));
         }
     }
 

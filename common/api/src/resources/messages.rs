@@ -109,6 +109,13 @@ impl TryFrom<&v1::Resource> for Entry {
     type Error = ResourceError;
 
     fn try_from(resource: &v1::Resource) -> Result<Entry, ResourceError> {
+        Entry::from_message(resource, None)
+    }
+}
+
+impl Entry {
+    /// Shares the allocation role of `previous` if it is equal, as it is within a task or an offer.
+    fn from_message(resource: &v1::Resource, previous: Option<&Entry>) -> Result<Entry, ResourceError> {
         let value = validate::value(resource)?;
         validate::disk(resource)?;
         let metadata = Metadata::new(
@@ -120,9 +127,10 @@ impl TryFrom<&v1::Resource> for Entry {
         );
         let role = resource.allocation_info.as_ref().and_then(|allocation| allocation.role.as_deref());
         let entry = Entry::new(&resource.name, value).with_metadata(metadata);
-        Ok(match role {
-            Some(role) => entry.allocated(role),
-            None => entry,
+        Ok(match (role, previous.and_then(|it| it.role.as_ref())) {
+            (Some(role), Some(shared)) if *role == **shared => entry.allocated(shared.clone()),
+            (Some(role), _) => entry.allocated(role),
+            (None, _) => entry,
         })
     }
 }
@@ -161,7 +169,19 @@ impl Resources {
     /// Converts already validated messages in either format, silently skipping invalid resources. Use
     /// `try_from` for untrusted input.
     pub fn from_checked<'a>(resources: impl IntoIterator<Item = &'a v1::Resource>) -> Resources {
-        resources.into_iter().filter_map(|resource| Entry::try_from(resource).ok()).collect()
+        let resources = resources.into_iter();
+        let mut all = Resources::for_messages(resources.size_hint().0);
+        resources.for_each(|resource| drop(all.push_message(resource)));
+        all
+    }
+
+    /// A growing `Vec` starts with room for four entries, and most tasks have two or three.
+    fn for_messages(n: usize) -> Resources {
+        Resources { entries: Vec::with_capacity(n.min(4)) }
+    }
+
+    fn push_message(&mut self, resource: &v1::Resource) -> Result<(), ResourceError> {
+        Entry::from_message(resource, self.entries.last()).map(|entry| self.push(entry))
     }
 
     /// Converts to messages in the new format.
@@ -182,7 +202,9 @@ impl TryFrom<&[v1::Resource]> for Resources {
     type Error = ResourceError;
 
     fn try_from(resources: &[v1::Resource]) -> Result<Resources, ResourceError> {
-        resources.iter().map(Entry::try_from).collect()
+        let mut all = Resources::for_messages(resources.len());
+        resources.iter().try_for_each(|resource| all.push_message(resource))?;
+        Ok(all)
     }
 }
 

@@ -34,7 +34,7 @@ pub(super) struct AppEndpoints {
     labels: BTreeMap<String, String>,
     ports: Vec<Port>,
     /// The published instances.
-    instances: Vec<Endpoints>,
+    instances: Box<[Endpoints]>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -61,7 +61,7 @@ struct Endpoints {
     /// Always true. Older releases also listed unhealthy instances, so clients filter by it.
     healthy: bool,
     /// One socket address per port of the app.
-    endpoints: Vec<Option<SocketAddr>>,
+    endpoints: Box<[Option<SocketAddr>]>,
 }
 
 impl AppEndpoints {
@@ -88,7 +88,7 @@ impl AppEndpoints {
             audience: self.audience.clone(),
             labels: BTreeMap::new(),
             ports: Vec::new(),
-            instances: Vec::new(),
+            instances: Box::default(),
         }
     }
 }
@@ -125,7 +125,8 @@ pub(super) struct EndpointDirectory {
     /// Apps whose endpoints may have changed since the last publication.
     changed: BTreeSet<PathId>,
     listeners: Vec<(BodyWriter, Permissions)>,
-    names: watch::Sender<Names>,
+    /// A copy of the table, which is maintained only for a DNS server.
+    names: Option<watch::Sender<Names>>,
     pub(super) table: Publication,
 }
 
@@ -135,7 +136,7 @@ impl EndpointDirectory {
             apps: BTreeMap::new(),
             changed: services.all.keys().cloned().collect(),
             listeners: Vec::new(),
-            names: watch::Sender::default(),
+            names: None,
             table: Publication::default(),
         };
         directory.publish(services);
@@ -143,8 +144,14 @@ impl EndpointDirectory {
     }
 
     /// Returns a watch on the names, for the DNS server.
-    pub(super) fn names(&self) -> watch::Receiver<Names> {
-        self.names.subscribe()
+    pub(super) fn watch_names(&mut self) -> watch::Receiver<Names> {
+        let table = self.table.versioned.table();
+        let all = || {
+            let mut names = Names::default();
+            names.refresh(table, table.services.keys());
+            watch::Sender::new(names)
+        };
+        self.names.get_or_insert_with(all).subscribe()
     }
 
     /// Marks apps as changed. Returns true if the caller must schedule a `publish`, because none is pending.
@@ -157,7 +164,9 @@ impl EndpointDirectory {
     /// Sends the pending changes to subscribers, the service table and the DNS server.
     pub(super) fn publish(&mut self, services: &Services) {
         let differing = self.table.update(services, &self.changed);
-        self.names.send_modify(|names| names.refresh(self.table.versioned.table(), &differing));
+        if let Some(names) = &self.names {
+            names.send_modify(|names| names.refresh(self.table.versioned.table(), &differing));
+        }
         let mut updates = Vec::new();
         for id in std::mem::take(&mut self.changed) {
             let managed = services.all.get(&id).filter(|managed| !managed.is_being_deleted);

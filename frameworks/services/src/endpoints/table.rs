@@ -149,7 +149,7 @@ fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Insta
         agent_ip: endpoints.agent,
         overlay_ip: instance.overlay_ip.filter(|_| has_overlay(service)),
         address: endpoints.address,
-        endpoints: endpoints.endpoints,
+        endpoints: endpoints.endpoints.into(),
         targets: service.published_ports().into_iter().filter_map(target).collect(),
         is_published: managed.is_published(instance),
     }
