@@ -114,7 +114,11 @@ pub(crate) use columns;
 
 /// Case-insensitive natural order: digit runs compare as numbers, so `a2` sorts before `a10`.
 fn natural(one: &str, other: &str) -> Ordering {
-    let (mut one, mut other) = (one.as_bytes(), other.as_bytes());
+    let (one, other) = (one.as_bytes(), other.as_bytes());
+    // IDs have long common prefixes. Skip the prefix, except for a number that may continue after it.
+    let common = &one[..one.iter().zip(other).take_while(|(a, b)| a == b).count()];
+    let start = common.iter().rposition(|byte| !byte.is_ascii_digit()).map_or(0, |at| at + 1);
+    let (mut one, mut other) = (&one[start..], &other[start..]);
     while let (Some(a), Some(b)) = (one.first(), other.first()) {
         let order = if a.is_ascii_digit() && b.is_ascii_digit() {
             let (a, b) = (number(&mut one), number(&mut other));

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::HashMap;
+use std::ops::Range;
 
 use super::error::QueryError;
 use super::filter::Filter;
@@ -15,6 +16,12 @@ const FACETS_MAX: usize = 6;
 
 /// Extra candidate rows buffered before the buffer is trimmed.
 const SPARE_ROWS: usize = 1000;
+/// Number of rows whose sort keys are read together.
+const BATCH_ROWS: usize = 64;
+/// Number of rows from which [`narrow`] estimates the bounds of a window.
+const SAMPLE_ROWS: usize = 2048;
+/// Sampled rows between the window and each bound. The standard deviation of a sampled rank is at most 23.
+const SAMPLE_MARGIN: usize = 80;
 /// Number of distinct values counted by linear search before a hash map is used.
 const LINEAR_SEARCH_MAX: usize = 16;
 
@@ -71,38 +78,46 @@ impl Query {
         let (mut total, mut matching) = (0, 0);
         // Only the rows up to the end of the window are kept, and only the window is sorted.
         let end = self.from.saturating_add(self.rows).max(1);
-        let cut = |kept: &mut Vec<(Value<'a>, R)>| {
+        let cut = |kept: &mut Vec<(Value<'a>, R)>, end: usize| {
             kept.select_nth_unstable_by(end - 1, order);
             kept.truncate(end);
         };
         let mut kept: Vec<(Value<'a>, R)> = Vec::new();
         let mut last = None;
-        for row in list {
-            total += 1;
-            if !self.filter.matches_row(&row, now) {
-                continue;
+        let mut list = list.inspect(|_| total += 1).filter(|row| self.filter.matches_row(row, now)).fuse();
+        let (mut rows, mut batch) = (Vec::new(), Vec::new());
+        loop {
+            rows.extend(list.by_ref().take(BATCH_ROWS));
+            if rows.is_empty() {
+                break;
             }
-            matching += 1;
-            facets.count(&row);
-            let row = (row.value(column), row);
-            if last.is_some_and(|last: usize| order(&row, &kept[last]).is_gt()) {
-                continue;
-            }
-            kept.push(row);
-            if kept.len() >= end.saturating_mul(2).saturating_add(SPARE_ROWS) {
-                cut(&mut kept);
-                last = Some(end - 1);
+            matching += rows.len();
+            // Reading a key usually misses the cache. In a loop that does nothing else, the misses overlap.
+            batch.extend(rows.drain(..).map(|row| (row.value(column), row)));
+            for row in batch.drain(..) {
+                facets.count(&row.1);
+                if last.is_some_and(|last: usize| order(&row, &kept[last]).is_gt()) {
+                    continue;
+                }
+                kept.push(row);
+                if kept.len() >= end.saturating_mul(2).saturating_add(SPARE_ROWS) {
+                    cut(&mut kept, end);
+                    last = Some(end - 1);
+                }
             }
         }
+        drop(list);
+        let n_before = narrow(&mut kept, self.from.min(end - 1)..end, order);
+        let (from, end) = (self.from - n_before, end - n_before);
         if kept.len() > end {
-            cut(&mut kept);
+            cut(&mut kept, end);
         }
         let facets = facets.terms();
-        if self.from >= kept.len() {
+        if from >= kept.len() {
             kept.clear();
-        } else if self.from > 0 {
-            kept.select_nth_unstable_by(self.from, order);
-            kept.drain(..self.from);
+        } else if from > 0 {
+            kept.select_nth_unstable_by(from, order);
+            kept.drain(..from);
         }
         kept.sort_unstable_by(order);
         let rows = kept.iter().map(|(_, row)| mesos_api::json::to_vec(&row.view())).collect();
@@ -117,6 +132,38 @@ impl Query {
             .ok_or_else(|| QueryError::UnknownSortColumn { column: name.to_owned(), columns: R::COLUMNS })?;
         Ok((column, descending))
     }
+}
+
+/// Removes most rows that do not sort into `window`, and returns how many of them sort before it. Removes nothing if
+/// the sample misleads.
+///
+/// One pass against two bounds from a sample needs half the comparisons of a selection, and reads memory in order
+/// (Floyd and Rivest, "Expected Time Bounds for Selection", 1975).
+fn narrow<T>(rows: &mut Vec<T>, window: Range<usize>, order: impl Fn(&T, &T) -> Ordering) -> usize {
+    let step = rows.len() / SAMPLE_ROWS;
+    if step < 4 {
+        return 0;
+    }
+    // The varying offset keeps a periodic list from biasing the sample.
+    let mut sample: Vec<&T> = (0..SAMPLE_ROWS).map(|n| &rows[n * step + n % step]).collect();
+    sample.sort_unstable_by(|one, other| order(one, other));
+    let rank = |position: usize| position.min(rows.len()) * SAMPLE_ROWS / rows.len();
+    let low = rank(window.start).checked_sub(SAMPLE_MARGIN).and_then(|n| sample.get(n));
+    let high = sample.get(rank(window.end) + SAMPLE_MARGIN);
+    let side = |row| match row {
+        _ if low.is_some_and(|low| order(row, low).is_lt()) => Ordering::Less,
+        _ if high.is_some_and(|high| order(row, high).is_gt()) => Ordering::Greater,
+        _ => Ordering::Equal,
+    };
+    let sides: Vec<Ordering> = rows.iter().map(side).collect();
+    let count = |side| sides.iter().filter(|it| **it == side).count();
+    let (n_before, n_after) = (count(Ordering::Less), count(Ordering::Greater));
+    if n_before > window.start || n_after > rows.len().saturating_sub(window.end) {
+        return 0;
+    }
+    let mut sides = sides.into_iter();
+    rows.retain(|_| sides.next() == Some(Ordering::Equal));
+    n_before
 }
 
 /// Counts column values in order to suggest filter terms.
@@ -228,6 +275,29 @@ mod tests {
         assert_eq!(String::from_utf8(first[1].clone()).unwrap(), r#"{"id":"n92","state":"plain","size":9}"#);
         assert_eq!(window(&query("", "", 99, 1)).rows, [br#"{"id":"n90","state":"fizz"}"#.to_vec()]);
         assert_eq!(window(&query("", "", 100, 5)).rows.len(), 0);
+    }
+
+    #[test]
+    fn a_narrowed_list_contains_the_window() {
+        const N: usize = 4 * SAMPLE_ROWS;
+        let shuffled: Vec<_> = (0..N).map(|n| n * 4999 % N).collect();
+        // Exactly the sampled rows are the smallest.
+        let misleading: Vec<_> = (0..N).map(|n| if n % 4 == n / 4 % 4 { n } else { N + n }).collect();
+        for (list, is_narrowed) in [(shuffled, true), (misleading, false)] {
+            let mut sorted = list.clone();
+            sorted.sort_unstable();
+            for from in [0, N / 2, N - 10, N, 2 * N] {
+                let mut rows = list.clone();
+                let n_before = narrow(&mut rows, from..from + 60, usize::cmp);
+                assert!(from != N / 2 || (rows.len() < N / 4) == is_narrowed);
+                rows.sort_unstable();
+                assert!(rows.iter().skip(from - n_before).take(60).eq(sorted.iter().skip(from).take(60)));
+            }
+        }
+        let rows = |rows, from| {
+            query("", "size", from, rows).window((0..N).map(Number), 0.0, |_| false).unwrap().rows
+        };
+        assert_eq!(rows(60, N / 2), rows(N, 0)[N / 2..][..60]);
     }
 
     #[test]

@@ -22,8 +22,9 @@ pub(crate) struct TaskRow<'a> {
 pub(crate) fn tasks(snapshot: &Snapshot) -> impl Iterator<Item = TaskRow<'_>> {
     let frameworks = snapshot.frameworks.values().chain(&snapshot.completed);
     frameworks.flat_map(move |framework| {
-        let tasks = framework.tasks.values().chain(framework.unreachable_tasks.iter());
-        tasks.chain(&framework.completed_tasks).map(move |task| TaskRow { snapshot, framework, task })
+        // Newest first, so that a window in the default order rejects most rows with one comparison.
+        let tasks = framework.completed_tasks.iter().rev().chain(framework.unreachable_tasks.iter());
+        tasks.chain(framework.tasks.values()).map(move |task| TaskRow { snapshot, framework, task })
     })
 }
 
