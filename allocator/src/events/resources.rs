@@ -44,15 +44,18 @@ impl Allocator {
             return self.recover_from_unknown_framework(framework_id, agent, resources, not_held);
         };
         let mut parts = Vec::new();
-        for (role, part) in resources.allocations() {
-            let part = part.unallocated();
-            let client = self.frameworks[framework.0].clients.get(role.as_str()).copied();
+        // Offers and tasks have one role, so they need no grouping.
+        let only = resources.allocation_role().map(|role| (role, resources));
+        let several = if only.is_none() { resources.allocations() } else { Default::default() };
+        for (role, part) in several.iter().map(|(role, part)| (role.as_str(), part)).chain(only) {
+            let part = part.clone().unallocated();
+            let client = self.frameworks[framework.0].clients.get(role).copied();
             let held = client.and_then(|client| self.agents[agent.0].held.get(&client));
             match client {
                 Some(client) if held.is_some_and(|held| held.resources.contains(&part)) => {
                     parts.push((client, part))
                 }
-                _ => return Err(not_held(&role)),
+                _ => return Err(not_held(role)),
             }
         }
         let refuse_seconds = filters.map(Filters::refuse_seconds);

@@ -54,7 +54,8 @@ struct ClientHistory {
 /// The current round of each agent that has been declined, and the clients that are idle.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rounds {
-    agents: BTreeMap<AgentKey, Round>,
+    /// Indexed by agent slot.
+    agents: Vec<Option<Round>>,
     clients: BTreeMap<ClientKey, ClientHistory>,
     idle: BitSet,
     /// Declines since the last full cycle.
@@ -65,7 +66,10 @@ impl Rounds {
     /// Records that a client used nothing of an offer. `interval` is the allocation interval.
     pub(crate) fn note_decline(&mut self, client: ClientKey, agent: AgentKey, now: Time, interval: Duration) {
         self.n_declines += 1;
-        let round = self.agents.entry(agent).or_default();
+        if self.agents.len() <= agent.0 {
+            self.agents.resize(agent.0 + 1, None);
+        }
+        let round = self.agents[agent.0].get_or_insert_default();
         round.declined.insert(client.0);
         round.overdue_at.get_or_insert(now + interval / OVERDUE_DIVISOR);
         round.expedited = false;
@@ -89,7 +93,7 @@ impl Rounds {
     /// After an expedited offer, the round continues for the idle clients. Otherwise the same few idle
     /// clients would use up the time of every round, and the others would never be asked.
     pub(crate) fn note_usage_change(&mut self, agent: AgentKey) {
-        match self.agents.get_mut(&agent) {
+        match self.agents.get_mut(agent.0).and_then(Option::as_mut) {
             Some(round) if round.expedited => {
                 round.declined.intersect(&self.idle);
                 round.overdue_at = None;
@@ -102,20 +106,20 @@ impl Rounds {
     pub(crate) fn note_offer(&mut self, agent: AgentKey, tier: Tier) {
         if tier == Tier::Declined {
             self.end(agent);
-        } else if let Some(round) = self.agents.get_mut(&agent) {
+        } else if let Some(round) = self.agents.get_mut(agent.0).and_then(Option::as_mut) {
             round.expedited = tier == Tier::Expedited;
         }
     }
 
     pub(crate) fn end(&mut self, agent: AgentKey) {
-        self.agents.remove(&agent);
+        self.agents.get_mut(agent.0).and_then(Option::take);
     }
 
     /// Forgets all of a client's declines.
     pub(crate) fn drop_client(&mut self, client: ClientKey) {
         self.idle.remove(client.0);
         for agent in self.clients.remove(&client).unwrap_or_default().agents.iter() {
-            if let Some(round) = self.agents.get_mut(&AgentKey(agent)) {
+            if let Some(round) = self.agents.get_mut(agent).and_then(Option::as_mut) {
                 round.declined.remove(client.0);
             }
         }
@@ -126,13 +130,17 @@ impl Rounds {
     }
 
     pub(crate) fn is_in_progress(&self, agent: AgentKey) -> bool {
-        self.agents.contains_key(&agent)
+        self.round(agent).is_some()
+    }
+
+    fn round(&self, agent: AgentKey) -> Option<&Round> {
+        self.agents.get(agent.0)?.as_ref()
     }
 
     /// Returns true if a cycle offers the agent to `tier`. Only a full cycle starts the next round, so that
     /// declines without a filter cannot cause a busy loop.
     pub(crate) fn serves(&self, agent: AgentKey, tier: Tier, is_full_cycle: bool, now: Time) -> bool {
-        let Some(round) = self.agents.get(&agent) else { return tier == Tier::Waiting };
+        let Some(round) = self.round(agent) else { return tier == Tier::Waiting };
         match tier {
             Tier::Expedited => self.is_overdue(round, now),
             Tier::Waiting => !self.is_throttled(),
@@ -142,7 +150,7 @@ impl Rounds {
 
     /// Returns the client's tier on the agent. [`Rounds::retain_tier`] is the same for many clients.
     pub(crate) fn tier(&self, client: ClientKey, agent: AgentKey, now: Time) -> Tier {
-        match self.agents.get(&agent) {
+        match self.round(agent) {
             Some(round) if round.declined.contains(client.0) => Tier::Declined,
             Some(round) if self.is_overdue(round, now) && !self.idle.contains(client.0) => Tier::Expedited,
             _ => Tier::Waiting,
@@ -151,7 +159,7 @@ impl Rounds {
 
     /// Narrows `clients` to a tier that is [served](Rounds::serves) on the agent.
     pub(crate) fn retain_tier(&self, clients: &mut BitSet, agent: AgentKey, tier: Tier, now: Time) {
-        let Some(round) = self.agents.get(&agent) else { return };
+        let Some(round) = self.round(agent) else { return };
         match tier {
             Tier::Declined => return clients.intersect(&round.declined),
             Tier::Expedited => clients.subtract(&self.idle),

@@ -34,7 +34,7 @@ impl Master {
         }
         let agents = &self.cluster.agents;
         let (mut features, mut addresses) = (ClusterFeatures::default(), BTreeSet::new());
-        for (id, agent) in &agents.registered {
+        for (id, agent) in agents.registered.iter() {
             addresses.insert(agent.pid.address().ip());
             for feature in self.agent_features.get(id).into_iter().flat_map(|it| &it.missing) {
                 *features.missing.entry(*feature).or_default() += 1;

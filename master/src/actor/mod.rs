@@ -54,7 +54,7 @@ use crate::distribution::Distribution;
 use crate::flags::{BackupFlags, StoreLimits};
 use crate::health::Observer;
 use crate::http::Reads;
-use crate::http::lists::Viewer;
+use crate::http::lists::{Event, Viewer};
 use crate::http::subscribers::Subscribed;
 use crate::metrics::{Gauges, PerFramework, counters};
 
@@ -149,6 +149,8 @@ pub struct Master {
     pub(crate) observer: Option<Pid<Observer>>,
     /// Serves list views and the web UI. Runs while this master leads.
     pub(crate) viewer: Option<Pid<Viewer>>,
+    /// The next batch for the viewer's event history.
+    pub(crate) unsent_events: Vec<Event>,
     /// The event streams of operators.
     pub(crate) subscribed: Subscribed,
     counters: HashMap<Cow<'static, str>, Counter>,
@@ -445,6 +447,7 @@ impl Master {
             for_allocator: Vec::new(),
             observer: None,
             viewer: None,
+            unsent_events: Vec::new(),
             subscribed: Subscribed::default(),
             counters: HashMap::new(),
             admission: Admission::new(setup.bounds),

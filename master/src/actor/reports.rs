@@ -70,8 +70,7 @@ impl Master {
             reports.insert(framework.id.clone(), report);
 
             let in_use = framework.used.keys().take_while(|_| agents.sums.n_inactive > 0);
-            let disconnected =
-                in_use.filter(|id| agents.registered.get(*id).is_some_and(|it| it.is_absent()));
+            let disconnected = in_use.filter(|id| agents.registered.get(id).is_some_and(|it| it.is_absent()));
             let absent = disconnected.chain(agents.recovered.keys()).take(ABSENT_AGENTS_MAX);
             let mut request = ProblemRequest {
                 absent_agents: absent.map(ToString::to_string).collect(),

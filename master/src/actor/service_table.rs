@@ -33,7 +33,7 @@ impl Master {
             for (id, info) in &self.cluster.agents.recovered {
                 agents.insert(id, AgentView { hostname: &info.hostname, pid: None, connected_at: None });
             }
-            for (id, agent) in &self.cluster.agents.registered {
+            for (id, agent) in self.cluster.agents.registered.iter() {
                 let connected_at = (!agent.is_absent()).then_some(agent.connected_at);
                 agents.insert(
                     id,

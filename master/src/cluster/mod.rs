@@ -285,7 +285,7 @@ impl Cluster {
                 recorded: format!("{:?}", self.agents.sums),
             });
         }
-        for (id, agent) in &self.agents.registered {
+        for (id, agent) in self.agents.registered.iter() {
             // While an agent is being removed, a new agent may use its address already.
             if self.agents.at(&agent.pid) != Some(id) && !self.agents.has_pending_write(id) {
                 return Err(InvariantViolation::AgentAddress { id: id.clone(), pid: agent.pid.clone() });

@@ -3,6 +3,7 @@
 mod drain;
 mod health;
 mod identity;
+mod map;
 mod nodes;
 mod register;
 mod remove;
@@ -21,6 +22,7 @@ pub(crate) use identity::Duplicate;
 use imbl::{OrdMap, OrdSet};
 use indexmap::IndexSet;
 use libprocess::{Time, Upid};
+pub(crate) use map::AgentMap;
 use mesos_api::internal::{AgentCondition, RegisterSlaveMessage};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{
@@ -228,7 +230,7 @@ pub(crate) struct LostAgent {
 /// All agents, by state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Agents {
-    pub registered: OrdMap<AgentId, Arc<Agent>>,
+    pub registered: AgentMap,
     pub sums: AgentTotals,
     /// Agents recovered from the registry at failover that have not reregistered yet.
     pub recovered: OrdMap<AgentId, Arc<AgentInfo>>,
@@ -268,12 +270,12 @@ impl Agents {
     /// Copy-on-write: readers that hold the agent keep the old version. Do not use for changes that affect
     /// [`AgentTotals`].
     pub(crate) fn get_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
-        self.registered.get_mut(id).map(Arc::make_mut)
+        self.registered.get_mut(id)
     }
 
     /// Returns the agent and the cluster totals, for updating used resources in both.
     pub(crate) fn with_sums(&mut self, id: &AgentId) -> Option<(&mut Agent, &mut AgentTotals)> {
-        Some((self.registered.get_mut(id).map(Arc::make_mut)?, &mut self.sums))
+        Some((self.registered.get_mut(id)?, &mut self.sums))
     }
 
     /// Modifies an agent's resources or its connected or active state, and keeps the cluster totals in sync.
@@ -306,13 +308,13 @@ impl Agents {
         self.removed.shift_remove(&agent.id);
         self.by_pid.insert(agent.pid.clone(), agent.id.clone());
         self.sums.count(&agent, 1);
-        if let Some(before) = self.registered.insert(agent.id.clone(), Arc::new(agent)) {
+        if let Some(before) = self.registered.insert(Arc::new(agent)) {
             self.sums.count(&before, -1);
         }
     }
 
     pub(crate) fn set_address(&mut self, id: &AgentId, pid: Upid) {
-        if let Some(agent) = self.registered.get_mut(id).map(Arc::make_mut) {
+        if let Some(agent) = self.registered.get_mut(id) {
             let old = std::mem::replace(&mut agent.pid, pid.clone());
             self.free_address(&old, id);
             self.by_pid.insert(pid, id.clone());

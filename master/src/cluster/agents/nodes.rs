@@ -25,9 +25,7 @@ impl Cluster {
     }
 
     fn agents_of_node(&self, node: &str) -> Vec<&Agent> {
-        let prefix = agent_id_prefix(node);
-        let agents = self.agents.registered.range(AgentId::from(prefix.clone())..);
-        agents.take_while(|(id, _)| id.as_str().starts_with(&prefix)).map(|(_, agent)| &**agent).collect()
+        self.agents.registered.with_prefix(agent_id_prefix(node)).collect()
     }
 
     /// Returns whether the node of `from` has a responsive agent at another address.

@@ -58,7 +58,7 @@ impl History {
     fn check_allocator(&mut self) {
         self.held.retain(|_, resources| !resources.is_empty());
         let mut out: BTreeMap<(FrameworkId, AgentId), Resources> = BTreeMap::new();
-        for (id, agent) in &self.cluster.agents.registered {
+        for (id, agent) in self.cluster.agents.registered.iter() {
             for (framework_id, used) in &agent.used {
                 *out.entry((framework_id.clone(), id.clone())).or_default() += used;
             }
@@ -151,7 +151,7 @@ impl History {
         for id in agents.registered.keys() {
             assert!(!agents.has_pending_write(id), "agent {id} waits for the registry, which writes nothing");
         }
-        for (id, agent) in &agents.registered {
+        for (id, agent) in agents.registered.iter() {
             let draining = agents
                 .admin_state(id)
                 .drain

@@ -26,15 +26,20 @@ impl Cluster {
     /// Removes an offer and recovers its resources without notifying the framework.
     pub(crate) fn discard_offer(&mut self, id: &OfferId, filters: Option<Filters>) {
         if let Some(offer) = self.take_offer(id) {
-            let (framework_id, agent_id) = (offer.framework_id().clone(), offer.agent_id().clone());
-            self.recover_offered(&framework_id, &agent_id, Arc::unwrap_or_clone(offer).resources, filters);
+            self.recover_offer(offer, filters);
         }
+    }
+
+    fn recover_offer(&mut self, offer: Arc<OfferRecord>, filters: Option<Filters>) {
+        let (framework_id, agent_id) = (offer.framework_id().clone(), offer.agent_id().clone());
+        self.recover_offered(&framework_id, &agent_id, Arc::unwrap_or_clone(offer).resources, filters);
     }
 
     /// Discards an offer that its framework did not want, and passes the agent on to other frameworks.
     pub(crate) fn decline_offer(&mut self, id: &OfferId, filters: Option<Filters>) {
-        let Some(pass_on) = self.offers.get(id).map(|offer| offer.pass_on()) else { return };
-        self.discard_offer(id, filters);
+        let Some(offer) = self.take_offer(id) else { return };
+        let pass_on = offer.pass_on();
+        self.recover_offer(offer, filters);
         self.allocator(pass_on);
     }
 

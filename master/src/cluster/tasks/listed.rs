@@ -174,7 +174,7 @@ fn read<M: Message + Default>(wire: &[u8]) -> M {
 }
 
 /// Decodes a task state. As in prost, an unknown number maps to the default state.
-fn state_of(number: u64) -> TaskState {
+pub(super) fn state_of(number: u64) -> TaskState {
     // Negative enum values are sign-extended to 64 bits, so keep the low 32 bits.
     TaskState::try_from((number as u32).cast_signed()).unwrap_or_default()
 }

@@ -6,12 +6,18 @@ use mesos_api::internal::StatusUpdate;
 use mesos_api::resources::Resources;
 use mesos_api::secrets::HideSecrets;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, Task, TaskId, TaskInfo, TaskState, TaskStatus};
+use mesos_api::wire::{self, WireValue};
 use prost::Message as _;
+use prost::encoding::{bytes, encode_varint, int32, message};
 
 use super::brief::TaskSummary;
 use super::field;
+use super::listed::state_of;
 
-/// A task. Records are shared with readers, so an update replaces the whole record.
+/// The size of what an update adds to an encoded task besides its status: a key, a length, a state and a UUID.
+const UPDATE_FIELDS_BYTES: usize = 24;
+
+/// A task. Records are shared with readers, so an update is copy-on-write.
 ///
 /// Only the fields that the master uses are stored decoded. The rest of the [`Task`] stays encoded, which
 /// takes a tenth of the memory, and is decoded on demand.
@@ -169,7 +175,6 @@ impl TaskRecord {
     /// Appends the [`Task`] as length-delimited protobuf. The IDs are written after `rest`, where they are
     /// empty, and a decoder merges the two occurrences.
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        use prost::encoding::{encode_varint, message};
         let executor_id = self.executor_id.as_ref();
         let ids = message::encoded_len(field::TASK_ID, &self.task_id)
             + message::encoded_len(field::FRAMEWORK_ID, &self.framework_id)
@@ -217,6 +222,8 @@ impl TaskRecord {
 
     /// Applies a status update. The task takes the agent's latest state, and the history records the update's
     /// own state. A terminal state is final.
+    ///
+    /// The encoded task is edited field by field. Decoding it would allocate for every resource and earlier status.
     pub(crate) fn update(record: &mut Arc<Self>, update: &StatusUpdate) -> Transition {
         let status = &update.status;
         let latest = match update.latest_state {
@@ -224,30 +231,42 @@ impl TaskRecord {
             None => status.state(),
         };
         let (before, held_resources) = (record.state, record.holds_resources());
-        let mut task = record.to_task();
-        if !before.is_terminal() {
-            task.state = latest.into();
-        }
-        let was_explained = task.statuses.last().is_some_and(|last| !holds_resources(last.state()));
+        let state = if before.is_terminal() { before } else { latest };
+        let statuses = wire::fields(&record.rest).enumerate().filter(|(_, it)| it.number == field::STATUSES);
+        let last =
+            statuses.enumerate().last().map(|(n_earlier, (at, it))| (n_earlier, at, status_state(it.value)));
+        let was_explained = last.is_some_and(|(.., state)| !holds_resources(state));
         // The history is only for display: keep one entry per state, and drop the framework's opaque data.
-        let mut entry: TaskStatus = status.clone();
-        entry.data = None;
-        let added_to_history = match task.statuses.last_mut() {
-            Some(last) if last.state == entry.state => {
-                *last = entry;
-                false
+        let replaced = last.filter(|(.., state)| *state == status.state());
+        let added_to_history = replaced.is_none();
+        let without_data = status.data.is_some().then(|| TaskStatus { data: None, ..status.clone() });
+        let entry = without_data.as_ref().unwrap_or(status);
+
+        let mut rest = Vec::with_capacity(record.rest.len() + entry.encoded_len() + UPDATE_FIELDS_BYTES);
+        for (n, it) in wire::fields(&record.rest).enumerate() {
+            let is_outdated = match it.number {
+                field::STATE => true,
+                field::STATUS_UPDATE_STATE | field::STATUS_UPDATE_UUID => update.uuid.is_some(),
+                _ => replaced.is_some_and(|(_, at, _)| at == n),
+            };
+            if !is_outdated {
+                rest.extend_from_slice(it.whole);
             }
-            _ => {
-                task.statuses.push(entry);
-                true
-            }
-        };
+        }
+        int32::encode(field::STATE, &state.into(), &mut rest);
+        message::encode(field::STATUSES, entry, &mut rest);
+        let record = Arc::make_mut(record);
         // Only updates with a uuid are acknowledged, so only these count as forwarded.
         if let Some(uuid) = &update.uuid {
-            task.status_update_state = Some(status.state);
-            task.status_update_uuid = Some(uuid.clone());
+            int32::encode(field::STATUS_UPDATE_STATE, &status.state, &mut rest);
+            bytes::encode(field::STATUS_UPDATE_UUID, uuid, &mut rest);
+            record.forwarded = Some(status.state());
         }
-        *record = Arc::new(TaskRecord::with_resources(task, record.resources.clone()));
+        if last.is_none() || replaced.is_some_and(|(n_earlier, ..)| n_earlier == 0) {
+            record.first_status_time = Some(status.timestamp());
+        }
+        (record.state, record.rest) = (state, rest.into_boxed_slice());
+        (record.json, record.v1_json, record.brief) = Default::default();
         Transition {
             changed: record.state != before,
             added_to_history,
@@ -271,6 +290,15 @@ impl TaskRecord {
     fn read<M: prost::Message + Default>(&self) -> M {
         // Cannot fail: the bytes were encoded by this master or validated earlier.
         M::decode(&*self.rest).unwrap_or_default()
+    }
+}
+
+/// Returns the state in an encoded [`TaskStatus`].
+fn status_state(status: WireValue<'_>) -> TaskState {
+    let WireValue::Bytes(status) = status else { return TaskState::default() };
+    match wire::fields(status).filter(|it| it.number == field::STATUS_STATE).last().map(|it| it.value) {
+        Some(WireValue::Varint(number)) => state_of(number),
+        _ => TaskState::default(),
     }
 }
 
@@ -340,6 +368,23 @@ mod tests {
             TaskRecord::update(&mut task, &update(state, None, false));
         }
         assert_eq!(states(&task), [TaskStarting, TaskRunning, TaskFinished]);
+    }
+
+    #[test]
+    fn an_updated_record_equals_a_new_one_and_does_not_grow() {
+        let labeled = Task { name: "web".into(), user: Some("u".into()), ..Task::default() };
+        let mut task = Arc::new(TaskRecord::from(labeled));
+        let updates =
+            [(TaskStarting, false), (TaskStarting, true), (TaskRunning, true), (TaskRunning, false)];
+        for (n, (state, has_uuid)) in (0..).zip(updates) {
+            let mut update = update(state, None, has_uuid);
+            update.status.timestamp = Some(f64::from(n));
+            TaskRecord::update(&mut task, &update);
+            let parts = |it: &TaskRecord| (it.state, it.forwarded, it.first_status_time, it.rest.len());
+            let new = TaskRecord::from(task.to_task());
+            assert_eq!((parts(&task), task.brief()), (parts(&new), new.brief()));
+        }
+        assert_eq!((&*task.brief().name, task.first_status_time()), ("web", Some(1.0)));
     }
 
     #[test]

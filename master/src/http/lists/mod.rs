@@ -30,6 +30,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use error::QueryError;
+pub(crate) use events::Event;
 use events::Events;
 use filter::Filter;
 use history::History;

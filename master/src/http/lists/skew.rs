@@ -74,7 +74,7 @@ impl SkewMonitor {
         let n_turns = all.len().div_ceil(AGENTS_PER_ROUND).max(1);
         let in_turn = all.iter().skip(self.round as usize % n_turns).step_by(n_turns);
         let outliers = self.offsets.outliers().into_iter().filter_map(|(daemon, _)| match daemon {
-            Daemon::Agent(id) => all.get_key_value(&id),
+            Daemon::Agent(id) => all.get(&id).map(|agent| (&agent.id, agent)),
             Daemon::Leader | Daemon::Standby(_) => None,
         });
         let agents = in_turn

@@ -23,6 +23,9 @@ use crate::actor::Master;
 use crate::cluster::ClusterChange;
 use crate::http::views::Snapshot;
 
+/// The number of events after which the master sends them to the viewer, even if no view is requested.
+const EVENT_BATCH_SIZE: usize = 64;
+
 pub(crate) struct Viewer {
     master: Pid<Master>,
     allocator: Pid<AllocatorProcess>,
@@ -46,6 +49,7 @@ impl Process for Viewer {
 impl Master {
     pub(crate) fn start_viewer(&mut self, ctx: &mut Context<Self>) {
         let Some(allocator) = self.allocator.clone().filter(|_| self.setup.has_lists) else { return };
+        self.unsent_events.clear();
         let viewer = Viewer {
             master: ctx.pid(),
             allocator,
@@ -74,10 +78,10 @@ impl Master {
         let permissions = self.permissions(&request);
         let view = request.rest.first().map_or("", String::as_str);
         if view == "why" {
+            let snapshot = self.snapshot_for_viewer();
             let Some(viewer) = &self.viewer else {
                 return Response::new(StatusCode::SERVICE_UNAVAILABLE).into();
             };
-            let snapshot = Snapshot::of(self);
             return ctx
                 .dispatch(viewer, move |viewer, ctx| viewer.why(request, permissions, snapshot, ctx))
                 .flatten()
@@ -87,11 +91,11 @@ impl Master {
             Ok(wanted) => wanted,
             Err(why) => return Response::text(StatusCode::BAD_REQUEST, why.to_string()).into(),
         };
+        let snapshot = self.snapshot_for_viewer();
         let Some(viewer) = &self.viewer else { return Response::new(StatusCode::SERVICE_UNAVAILABLE).into() };
         if request.query.contains_key("follow") {
             return ctx.dispatch(viewer, move |viewer, ctx| viewer.follow(wanted, permissions, ctx)).into();
         }
-        let snapshot = Snapshot::of(self);
         ctx.dispatch(viewer, move |viewer, ctx| viewer.answer(request, permissions, wanted, snapshot, ctx))
             .flatten()
             .into()
@@ -129,10 +133,29 @@ impl Master {
 impl Master {
     /// Records a change in the event history.
     pub(crate) fn report(&mut self, change: &ClusterChange, ctx: &mut Context<Self>) {
-        if let Some(viewer) = &self.viewer {
-            let event = Event::of(change, &self.cluster, ctx.wall_time());
-            viewer.call(move |viewer, _| Arc::make_mut(&mut viewer.events).push(event));
+        if self.viewer.is_some() {
+            self.unsent_events.push(Event::of(change, &self.cluster, ctx.wall_time()));
         }
+        // A message for each event would wake the viewer's thread three times per task.
+        if self.unsent_events.len() >= EVENT_BATCH_SIZE {
+            self.send_events();
+        }
+    }
+
+    fn send_events(&mut self) {
+        let events = std::mem::take(&mut self.unsent_events);
+        if let Some(viewer) = self.viewer.as_ref().filter(|_| !events.is_empty()) {
+            viewer.call(move |viewer, _| {
+                let history = Arc::make_mut(&mut viewer.events);
+                events.into_iter().for_each(|event| history.push(event));
+            });
+        }
+    }
+
+    /// Takes a snapshot. The viewer gets all earlier events before it.
+    fn snapshot_for_viewer(&mut self) -> Snapshot {
+        self.send_events();
+        Snapshot::of(self)
     }
 }
 
@@ -245,7 +268,7 @@ impl Viewer {
     /// Adds a sample to the history and updates the start times of problems.
     fn sample(&mut self, ctx: &mut Context<Self>) {
         ctx.delay(history::INTERVAL, Self::sample);
-        let snapshot = ctx.dispatch(&self.master, |master, _| Snapshot::of(master));
+        let snapshot = ctx.dispatch(&self.master, |master, _| master.snapshot_for_viewer());
         ctx.then(snapshot, |viewer, snapshot, ctx| {
             let Ok(snapshot) = snapshot else { return };
             let seen = viewer.unfiltered_view_snapshot(snapshot, ctx);
@@ -317,8 +340,8 @@ impl Viewer {
         which: fn(&mut Tabs, &Scope, u64, f64) -> RenderBatch,
         ctx: &mut Context<Self>,
     ) {
-        let snapshot =
-            ctx.dispatch(&self.master, |master, ctx| master.catch_up(ctx).then(|| Snapshot::of(master)));
+        let snapshot = ctx
+            .dispatch(&self.master, |master, ctx| master.catch_up(ctx).then(|| master.snapshot_for_viewer()));
         ctx.then(snapshot, move |viewer, snapshot, ctx| {
             let Some(snapshot) = snapshot.ok().flatten() else { return };
             let whole = viewer.unfiltered_view_snapshot(snapshot, ctx);

@@ -310,7 +310,7 @@ mod tests {
         };
         let agent = seen.agents.values().next().unwrap().clone();
         let operations = ["dev", "prod"].map(operation).into_iter().collect();
-        seen.agents.insert(agent.id.clone(), Arc::new(Agent { operations, ..(*agent).clone() }));
+        seen.agents.insert(Arc::new(Agent { operations, ..(*agent).clone() }));
         let acls = r#"{"view_roles":[{"principals":{"values":["guest"]},"roles":{"values":["dev"]}},
                                      {"principals":{"values":["guest"]},"roles":{"type":"NONE"}}]}"#;
         let acls = Some(Arc::new(acls.parse().unwrap()));

@@ -69,7 +69,7 @@ impl Snapshot {
                 ..limited_agent(agent, &permissions)
             })
         };
-        self.agents = self.agents.iter().map(|(id, agent)| (id.clone(), limited_agent(agent))).collect();
+        self.agents = self.agents.map(limited_agent);
         self.sums = AgentTotals::of(self.agents.values().map(AsRef::as_ref));
         let lost = self.lost.iter().map(|(id, lost)| {
             let last = lost.last.as_ref().map(&limited_agent);

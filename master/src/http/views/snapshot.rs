@@ -14,7 +14,7 @@ use mesos_registry::{AgentAdminState, ByAge, LineageConflict, Registry};
 
 use crate::actor::Master;
 use crate::actor::reports::Report;
-use crate::cluster::agents::{Agent, AgentTotals, Duplicate, LostAgent};
+use crate::cluster::agents::{AgentMap, AgentTotals, Duplicate, LostAgent};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::offers::{InverseOffers, Offers};
 
@@ -41,7 +41,7 @@ pub(crate) struct Snapshot {
     pub(crate) allowed_roles: Option<Vec<String>>,
     pub(crate) frameworks: OrdMap<FrameworkId, Arc<Framework>>,
     pub(crate) completed: Vector<Arc<Framework>>,
-    pub(crate) agents: OrdMap<AgentId, Arc<Agent>>,
+    pub(crate) agents: AgentMap,
     pub(crate) sums: AgentTotals,
     pub(crate) recovered: OrdMap<AgentId, Arc<AgentInfo>>,
     pub(crate) admin_states: OrdMap<AgentId, AgentAdminState>,

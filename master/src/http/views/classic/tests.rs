@@ -69,6 +69,8 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
     framework.tasks = (0..n_tasks).map(|n| task(n, n_agents)).map(|it| (it.task_id.clone(), it)).collect();
     framework.completed_tasks = (n_tasks..2 * n_tasks).map(|n| task(n, n_agents)).collect();
     framework.used = (0..n_agents).map(agent).map(|it| (it.id.clone(), it.total_used())).collect();
+    let mut agents = crate::cluster::agents::AgentMap::default();
+    (0..n_agents).for_each(|n| drop(agents.insert(agent(n))));
     Snapshot {
         directory: None,
         permissions: Default::default(),
@@ -84,7 +86,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         allowed_roles: None,
         frameworks: OrdMap::unit(framework.id.clone(), Arc::new(framework)),
         completed: Vector::new(),
-        agents: (0..n_agents).map(agent).map(|it| (it.id.clone(), it)).collect(),
+        agents,
         sums: Default::default(),
         recovered: OrdMap::new(),
         admin_states: OrdMap::new(),
