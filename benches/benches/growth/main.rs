@@ -2,7 +2,7 @@
 //! 100,000 agents, tasks, apps or waiting jobs. A run of all parts rewrites `docs/pictures/growth.svg`.
 //!
 //! A cost is the CPU time of the [simulated cluster](mesos_benches::simulated) from the event until its consequences are
-//! handled. It is the lower quartile of the samples, because up to half of them coincide with periodic work. That work is
+//! handled. It is the lower quartile of the samples, because many of them coincide with periodic work. That work is
 //! printed as "an idle second".
 //!
 //! - `agents`: the framework holds an offer for every agent.
@@ -32,6 +32,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// The bound for the cost at the largest size, relative to the smallest. A logarithm grows by 1.7, and the rest allows for
 /// cache misses. Linear growth would be 100.
 const GROWTH_MAX: f64 = 3.0;
+/// The quantile of the samples that counts as the cost.
+const QUANTILE: f64 = 0.25;
 /// Enough virtual time for a change to an app, including the publication of its endpoints.
 const APP_STEP: Duration = Duration::from_millis(180);
 
@@ -59,7 +61,7 @@ impl Panel {
         mut run: impl FnMut(usize) -> Result<()>,
     ) -> Result<()> {
         let mut costs = (0..n_samples()).map(|n| cpu_us(|| run(n))).collect::<Result<Vec<_>>>()?;
-        self.add(event, size, percentile(&mut costs, 0.25));
+        self.add(event, size, percentile(&mut costs, QUANTILE));
         Ok(())
     }
 }
@@ -204,18 +206,20 @@ fn apps(panel: &mut Panel) -> Result<()> {
             n_apps = end;
         }
         panel.measure("read an app", size, |n| expect("instances", n_running(cluster, first + n)?, 1))?;
-        panel.measure("replace an instance", size, |n| {
-            let path = format!("{APPS}/app-{}/tasks", first + n);
-            change(cluster, Method::DELETE, &path, Value::Null, first + n, 1)
-        })?;
-        panel.measure("scale an app", size, |n| {
-            let path = format!("{APPS}/app-{}", first + n);
-            change(cluster, Method::PUT, &path, json!({"instances": 2}), first + n, 2)
-        })?;
-        finish_deployments(cluster)?;
-        panel.measure("create an app", size, |n| {
-            change(cluster, Method::POST, APPS, app(size + n), size + n, 1)
-        })?;
+        // The events take turns. Otherwise the periodic reconciliation of all tasks, which takes 5 s at the largest size, could
+        // coincide with most samples of one event.
+        let mut costs = [const { Vec::new() }; 3];
+        for (old, new) in (first..).zip(size..).take(n_samples()) {
+            let (path, tasks) = (format!("{APPS}/app-{old}"), format!("{APPS}/app-{old}/tasks"));
+            costs[0].push(cpu_us(|| change(cluster, Method::DELETE, &tasks, Value::Null, old, 1))?);
+            costs[1].push(cpu_us(|| change(cluster, Method::PUT, &path, json!({"instances": 2}), old, 2))?);
+            costs[2].push(cpu_us(|| change(cluster, Method::POST, APPS, app(new), new, 1))?);
+        }
+        for (event, costs) in
+            ["replace an instance", "scale an app", "create an app"].into_iter().zip(&mut costs)
+        {
+            panel.add(event, size, percentile(costs, QUANTILE));
+        }
         n_apps += n_samples();
         finish_deployments(cluster)?;
         idle(cluster, size)?;
