@@ -40,6 +40,8 @@ use crate::upid::{Address, NOWHERE, Upid};
 const RETIRED_TICKS: u32 = 4;
 /// How long an `ask` waits after its receiver's exit, if the reply may be arriving over another link.
 const REPLY_GRACE: Duration = Duration::from_secs(1);
+/// How long an exit waits for the messages on another link.
+const EXIT_DELAY: Duration = Duration::from_millis(200);
 /// Bodies up to this size are copied, so that a process that keeps one does not keep the whole read buffer.
 const COPIED: usize = 256;
 /// Bodies from a read of up to this size are also copied, because other links share the rest of that buffer.
@@ -230,6 +232,7 @@ impl Connection {
             next_epoch: None,
             unread: Bytes::new(),
             exit_reason: None,
+            exit_order: ExitOrder::Unchecked,
             trace: None,
         };
         let reader = async {
@@ -253,6 +256,13 @@ impl Connection {
                     yield_to_worker().await;
                     continue;
                 }
+                if receiver.exit_order == ExitOrder::MustWait {
+                    sleep(EXIT_DELAY).await;
+                    worker::flush_inbox();
+                    receiver.exit_order = ExitOrder::HasWaited;
+                    continue;
+                }
+                receiver.exit_order = ExitOrder::Unchecked;
                 if counted || bytes.len() >= STEP {
                     counted = bytes.len() >= STEP;
                     self.count_half_read(bytes.len());
@@ -408,11 +418,21 @@ struct Receiver {
     epoch: Option<Epoch>,
     /// An epoch that must begin before the next frame is handled.
     next_epoch: Option<Epoch>,
-    /// The complete frames after the start of that epoch.
+    /// The complete frames after the start of that epoch, or from an exit that must wait.
     unread: Bytes,
     /// What extensions have said about the next frame.
     exit_reason: Option<ExitReason>,
     trace: Option<TraceContext>,
+    exit_order: ExitOrder,
+}
+
+/// After a simultaneous open, a peer reports exits on this link, but sends its messages on another. The exits of each
+/// read then wait for [`EXIT_DELAY`], so that they do not overtake the last messages of their processes.
+#[derive(PartialEq)]
+enum ExitOrder {
+    Unchecked,
+    MustWait,
+    HasWaited,
 }
 
 /// A name interned by the peer, with its cached PIDs.
@@ -425,7 +445,8 @@ struct ResolvedName {
 }
 
 impl Receiver {
-    /// Handles all complete frames in `bytes` and leaves the rest, or stops after the start of an epoch. Returns true if any was not a keepalive.
+    /// Handles all complete frames in `bytes` and leaves the rest, or stops after the start of an epoch or before an exit
+    /// that must wait. Returns true if any was not a keepalive.
     fn receive(&mut self, bytes: &mut BytesMut) -> Result<bool, FrameError> {
         let mut asked = false;
         loop {
@@ -439,7 +460,7 @@ impl Receiver {
             // If the node has shut down, drop the messages.
             let Some(node) = self.transport.node() else { return Ok(asked) };
             let mut rest = &chunk[..];
-            while let Some(frame) = frame::next(&mut rest)? {
+            while let (from_frame, Some(frame)) = (rest, frame::next(&mut rest)?) {
                 asked |= !matches!(frame, Frame::Keepalive);
                 match frame {
                     Frame::Message(envelope) if envelope.to == EXTENSION => {
@@ -453,6 +474,14 @@ impl Receiver {
                     Frame::Keepalive => {}
                     Frame::Forget => self.names.forget(),
                     Frame::Link(id) => self.link(&node, id),
+                    Frame::Exited(_)
+                        if self.exit_order == ExitOrder::Unchecked
+                            && self.epoch.is_none()
+                            && self.peer.has_two_links() =>
+                    {
+                        (self.exit_order, self.unread) = (ExitOrder::MustWait, chunk.slice_ref(from_frame));
+                        return Ok(asked);
+                    }
                     Frame::Exited(id) => {
                         let reason = self.exit_reason.take().unwrap_or(ExitReason::Unknown);
                         if self.peer.has_two_links() {
