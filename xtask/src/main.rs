@@ -68,6 +68,7 @@ const TASKS: &[Task] = &[
                  tests/compat/jvm/run target/debug/mesos target/debug/libmesos.so \"$@\"",
     },
     suite!("guides", "guides", "Build and run the program of each guide as a package outside the workspace"),
+    suite!("reference", "reference", "Compare the book's reference pages with the binary; takes [update]"),
     suite!("ui", "e2e/ui", "Test the web UI in Chromium"),
     suite!("failover", "privileged/failover", "Test master failover across network namespaces (root)"),
     suite!(
@@ -82,6 +83,22 @@ const TASKS: &[Task] = &[
         about: "Check the links of the documentation and run its listings (root)",
         script: "cargo test --workspace --no-run; cargo build --workspace
                  tests/privileged/book/run target/debug/mesos \"$@\"",
+    },
+    Task {
+        name: "release",
+        about: "Build the static binary, the .deb, the .rpm and checksums; takes [--profile NAME] [--out DIR]",
+        script: "packaging/release \"$@\"",
+    },
+    Task {
+        name: "packages",
+        about: "Install, upgrade and remove the .deb and the .rpm under systemd in QEMU (root)",
+        script: "cargo build; tests/privileged/vm/run target/debug/mesos package_deb package_rpm",
+    },
+    Task {
+        name: "crates",
+        about: "Package libprocess, the API and the driver for crates.io, and build each from its archive",
+        script: "cargo package -p libprocess-macros -p libprocess -p mesos-api -p mesos-auth -p mesos-detector \
+                 -p mesos-driver \"$@\"",
     },
     Task {
         name: "vendor-ui",
