@@ -34,7 +34,7 @@ pub struct AppRow {
     /// Whether the row is a pod. Its resources are then the sum over its containers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_pod: bool,
-    /// `unknown`, `canary`, `paused`, `delayed`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
+    /// `unknown`, `canary`, `paused`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -113,7 +113,7 @@ impl Planner {
             booking.parts.iter().filter_map(|it| self.nodes.get(&it.agent_id)).map(Node::host),
         );
         if booking.start == self.outlook.at {
-            format!("the master has yet to offer {hosts}")
+            format!("it is waiting for the master to allocate {hosts}")
         } else if booking.is_predictable {
             format!("it has a reservation on {hosts}")
         } else {
@@ -140,7 +140,7 @@ impl Planner {
         } else if !fits(&|it| is_available(it) && !self.offers.is_withheld(it.id(), role, now)) {
             (
                 Reason::Resources,
-                "nodes that it needs are free, but the master does not offer them to its role",
+                "nodes that it needs are free, but the master does not allocate them to its role",
             )
         } else {
             (

@@ -98,7 +98,7 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
     } else if managed.has_completed() {
         "finished"
     } else if managed.to_launch > 0 && managed.delay.until > now {
-        "delayed"
+        "crashing"
     } else if managed.to_launch > 0 {
         "waiting"
     } else if services.deployments.iter().any(|deployment| deployment.affects(id)) {
@@ -156,7 +156,7 @@ enum FilterError {
 }
 
 /// Returns whether a row matches every term. A term is a substring of the ID or a field filter such as
-/// `state:waiting,delayed`, optionally prefixed with `not:`.
+/// `state:waiting,crashing`, optionally prefixed with `not:`.
 fn matches(row: &Map<String, Value>, filter: &[&str]) -> Result<bool, FilterError> {
     let text = |name: &str| row.get(name).and_then(Value::as_str).unwrap_or_default();
     let mut all = true;
@@ -199,7 +199,7 @@ mod tests {
         for (filter, expected) in [
             ("", true),
             ("web", true),
-            ("web state:waiting,delayed", true),
+            ("web state:waiting,crashing", true),
             ("not:state:waiting", false),
             ("not:db", true),
             ("id:=/shop", false),

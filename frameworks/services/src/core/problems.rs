@@ -208,7 +208,7 @@ impl Diagnosis<'_> {
                     service.tasks().into_iter().flat_map(|task| task.ports).filter_map(|port| port.host);
                 let ports: Vec<_> =
                     ports.map(|port| if port == 0 { "any".to_owned() } else { port.to_string() }).collect();
-                format!("its ports ({}) are in use or not offered", ports.join(", "))
+                format!("its ports ({}) are in use or outside the agents' port ranges", ports.join(", "))
             }
             Mismatch::AgentMaintenance => "agents are in a maintenance window".to_owned(),
             _ => return None,

@@ -93,7 +93,7 @@ impl Jobs {
             // A launched task must be killed before the run can finish.
             match self.runs.get(&id).and_then(|run| run.task()) {
                 Some(_) => self.stop(&id, now),
-                None => self.finish(&id, false, "timed out waiting for a matching offer", now),
+                None => self.finish(&id, false, "timed out waiting for an agent with room", now),
             }
         }
     }
