@@ -2,7 +2,7 @@
 
 import { render } from './vendor/preact.mjs'
 import { useEffect, useRef, useState } from './vendor/hooks.mjs'
-import { setMasters, useConnection, useView } from './live.js'
+import { setMasters, useConnection, useDocument, useView } from './live.js'
 import { Age, Empty, Page, address, html, showShortcuts, useAddress, useKey } from './parts.js'
 import { Keys } from './keys.js'
 import { number } from './words.js'
@@ -10,10 +10,13 @@ import { Overview } from './pages/overview.js'
 
 const pages = [
   [['', 'Overview', 'problems', 'o'], ['map', 'Map', '', 'm']],
-  [['apps', 'Apps', '', 'p'], ['deployments', 'Deployments', '', 'd'], ['queue', 'Queue', '', 'q'], ['jobs', 'Jobs', '', '']],
+  [['apps', 'Apps', '', 'p'], ['queue', 'Batch jobs', '', 'q'], ['jobs', 'Scheduled jobs', '', ''], ['deployments', 'Deployments', '', 'd']],
   [['agents', 'Agents', 'agents', 'a'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's']],
   [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['actors', 'Actors', '', ''], ['flags', 'Flags', '', '']],
 ]
+
+/** On a phone, these pages are links below the search field. The others are only in the menu. */
+const primary = ['', 'apps', 'queue', 'jobs']
 
 /** The detail page of each list. */
 const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job', queue: 'batch-job' }
@@ -55,6 +58,8 @@ const Account = ({ principal, closed, session }) => html`
 function Sidebar({ summary, path }) {
   const { live, since, error, account } = useConnection()
   const toggleTheme = useTheme()
+  // `version` is the API level. An upgrade of the master reconnects, which changes `live`.
+  const version = useDocument(live && '/version', live)?.implementation?.version
   return html`<header class="side">
     <div class="cluster">
       <b>${summary?.cluster ?? 'Mesos'}</b>
@@ -68,9 +73,10 @@ function Sidebar({ summary, path }) {
     </div>
     <${Search} />
     <nav class="pages" id="pages" popover aria-label="Pages">${pages.map(group => html`<div>${group.map(([to, name, count]) => html`
-      <a href=${address(to)} aria-current=${(path[0] ?? '') === to ? 'page' : undefined} onClick=${() => document.querySelector('#pages:popover-open')?.hidePopover()}>${name}
+      <a href=${address(to)} class=${primary.includes(to) ? 'primary' : undefined} aria-current=${(path[0] ?? '') === to ? 'page' : undefined} onClick=${() => document.querySelector('#pages:popover-open')?.hidePopover()}>${name}
         ${count && (count !== 'problems' || summary?.problems > 0) && html` <span class=${count === 'problems' ? 'bad' : ''}>${summary ? number(summary[count]?.length ?? summary[count]) : ''}</span>`}</a>`)}</div>`)}
-      <div class="own"><button onClick=${showShortcuts}>Settings</button>${account && html`<${Account} ...${account} />`}</div>
+      <div class="own"><button onClick=${showShortcuts}>Settings</button>${account && html`<${Account} ...${account} />`}
+        ${version && html`<span class="muted">Version ${version}</span>`}</div>
     </nav>
   </header>`
 }
@@ -84,12 +90,25 @@ const kinds = [
 const MAX_RESULTS = 5
 
 /** Ranks name matches before ID matches, because IDs contain many short strings by chance. Prefix matches rank first. */
-function topMatches(rows, text, link) {
+function topMatches(links, text) {
   const place = ([, name]) => (name.toLowerCase().indexOf(text.toLowerCase()) + 1 || Infinity) + name.length / 1000
-  return [...rows].map(link).sort((one, other) => place(one) - place(other) || 0).slice(0, MAX_RESULTS)
+  return links.toSorted((one, other) => place(one) - place(other) || 0).slice(0, MAX_RESULTS)
 }
 
-/** Searches agents, tasks and frameworks by name and ID. */
+/** Returns `{ text, groups, error }` for the latest search that has finished. */
+function useWorkloads(text) {
+  const [found, set] = useState({ groups: [] })
+  useEffect(() => {
+    if (!text) return set({ groups: [] })
+    let isDone = false
+    import('./search.js').then(({ findWorkloads }) => findWorkloads(text)).catch(({ message }) => ({ groups: [], error: message }))
+      .then(found => isDone || set({ ...found, text }))
+    return () => { isDone = true }
+  }, [text])
+  return found
+}
+
+/** Searches apps, jobs, agents, tasks and frameworks by name and ID. */
 function Search() {
   const [typed, type] = useState('')
   const [text, search] = useState('')
@@ -102,7 +121,11 @@ function Search() {
     return () => clearTimeout(timer)
   }, [typed])
   const groups = kinds.map(([view, link]) => [view, useView(text ? { view, filter: text, rows: 4 * MAX_RESULTS } : undefined), link])
-  const found = text ? groups.flatMap(([view, shown, link]) => topMatches(shown?.rows.values() ?? [], text, link).map(row => [view, ...row])) : []
+  const workloads = useWorkloads(text)
+  const hasExactMatch = ([, links]) => links.some(([to, name]) => name === text || name.endsWith(`/${text}`) || to === `#/queue/${text}`)
+  const found = !text ? [] : [...workloads.groups, ...groups.map(([view, shown, link]) => [view, [...shown?.rows.values() ?? []].map(link)])]
+    .sort((one, other) => hasExactMatch(other) - hasExactMatch(one))
+    .flatMap(([view, links]) => topMatches(links, text).map(row => [view, ...row]))
   useEffect(() => {
     if (!text) return list.current.hidePopover()
     const box = field.current.getBoundingClientRect()
@@ -110,7 +133,7 @@ function Search() {
     list.current.showPopover()
   }, [text])
   // A fast typist can press Enter before the results arrive.
-  const isFound = typed.trim() === text && groups.every(([, shown]) => shown?.filter === text)
+  const isFound = typed.trim() === text && workloads.text === text && groups.every(([, shown]) => shown?.filter === text)
   useEffect(() => {
     if (!opens || !isFound) return
     open(false)
@@ -129,10 +152,11 @@ function Search() {
     event.preventDefault()
   }
   return html`<search class="field icon i-search">
-    <input ref=${field} type="search" aria-label="Search everything" placeholder="Search" value=${typed} onInput=${event => { type(event.target.value); open(false) }} onKeyDown=${down} />
+    <input ref=${field} type="search" aria-label="Search everything" placeholder="Find an app or job" value=${typed} onInput=${event => { type(event.target.value); open(false) }} onKeyDown=${down} />
     <kbd>/</kbd>
     <div ref=${list} class="found" popover="manual">
-      ${found.length === 0 && html`<h2>No results.</h2>`}
+      ${found.length === 0 && html`<h2>${isFound ? 'No results.' : 'Searching…'}</h2>`}
+      ${workloads.error && html`<h2>Some apps and jobs could not be searched: ${workloads.error}</h2>`}
       ${found.map(([view, to, name, note], n) => html`${found[n - 1]?.[0] !== view && html`<h2>${view}</h2>`}
         <a href=${to} aria-selected=${n === picked ? 'true' : undefined} onClick=${leave}>${name} <span>${note}</span></a>`)}
     </div>

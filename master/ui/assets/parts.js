@@ -122,7 +122,7 @@ export function press(event) {
 const icons = {
   connected: 'running', leader: 'running', elected: 'running', killing: 'draining', starting: 'staging', standby: 'staging', recovering: 'staging', joining: 'staging',
   disconnected: 'unreachable', lost: 'failed', error: 'failed', dropped: 'failed', gone: 'unreachable', ended: 'finished', drained: 'deactivated',
-  planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', suspended: 'deactivated', scheduled: 'deactivated', delayed: 'warning',
+  planned: 'draining', down: 'deactivated', up: 'running', unknown: 'staging', waiting: 'staging', deploying: 'staging', canary: 'staging', paused: 'warning', suspended: 'deactivated', scheduled: 'deactivated', crashing: 'failed',
   succeeded: 'finished', new: 'deactivated', past: 'deactivated', removed: 'deactivated',
   pending: 'staging', completing: 'draining', completed: 'finished', cancelled: 'killed', timeout: 'failed', node_fail: 'unreachable', out_of_memory: 'failed',
 }
@@ -199,12 +199,18 @@ export const Tabs = ({ label, of, at }) => html`<nav class="tabs" aria-label=${l
 
 export const Empty = ({ title, children }) => html`<p class="empty"><b>${title}</b> ${children}</p>`
 
+export const NoAgents = () => html`<${Empty} title="No agents are registered.">In a cluster from <code>mesos init</code>, add a machine with <code>mesos join</code>. Otherwise, run <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code><//>`
+
 /** Quotes a word for a shell. */
 export const quoted = text => /^[\w:/.,=@%+-]*$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 
-/** Links to the logs, tasks and events of an app or job. They include its terminated tasks. */
-export function OwnerLinks({ kind, id }) {
-  const filter = `${kind}:${/\s/.test(id) ? `"${id}"` : id}`
+/** The filter for the tasks and events of an app or job, including its terminated tasks. */
+export const ownerFilter = (kind, id) => `${kind}:${/\s/.test(id) ? `"${id}"` : id}`
+
+export function OwnerLinks({ filter }) {
   const link = (page, text) => html`<a class="within" href=${address(page, { filter })}>${text}</a>`
-  return html`${link('log', 'Logs')}, ${link('tasks', 'tasks')}, ${link('events', 'events')}`
+  return html`${link('tasks', 'Tasks')}, ${link('events', 'events')}`
 }
+
+/** The link from a row of a list to its logs. */
+export const LogLink = ({ to, of }) => html`<a href=${to} aria-label="Logs of ${of}">Logs</a>`

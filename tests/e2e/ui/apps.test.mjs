@@ -30,7 +30,7 @@ before(async () => {
   cluster = await Cluster.start({ agents: 3, flags: ['--services', '--services_port=0'] })
   await until('the scheduler of services answers', () => services('/apps'))
   await services('/apps', { ...sleeps, id: '/shop/web', instances: 3, labels: { team: 'shop' } })
-  await services('/apps', { ...sleeps, id: '/shop/db' })
+  await services('/apps', { ...sleeps, id: '/shop/db', cmd: `echo ready $((6 * 7)); ${sleeps.cmd}` })
   await services('/apps', { ...sleeps, id: '/greedy', cpus: 1000 })
   await cluster.mesos('jobs', 'add', 'backup', '--cron=30 6 29 2 *', '--time_zone=Europe/Berlin', '--command=echo saved $((6 * 7)) files')
   await cluster.mesos('jobs', 'add', 'report', '--after=backup', '--command=echo page $((6 * 7)) is missing >&2; exit 1')
@@ -51,7 +51,7 @@ const heading = (page, name) => page.getByRole('heading', { level: 1, name, exac
 const pages = {
   apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], versions: [at('/shop/web', '/versions'), '/shop/web', 'current'],
   definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Insufficient CPUs'], deployments: ['#/deployments', 'Deployments', '/greedy'],
-  jobs: ['#/jobs', 'Jobs', /^failed$/], job: ['#/jobs/backup', 'backup', /^succeeded$/],
+  jobs: ['#/jobs', 'Scheduled jobs', /^failed$/], job: ['#/jobs/backup', 'backup', /^succeeded$/],
   'failed-job': ['#/jobs/report', 'report', 'page 42 is missing'], 'app-problems': ['#/', '2 problems', 'needs 1000 CPUs; the largest agent has'],
 }
 
@@ -71,6 +71,33 @@ for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], 
       findings.push(...violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes.map(node => node.html.slice(0, 120)).join(' | ')}`))
     }
     assert.deepEqual(findings, [])
+    assert.deepEqual(page.complaints, [])
+    await page.context().close()
+  })
+}
+
+for (const width of [1400, 390]) {
+  test(`the problem and the log of an app or job are two clicks from the overview, with ${width} px`, async () => {
+    const page = await open(browser, cluster, '', { width })
+    for (const [list, link, shown] of [
+      ['Apps', '/greedy', page.locator('.problems').getByText('needs 1000 CPUs')],
+      ['Apps', 'Logs of /shop/db', page.getByRole('log').getByText('ready 42')],
+      ['Scheduled jobs', 'report', page.locator('.problems').getByText('page 42 is missing')],
+      ['Scheduled jobs', 'Logs of report', page.getByRole('log').getByText('page 42 is missing')],
+    ]) {
+      await page.getByRole('link', { name: /^Overview/ }).click()
+      await page.getByRole('heading', { name: 'Resources' }).waitFor()
+      await page.getByRole('link', { name: list, exact: true }).click()
+      await page.getByRole('link', { name: link, exact: true }).click()
+      await page.getByRole('navigation', { name: /tabs$/ }).waitFor()
+      await shown.waitFor()
+      assert.doesNotMatch(await page.locator('main').innerText(), /offer/i)
+    }
+    for (const [text, title] of [['greed', '/greedy'], ['backup', 'backup']]) {
+      await page.getByLabel('Search everything').fill(text)
+      await page.keyboard.press('Enter')
+      await heading(page, title)
+    }
     assert.deepEqual(page.complaints, [])
     await page.context().close()
   })
@@ -154,7 +181,7 @@ test('a job is run manually, its log is one click away, and it is removed', asyn
   await page.getByText('This job has not run yet.').waitFor()
   await page.getByRole('button', { name: 'Run now' }).click()
   await dialog.getByRole('button', { name: 'Run now' }).click()
-  await page.getByRole('row', { name: /succeeded/ }).getByRole('link', { name: /^Log of/ }).click()
+  await page.getByRole('row', { name: /succeeded/ }).getByRole('link', { name: /^Logs of/ }).click()
   await page.getByText('counted 42').waitFor()
   assert.deepEqual(page.complaints, [])
   await page.goBack()
@@ -218,9 +245,14 @@ test('an app links to its logs and past events, and its task page offers no tear
   const page = await open(browser, cluster, '#/apps/%2Fgreeter')
   await page.getByRole('link', { name: 'Logs', exact: true }).click()
   await page.getByText('greeted 42').waitFor()
+  // The lines of an instance stay on the screen when another instance starts.
+  const line = await page.getByText('greeted 42').elementHandle()
+  await services('/apps/greeter', { instances: 2 }, 'PUT')
+  await page.getByText('greeted 42').nth(1).waitFor()
+  assert.ok(await line.evaluate(it => it.isConnected))
   await page.goBack()
   await page.getByRole('link', { name: 'events', exact: true }).click()
-  await page.getByRole('row', { name: /staging/ }).getByRole('link', { name: 'app:/greeter' }).click()
+  await page.getByRole('row', { name: /staging/ }).getByRole('link', { name: 'app:/greeter' }).first().click()
   await page.getByRole('button', { name: 'Kill…' }).waitFor()
   assert.equal(await page.getByRole('button', { name: /Tear down/ }).count(), 0)
   await page.screenshot({ path: `${shots}/app-task.png` })

@@ -27,7 +27,7 @@ after(async () => {
 })
 
 const pages = {
-  queue: ['#/queue?tab=all', page => page.getByText(/number 1 in line.*expected/)],
+  queue: ['#/queue', page => page.getByText(/number 1 in line.*expected/)],
   sweep: ['#/queue/1?task=7', page => page.getByText('loss 42')],
   timeline: ['#/queue?tab=timeline', page => page.getByRole('link', { name: /^1_7 sweep.*failed/ })],
   usage: ['#/queue?tab=usage', page => page.getByRole('cell', { name: '1,000,001' })],
@@ -50,10 +50,28 @@ for (const [scheme, width] of [['light', 1280], ['dark', 390]]) {
   })
 }
 
-test('the log of a task is one click away', async () => {
-  const page = await open(browser, cluster, '#/queue/1')
+test('the log of a failed array task is two clicks from the overview, and other tasks one more', async () => {
+  const page = await open(browser, cluster, '', { width: 390 })
+  await page.getByRole('link', { name: 'Batch jobs' }).click()
+  await page.getByRole('link', { name: '1 sweep' }).click()
+  await page.getByText('loss 42').waitFor()
   await page.getByRole('link', { name: 'Task 12: completed' }).click()
   await page.getByText('loss 72').waitFor()
+  await page.close()
+})
+
+test('the search finds a pending job, and a task links to its job', async () => {
+  const page = await open(browser, cluster)
+  await page.getByLabel('Search everything').fill('larg')
+  await page.keyboard.press('Enter')
+  await page.getByRole('heading', { name: 'Job 3: large' }).waitFor()
+  await page.getByText('number 1 in line').waitFor()
+  await page.evaluate(() => { location.hash = '#/tasks?filter=name:train' })
+  await page.getByRole('link', { name: 'train', exact: true }).first().click()
+  await page.getByRole('link', { name: 'Files', exact: true }).waitFor()
+  assert.equal(await page.getByRole('button', { name: /Tear down/ }).count(), 0)
+  await page.getByRole('link', { name: 'Job 2' }).click()
+  await page.getByRole('heading', { name: 'Job 2: train' }).waitFor()
   await page.close()
 })
 

@@ -98,7 +98,8 @@ export class Painter {
     lines.forEach((line, n) => {
       let text = line
       for (let cut = 1; cut < line.length && !fits(text); cut++) text = `…${line.slice(cut)}`
-      this.context.fillText(text, x, y + (n - (lines.length - 1) / 2) * ICON)
+      // One or two characters do not identify a host.
+      if (text === line || text.length > 3) this.context.fillText(text, x, y + (n - (lines.length - 1) / 2) * ICON)
     })
   }
 }

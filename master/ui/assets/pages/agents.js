@@ -1,6 +1,6 @@
 // The agent list.
 
-import { Bar, Empty, State, address, html } from '../parts.js'
+import { Bar, NoAgents, State, address, html } from '../parts.js'
 import { ListPage } from '../list.js'
 import { useSelection } from '../actions/agents.js'
 import { number } from '../words.js'
@@ -30,5 +30,5 @@ export default function Agents() {
   const picked = useSelection()
   return html`<${ListPage} view="agents" title="Agents" one="agent" columns=${[...picked.columns, ...columns]} order="host" open=${openAgent} keyLinks=${{ l: row => `${openAgent(row)}/log` }}
     actions=${picked.buttons || legend} placeholder="state:active rack:r7" keys=${[['l', 'log'], ['.', 'actions']]}
-    empty=${html`<${Empty} title="No agents are registered.">Start one with <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code><//>`} />`
+    empty=${html`<${NoAgents} />`} />`
 }

@@ -1,30 +1,36 @@
 // App detail page: instances, versions, definition, and why instances are pending.
 
 import { useDocument } from '../live.js'
-import { Age, Empty, Facts, OwnerLinks, Page, State, Tabs, address, html, quoted, useKey, useNow } from '../parts.js'
+import { Age, Empty, Facts, LogLink, OwnerLinks, Page, State, Tabs, address, html, ownerFilter, quoted, useKey, useNow } from '../parts.js'
 import { AppActions, Rollback } from '../actions/app.js'
 import { Problems, useConditions } from '../problems.js'
 import { at, definition, differences, pathOf, useService } from '../services.js'
 import { day, number, plural, span } from '../words.js'
 import { openApp } from './apps.js'
+import { OwnerLog } from './log.js'
 
 const lower = state => state.replace('TASK_', '').toLowerCase()
 const healthOf = task => task.healthCheckResults?.[0]?.alive
 
-function Instances({ app, row, framework }) {
-  if (app.tasks.length === 0) return html`<${Empty} title="No instances are running.">${app.instances > 0 ? html`<a href=${`${openApp(app)}/why`}>Why?</a>` : 'The app is suspended. Scale it up to start instances.'}<//>`
+const INSTANCES_MAX = 100
+
+function Instances({ app, row, framework, filter }) {
+  if (app.tasks.length === 0) return html`<${Empty} title="No instances are running.">${app.instances > 0 ? html`<a href=${openApp(app, 'why')}>Why?</a>` : 'The app is suspended. Scale it up to start instances.'}<//>`
   const newest = app.versionInfo?.lastConfigChangeAt ?? app.version
   const task = it => address(`tasks/${framework}/${encodeURIComponent(it.id)}`)
+  const isWell = it => it.state === 'TASK_RUNNING' && healthOf(it) !== false && !row.disconnected_agents?.includes(it.slaveId)
+  const shown = app.tasks.toSorted((one, other) => isWell(one) - isWell(other)).slice(0, INSTANCES_MAX)
   return html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Instance</th><th scope="col">State</th><th scope="col">Address</th><th scope="col" class="n">Duration</th><th scope="col" class="wide">Version</th><td class="rest wide"></td><td></td></tr></thead>
-    <tbody>${app.tasks.map(it => html`<tr key=${it.id}>
+    <thead><tr><th scope="col">Instance</th><th scope="col">State</th><th scope="col">Address</th><th scope="col" class="n wide">Duration</th><th scope="col" class="wide">Version</th><td class="rest wide"></td><td></td></tr></thead>
+    <tbody>${shown.map(it => html`<tr key=${it.id}>
       <th scope="row"><a href=${task(it)}>${it.id.split('.instance-')[1]?.slice(0, 8) ?? it.id}</a></th>
       <td><${State} of=${row.is_held ? 'unknown' : row.disconnected_agents?.includes(it.slaveId) ? 'disconnected' : healthOf(it) === false ? 'unhealthy' : lower(it.state)} /></td>
-      <td>${it.host}${it.ports?.length > 0 && `:${it.ports.join(', ')}`}</td>
-      <td class="n"><${Age} at=${at(it.startedAt ?? it.stagedAt)} /></td>
+      <td class="says">${it.host}${it.ports?.length > 0 && `:${it.ports.join(', ')}`}</td>
+      <td class="n wide"><${Age} at=${at(it.startedAt ?? it.stagedAt)} /></td>
       <td class="wide muted">${it.version < newest ? 'old' : 'current'}</td><td class="rest wide"></td>
-      <td class="n"><a class="plain icon i-log" aria-label="Log of ${it.id}" href=${`${task(it)}/log`}></a></td></tr>`)}</tbody>
-  </table></div>`
+      <td class="n"><${LogLink} to=${`${task(it)}/log`} of=${it.id} /></td></tr>`)}</tbody>
+  </table></div>
+  ${shown.length < app.tasks.length && html`<p><a href=${address('tasks', { filter })}>Show all ${plural(app.tasks.length, 'instance')} in the task list</a></p>`}`
 }
 
 /** One row of the version history. Fetches the version when it is first rendered. */
@@ -61,11 +67,11 @@ function Why({ app, row, item, framework }) {
   const missing = plural(item.count, 'instance')
   if (!item.delay.overdue) return html`<section><h2>${missing} will start in ${span(item.delay.timeLeftSeconds)}</h2>${failed}</section>`
   const declined = item.processedOffersSummary.rejectSummaryLastOffers.filter(it => it.declined > 0)
-  return html`<section><h2>No offer fits ${missing}</h2>
+  return html`<section><h2>No agent can run ${missing}</h2>
       ${declined.length > 0 ? html`<div class="scroll"><table><thead><tr><th scope="col" class="n">Agents</th><th scope="col">Reason</th><td class="rest wide"></td></tr></thead>
         <tbody>${declined.map(({ reason, declined }) => html`<tr><td class="n">${number(declined)}</td><th scope="row" class="says">${reasons[reason] ?? reason}</th><td class="rest wide"></td></tr>`)}</tbody></table></div>`
-    : html`<p class="muted">No offers received yet.</p>`}</section>
-    ${offers?.answer && html`<section><h2>Offers to the scheduler</h2><p>${offers.answer} <a class="within" href=${address(`frameworks/${framework}/why`)}>All reasons</a></p></section>`}${failed}`
+    : html`<p class="muted">No agent has free resources that this app may use.</p>`}</section>
+    ${offers?.answer && html`<details><summary>Details for operators</summary><p>${offers.answer} <a class="within" href=${address(`frameworks/${framework}/why`)}>All reasons</a></p></details>`}${failed}`
 }
 
 const failureReasons = {
@@ -82,7 +88,7 @@ const failureOutcomes = {
 const FailedChange = ({ failure: { reason, outcome, fault }, framework }) => html`<p class="bad">The last change failed. ${failureReasons[reason]} ${(reason !== 'exited' || outcome !== 'retrying') && failureOutcomes[outcome]}
   ${' '}${fault && html`<a class="within" href=${address(`tasks/${framework}/${encodeURIComponent(fault.taskId)}/log`)}>On ${fault.host}: ${fault.message}</a>`}</p>`
 
-const tabs = { instances: 'Instances', versions: 'Versions', definition: 'Definition', why: 'Why pending' }
+const tabs = { instances: 'Instances', logs: 'Logs', versions: 'Versions', definition: 'Definition', why: 'Why pending' }
 
 export default function App({ path: [, id, tab = 'instances'] }) {
   const { reply, error } = useService(pathOf(id))
@@ -92,24 +98,28 @@ export default function App({ path: [, id, tab = 'instances'] }) {
   const { reply: rollout } = useService(reply && `/rollouts${id}`)
   const { reply: queue } = useService('/queue')
   const framework = useDocument('/services/v2/info')?.frameworkId
-  useKey('w', () => { location.hash = `${openApp({ id })}/why` })
+  useKey('l', () => { location.hash = openApp({ id }, 'logs') })
+  useKey('w', () => { location.hash = openApp({ id }, 'why') })
   const app = reply?.app
   if (!app || !row) return html`<${Page} title=${id} command="mesos apps">${error && html`<${Empty} title=${error.status === 404 ? 'No such app.' : 'The service scheduler is not responding.'}>${error.message} <a class="within" href="#/apps">All apps</a><//>`}<//>`
   const item = queue?.queue.find(it => it.app?.id === id)
   const hasChecks = app.healthChecks.length > 0
   const ports = (app.portDefinitions ?? app.container?.portMappings ?? []).map(it => `${it.name ? `${it.name}: ` : ''}${it.servicePort ?? it.port}`)
-  const shown = { instances: Instances, versions: Versions, why: Why }[tab]
-  const commands = { why: `mesos why app:${id}`, instances: `mesos apps show ${quoted(id)}` }
-  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['w', 'why pending']]} actions=${html`<${AppActions} app=${app} rollout=${rollout} />`} command=${commands[tab] ?? commands.instances}>
-    <${Facts} of=${[
+  const filter = ownerFilter('app', id)
+  const shown = { instances: Instances, logs: OwnerLog, versions: Versions, why: Why }[tab]
+  const commands = { why: `mesos why ${filter}`, logs: `mesos logs -f ${filter}`, instances: `mesos apps show ${quoted(id)}` }
+  return html`<${Page} title=${id} note=${html`<${State} of=${row.state} />`} keys=${[['l', 'logs'], ['w', 'why pending']]} actions=${html`<${AppActions} app=${app} rollout=${rollout} />`} command=${commands[tab] ?? commands.instances}>
+    <${Problems} rows=${conditions} isOwnPage />
+
+    ${rollout?.failure && html`<${FailedChange} failure=${rollout.failure} framework=${framework} />`}
+    <${Tabs} label="App tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([to, name]) => [name, openApp({ id }, to !== 'instances' && to)])} />
+    ${tab === 'instances' && html`<${Facts} of=${[
       ['Running', `${number(row.running)} of ${number(app.instances)}`], ['Healthy', hasChecks && number(row.healthy ?? 0)], ['Deployment', app.deployments.length > 0 && html`<a href="#/deployments">in progress</a>`],
       ['Image', app.container?.docker?.image], ['Command', app.cmd ?? app.args?.join(' ')], ['CPUs', number(app.cpus)], ['Mem, MB', number(app.mem)], ['Service ports', ports.join(', ')],
+      ['Published ports', app.extensions?.network?.ports?.map(it => it.published).join(', ')],
       ['Changed', html`<${Age} at=${row.since} /> ago`], ...Object.entries(app.labels),
-      ['See', html`<${OwnerLinks} kind="app" id=${id} />`],
-    ]} />
-    ${rollout?.failure && html`<${FailedChange} failure=${rollout.failure} framework=${framework} />`}
-    <${Problems} rows=${conditions} isOwnPage />
-    <${Tabs} label="App tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([to, name]) => [name, to === 'instances' ? openApp({ id }) : `${openApp({ id })}/${to}`])} />
-    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} rollout=${rollout} row=${row} item=${item} framework=${framework} />`}
+      ['See', html`<${OwnerLinks} filter=${filter} />`],
+    ]} />`}
+    ${tab === 'definition' ? html`<pre class="text">${JSON.stringify(definition(app), null, 2)}</pre>` : shown && html`<${shown} app=${app} rollout=${rollout} row=${row} item=${item} framework=${framework} filter=${filter} />`}
   <//>`
 }

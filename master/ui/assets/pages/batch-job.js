@@ -5,7 +5,7 @@ import { BatchJobActions } from '../actions/batch-job.js'
 import { poll } from '../live.js'
 import { Empty, Facts, Page, address, html, useAddress } from '../parts.js'
 import { Grid } from '../queue/grid.js'
-import { EVER, JobState, isActive, linkTo, nameOfState, ownerOf, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
+import { EVER, FAILURES, JobState, STATES, isActive, linkTo, nameOfState, ownerOf, ranges, requestOf, resultOf, runTime, stateOf, stateOfRow, useJobs, whyPending } from '../queue/jobs.js'
 import { browse, nameOf } from '../relay.js'
 import { at, request } from '../services.js'
 import { Log } from '../task/log.js'
@@ -31,7 +31,7 @@ function Output({ job, row }) {
     return stop
   }, [hasEnded])
   if (error) return html`<${Empty} title="The sandbox cannot be read.">${error}<//>`
-  if (files?.length === 0) return html`<${Empty} title="The node has no output of this task." />`
+  if (files?.length === 0) return html`<${Empty} title="There is no output." />`
   return files && html`<section class="fill inside"><${Log} key=${files.length} files=${files} end=${hasEnded && nameOfState(row.state)} label="Log of job ${job.id}" mark=${() => {}} /></section>`
 }
 
@@ -57,18 +57,26 @@ function ArrayTask({ job, index }) {
   return html`<h2>Task ${index} <${JobState} of=${stateOfRow(row)} /></h2><${Attempt} job=${job} row=${row} now=${reply.now} />`
 }
 
+/** The array task to show unless one is selected: the first that failed, or else the first that has started. */
+function defaultTask(indices) {
+  const first = states => Math.min(...states.map(state => ranges(indices[state])[0]?.[0] ?? Infinity))
+  return [FAILURES, STATES.filter(state => state !== 'pending' && state !== 'cancelled')].map(first).find(Number.isFinite)?.toString()
+}
+
 export default function BatchJob({ path: [, id] }) {
-  const { zoom, task } = Object.fromEntries(useAddress().parameters)
+  const { zoom, task: selected } = Object.fromEntries(useAddress().parameters)
   const { reply, error } = useJobs({ filter: { jobs: [{ id: Number(id) || 0 }] }, ended_since: EVER, is_summary: true })
   const view = reply?.jobs[0]
-  if (!view) return html`<${Page} title="Job ${id}" command="mesos jobs">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/queue">Queue</a><//>`}<//>`
+  if (!view) return html`<${Page} title="Job ${id}" command="mesos jobs">${(reply || error) && html`<${Empty} title=${reply ? 'No such job.' : 'The queue is not responding.'}>${error?.message} <a class="within" href="#/queue">All batch jobs</a><//>`}<//>`
   const { job, rows } = view
+  const task = selected ?? (zoom ? undefined : defaultTask(view.indices))
   const pending = rows.find(row => stateOfRow(row) === 'pending')
-  return html`<${Page} title="${job.id} ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${BatchJobActions} view=${view} />`} command="mesos jobs show ${job.id}">
+  return html`<${Page} title="Job ${job.id}: ${job.spec.name}" note=${html`<${JobState} of=${stateOf(view)} />`} actions=${html`<${BatchJobActions} view=${view} />`} command="mesos jobs show ${job.id}">
+    ${pending && html`<p><b>${job.spec.array ? 'Pending tasks' : 'Pending'}:</b> ${whyPending(pending)}</p>`}
     <${Facts} of=${[
       ['User', ownerOf(job)], ['Role', job.spec.role], ['Submitted', day(at(job.submitted_at))], ['Request', requestOf(job)], ['Memory', memoryOf(job.spec.request?.memory)],
       ['After', links(dependenciesOf(job).map(it => [`job ${it.id}`, linkTo(it)]))], ['Time limit', job.spec.time_limit_secs && span(job.spec.time_limit_secs)],
-      ['Command', job.command], ['Directory', job.directory], ['Comment', job.spec.comment], ['Pending', pending && whyPending(pending)],
+      ['Command', job.command], ['Directory', job.directory], ['Comment', job.spec.comment],
     ]} />
     ${job.spec.array ? html`<${Grid} view=${view} zoom=${zoom} task=${Number(task)} />${task && html`<${ArrayTask} key=${task} job=${job} index=${task} />`}`
     : html`<${Attempt} job=${job} row=${rows[0]} now=${reply.now} />`}

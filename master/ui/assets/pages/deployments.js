@@ -17,15 +17,15 @@ const Now = ({ actions }) => html`<span>${actions.slice(0, SHOWN).map(({ action,
 export default function Deployments() {
   const { reply: all, error } = useService('/deployments')
   return html`<${Page} title="Deployments" note=${all && number(all.length)} command="mesos apps state:deploying">
-    ${error && html`<${Empty} title="The service scheduler is not responding.">${error.message}<//>`}
+    ${error && html`<${Empty} title=${error.status === 404 ? 'Deployments are not available.' : 'The service scheduler is not responding.'}>${error.message}<//>`}
     ${all?.length === 0 && html`<${Empty} title="No deployments in progress.">Each change to an app is listed here until it completes: <a class="within" href="#/apps">all apps</a><//>`}
     ${all?.length > 0 && html`<div class="scroll"><table>
-      <thead><tr><th scope="col">Action</th><th scope="col" class="n">Step</th><th scope="col" class="n wide">Apps</th><th scope="col" class="n">Duration</th><td class="rest wide"></td><td></td></tr></thead>
+      <thead><tr><th scope="col">Action</th><th scope="col" class="n wide">Step</th><th scope="col" class="n wide">Apps</th><th scope="col" class="n wide">Duration</th><td></td></tr></thead>
       <tbody>${all.map(deployment => html`<tr key=${deployment.id}>
-        <th scope="row" class="says"><${Now} actions=${deployment.currentActions} /></th>
-        <td class="n">${number(deployment.currentStep)} of ${number(deployment.totalSteps)}</td>
+        <th scope="row" class="says wraps"><${Now} actions=${deployment.currentActions} /></th>
+        <td class="n wide">${number(deployment.currentStep)} of ${number(deployment.totalSteps)}</td>
         <td class="n wide" title=${deployment.affectedApps.join(', ')}>${plural(deployment.affectedApps.length, 'app')}</td>
-        <td class="n"><${Age} at=${at(deployment.version)} /></td><td class="rest wide"></td>
+        <td class="n wide"><${Age} at=${at(deployment.version)} /></td>
         <td class="n"><${DeploymentActions} deployment=${deployment} /></td></tr>`)}</tbody>
     </table></div>`}
   <//>`

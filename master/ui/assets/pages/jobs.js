@@ -1,7 +1,7 @@
 // The job list. Jobs run on a schedule, after other jobs, or on demand.
 
 import { useState } from '../vendor/hooks.mjs'
-import { Age, Empty, Page, State, address, html } from '../parts.js'
+import { Age, Empty, LogLink, Page, State, address, html } from '../parts.js'
 import { useConditions } from '../problems.js'
 import { at, useService } from '../services.js'
 import { day, number, plural } from '../words.js'
@@ -38,7 +38,7 @@ function Row({ job, conditions }) {
   const last = [lastSuccessAt, lastFailureAt].filter(Boolean).sort().at(-1)
   return html`<tr><th scope="row"><a href=${openJob(job)}>${job.id}</a></th><td><${State} of=${stateOf(job, conditions)} /></td>
     <td class="n">${last ? html`<${Age} at=${at(last)} /> ago` : '–'}</td><td class="n wide">${number(successCount)}</td><td class="n wide">${number(failureCount)}</td>
-    <td class="wide">${nextRun(job) ?? '–'}</td><td class="rest wide muted">${when(job)}</td></tr>`
+    <td class="wide">${nextRun(job) ?? '–'}</td><td class="rest wide muted">${when(job)}</td><td class="n"><${LogLink} to=${`${openJob(job)}/logs`} of=${job.id} /></td></tr>`
 }
 
 export default function Jobs() {
@@ -46,12 +46,12 @@ export default function Jobs() {
   const conditions = useConditions('kind:agent_absent')
   const [shown, show] = useState(part)
   const jobs = reply?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
-  return html`<${Page} title="Jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
-    ${!jobs && error && html`<${Empty} title="The job scheduler is not responding.">${error.message}<//>`}
-    ${jobs?.length === 0 && html`<${Empty} title="There are no jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' -- date</code><//>`}
+  return html`<${Page} title="Scheduled jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
+    ${!jobs && error && html`<${Empty} title=${error.status === 404 ? 'Scheduled jobs are not available.' : 'The job scheduler is not responding.'}>${error.message}<//>`}
+    ${jobs?.length === 0 && html`<${Empty} title="There are no scheduled jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' -- date</code><//>`}
     ${jobs?.length > 0 && html`<div class="scroll"><table>
       <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last run</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
-        <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th></tr></thead>
+        <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th><td></td></tr></thead>
       <tbody>${jobs.slice(0, shown).map(job => html`<${Row} key=${job.id} job=${job} conditions=${conditions} />`)}</tbody></table></div>`}
     ${jobs?.length > shown && html`<p><button onClick=${() => show(shown + part)}>Show more</button></p>`}
   <//>`

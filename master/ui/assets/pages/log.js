@@ -3,6 +3,7 @@
 import { useEffect, useState } from '../vendor/hooks.mjs'
 import { useView } from '../live.js'
 import { Empty, Page, address, html, quoted, useAddress } from '../parts.js'
+import { rowsOf } from '../problems.js'
 import { Log } from '../task/log.js'
 import { outputOf } from '../task/inside.js'
 import { plural } from '../words.js'
@@ -12,28 +13,53 @@ const TASKS_MAX = 8
 /** The hue step between tasks, in degrees. It keeps the first few colors far apart. */
 const HUE = 137
 
-/** The tasks' output files. Tasks whose sandbox cannot be read are skipped. */
+/** `web.1f3c9ab2` for an instance of an app. Other tasks have their name, or their ID if the name is ambiguous. */
+function labelOf(row, rows) {
+  if (row.app) return row.id.replace(/\.instance-(\w{8})[\w-]*(\._app\.\d+$)?/, '.$1')
+  return row.name && !row.job && rows.every(it => it === row || it.name !== row.name) ? row.name : row.id
+}
+
+/** The tasks' output files, oldest task first. Tasks whose sandbox cannot be read are skipped. */
 function useOutputs(rows) {
   const [files, set] = useState()
+  const [known] = useState(new Map())
+  const keyOf = row => `${row.framework_id} ${row.id}`
   useEffect(() => {
     if (rows.length === 0) return set()
     let left = false
-    const names = rows.map(row => row.name ?? row.id)
-    const called = names.length === new Set(names).size ? names : rows.map(row => row.id)
-    const read = async (row, n) => (await outputOf(row)).files.map(file => ({ ...file, task: called[n], hue: n * HUE % 360 }))
-    Promise.all(rows.map((row, n) => read(row, n).catch(() => []))).then(files => left || set(files.flat()))
+    const read = async row => {
+      if (!known.has(keyOf(row))) known.set(keyOf(row), { hue: known.size * HUE % 360, files: [] })
+      const task = known.get(keyOf(row))
+      if (task.files.length < 2) task.files = (await outputOf(row)).files
+      return task.files.map(file => ({ ...file, task: labelOf(row, rows), hue: task.hue }))
+    }
+    Promise.all(rows.toReversed().map(row => read(row).catch(() => []))).then(files => left || set(files.flat()))
     return () => { left = true }
-  }, [rows.map(row => `${row.framework_id} ${row.id} ${row.state === 'staging'}`).sort().join()])
+  }, [rows.map(row => `${keyOf(row)} ${row.state}`).sort().join()])
   return files
+}
+
+const useTasks = filter => useView({ view: 'tasks', filter, sort: '-since', rows: TASKS_MAX })
+
+const TaskCount = ({ filter, shown }) => html`<a class="within" href=${address('tasks', { filter })}>${shown.matching > TASKS_MAX ? `the last ${TASKS_MAX} of ` : ''}${plural(shown.matching, 'task')}</a>`
+
+function Output({ shown }) {
+  const files = useOutputs(rowsOf(shown))
+  if (shown?.error || shown?.matching === 0) return html`<${Empty} title="There is no output.">${shown.error ?? 'No task has started recently.'}<//>`
+  if (files?.length === 0) return html`<${Empty} title="There is no output.">The tasks are still starting, or their sandboxes cannot be read.<//>`
+  return files && html`<section class="fill inside"><${Log} files=${files} label="Log of several tasks" /></section>`
+}
+
+/** The Logs tab of an app or a scheduled job. */
+export function OwnerLog({ filter }) {
+  const shown = useTasks(filter)
+  return html`${shown?.matching > TASKS_MAX && html`<p class="muted">Showing <${TaskCount} filter=${filter} shown=${shown} />.</p>`}<${Output} shown=${shown} />`
 }
 
 export default () => {
   const filter = useAddress().parameters.get('filter') ?? ''
-  const shown = useView({ view: 'tasks', filter, sort: '-since', rows: TASKS_MAX })
-  const files = useOutputs([...shown?.rows.values() ?? []])
-  const note = shown && html`of <a href=${address('tasks', { filter })}>${shown.matching > TASKS_MAX ? `the last ${TASKS_MAX} of ` : ''}${plural(shown.matching, 'task')}</a> matching ${filter}`
-  return html`<${Page} title="Log" note=${note} command=${`mesos logs -f ${filter.split(/\s+/).map(quoted).join(' ')}`}>
-    ${shown?.error || shown?.matching === 0 || files?.length === 0 ? html`<${Empty} title="There is no output.">${shown.error}<//>`
-      : files?.length > 0 && html`<section class="fill inside"><${Log} files=${files} label="Log of several tasks" /></section>`}
+  const shown = useTasks(filter)
+  return html`<${Page} title="Log" note=${shown && html`of <${TaskCount} filter=${filter} shown=${shown} /> matching ${filter}`} command=${`mesos logs -f ${filter.split(/\s+/).map(quoted).join(' ')}`}>
+    ${shown?.filter === filter && html`<${Output} key=${filter} shown=${shown} />`}
   <//>`
 }

@@ -18,8 +18,8 @@ const Transfer = ({ master }) => html`<${Change} plain button="Make leader" titl
 const columns = mayChange => [
   { title: 'Master', sort: 'host', cell: row => row.host },
   { title: 'State', sort: 'state', cell: row => html`<${State} of=${row.state} />` },
-  { title: 'Entries behind', sort: '-behind', class: 'n', cell: row => row.behind === undefined ? '–' : number(row.behind) },
-  { title: 'Last contact', class: 'rest', cell: row => row.state === 'leader' ? '' : row.heard_secs_ago === undefined ? 'never' : `${row.heard_secs_ago.toFixed(1)} s ago` },
+  { title: 'Lag, entries', sort: '-behind', class: 'n', cell: row => row.behind === undefined ? '–' : number(row.behind) },
+  { title: 'Last contact', class: 'rest wide', cell: row => row.state === 'leader' ? '' : row.heard_secs_ago === undefined ? 'never' : `${row.heard_secs_ago.toFixed(1)} s ago` },
   { class: 'n', cell: row => mayChange && row.state === 'standby' && html`<${Transfer} master=${row.host} />` },
 ]
 

@@ -1,24 +1,26 @@
 // The overview page: problems first, then cluster utilization.
 
+import { useState } from '../vendor/hooks.mjs'
 import { useView } from '../live.js'
-import { Bar, Page, Plot, State, Ticks, html } from '../parts.js'
+import { Bar, NoAgents, Page, Plot, State, Ticks, html } from '../parts.js'
 import { Problems, rowsOf } from '../problems.js'
 import { number, percent, plural, unit } from '../words.js'
 
 const RECENT = 300
+/** How many problems are shown at first, and on request. */
+const [PROBLEMS, PROBLEMS_MAX] = [10, 1000]
 
 function Resource({ name, of, line, points }) {
   const { by, name: units } = unit(name, of.total)
-  const free = Math.max(0, of.total - of.used - of.offered)
+  const free = Math.max(0, of.total - of.used)
   const piece = unit(name, of.largest ?? 0)
   const used = of.used / of.total
   return html`<tr>
     <th scope="row">${name} <span class="muted">${units}</span></th>
-    <td class="use"><${Bar} used=${used} allocated=${(of.used + of.offered) / of.total} />${percent(used)}</td>
+    <td class="use"><${Bar} used=${used} />${percent(used)}</td>
     <td class="n wide">${number(of.used / by)}</td>
-    <td class="n wide">${of.offered ? number(of.offered / by) : '–'}</td>
     <td class="n">${number(free / by)}</td>
-    <td class="n broad">${of.largest ? html`${number(of.largest / piece.by)} ${piece.name} <span class="muted">on</span> <a class="within" href="#/agents/${of.on_id}">${of.on}</a>` : '–'}</td>
+    <td class="n broad">${of.largest ? html`${number(of.largest / piece.by)} ${piece.name} <span class="wide"><span class="muted">on</span> <a class="within" href="#/agents/${of.on_id}">${of.on}</a></span>` : '–'}</td>
     <td class="over wide"><${Plot} values=${line} points=${points} most=${1} /></td>
   </tr>`
 }
@@ -35,31 +37,33 @@ function Count({ state, filter = state, line, points, now, each = '', tone }) {
 }
 
 export function Overview({ summary }) {
-  const problems = useView({ view: 'problems' })
+  const [limit, show] = useState(PROBLEMS)
+  const problems = useView({ view: 'problems', rows: limit })
   const history = useView({ view: 'history' })?.document
   if (!summary || !problems || !history) return html`<${Page} title="Overview" command="mesos status" />`
   const rows = rowsOf(problems)
-  const fresh = rows.filter(({ since }) => since > Date.now() / 1000 - RECENT).length
+  const hidden = problems.matching - rows.length
+  const fresh = hidden > 0 ? 0 : rows.filter(({ since }) => since > Date.now() / 1000 - RECENT).length
   const until = history.until ?? Date.now() / 1000
   // After startup, the plots grow from 1 to 3 to 15 minutes.
   const points = [12, 36, 180].find(points => history.running.length <= points + 1) ?? 180
   const span = points * history.interval
   const { states, resources } = summary
   const shown = ['cpus', 'mem', 'disk', 'gpus'].filter(name => resources[name].total > 0)
-  return html`<${Page} title=${rows.length ? plural(rows.length, 'problem') : 'No problems'} command="mesos status"
+  return html`<${Page} title=${rows.length ? plural(problems.matching, 'problem') : 'No problems'} command="mesos status"
       note=${fresh > 0 ? `${fresh === rows.length ? 'new' : `${fresh} of them new`} in the last 5 min` : plural(summary.agents, 'agent')}>
-    ${rows.length === 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
+    ${rows.length === 0 && summary.agents > 0 && html`<p class="problem-free">Nothing needs attention.</p>`}
     <${Problems} rows=${rows} />
+    ${hidden > 0 && html`<p>${limit < PROBLEMS_MAX ? html`<button onClick=${() => show(PROBLEMS_MAX)}>Show ${number(hidden)} more</button>` : `${number(hidden)} more are not shown.`}</p>`}
     <section>
       <h2>Resources</h2>
-      ${shown.length === 0 ? html`<p class="empty"><b>No agents are registered.</b> Start one: <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code></p>` : html`
+      ${shown.length === 0 ? html`<${NoAgents} />` : html`
       <div class="scroll"><table class="aligned">
         <thead><tr>
           <td class="name"></td><td class="use"></td>
           <th scope="col" class="n wide"><span class="key used"></span>Used</th>
-          <th scope="col" class="n wide"><span class="key offered"></span>Offered</th>
           <th scope="col" class="n"><span class="key"></span>Free</th>
-          <th scope="col" class="n broad" title="On one agent, including what is offered">Largest unused</th>
+          <th scope="col" class="n broad">Most on one agent</th>
           <th scope="col" class="over wide"><${Ticks} until=${until} span=${span} /></th>
         </tr></thead>
         <tbody>${shown.map(name => html`<${Resource} name=${name} of=${resources[name]} line=${history[name]} points=${points} />`)}</tbody>

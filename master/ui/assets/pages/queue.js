@@ -1,12 +1,13 @@
 // The batch queue: its jobs, a timeline of the nodes, and the usage of each user.
 
+import { useConnection } from '../live.js'
 import { Bar, Empty, Page, Tabs, address, html, useAddress } from '../parts.js'
 import { JobTable } from '../queue/table.js'
 import { Timeline } from '../queue/timeline.js'
 import { useService } from '../services.js'
 import { number, percent, span } from '../words.js'
 
-const tabs = { '': 'Active', all: 'All jobs', timeline: 'Timeline', usage: 'Usage' }
+const tabs = { '': 'All', active: 'Active', failed: 'Failed', timeline: 'Timeline', usage: 'Usage' }
 const sum = (users, field) => users.reduce((sum, user) => sum + user[field], 0)
 
 function Usage({ users }) {
@@ -16,22 +17,26 @@ function Usage({ users }) {
     <thead><tr><th scope="col">User</th><th scope="col" class="wide">Role</th><th scope="col" class="n">Running</th><th scope="col" class="n">Pending</th>
       <th scope="col" class="n wide">GPU time</th><th scope="col" class="n">CPU time</th><th scope="col" class="rest wide">Share of CPU time</th></tr></thead>
     <tbody>${users.toSorted((one, other) => other.cpu_secs - one.cpu_secs).map(it => html`<tr>
-      <th scope="row"><a href=${address('queue', { tab: 'all', user: it.user })}>${it.user}</a></th><td class="wide">${it.role}</td><td class="n">${number(it.running)}</td><td class="n">${number(it.pending)}</td>
+      <th scope="row"><a href=${address('queue', { user: it.user })}>${it.user}</a></th><td class="wide">${it.role}</td><td class="n">${number(it.running)}</td><td class="n">${number(it.pending)}</td>
       <td class="n wide">${it.gpu_secs ? span(it.gpu_secs) : '–'}</td><td class="n">${span(it.cpu_secs)}</td>
       <td class="rest wide"><${Bar} long used=${it.cpu_secs / total} /> ${percent(it.cpu_secs / total)}</td></tr>`)}</tbody></table></div>
     <p class="muted">Allocated time, which halves every 7 days. Within a role, users with less usage come first.</p>`
 }
 
 export default function Queue() {
-  const { tab = '', user } = Object.fromEntries(useAddress().parameters)
+  const { tab: wanted, user } = Object.fromEntries(useAddress().parameters)
+  const tab = Object.hasOwn(tabs, wanted) ? wanted : ''
   const { reply: users, error } = useService('/queue/usage')
   const cluster = useService(tab === 'timeline' && '/queue/cluster').reply
-  const note = user ? `Jobs of ${user}` : users && `${number(sum(users, 'running'))} running, ${number(sum(users, 'pending'))} pending`
-  return html`<${Page} title="Queue" note=${note} command="mesos jobs">
-    <${Tabs} label="Queue tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([tab, name]) => [name, address('queue', { tab })])} />
+  const me = useConnection().account?.principal
+  const isList = tab => tab !== 'timeline' && tab !== 'usage'
+  const note = user ? `of ${user}` : users && `${number(sum(users, 'running'))} running, ${number(sum(users, 'pending'))} pending`
+  const owners = isList(tab) && (user || me) && html`<a class="end" href=${address('queue', { tab, user: !user && me })}>${user ? 'Show all users' : 'Show only my jobs'}</a>`
+  return html`<${Page} title="Batch jobs" note=${note} actions=${owners} command="mesos jobs">
+    <${Tabs} label="Queue tabs" at=${tabs[tab]} of=${Object.entries(tabs).map(([tab, name]) => [name, address('queue', { tab, user: isList(tab) && user })])} />
     ${error && html`<${Empty} title="The queue is not responding.">${error.message}<//>`}
     ${tab === 'usage' ? users && html`<${Usage} users=${users} />`
     : tab === 'timeline' ? cluster && html`<${Timeline} nodes=${cluster.nodes} />`
-    : html`<${JobTable} key=${`${tab} ${user}`} hasEnded=${tab === 'all'} user=${user} />`}
+    : html`<${JobTable} key=${`${tab} ${user}`} tab=${tab} user=${user} />`}
   <//>`
 }

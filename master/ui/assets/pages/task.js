@@ -14,7 +14,7 @@ const lower = state => state.replace('TASK_', '').toLowerCase()
 
 /** `31204 → 8080` */
 function ports(task) {
-  const given = (task.resources.ports ?? '').replace(/[[\]\s]/g, '')
+  const given = (task.resources.ports ?? '').replace(/[[\]\s]/g, '').replace(/\b(\d+)-\1\b/g, '$1')
   const mapped = task.container?.docker?.port_mappings ?? task.container?.network_infos?.flatMap(it => it.port_mappings ?? []) ?? []
   return mapped.length ? mapped.map(it => `${it.host_port} → ${it.container_port}`).join(', ') : given
 }
@@ -52,8 +52,9 @@ function Task({ framework, id, tab = 'log' }) {
   const task = documents?.tasks?.[0]
   if (!task) return html`<${Page} title="Task" command="mesos tasks">${documents && html`<${Empty} title="No such task.">Completed tasks are removed after a while: <a href="#/tasks">all tasks</a>.<//>`}<//>`
   const state = lower(task.state)
+  const batchJob = /^batch\.(\d+)\.\d+\.\d+$/.exec(id)?.[1]
   // The framework of an app or job also runs all other apps or jobs.
-  const offersTeardown = row && !row.app && !row.job
+  const offersTeardown = row && !row.app && !row.job && !batchJob
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
@@ -61,6 +62,7 @@ function Task({ framework, id, tab = 'log' }) {
     <${Facts} of=${[
       ['App', row?.app && id.includes('._app.') && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
       ['Job', row?.job && html`<a href=${openJob({ id: row.job })}>${row.job}</a>`],
+      ['Job', batchJob && html`<a href=${address(`queue/${batchJob}`)}>Job ${batchJob}, with its output</a>`],
       ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
       ['Role', row?.role],
       ['Agent', html`<a href=${address(`agents/${task.slave_id}`)}>${row?.agent ?? task.slave_id}</a>`],

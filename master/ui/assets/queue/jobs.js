@@ -14,9 +14,10 @@ export const ownerOf = ({ owner }) => owner.principal ?? owner.user
 
 /** In the order in which a state stands for a whole array. */
 export const STATES = ['running', 'completing', 'pending', 'failed', 'timeout', 'out_of_memory', 'node_fail', 'cancelled', 'completed']
+export const FAILURES = ['failed', 'timeout', 'out_of_memory', 'node_fail']
 export const isActive = state => STATES.indexOf(state) < 3
 /** The class that colors a cell or a bar. */
-export const toneOf = state => `is-${state === 'completing' ? 'running' : ['timeout', 'out_of_memory', 'node_fail'].includes(state) ? 'failed' : state}`
+export const toneOf = state => `is-${state === 'completing' ? 'running' : FAILURES.includes(state) ? 'failed' : state}`
 export const nameOfState = state => state === 'node_fail' ? 'node failed' : state.replaceAll('_', ' ')
 export const JobState = ({ of }) => html`<${State} of=${of}>${nameOfState(of)}<//>`
 
@@ -29,8 +30,8 @@ export const ranges = text => text ? text.split(',').map(part => part.split('-')
 export const size = text => ranges(text).reduce((sum, [first, last]) => sum + last - first + 1, 0)
 
 const reasons = {
-  resources: 'waits for resources', priority: 'other jobs come first', dependency: 'waits for other jobs', dependency_never_satisfied: 'its dependencies cannot be satisfied',
-  job_held_user: 'held', begin_time: 'waits for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its role is at its quota',
+  resources: 'waiting for resources', priority: 'other jobs come first', dependency: 'waiting for other jobs', dependency_never_satisfied: 'its dependencies cannot be satisfied',
+  job_held_user: 'held', begin_time: 'waiting for its start time', job_array_task_limit: 'at its limit of running tasks', req_node_not_avail: 'its nodes are unavailable', quota: 'its role is at its quota',
 }
 
 export const whyPending = row => [row.position && `number ${number(row.position)} in line`, row.message || reasons[row.reason], row.expected_start && `expected ${day(at(row.expected_start))}`].filter(Boolean).join(' · ')

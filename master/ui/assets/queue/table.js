@@ -4,7 +4,7 @@ import { useState } from '../vendor/hooks.mjs'
 import { Age, Empty, address, html } from '../parts.js'
 import { at } from '../services.js'
 import { number } from '../words.js'
-import { EVER, JobState, STATES, hostsOf, isActive, linkTo, ownerOf, requestOf, resultOf, size, stateOf, stateOfRow, toneOf, useJobs, whyPending } from './jobs.js'
+import { EVER, FAILURES, JobState, STATES, hostsOf, isActive, linkTo, ownerOf, requestOf, resultOf, size, stateOf, stateOfRow, toneOf, useJobs, whyPending } from './jobs.js'
 
 const PAGE_ROWS = 200
 
@@ -12,7 +12,7 @@ function Progress({ indices }) {
   const count = states => number(states.reduce((sum, state) => sum + size(indices[state]), 0))
   const ended = STATES.filter(state => !isActive(state)).reverse()
   return html`<span class="progress">${[...ended, ...STATES.filter(isActive)].map(state => indices[state] && html`<i class=${toneOf(state)} style=${{ flexGrow: size(indices[state]) }}></i>`)}</span>
-    ${' '}${count(ended)} of ${count(STATES)} ended`
+    ${' '}${count(ended)} of ${count(STATES)} done${FAILURES.some(state => indices[state]) && html`, <span class="bad">${count(FAILURES)} failed</span>`}`
 }
 
 function detailOf({ job, rows }, state) {
@@ -24,19 +24,21 @@ function Row({ view }) {
   const { job, indices } = view
   const state = stateOf(view)
   const detail = detailOf(view, state)
-  return html`<tr><th scope="row"><a href=${linkTo(job)}>${job.id} ${job.spec.name}</a></th><td><${JobState} of=${state} /></td>
+  return html`<tr><th scope="row"><a href=${linkTo(job)} title=${job.spec.name}>${job.id} ${job.spec.name}</a></th><td><${JobState} of=${state} /></td>
     <td class="wide"><a href=${address('queue', { user: ownerOf(job) })}>${ownerOf(job)}</a></td><td class="wide">${requestOf(job)}</td>
     <td class="n wide"><${Age} at=${at(job.submitted_at)} /></td>
     <td class="rest details">${job.spec.array && html`<${Progress} indices=${indices} />`} <span class="muted">${job.spec.array && detail && '· '}${detail}</span></td></tr>`
 }
 
-/** The active jobs, oldest first. With `hasEnded`, all jobs, newest first. */
-export function JobTable({ hasEnded, user }) {
+const noJobs = { '': 'There are no batch jobs.', active: 'No job is running or pending.', failed: 'No job has failed.' }
+
+/** The tab `active` lists the oldest job first, and the others the newest. */
+export function JobTable({ tab, user }) {
   const [cursors, turn] = useState([])
-  const { reply } = useJobs({ filter: { users: user ? [user] : [] }, is_summary: true, limit: PAGE_ROWS, from: cursors.at(-1), ...hasEnded && { ended_since: EVER, is_newest_first: true } })
+  const { reply } = useJobs({ filter: { users: user ? [user] : [], states: tab === 'failed' ? FAILURES : [] }, is_summary: true, limit: PAGE_ROWS, from: cursors.at(-1), ...tab !== 'active' && { ended_since: EVER, is_newest_first: true } })
   if (!reply) return
-  if (reply.jobs.length === 0 && !reply.next && cursors.length === 0) return html`<${Empty} title=${hasEnded ? 'There are no jobs.' : 'No job is running or pending.'}>Submit one: <code>mesos submit --master=${location.host} -- python3 train.py</code><//>`
-  return html`<div class="scroll"><table>
+  if (reply.jobs.length === 0 && !reply.next && cursors.length === 0) return html`<${Empty} title=${noJobs[tab]}>${tab !== 'failed' && html`Submit one: <code>mesos submit --master=${location.host} -- python3 train.py</code>`}<//>`
+  return html`<div class="scroll"><table class="stacked">
     <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="wide">User</th><th scope="col" class="wide">Request</th>
       <th scope="col" class="n wide">Age</th><th scope="col" class="rest">Details</th></tr></thead>
     <tbody>${reply.jobs.map(view => html`<${Row} key=${view.job.id} view=${view} />`)}</tbody></table></div>

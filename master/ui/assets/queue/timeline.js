@@ -3,12 +3,13 @@
 import { useState } from '../vendor/hooks.mjs'
 import { Ticks, address, html, useNow } from '../parts.js'
 import { at } from '../services.js'
-import { plural, span } from '../words.js'
+import { number, plural, span } from '../words.js'
 import { linkTo, nameOfState, ownerOf, size, toneOf, useJobs } from './jobs.js'
 
 const ROWS_MAX = 2000
 /** The ended tasks of a larger array would crowd out all other jobs. */
 const ARRAY_MAX = 500
+const NODES_MAX = 200
 const PERIODS = [900, 3 * 3600, 86400, 7 * 86400]
 
 /** Gives each bar the first lane that is free at its start. Returns the number of lanes. */
@@ -50,11 +51,13 @@ export function Timeline({ nodes }) {
     .flatMap(row => (row.nodes ?? []).map(node => ({ job, row, agent: node.agent_id, start: at(row.started_at), end: at(row.ended_at) ?? now }))))
   const from = Math.max(now - period, bars.reduce((first, bar) => Math.min(first, bar.start), now - 10))
   const byAgent = Map.groupBy(bars, bar => bar.agent)
+  const shown = nodes.length > NODES_MAX ? nodes.filter(node => byAgent.has(node.agent_id)).slice(0, NODES_MAX) : nodes
   return html`<p class="tones">
       <label>Up to <select value=${period} onChange=${event => choose(Number(event.target.value))}>${PERIODS.map(it => html`<option value=${it}>${span(it)}</option>`)}</select></label>
       ${['running', 'completed', 'failed', 'cancelled'].map(state => html`<span><i class=${toneOf(state)}></i>${state}</span>`)}
       ${(reply.next || tasks?.next) && html`<span class="muted">Only the newest jobs are shown.</span>`}
+      ${shown.length < nodes.length && html`<span class="muted">${number(shown.length)} of ${plural(nodes.length, 'node')}: only nodes that ran jobs are shown, at most ${NODES_MAX}.</span>`}
       ${small.length < arrays.length && html`<span class="muted">Arrays of more than ${ARRAY_MAX} tasks show only their running tasks.</span>`}</p>
     <div class="scroll"><table><thead><tr><th scope="col">Node</th><th scope="col" class="wide">Size</th><th scope="col" class="rest"><${Ticks} until=${now} span=${now - from} /></th></tr></thead>
-      <tbody>${nodes.map(node => html`<${Node} key=${node.agent_id} node=${node} bars=${byAgent.get(node.agent_id)} from=${from} now=${now} />`)}</tbody></table></div>`
+      <tbody>${shown.map(node => html`<${Node} key=${node.agent_id} node=${node} bars=${byAgent.get(node.agent_id)} from=${from} now=${now} />`)}</tbody></table></div>`
 }

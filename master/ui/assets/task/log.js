@@ -76,16 +76,23 @@ async function gather(all) {
   return [results.map(({ value }) => value).filter(Boolean), results.find(({ reason }) => reason)?.reason.message]
 }
 
-/** Tails the files, or reads one file from offset `start`, and polls while `follows`. Once `isDone`, stops after two empty polls. */
-function usePieces(files, isDone, start) {
+const keyOf = file => file.agent + file.path
+
+/**
+ * Tails the files, or reads one file from offset `start`, and polls while `follows`. Once `isDone`, stops after two empty polls.
+ * Starts over when `source` changes.
+ */
+function usePieces(files, source, isDone, start) {
   const nothing = { pieces: [], open: [], behind: 0 }
   const [state, set] = useState(nothing)
   const [follows, setFollows] = useState(start === undefined)
-  const tails = useMemo(() => files.map(file => new Tail(file)), [files.map(file => file.agent + file.path).join()])
+  const known = useMemo(() => new Map(), [source])
+  const tails = files.map(file => known.get(keyOf(file)) ?? known.set(keyOf(file), new Tail(file)).get(keyOf(file)))
   const now = useRef({ start })
-  Object.assign(now.current, { isDone, follows })
+  Object.assign(now.current, { isDone, follows, tails })
   /** Adds chunks, and drops excess lines from the opposite end. */
   const add = (change, added, atEnd) => set(old => {
+    const { tails } = now.current
     const all = atEnd ? [...old.pieces, ...added].reverse() : [...added, ...old.pieces]
     let n = 0
     const kept = all.filter(piece => (n += piece.lines.length + 1) <= LINES_MAX || piece === all[0])
@@ -111,7 +118,7 @@ function usePieces(files, isDone, start) {
       while (!stopped) {
         let added = []
         let error
-        const { isDone, follows, jumps } = now.current
+        const { isDone, follows, jumps, tails } = now.current
         if (jumps) {
           now.current.jumps = false
           await gather(tails.map(tail => tail.toEnd()))
@@ -134,7 +141,7 @@ function usePieces(files, isDone, start) {
     now.current.follows = start === undefined
     follow()
     return () => { stopped = true }
-  }, [tails])
+  }, [known])
   const follow = (follows, jumps = false) => {
     setFollows(follows)
     Object.assign(now.current, { follows, jumps })
@@ -159,13 +166,15 @@ export function Log({ files, end, label, current, mark }) {
   const [only, choose] = useState(start?.[0])
   const [find, look] = useState('')
   const [found, setFound] = useState([0, 0])
-  const [wraps, wrap] = useState(localStorage.wrap === 'true')
+  const [wraps, wrap] = useState(localStorage.wrap ? localStorage.wrap === 'true' : matchMedia('(max-width: 800px)').matches)
   const box = useRef()
   // stdout first.
   const names = [...new Set(files.map(file => file.name))].sort().reverse()
   const streams = files.filter(file => !only || file.name === only)
   const downloads = files[0].task ? [] : names.map(name => streams.find(file => file.name === name)).filter(Boolean)
-  const { pieces, open, behind, fresh, error, read, ended, hasEarlier, follows, follow, earlier } = usePieces(streams, Boolean(end), start && Number(start[1]))
+  // A combined log keeps its lines when tasks come and go, as they do in a crash loop.
+  const source = files[0].task ? only : streams.map(keyOf).join()
+  const { pieces, open, behind, fresh, error, read, ended, hasEarlier, follows, follow, earlier } = usePieces(streams, source, Boolean(end), start && Number(start[1]))
   const wanted = find.toLowerCase()
   const marks = () => [...box.current?.querySelectorAll('mark') ?? []]
   useEffect(() => setFound(([at]) => [Math.min(at, marks().length), marks().length]), [wanted, pieces])
@@ -214,7 +223,7 @@ export function Log({ files, end, label, current, mark }) {
       ${hasEarlier && html`<li><button class="plain" onClick=${earlier}>Show earlier lines</button></li>`}
       ${pieces.map(piece => html`<${Lines} key=${piece.key} piece=${piece} find=${wanted} current=${currentIn(piece, current)} />`)}
       ${open.map(([tail, line]) => Line(line, tail, wanted))}
-      ${read && !pieces.length && !open.length && html`<li class="muted">No output yet.</li>`}
+      ${!pieces.length && !open.length && html`<li class="muted">${read ? 'No output yet.' : 'Loading…'}</li>`}
       ${ended && end && html`<li class="muted">— ${end} —</li>`}
     </ol></div>`}
   </div>`
