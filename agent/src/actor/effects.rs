@@ -94,6 +94,10 @@ impl Agent {
                     _ => {}
                 });
             }
+            Effect::AcknowledgeIgnored(tell) => {
+                let notify = ctx.defer(|agent: &mut Self, tell, ctx| agent.notify_executor(tell, ctx));
+                self.after_updates(move || _ = notify.call(*tell), ctx);
+            }
             Effect::ExitedExecutor { framework_id, executor_id, status } => {
                 let slave_id = self.workload.agent_id();
                 self.report_exit(ExitedExecutorMessage { slave_id, framework_id, executor_id, status }, ctx);

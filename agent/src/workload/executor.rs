@@ -175,11 +175,11 @@ impl Executor {
         })
     }
 
-    /// Applies a status to its task. Returns false for a second terminal status, which changes nothing.
+    /// Applies a status to its task. Returns false if the task has already terminated, and changes nothing then.
     pub(super) fn note(&mut self, status: &TaskStatus, queued_as: impl FnOnce(TaskInfo) -> Task) -> bool {
         let id = &status.task_id;
         if self.terminated.contains_key(id) {
-            return !task_state::of(status).is_terminal();
+            return false;
         }
         // Only the agent creates updates for a queued task, and only terminal ones.
         if let Some(task) = self.queued.shift_remove(id) {

@@ -49,6 +49,13 @@ impl Workload {
         from: Upid,
     ) {
         let address = ExecutorAddress::Process(from.clone());
+        let known = self.caller(framework_id, executor_id);
+        if known
+            .is_ok_and(|it| it.state == ExecutorState::Recovering && it.address.as_ref() == Some(&address))
+        {
+            // The previous agent recorded the registration, but did not live to confirm it.
+            return self.effects.push(Effect::Reconnect { to: from });
+        }
         let wanted = !self.terminating
             && self.frameworks.get(framework_id).is_some_and(|framework| {
                 framework.state == FrameworkState::Running
@@ -142,7 +149,7 @@ impl Workload {
         framework_id: &FrameworkId,
         executor_id: &ExecutorId,
         tasks: &[TaskInfo],
-        updates: Vec<StatusUpdate>,
+        mut updates: Vec<StatusUpdate>,
         from: Upid,
     ) -> bool {
         let executor = self
@@ -157,8 +164,10 @@ impl Workload {
                 let was_recovering = executor.state == ExecutorState::Recovering;
                 let in_doubt = std::mem::take(&mut executor.sent_before_reconnect);
                 executor.state = ExecutorState::Running;
-                // `updates` contains these too, in the order in which the executor sent them.
-                executor.early_updates.clear();
+                // An early update that is not in `updates` is newer, and overtook them on another connection.
+                let mut newer = std::mem::take(&mut executor.early_updates);
+                newer.retain(|early| updates.iter().all(|it| it.uuid != early.uuid));
+                updates.append(&mut newer);
                 for update in updates {
                     if let Err(error) = self.status_update(update, ExecutorAddress::Process(from.clone())) {
                         warn!(%error, "ignoring an update from a reregistering executor");

@@ -157,6 +157,8 @@ pub(crate) enum Effect {
         file: Option<PathBuf>,
         then: Option<Box<ExecutorNotification>>,
     },
+    /// Acknowledge an update that is not stored, once the updates before it are on disk. It may be a duplicate of one of them.
+    AcknowledgeIgnored(Box<ExecutorNotification>),
     /// Report to the master that an executor has exited.
     ExitedExecutor {
         framework_id: FrameworkId,

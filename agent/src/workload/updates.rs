@@ -8,7 +8,7 @@ use mesos_api::v1::{
     network_info,
 };
 use mesos_checkpoint::ExecutorPath;
-use tracing::warn;
+use tracing::debug;
 
 use super::{
     Effect, Executor, ExecutorAddress, ExecutorEvent, ExecutorNotification, ExecutorState, FrameworkState,
@@ -195,10 +195,10 @@ impl Workload {
             .note(&update.status, |task| launch::staging_task(task, &framework_id, of_command_executor));
         let then = confirm(Some(executor_id.clone()), from);
         if !news {
-            // Only a task's first terminal update counts. Acknowledge this one so that the executor does not
-            // resend it.
-            warn!(task = task_id.as_str(), "ignoring a second terminal update");
-            self.effects.extend(then.map(Effect::ExecutorNotification));
+            // Nothing may follow a task's first terminal update, in its checkpoint or at its framework. Acknowledge this
+            // update so that the executor does not resend it.
+            debug!(task = task_id.as_str(), "ignoring an update of a terminated task");
+            self.effects.extend(then.map(Effect::AcknowledgeIgnored));
             return;
         }
         let path = ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &executor_id };

@@ -171,7 +171,7 @@ fn shown(effect: &Effect) -> String {
         Effect::Reconnect { to } => format!("reconnect {to}"),
         Effect::Resize { container_id, .. } => format!("resize {container_id}"),
         Effect::Destroy { container_id } => format!("destroy {container_id}"),
-        Effect::ExecutorNotification(tell) => {
+        Effect::ExecutorNotification(tell) | Effect::AcknowledgeIgnored(tell) => {
             format!("tell {} {}", tell.executor_id, shown_event(&tell.event))
         }
         Effect::Store { update, file, then } => {

@@ -40,17 +40,37 @@ fn stored(scenario: &Scenario) -> Vec<TaskState> {
     scenario.effects.iter().filter_map(state).collect()
 }
 
+fn update(n: u8, state: TaskState) -> StatusUpdate {
+    StatusUpdate {
+        framework_id: fw(),
+        status: TaskStatus { task_id: "t".into(), state: state as i32, ..Default::default() },
+        uuid: Some(vec![n; 16]),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn an_update_that_overtakes_the_reregistration_is_kept() {
+    let mut scenario = restarted();
+    scenario.update("t", 2, TaskState::TaskFinished);
+    let resent = vec![update(1, TaskState::TaskRunning)];
+    scenario
+        .step("reregister", |workload| workload.reregister_executor(&fw(), &"e".into(), &[], resent, pid()));
+    assert_eq!(stored(&scenario), [TaskState::TaskRunning, TaskState::TaskFinished]);
+}
+
+#[test]
+fn an_executor_whose_registration_was_not_confirmed_is_asked_to_reregister() {
+    let mut scenario = restarted();
+    scenario.register("e");
+    assert!(matches!(scenario.effects[..], [Effect::Reconnect { .. }]));
+}
+
 #[test]
 fn an_update_does_not_overtake_those_lost_with_the_previous_agent() {
     let mut scenario = restarted();
     scenario.update("t", 2, TaskState::TaskFinished);
     assert_eq!(stored(&scenario), []);
-    let update = |n, state: TaskState| StatusUpdate {
-        framework_id: fw(),
-        status: TaskStatus { task_id: "t".into(), state: state as i32, ..Default::default() },
-        uuid: Some(vec![n; 16]),
-        ..Default::default()
-    };
     let resent = vec![update(1, TaskState::TaskRunning), update(2, TaskState::TaskFinished)];
     scenario
         .step("reregister", |workload| workload.reregister_executor(&fw(), &"e".into(), &[], resent, pid()));

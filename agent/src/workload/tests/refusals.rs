@@ -206,7 +206,7 @@ fn only_the_first_terminal_update_counts_and_later_ones_are_confirmed() {
         update
             tell t confirmed 2
         update
-            store t TASK_RUNNING (late), then confirm
+            tell t confirmed 3
         update
             tell t shutdown
             after 5s Shutdown

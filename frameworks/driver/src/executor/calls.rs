@@ -9,6 +9,9 @@ use mesos_api::v1::{TaskId, TaskState, TaskStatus, task_status};
 use super::process::{AgentLink, ExecutorProcess};
 use super::{Executor, ExecutorEnvironment};
 
+/// The interval at which an unacknowledged terminal update is resent.
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
+
 /// The error for a status update that an executor may not send.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -60,12 +63,29 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
             uuid: Some(uuid.clone()),
             latest_state: None,
         };
-        self.link.unacknowledged.sent(uuid, update.clone());
-        let pid = Some(self.ctx.upid().to_string());
-        let agent = self.link.environment.agent.clone();
+        self.link.unacknowledged.sent(uuid.clone(), update.clone());
+        if update.status.state().is_terminal() {
+            self.resend_later(uuid);
+        }
         // Send even while disconnected. A restarted agent gets all unacknowledged updates again.
-        self.ctx.send(agent, StatusUpdateMessage { update, pid });
+        self.send_update(update);
         Ok(())
+    }
+
+    /// Resends a terminal update until it is acknowledged, because no later update would repair its loss. Other updates
+    /// are not resent, since they could arrive after a newer one.
+    fn resend_later(&mut self, uuid: Vec<u8>) {
+        self.timeout(RESEND_INTERVAL, move |_, calls| {
+            if let Some(update) = calls.link.unacknowledged.update(&uuid) {
+                calls.send_update(update.clone());
+                calls.resend_later(uuid);
+            }
+        });
+    }
+
+    fn send_update(&mut self, update: StatusUpdate) {
+        let pid = Some(self.ctx.upid().to_string());
+        self.ctx.send(&self.link.environment.agent, StatusUpdateMessage { update, pid });
     }
 
     /// Sends a status update with the given state and human-readable message.

@@ -34,6 +34,11 @@ impl Unacknowledged {
         self.tasks.shift_remove(task);
     }
 
+    /// Returns the update with this UUID, unless it was acknowledged.
+    pub(super) fn update(&self, uuid: &[u8]) -> Option<&StatusUpdate> {
+        self.updates.get(uuid)
+    }
+
     pub(super) fn has_updates(&self) -> bool {
         !self.updates.is_empty()
     }

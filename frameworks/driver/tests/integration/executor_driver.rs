@@ -112,6 +112,30 @@ fn tasks_run_and_are_killed() {
 }
 
 #[test]
+fn a_terminal_update_is_resent_until_it_is_acknowledged() {
+    let setup = Setup::new(true);
+    setup.runs("t");
+    let clock = setup.node.clock();
+    clock.pause();
+    let states_after_15_seconds = || {
+        for _ in 0..150 {
+            clock.settle();
+            clock.advance(Duration::from_millis(100));
+        }
+        clock.settle();
+        ask(&setup.agent, |it, _| it.states_of("t"))
+    };
+    ask(&setup.agent, |it, ctx| {
+        it.send(KillTaskMessage { framework_id: "f".into(), task_id: "t".into(), kill_policy: None }, ctx);
+    });
+    let expected = [TaskState::TaskRunning, TaskState::TaskKilled, TaskState::TaskKilled];
+    assert_eq!(states_after_15_seconds(), expected);
+    ask(&setup.agent, |it, ctx| it.acknowledge(&it.updates[1].clone(), ctx));
+    assert_eq!(states_after_15_seconds(), expected);
+    clock.resume();
+}
+
+#[test]
 fn an_executor_exchanges_messages_with_its_scheduler() {
     let setup = Setup::new(false);
     ask(&setup.agent, |it, ctx| {
