@@ -98,6 +98,9 @@ for (const width of [1400, 390]) {
       await page.keyboard.press('Enter')
       await heading(page, title)
     }
+    if (width < 800) await page.getByRole('button', { name: 'Pages' }).click()
+    await page.getByRole('link', { name: 'Deployments' }).click()
+    await heading(page, 'Deployments')
     assert.deepEqual(page.complaints, [])
     await page.context().close()
   })
@@ -112,7 +115,7 @@ test('an app is run, scaled, updated, rolled back and deleted', async () => {
   await dialog.getByText('Invalid JSON').waitFor()
   await dialog.getByLabel('Definition').fill(JSON.stringify({ ...sleeps, id: 'page' }))
   await dialog.getByRole('button', { name: 'Run', exact: true }).click()
-  await page.getByRole('link', { name: '/page' }).click()
+  await page.getByRole('link', { name: '/page', exact: true }).click()
   await heading(page, '/page')
   await page.getByText('1 of 1', { exact: true }).waitFor()
 
@@ -177,7 +180,7 @@ test('a job is run manually, its log is one click away, and it is removed', asyn
   await cluster.mesos('jobs', 'add', 'count', '--command=echo counted $((6 * 7))')
   const page = await open(browser, cluster, '#/jobs')
   const dialog = page.locator('dialog[open]')
-  await page.getByRole('link', { name: 'count' }).click()
+  await page.getByRole('link', { name: 'count', exact: true }).click()
   await page.getByText('This job has not run yet.').waitFor()
   await page.getByRole('button', { name: 'Run now' }).click()
   await dialog.getByRole('button', { name: 'Run now' }).click()
