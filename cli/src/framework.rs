@@ -11,13 +11,13 @@ use libprocess::Node;
 use mesos_batch::execute::ExecuteError;
 use mesos_detector::Masters;
 use mesos_driver::bind_node_with;
-use mesos_driver::run::{AuthFailure, Cancel, ExecutorCommand, RunError};
+use mesos_driver::run::{AuthFailure, Cancel, ExecutorCommand, FAILOVER_TIMEOUT, RunError};
 use mesos_particles::ParticlesError;
 use mesos_pi::PiError;
 use tokio::signal::unix::SignalKind;
 
 use crate::client::{self, Client, NO_ACCOUNT};
-use crate::commands::{SHUTDOWN_TIMEOUT, signalled};
+use crate::commands::{SHUTDOWN_TIMEOUT, signalled_with_notice};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions, Security};
@@ -103,7 +103,13 @@ pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
     run: impl FnOnce(&Node, Masters, &Cancel) -> Result<T, E>,
 ) -> anyhow::Result<T> {
     let (_running, cancel) = (RUNNING.lock(), CANCEL.clone());
-    signalled(stop_signals())?.settled(|_| CANCEL.cancel());
+    let notice = masters.as_ref().map(|_| {
+        format!(
+            "mesos: tasks may still be running; the master kills them {} s after it notices that this command has exited\n",
+            FAILOVER_TIMEOUT.as_secs()
+        )
+    });
+    signalled_with_notice(stop_signals(), || notice.unwrap_or_default())?.settled(|_| CANCEL.cancel());
     let mut cluster = None;
     let (refuse, refused) = channel();
     let masters = match masters {

@@ -127,6 +127,27 @@ pub(crate) fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
     Ok(future)
 }
 
+/// Like [`signalled`], but a second signal prints `notice`, which says what the command leaves behind.
+pub(crate) fn signalled_with_notice(
+    kinds: Vec<SignalKind>,
+    notice: impl FnOnce() -> String + Send + 'static,
+) -> anyhow::Result<Future<()>> {
+    let ((first, future), (second, repeated)) = (Promise::new(), Promise::new());
+    on_signals(kinds, vec![first, second])?;
+    repeated.settled(|signal| {
+        if signal.is_ok() {
+            exit_interrupted(&notice());
+        }
+    });
+    Ok(future)
+}
+
+/// Prints `text`, and exits with the status that shells report for SIGINT.
+pub(crate) fn exit_interrupted(text: &str) -> ! {
+    logging::finish(text);
+    std::process::exit(130)
+}
+
 /// Sets the next promise on each of these signals. When no promise is left, a signal exits the process immediately.
 pub(crate) fn on_signals(kinds: Vec<SignalKind>, promises: Vec<Promise<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
@@ -146,10 +167,7 @@ pub(crate) fn on_signals(kinds: Vec<SignalKind>, promises: Vec<Promise<()>>) -> 
                         .any(|(signal, kind)| counts(kind) && signal.poll_recv(waker).is_ready())
                 };
                 std::future::poll_fn(|waker| if any(waker) { Poll::Ready(()) } else { Poll::Pending }).await;
-                let Some(promise) = promises.next() else {
-                    logging::finish("");
-                    std::process::exit(130);
-                };
+                let Some(promise) = promises.next() else { exit_interrupted("") };
                 promise.set(());
                 is_first = false;
             }

@@ -183,6 +183,34 @@ fn files_can_be_fetched_elsewhere_and_released() {
 }
 
 #[test]
+fn a_job_whose_files_were_released_is_not_retried() {
+    let output =
+        run("for name in a a b; do mesos submit --ship=always --name=$name -- false >&2 || true; done
+        mesos jobs retry 1 2>&1 | grep -o 'taken over'
+        mesos jobs fetch 3 --release >&2; mesos jobs retry 3 2>&1 | grep -o 'no longer have'
+        mesos jobs retry 2");
+    assert_eq!(output, "taken over\nno longer have\n2: requeued\n");
+}
+
+#[test]
+fn fetching_an_earlier_job_does_not_revert_a_file() {
+    let output = run("echo 0 > f; mesos submit -d --ship=always --name=a -- 'echo 1 > f' >&2
+        mesos submit -d --ship=always --name=b --after=a -- 'echo 0 > f' >&2
+        mv ../project ../hidden; mkdir ../other; cd ../other; mesos jobs wait 2 >&2
+        mesos jobs fetch 2 --to=. >&2; mesos jobs fetch 1 --to=. >&2; cat f f.job-1-*
+        cd ../hidden; mesos jobs wait 2 >&2; mesos jobs fetch 1 >&2 || cat f");
+    assert_eq!(output, "0\n1\n0\n");
+}
+
+#[test]
+fn all_nodes_of_a_shipped_job_have_a_home_and_a_private_tmpdir() {
+    let output = run(r#"unset TMPDIR; HOME=/no/such/home mesos submit --ship=always --nodes=2 --name=a -- \
+            'srun stat -c %a $TMPDIR && srun mkdir -p ~/.cache ~/out' 2> ../warnings
+        grep -o 'home/out. was written outside' ../warnings"#);
+    assert_eq!(output, "700\n700\nhome/out\" was written outside\n");
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

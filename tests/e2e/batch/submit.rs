@@ -105,6 +105,17 @@ fn a_single_job_acts_like_a_local_command() {
 }
 
 #[test]
+fn an_interrupted_execute_prints_the_last_output_of_its_task() {
+    let shell = Shell::new();
+    let terminal = std::fs::File::create(shell.directory.path().join("terminal")).unwrap();
+    let line = "execute -- trap 'echo saved; exit' TERM; echo live; while :; do sleep 0.1; done";
+    let mut running = Daemon::start(shell.command(line).stdout(terminal));
+    eventually(SOON, "the output appears", || shell.read("terminal") == "live\n");
+    running.signal("-INT");
+    assert_eq!((running.wait(SOON).code(), &*shell.read("terminal")), (Some(1), "live\nsaved\n"));
+}
+
+#[test]
 fn a_sweep_runs_all_combinations_of_lines_and_values() {
     let shell = Shell::new();
     shell.write("inputs", "plain\n\nit's $(odd)\n");

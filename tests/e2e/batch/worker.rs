@@ -24,8 +24,9 @@ fn a_script_has_the_submitters_limits_and_leaves_no_daemon() {
 
 #[test]
 fn a_job_whose_output_cannot_be_opened_does_not_run() {
-    let script = "sbatch -QW -o missing/out --wrap 'touch ran'; echo $?; [ ! -e ran ]";
-    assert_eq!(Site::start().run(script), "1\n");
+    let script =
+        "sbatch -QW -o missing/out --wrap 'touch ran' 2>err; echo $?; grep -c missing/out err; [ ! -e ran ]";
+    assert_eq!(Site::start().run(script), "1\n1\n");
 }
 
 #[test]

@@ -99,7 +99,7 @@ impl Selection {
         for job in &jobs {
             let view = queue.view(job.clone())?;
             if matches!(action, Action::Retry) {
-                submit::mention_old_copy(&queue, &view.job);
+                submit::check_retry(&queue, &view)?;
             }
         }
         self.flags.confirm(&format!("{}: will be {done}", self.jobs.join(", ")), false)?;
@@ -202,6 +202,7 @@ pub(super) fn show(queue: &QueueSession, word: &str) -> anyhow::Result<()> {
         ("directory", job.directory.clone()),
         ("submitted", format!("{} ago", span(now() - seconds(job.submitted_at)))),
     ];
+    facts.extend((job.owner.name() != job.owner.user).then(|| ("Unix user", job.owner.user.clone())));
     facts.extend(job.spec.time_limit_secs.map(|secs| ("time limit", span(secs as f64))));
     match &view.rows[..] {
         [row] if job.spec.array.is_none() || selected.indices.is_some() => facts.extend(attempt_facts(row)),

@@ -54,7 +54,11 @@ impl InteractiveJob {
             let filter = Filter { jobs: vec![id.into()], ..Default::default() };
             let cancel =
                 spawn_blocking(move || super::connect()?.control(&Control::new(filter, Action::Cancel)));
-            let _ = tokio::time::timeout(CANCEL_TIMEOUT, cancel).await;
+            if !matches!(tokio::time::timeout(CANCEL_TIMEOUT, cancel).await, Ok(Ok(Ok(_)))) {
+                notices.warn(format_args!(
+                    "warning: no master has confirmed that job {id} is cancelled; run `scancel {id}`"
+                ));
+            }
         }
         Ok((job.context(ALLOCATION_FAILED)?, signals))
     }

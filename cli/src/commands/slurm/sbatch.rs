@@ -13,6 +13,7 @@ use mesos_slurm::options::{Options, Tool, check_script};
 use super::connection::{Queue, is_unavailable};
 use super::notices::Notices;
 use super::{clock, connect, submission};
+use crate::commands::jobs::describe;
 use crate::output::outln;
 use crate::submitter::environment;
 
@@ -106,7 +107,7 @@ fn filename(pattern: &str) -> String {
 #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
 fn wait(queue: &Queue, id: JobId) -> anyhow::Result<ExitCode> {
     let (mut watch, mut highest) = (Watch { id, ..Watch::default() }, 1);
-    let mut is_outage_reported = false;
+    let (mut is_outage_reported, mut is_failure_reported) = (false, false);
     loop {
         let progress = match queue.watch(&watch) {
             Err(error) if is_unavailable(&error) => {
@@ -119,6 +120,17 @@ fn wait(queue: &Queue, id: JobId) -> anyhow::Result<ExitCode> {
             outcome => outcome?,
         };
         is_outage_reported = false;
+        // A script that exits with an error speaks for itself. One cause suffices for an array.
+        let is_unexplained = |row: &&JobRow| match row.state {
+            State::Completed => false,
+            State::Failed => !row.message.is_empty(),
+            _ => true,
+        };
+        if let Some(row) = progress.results.iter().find(is_unexplained)
+            && !std::mem::replace(&mut is_failure_reported, true)
+        {
+            eprintln!("sbatch: error: job {id} {}", describe::status(row));
+        }
         let code = |row: &JobRow| u8::try_from(row.exit.code).unwrap_or(1);
         highest = progress.results.iter().map(code).fold(highest, u8::max);
         if progress.is_done {

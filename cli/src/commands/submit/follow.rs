@@ -4,17 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::Context;
-use mesos_batch_api::{Action, Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
+use mesos_batch_api::{Job, JobId, JobRow, JobView, Progress, Reason, State, Watch};
 use mesos_driver::run::{ProgressCounters, ProgressObserver};
-use tokio::signal::unix::SignalKind;
 
-use super::array_tasks;
 use super::output::LiveOutput;
 use super::results::{Results, local_directory};
 use super::shipping::{Fetcher, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors};
+use super::{array_tasks, interrupt};
 use crate::commands::jobs::describe::{self, overall_state};
 use crate::commands::jobs::session::QueueSession;
-use crate::commands::signalled;
 use crate::output::{now, number, outln, span};
 use crate::progress::StderrProgress;
 
@@ -86,7 +84,7 @@ impl<'a> Follower<'a> {
     /// Follows the job in the foreground: prints a single job's output, and cancels on Ctrl-C. Returns the exit code.
     pub(super) fn attend(mut self) -> anyhow::Result<u8> {
         let (id, is_array) = (self.job.id, self.job.spec.array.is_some());
-        cancel_on_interrupt(self.queue.clone(), id)?;
+        interrupt::catch(&self.queue, Some(id))?;
         if std::io::IsTerminal::is_terminal(&std::io::stderr()) {
             eprintln!("job {id}: Ctrl-C cancels it; it keeps running if this terminal closes");
         }
@@ -219,18 +217,6 @@ fn exit_code(view: &JobView) -> u8 {
         (_, None, Some(row)) => row.exit.status().max(1),
         _ => 1,
     }
-}
-
-fn cancel_on_interrupt(queue: QueueSession, id: JobId) -> anyhow::Result<()> {
-    let cancel = move || {
-        eprintln!("cancelling job {id}; the same command runs what has not succeeded");
-        if let Err(error) = queue.retry(|| queue.control(vec![id.into()], Action::Cancel)) {
-            eprintln!("mesos: job {id} is not cancelled: {error:#}");
-        }
-    };
-    // On a thread of its own, so that a second Ctrl-C exits while no master responds.
-    signalled(vec![SignalKind::interrupt()])?.settled(move |_| _ = std::thread::spawn(cancel));
-    Ok(())
 }
 
 /// Shows an array's progress, and why a job does not start.

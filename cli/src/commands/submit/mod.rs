@@ -2,6 +2,7 @@
 
 mod flags;
 mod follow;
+mod interrupt;
 mod output;
 mod results;
 mod shipping;
@@ -19,7 +20,7 @@ use self::follow::Follower;
 pub(crate) use self::follow::wait;
 pub(crate) use self::output::print_output;
 use self::results::{Inputs, Journal, RECEIPT, Receipt, Results};
-pub(crate) use self::shipping::{FetchFlags, fetch, mention_old_copy, repair_shipments};
+pub(crate) use self::shipping::{FetchFlags, check_retry, fetch, repair_shipments};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
 use crate::error::CommandError;
@@ -169,7 +170,7 @@ fn resume(
     // A detached submission asks for a new job. Its environment or its files may differ from the earlier job's.
     if is_same && !detaches && (is_active || is_unnoticed) {
         eprintln!("this command was already submitted as job {id} ({})", state_name(state));
-        mention_old_copy(queue, &view.job);
+        shipping::mention_old_copy(queue, &view.job);
         return Ok(Some(view));
     }
     if is_active {
@@ -210,11 +211,17 @@ fn submit(
     let receipt = unanswered.unwrap_or_else(|| Receipt { fetched, ..Receipt::new() });
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
+    if !flags.detach {
+        interrupt::catch(queue, None)?;
+    }
     let submitted = queue.submit(submission);
     if is_first_try && submitted.as_ref().is_err_and(|it| !crate::queue::is_unavailable(it)) {
         std::fs::remove_file(results.directory.join(RECEIPT))?;
     }
     let submitted = submitted?;
+    if !flags.detach {
+        interrupt::catch(queue, Some(submitted.id))?;
+    }
     submitted.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
     let view = queue.view(submitted.id.into())?;
     Receipt {

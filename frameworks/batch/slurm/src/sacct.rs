@@ -57,7 +57,7 @@ const FIELDS: &[Field] = &[
     Field("TimelimitRaw", 10, |l| l.of_job(|r| r.time_limit(|secs| secs.div_ceil(60).to_string()))),
     Field("TotalCPU", 10, |l| cpu_time(l.step.map_or(&l.record.row.usage, |it| &it.usage).cpu_ms)),
     Field("UID", 6, |l| l.of_job(|r| r.uid())),
-    Field("User", 9, |l| l.of_job(|r| r.job.owner.user.clone())),
+    Field("User", 9, |l| l.of_job(|r| r.job.owner.name().to_owned())),
     Field("WorkDir", 20, |l| l.of_job(|r| r.job.directory.clone())),
     // Common in formats that users copy. They are not measured, and blank as in a Slurm that has no sample of them.
     Field("AveRSS", 10, |_| String::new()),

@@ -54,7 +54,7 @@ const FIELDS: &[Field<Getter>] = &[
     Field('S', "StartTime", "START_TIME", |r| r.clock.format(r.actual_or_expected_start(), "N/A")),
     Field('t', "StateCompact", "ST", |r| state_names(r.row.state)[1].into()),
     Field('T', "State", "STATE", |r| state_names(r.row.state)[0].into()),
-    Field('u', "UserName", "USER", |r| r.job.owner.user.clone()),
+    Field('u', "UserName", "USER", |r| r.job.owner.name().to_owned()),
     Field('U', "UserID", "UID", |r| r.uid()),
     Field('V', "SubmitTime", "SUBMIT_TIME", |r| r.clock.format(Some(r.job.submitted_at), "N/A")),
     Field('x', "ExcNodes", "EXC_NODES", |r| hostlist::fold(&r.job.spec.request.excluded_nodes)),
@@ -76,7 +76,7 @@ const STEP_FIELDS: &[Field<StepGetter>] = &[
     Field('N', "Nodes", "NODELIST", |s| hostlist::fold(&s.row.hosts)),
     Field('P', "Partition", "PARTITION", |_| PARTITION.into()),
     Field('S', "StartTime", "START_TIME", |s| s.record.clock.format(Some(s.row.started_at), "N/A")),
-    Field('u', "UserName", "USER", |s| s.record.job.owner.user.clone()),
+    Field('u', "UserName", "USER", |s| s.record.job.owner.name().to_owned()),
     Field('U', "UserID", "UID", |s| s.record.uid()),
 ];
 

@@ -2,6 +2,7 @@
 
 mod scheduler;
 
+use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use libprocess::{Node, Promise, SpawnError};
@@ -15,6 +16,9 @@ use mesos_detector::Masters;
 use mesos_driver::run::{Cancel, FAILOVER_TIMEOUT, NoMaster, WaitErrors, wait_for_result};
 use mesos_driver::{SchedulerDriver, SchedulerOptions};
 use scheduler::ExecuteScheduler;
+
+/// How often a run checks whether it was cancelled.
+const CANCEL_POLL: Duration = Duration::from_millis(20);
 
 /// The tasks to run, and how.
 #[derive(Clone, Debug)]
@@ -80,6 +84,11 @@ pub enum ExecuteError {
     /// The run was cancelled, and the tasks are killed.
     #[error("cancelled")]
     Cancelled,
+    /// The run was cancelled, but the tasks have not terminated in time.
+    #[error(
+        "cancelled, but some tasks may still be running; the master kills them when it removes the framework (`mesos tasks`)"
+    )]
+    KillUnconfirmed,
     /// See [`NoMaster`].
     #[error("gave up waiting for a master")]
     NoMaster(#[from] NoMaster),
@@ -119,7 +128,7 @@ pub enum Event {
 }
 
 /// Runs tasks on the cluster of `masters` and returns the terminal status of each. Blocks until all have
-/// terminated. `follow` receives every event.
+/// terminated. `follow` receives every event, including the updates of the tasks that `cancel` kills.
 ///
 /// # Errors
 ///
@@ -154,5 +163,17 @@ pub fn run(
     let driver = SchedulerDriver::start_with(node, scheduler, framework, masters, options)?;
     let errors =
         WaitErrors { terminated: ExecuteError::SchedulerTerminated, cancelled: ExecuteError::Cancelled };
-    wait_for_result(driver, future, cancel, errors)
+    let (pending, settled) = channel::<()>();
+    let future = future.map(move |result| {
+        drop(pending);
+        result
+    });
+    // A teardown would end the status updates before the tasks have terminated.
+    while settled.recv_timeout(CANCEL_POLL) == Err(RecvTimeoutError::Timeout) {
+        if cancel.is_cancelled() {
+            drop(driver.with(ExecuteScheduler::cancel));
+            break;
+        }
+    }
+    wait_for_result(driver, future, &Cancel::new(), errors)
 }

@@ -23,6 +23,8 @@ const RECONCILIATION_INTERVAL: Duration = Duration::from_secs(15);
 const RESEND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval between kills of a task that has exceeded `kill_after`.
 const KILL_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a cancelled run waits for its tasks to terminate. The default grace period is 3 s.
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Resources for a task group's executor.
 const EXECUTOR_RESOURCES: &str = "cpus:0.1;mem:32;disk:10";
 
@@ -39,6 +41,7 @@ pub(super) struct ExecuteScheduler {
     timed: BTreeSet<TaskId>,
     /// The terminal status of each terminated task.
     ended: BTreeMap<TaskId, TaskStatus>,
+    is_cancelled: bool,
     done: Option<Done>,
 }
 
@@ -120,8 +123,18 @@ impl ExecuteScheduler {
             launched: BTreeMap::new(),
             timed,
             ended,
+            is_cancelled: false,
             done: Some(done),
         })
+    }
+
+    /// Kills the tasks, and completes the run once they have terminated.
+    pub(super) fn cancel(&mut self, calls: &mut Calls<'_>) {
+        self.is_cancelled = true;
+        self.waiting.clear();
+        self.launched.keys().for_each(|id| self.kill(calls, id.clone()));
+        calls.after(CANCEL_TIMEOUT, |scheduler, _| scheduler.complete(Err(ExecuteError::KillUnconfirmed)));
+        self.complete_if_done(calls);
     }
 
     /// Reports an update, unless its task has already terminated.
@@ -161,6 +174,12 @@ impl ExecuteScheduler {
     }
 
     fn complete_if_done(&mut self, calls: &mut Calls<'_>) {
+        if self.is_cancelled {
+            if self.launched.keys().all(|id| self.ended.contains_key(id)) {
+                self.complete(Err(ExecuteError::Cancelled));
+            }
+            return;
+        }
         let last = self.options.tasks.iter().map(|task| self.ended.get(&task.task_id).cloned());
         if let Some(last) = last.collect::<Option<Vec<_>>>() {
             self.complete(Ok(last));

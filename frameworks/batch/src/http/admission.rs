@@ -53,7 +53,8 @@ impl Identity {
             Proof::Account
                 if self.permissions.directory().is_some_and(|it| it.team_of_role(role).is_some()) =>
             {
-                "that is your user in this team. An administrator can add users with `mesos teams allow`"
+                "that is your user in this team. Teammates who share it can read the job's files and environment. \
+                 An administrator can give you a personal user"
             }
             Proof::Account => "you have not selected a user with `mesos submit --user`",
         };

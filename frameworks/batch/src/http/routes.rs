@@ -16,6 +16,10 @@ use super::{ApiError, Call, Event, parse};
 use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError, check_filter};
 use crate::scheduler::{Calls, JobScheduler};
 
+/// Bounds on [`JobScheduler::warned`].
+const WARNED_MAX: usize = 4096;
+const CLIENT_USER_CHARS_MAX: usize = 64;
+
 pub(super) enum Reply {
     Now(Response),
     /// The handler runs again after the event, or after a timeout.
@@ -85,6 +89,7 @@ impl JobScheduler {
         for name in [QueueAccess::MASTERS, QueueAccess::TOKEN_FILE, QueueAccess::CA_FILE] {
             submission.program.env.remove(name);
         }
+        let client = (owner.clone(), submission.client_user.chars().take(CLIENT_USER_CHARS_MAX).collect());
         let mut submitted = match self.queue.submit(submission, owner, now) {
             // A larger agent may just have registered.
             Err(QueueError::Infeasible(..)) if call.ticket.is_none() => {
@@ -92,7 +97,10 @@ impl JobScheduler {
             }
             submitted => submitted?,
         };
-        submitted.warnings.extend(warning);
+        if self.warned.len() >= WARNED_MAX {
+            self.warned.clear();
+        }
+        submitted.warnings.extend(warning.filter(|_| self.warned.insert(client)));
         ok(&submitted)
     }
 

@@ -434,7 +434,13 @@ fn merge(outcomes: Vec<Outcome>, stop: Option<Stop>, returns_files: bool) -> Out
     let cause = cause.or_else(|| outcomes.iter().find(|it| it.state == State::Failed));
     let cause = cause.map(|it| (it.state, it.message.clone()));
     let n_archives = outcomes.iter().map(|it| it.n_archives.min(1)).sum();
+    // The message of a success names files that were not returned.
+    let warning = outcomes.iter().find(|it| it.state == State::Completed && !it.message.is_empty());
+    let warning = warning.map(|it| it.message.clone());
     let mut main = Outcome { usage, n_archives, ..outcomes.into_iter().next().unwrap_or_default() };
+    if let Some(warning) = warning.filter(|_| main.state == State::Completed) {
+        main.message = warning;
+    }
     if let Some((state, message)) = cause
         && match (main.state, state) {
             (State::Failed | State::NodeFail, _) | (State::Completed, State::Failed) => true,

@@ -9,7 +9,7 @@ mod settings;
 pub(crate) mod shipping;
 mod tokens;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use mesos_api::v1::{
 use mesos_auth::Permissions;
 use mesos_auth::token::Key;
 use mesos_batch_api::Origin;
+use mesos_batch_api::Owner;
 use mesos_batch_api::protocol::ToWorker;
 use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
@@ -61,6 +62,8 @@ pub struct JobScheduler {
     pub(crate) jobs: Jobs,
     pub(crate) queue: Queue,
     pub(crate) requests: Requests,
+    /// The owners, with the user names of their clients, that this leader has told which Unix user their jobs run as.
+    pub(crate) warned: BTreeSet<(Owner, String)>,
     tokens: Tokens,
     /// `None` until the master has reported its agents.
     pub(crate) cluster_name: Option<String>,
@@ -107,6 +110,7 @@ impl Hosted for JobScheduler {
             tokens: Tokens::load(&mut entries)?,
             jobs: Jobs::load(entries)?,
             requests: Requests::default(),
+            warned: BTreeSet::new(),
             cluster_name: None,
             settings: Settings::DEFINITIONS_ONLY,
             masters: String::new(),

@@ -82,6 +82,7 @@ pub(crate) fn gpus(node: &NodeShare) -> Vec<String> {
 pub(crate) fn of_main_process(launch: &Launch, node: &NodeShare, container: Environment) -> Environment {
     let Launch { job, program, .. } = launch;
     let mut all = program.env.clone();
+    crate::scratch::forget_inherited(&mut all, job.spec.origin);
     if all.contains_key("SLURM_JOB_GPUS") || job.spec.origin == Origin::Submit {
         // These are the devices of the submitter's machine, or of the job that has submitted this job.
         all.remove("CUDA_VISIBLE_DEVICES");

@@ -17,6 +17,15 @@ pub(crate) enum WorkerError {
     )]
     NotShared(String),
     #[error(
+        "the masters no longer have the job's directory: it was released, has expired, or was lost in a restore; submit the job again"
+    )]
+    InputGone,
+    #[error(
+        "cannot enter the working directory `{}`: {cause}; pass --chdir with a directory of the nodes, or let `mesos submit` ship yours",
+        path.display()
+    )]
+    Directory { path: PathBuf, cause: io::Error },
+    #[error(
         "the job would miss files of its dependencies, because only some jobs run in copies of the directory; run \
          `mesos jobs wait` for the dependencies and submit again, or pass --ship=always to all jobs"
     )]
@@ -42,7 +51,7 @@ pub(crate) enum WorkerError {
 impl WorkerError {
     /// Returns whether another worker on this node would fail in the same way.
     pub(crate) fn rules_out_node(&self) -> bool {
-        matches!(self, Self::NotShared(_) | Self::SplitPipeline | Self::WrongUser(_))
+        matches!(self, Self::NotShared(_) | Self::InputGone | Self::SplitPipeline | Self::WrongUser(_))
     }
 
     pub(crate) fn file(
@@ -50,6 +59,10 @@ impl WorkerError {
         path: impl AsRef<Path>,
     ) -> impl FnOnce(io::Error) -> WorkerError {
         move |cause| WorkerError::File { action, path: path.as_ref().to_owned(), cause }
+    }
+
+    pub(crate) fn directory(path: impl AsRef<Path>) -> impl FnOnce(io::Error) -> WorkerError {
+        move |cause| WorkerError::Directory { path: path.as_ref().to_owned(), cause }
     }
 
     pub(crate) fn system<E: Into<io::Error>>(action: &'static str) -> impl FnOnce(E) -> WorkerError {

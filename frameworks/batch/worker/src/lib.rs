@@ -19,6 +19,7 @@ mod output;
 mod processes;
 mod program;
 mod runner;
+mod scratch;
 mod spawn;
 pub mod steps;
 mod watchdog;

@@ -31,6 +31,7 @@ use crate::logs::Logs;
 use crate::output::Streams;
 use crate::processes::{self, Children, OnExit, ProcessGroup};
 use crate::program::MainProgram;
+use crate::scratch::Scratch;
 use crate::spawn::Limits;
 use crate::workspace::Workspace;
 use crate::{environment, steps};
@@ -192,6 +193,7 @@ struct Runner {
     program: Option<MainProgram>,
     logs: Logs,
     workspace: Option<Workspace>,
+    _scratch: Option<Scratch>,
 }
 
 /// The processes of the current attempt.
@@ -225,17 +227,21 @@ impl Runner {
         let steps = Arc::new(steps.map_err(WorkerError::system("start the step server"))?);
         let mut variables = environment::of_main_process(&launch, node, container);
         variables.extend([steps.variable()]);
+        let scratch = Scratch::create(&launch, &sandbox)?;
+        scratch.iter().for_each(|it| it.apply(&mut variables, &launch, workspace.is_some()));
         let program = MainProgram::new(&launch, &sandbox, variables)?;
         if let Some(mask) = launch.program.umask {
             umask(Mode::from_bits_truncate(mask));
         }
-        Ok(Runner { launch, shared, steps, program, workspace, logs: Logs::new(sandbox.join("logs")) })
+        let logs = Logs::new(sandbox.join("logs"));
+        Ok(Runner { launch, shared, steps, program, workspace, logs, _scratch: scratch })
     }
 
     fn run(mut self) {
         self.shared.events.call(Event::Ready(self.steps.clone()));
         while let Some((attempt, endpoints)) = self.wait_for_attempt() {
             self.shared.request_report();
+            self.workspace.iter_mut().for_each(Workspace::begin_attempt);
             self.steps.begin(&attempt, &endpoints);
             let outcome = self.execute(&attempt);
             self.shared.attempts.lock().finish(outcome, now());
@@ -260,7 +266,6 @@ impl Runner {
 
     fn execute(&mut self, attempt: &Attempt) -> Outcome {
         let mut execution = Execution::default();
-        self.workspace.iter_mut().for_each(Workspace::begin_attempt);
         if let Err(error) = self.start_main(attempt, &mut execution) {
             execution.streams.write_notice(&error.to_string());
             self.shared.end(Cause::Error(error.to_string()));
@@ -297,8 +302,7 @@ impl Runner {
     fn start_main(&mut self, attempt: &Attempt, execution: &mut Execution) -> Result<(), WorkerError> {
         let Some(program) = &mut self.program else { return Ok(()) };
         let directory = &self.launch.program.directory;
-        std::env::set_current_dir(directory)
-            .map_err(WorkerError::file("enter the working directory", directory))?;
+        std::env::set_current_dir(directory).map_err(WorkerError::directory(directory))?;
         if !self.shared.wait_for_lease() {
             return Ok(());
         }

@@ -21,6 +21,7 @@ use nix::unistd::{AccessFlags, access};
 
 use crate::error::WorkerError;
 use crate::runner::{Event, now};
+use crate::scratch::HOME;
 
 /// How long a worker waits for a submitter who has expected the directory to be shared.
 const INPUT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -66,6 +67,10 @@ impl Workspace {
             program.output = Output::Directory(original.display().to_string());
             return Ok(None);
         }
+        // The masters would delete the job's results as soon as it ends.
+        if Remote::new(&link, shipment.id).has(RELEASED)? {
+            return Err(WorkerError::InputGone);
+        }
         DirBuilder::new().mode(0o700).create(&root).map_err(WorkerError::file("create", &root))?;
         let marker = sandbox.join(Shipment::COPY_MARKER);
         fs::write(&marker, job.id.to_string()).map_err(WorkerError::file("write", &marker))?;
@@ -90,7 +95,10 @@ impl Workspace {
         if shipment.mode != ShipMode::OutputOnly {
             if shipment.mode == ShipMode::Never || !wait_for_input(Remote::new(&workspace.link, shipment.id))?
             {
-                return Err(WorkerError::NotShared(program.submit_directory.clone()));
+                return Err(match shipment.is_uploaded {
+                    true => WorkerError::InputGone,
+                    false => WorkerError::NotShared(program.submit_directory.clone()),
+                });
             }
             workspace.download(&shipment.after, resumes)?;
             relocate(program, &workspace.root);
@@ -211,11 +219,14 @@ impl DirectoryMap {
     }
 }
 
-/// Lists where a job's `../NAME` ends up, without the logs and hidden files that appear in the sandbox meanwhile.
+/// Lists where a job's `../NAME` and `~/NAME` end up, without hidden files and the logs that appear in the sandbox meanwhile.
 fn siblings(root: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(root.join("..")).into_iter().flatten().flatten();
-    let names = entries.map(|it| it.file_name().to_string_lossy().into_owned());
-    names.filter(|it| !matches!(it.split('.').next(), Some("" | "logs" | "stdout" | "stderr"))).collect()
+    let visible = |directory: &str| {
+        let entries = fs::read_dir(root.join("..").join(directory)).into_iter().flatten().flatten();
+        entries.map(|it| it.file_name().to_string_lossy().into_owned()).filter(|it| !it.starts_with('.'))
+    };
+    let beside = visible("").filter(|it| !matches!(it.split('.').next(), Some("logs" | "stdout" | "stderr")));
+    beside.chain(visible(HOME).map(|it| format!("{HOME}/{it}"))).collect()
 }
 
 fn is_shared(shipment: &Shipment, output: &Path) -> bool {

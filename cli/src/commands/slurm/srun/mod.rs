@@ -119,7 +119,12 @@ impl Srun<'_> {
             biased;
             outcome = finished => outcome,
             failure = node_failure(allocation), if !is_on_node => Err(failure.into()),
-            () = self.control(signals, &controls, limit) => Ok(Exit { code: 0, signal: SIGKILL }),
+            () = self.control(signals, &controls, limit) => {
+                self.notices.warn(format_args!(
+                    "warning: some tasks of job {id} may still be running; their nodes kill them when they notice that srun has exited"
+                ));
+                Ok(Exit { code: 0, signal: SIGKILL })
+            }
         }
     }
 

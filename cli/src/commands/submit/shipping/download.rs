@@ -8,10 +8,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
 use mesos_batch_api::{
-    IndexSet, Job, JobRef, JobRow, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
+    IndexSet, Job, JobId, JobRef, JobRow, JobView, Output, Progress, ShipMode, Shipment, State, Watch,
 };
 use mesos_batch_shipping::protocol::{INPUT, RELEASED, ResultName, SHARED};
-use mesos_batch_shipping::{Remote, ShipError, is_results_directory};
+use mesos_batch_shipping::{Remote, ShipError, Stamp, is_results_directory};
 
 use super::merge::Merge;
 use super::upload::{OnDemand, Upload};
@@ -76,8 +76,16 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
     let Some(_lock) = Results::lock(&directory)? else {
         bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
     };
-    let marker = Marker::read(&shipment.marker(&directory))?.unwrap_or_default();
-    let mut fetcher = Fetcher::new(&queue, job, shipment, &directory, marker)?;
+    let marker = Marker::read(&shipment.marker(&directory))?;
+    // The masters delete released files with a delay. A second fetch could undo later changes.
+    if marker.is_none()
+        && Receipt::read(&directory)?.is_some()
+        && Remote::new(&queue, shipment.id).has(RELEASED)?
+    {
+        bail!(missing());
+    }
+    let mut fetcher = Fetcher::new(&queue, job, shipment, &directory, marker.unwrap_or_default())?;
+    fetcher.of_later_jobs = files_of_later_jobs(&fetcher.root, id);
     let n_files = fetcher.fetch()?;
     outln!("fetched {} to {}", counted(n_files as f64, "file"), fetcher.root.display());
     fetcher.verify()?;
@@ -85,6 +93,17 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
         release(&queue, shipment.id, &fetcher.marker_path)?;
     }
     Ok(())
+}
+
+/// Returns the files that `mesos jobs fetch` has brought to `root` from jobs that were submitted after `job`.
+fn files_of_later_jobs(root: &Path, job: JobId) -> Vec<BTreeMap<String, (Stamp, ResultName)>> {
+    let entries =
+        |directory: PathBuf| fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
+    let is_results = |path: &PathBuf| path.strip_prefix(root).is_ok_and(is_results_directory);
+    let paths = entries(root.to_owned()).filter(is_results).flat_map(entries);
+    let markers =
+        paths.filter(|it| Shipment::id_of_marker(it).is_some()).filter_map(|it| Marker::read(&it).ok()?);
+    markers.filter(|it| it.job > Some(job)).map(|it| it.written).collect()
 }
 
 /// Tells a user who has waited outside the job's directory about its files.
@@ -119,6 +138,34 @@ pub(crate) fn mention_old_copy(queue: &QueueSession, job: &Job) {
     if runs_in_copy(queue, job) {
         eprintln!("job {} uses the directory as it was shipped; only a new job sees later edits", job.id);
     }
+}
+
+/// Fails if a retry could not start, or could not return its files. Otherwise says which directory it uses.
+pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Result<()> {
+    let (job, id) = (&view.job, view.job.id);
+    // The queue refuses to retry a success, or another user's job.
+    if let (Some(shipment), Output::Directory(name)) = (&job.spec.shipment, &job.output)
+        && shipment.id != 0
+        && overall_state(view) != State::Completed
+    {
+        let (remote, original) = (Remote::new(queue, shipment.id), Path::new(&job.directory).join(name));
+        let has_marker = [Path::new(name), &original].iter().any(|it| shipment.marker(it).exists());
+        let is_replaced = !has_marker && matches!(Receipt::read(&original), Ok(Some(it)) if !it.is_of(job));
+        let is_lost = shipment.is_uploaded && !remote.has(INPUT)?;
+        let refusal =
+            |why| CommandError::Conflict(format!("job {id} cannot be requeued: {why}; submit it again"));
+        if is_replaced {
+            bail!(refusal(format!("a later job has taken over `{name}`")));
+        } else if is_lost && !has_marker || remote.has(RELEASED)? {
+            bail!(refusal(LOST.to_owned()));
+        } else if is_lost {
+            eprintln!(
+                "warning: the masters no longer have the directory of job {id}; run `mesos jobs wait {id}` to ship it again"
+            );
+        }
+    }
+    mention_old_copy(queue, job);
+    Ok(())
 }
 
 /// Returns false if that is unknown.
@@ -181,6 +228,8 @@ pub(crate) struct Fetcher<'a> {
     output: PathBuf,
     marker_path: PathBuf,
     marker: Marker,
+    /// See [`files_of_later_jobs`].
+    of_later_jobs: Vec<BTreeMap<String, (Stamp, ResultName)>>,
     n_records: u32,
     /// Whether the warning of a task has been shown.
     has_warned: bool,
@@ -225,7 +274,8 @@ impl<'a> Fetcher<'a> {
             root: root.to_owned(),
             output: output.into(),
             marker_path: shipment.marker(&results),
-            marker,
+            marker: Marker { job: Some(job.id), ..marker },
+            of_later_jobs: Vec::new(),
             n_records: 0,
             has_warned: false,
             awaits_dependencies: local_directory(job)
@@ -271,7 +321,8 @@ impl<'a> Fetcher<'a> {
             && let Some(node) = row.nodes.first()
             && !std::mem::replace(&mut self.has_warned, true)
         {
-            eprintln!("warning: {} (task {} on {})", row.message, node.task_id, node.host);
+            let others = if row.nodes.len() > 1 { ", or another node of the job" } else { "" };
+            eprintln!("warning: {} (task {} on {}{others})", row.message, node.task_id, node.host);
         }
     }
 
@@ -388,6 +439,7 @@ impl<'a> Fetcher<'a> {
                 result,
                 is_superseded,
                 may_share,
+                of_later_jobs: &self.of_later_jobs,
                 marker,
                 dirty: &mut dirty,
             };

@@ -1,6 +1,6 @@
 //! Decides where a returned file goes, so that no local content is lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::ffi::OsStrExt;
@@ -26,6 +26,8 @@ pub(super) struct Merge<'a> {
     pub(super) is_superseded: bool,
     /// Whether other attempts may have run in the submitter's directory itself.
     pub(super) may_share: bool,
+    /// The [`Marker::written`] of jobs whose files this job must not replace.
+    pub(super) of_later_jobs: &'a [BTreeMap<String, (Stamp, ResultName)>],
     pub(super) marker: &'a mut Marker,
     /// Collects the files and directories that need an fsync.
     pub(super) dirty: &'a mut BTreeSet<PathBuf>,
@@ -113,7 +115,12 @@ impl Policy for Merge<'_> {
             return Placement::Replace;
         };
         let backups = self.output.join(REPLACED).join(self.job.to_string());
-        match self.marker.written.get(&*path.to_string_lossy()).filter(|(stamp, _)| *stamp == existing) {
+        let key = path.to_string_lossy();
+        // A later job may have restored the content that this job started from.
+        if self.of_later_jobs.iter().any(|it| it.get(&*key).is_some_and(|(stamp, _)| *stamp == existing)) {
+            return self.divert(path, "is from a later job");
+        }
+        match self.marker.written.get(&*key).filter(|(stamp, _)| *stamp == existing) {
             Some((_, other)) if other.follows(&self.result) => Placement::Skip,
             Some((_, other)) if self.result.follows(other) || incoming.supersedes => Placement::Replace,
             Some(_) => self.divert(path, "was also written in another copy of the directory"),

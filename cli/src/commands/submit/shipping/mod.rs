@@ -9,14 +9,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use mesos_batch_api::{IndexSet, JobRow};
+use mesos_batch_api::{IndexSet, JobId, JobRow};
 use mesos_batch_shipping::protocol::{Operation, Reply, Request, ResultName, StoreError};
 use mesos_batch_shipping::{ShipError, Stamp, Transport};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::download::{FetchFlags, fetch, mention_old_copy};
+pub(crate) use self::download::{FetchFlags, check_retry, fetch};
 pub(super) use self::download::{
-    Fetcher, mention_foreign, mention_unfetched, recreate_results, release_unused,
+    Fetcher, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
 };
 pub(super) use self::upload::{ShipFlags, prepare, unfetched_ancestors};
 use super::results::open_if_present;
@@ -69,6 +69,8 @@ pub(crate) fn repair_shipments(queue: &QueueSession) -> anyhow::Result<BTreeSet<
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Marker {
+    /// `None` until something is fetched.
+    job: Option<JobId>,
     /// `--ship_max`.
     limit: Option<u64>,
     /// The marker's own first stamp: the time of the submission by the filesystem's clock.

@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 
 use super::output::{Destination, Lines, Output};
 use super::{NodeLaunch, RankSpec, Sink, Source, Stream, WindowSize};
+use crate::error::WorkerError;
 
 const CONTROL_D: &[u8] = b"\x04";
 
@@ -43,7 +44,7 @@ impl Files {
     pub(super) fn open(launch: &NodeLaunch, directory: &Path) -> io::Result<Files> {
         let failed =
             |path: &Path, error| io::Error::other(format!("cannot open {}: {error}", path.display()));
-        directory.metadata().map_err(|error| failed(directory, error))?;
+        directory.metadata().map_err(WorkerError::directory(directory)).map_err(io::Error::other)?;
         let mut options = OpenOptions::new();
         options.append(true).create(true).mode(0o666 & !launch.umask.unwrap_or(0));
         options.custom_flags(if launch.appends { 0 } else { nix::libc::O_TRUNC });
