@@ -112,5 +112,6 @@ fn an_archive_that_many_tasks_want_is_extracted_once_and_each_task_may_change_it
     // No task gets an incomplete tree.
     std::fs::remove_file(trees[0].join("app/lib/run")).unwrap();
     run("t3");
+    mesos_testkit::eventually(mesos_testkit::SOON, "the incomplete tree is deleted", || !trees[0].exists());
     cluster.stop();
 }

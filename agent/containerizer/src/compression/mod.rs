@@ -4,6 +4,9 @@ mod zstd;
 
 use std::io::{self, BufRead, Read};
 
+use bzip2::bufread::BzDecoder;
+use flate2::bufread::GzDecoder;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Compression {
     None,
@@ -25,13 +28,47 @@ impl Compression {
         })
     }
 
+    /// Returns the decompressed stream. Its checksum follows the data, so read it to the end: a tar reader stops earlier.
     pub(crate) fn decoder<'a>(self, file: impl BufRead + 'a) -> Box<dyn Read + 'a> {
         match self {
             Compression::None => Box::new(file),
-            Compression::Bzip2 => Box::new(bzip2::read::MultiBzDecoder::new(file)),
-            Compression::Gzip => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
+            Compression::Bzip2 => Box::new(Members::new(file, b'B', BzDecoder::new, BzDecoder::into_inner)),
+            Compression::Gzip => Box::new(Members::new(file, 0x1f, GzDecoder::new, GzDecoder::into_inner)),
             Compression::Xz => Box::new(lzma_rust2::XzReader::new(file, true)),
             Compression::Zstd => Box::new(zstd::MultiFrameDecoder::new(file)),
         }
+    }
+}
+
+/// Decodes concatenated gzip or bzip2 members. Unlike the libraries' decoders, it ignores what follows the last member, as
+/// libarchive does: bsdtar(1) pads its output with zeros.
+struct Members<R, D> {
+    decoder: Option<D>,
+    /// The first byte of a member.
+    magic: u8,
+    open: fn(R) -> D,
+    close: fn(D) -> R,
+}
+
+impl<R, D> Members<R, D> {
+    fn new(packed: R, magic: u8, open: fn(R) -> D, close: fn(D) -> R) -> Self {
+        Members { decoder: Some(open(packed)), magic, open, close }
+    }
+}
+
+impl<R: BufRead, D: Read> Read for Members<R, D> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while let Some(decoder) = &mut self.decoder {
+            let length = decoder.read(buffer)?;
+            if length > 0 || buffer.is_empty() {
+                return Ok(length);
+            }
+            if let Some(mut packed) = self.decoder.take().map(self.close)
+                && packed.fill_buf()?.first() == Some(&self.magic)
+            {
+                self.decoder = Some((self.open)(packed));
+            }
+        }
+        Ok(0)
     }
 }

@@ -24,7 +24,8 @@ impl<R: BufRead> Read for MultiFrameDecoder<R> {
                 self.decoder.decode_blocks(&mut self.packed, one).map_err(io::Error::other)?;
                 continue;
             }
-            if self.packed.fill_buf()?.is_empty() {
+            // No frame starts with a zero, so that is padding.
+            if matches!(self.packed.fill_buf()?, [] | [0, ..]) {
                 return Ok(0);
             }
             match self.decoder.reset(&mut self.packed) {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use indexmap::IndexMap;
 use libprocess::metrics::{Counter, Gauge};
-use libprocess::{Context, Future, Process, Promise};
+use libprocess::{Context, Deferred, Future, Process, Promise};
 use mesos_api::error::with_causes;
 use mesos_api::v1::CommandInfo;
 use mesos_api::v1::command_info::Uri;
@@ -28,22 +28,27 @@ use crate::{ContainerConfig, ContainerizerSettings, launch};
 const NAME_PART: usize = 10;
 
 /// A file or an extracted archive in the cache. It is deleted once neither the cache nor a container references it.
-#[derive(Debug)]
 pub(crate) struct CachedFile {
     path: PathBuf,
-    /// The archive, if `path` is the directory that it was extracted into.
-    archive: Option<Arc<CachedFile>>,
+    /// Set if `path` is the directory that an archive was extracted into.
+    tree: Option<Tree>,
+}
+
+struct Tree {
+    archive: Arc<CachedFile>,
+    /// Deletes the directory in the blocking pool, because it can have many files and an actor drops it.
+    delete: Deferred<PathBuf>,
 }
 
 impl CachedFile {
     /// Returns the item that fetches `uri` from this entry.
     pub(crate) fn item(&self, uri: &Uri) -> Item {
-        let cached = Some(self.archive.as_deref().unwrap_or(self).path.clone());
+        let cached = Some(self.tree.as_ref().map_or(self, |tree| &*tree.archive).path.clone());
         Item { cached, extracted: self.is_tree().then(|| self.path.clone()), ..Item::from(uri) }
     }
 
     fn is_tree(&self) -> bool {
-        self.archive.is_some()
+        self.tree.is_some()
     }
 
     /// Returns `None` if the file is missing or cannot be used. Blocks.
@@ -58,11 +63,10 @@ impl CachedFile {
 impl Drop for CachedFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
-        if self.is_tree() {
-            // This runs on an actor's thread, and a tree can have many files.
-            let _ = std::thread::Builder::new().spawn(move || clear(&path));
-        } else {
-            let _ = fs::remove_file(path);
+        match &self.tree {
+            // If the cache has terminated, the next agent clears the directory.
+            Some(tree) => _ = tree.delete.call(path),
+            None => _ = fs::remove_file(path),
         }
     }
 }
@@ -182,7 +186,7 @@ impl Cache {
             ..Uri::default()
         };
         let config = self.config_of(&key, uri, directory);
-        let file = CachedFile { path: config.sandbox.join(name), archive: None };
+        let file = CachedFile { path: config.sandbox.join(name), tree: None };
         self.fill(key, config, file, ctx, move |settings, config| {
             let errors = launch::open_stderr(&container).ok();
             launch::fetch_to_cache(settings, config, Confinement::default(), &[], errors)
@@ -202,8 +206,9 @@ impl Cache {
         // Not in the user's directory, where the user could put a symlink in its place. The name is random, because a
         // previous agent's fetcher may have left a directory behind.
         let config = self.config_of(&key, uri, &format!(":extracted-{}", ctx.uuid()));
-        let archive = Some(archive.clone());
-        let tree = CachedFile { path: config.sandbox.clone(), archive: archive.clone() };
+        let delete = ctx.defer(|_, path: PathBuf, ctx| drop(ctx.blocking(move || clear(&path))));
+        let tree = Some(Tree { archive: archive.clone(), delete });
+        let (tree, archive) = (CachedFile { path: config.sandbox.clone(), tree }, Some(archive.clone()));
         self.fill(key, config, tree, ctx, move |settings, config| {
             let null = File::options().write(true).open("/dev/null");
             let null =

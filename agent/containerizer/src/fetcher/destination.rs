@@ -42,13 +42,18 @@ pub(super) fn create_directory(sandbox: &Path, name: &Path) -> io::Result<PathBu
     Ok(sandbox.join(path))
 }
 
-/// Returns the path for a new file `name` in the sandbox. Creates its directory, and unlinks an earlier file of that name,
-/// which may be a link or read-only.
-pub(super) fn prepare_file(sandbox: &Path, name: &Path) -> io::Result<PathBuf> {
+/// Returns the path of the file `name` in the sandbox, and creates its directory. The file itself may be a symlink.
+pub(super) fn locate_file(sandbox: &Path, name: &Path) -> io::Result<PathBuf> {
     let leads_up = name.components().any(|part| part == Component::ParentDir);
     let (parent, file) =
         name.parent().zip(name.file_name()).filter(|_| !leads_up).ok_or_else(|| escapes(name))?;
-    let path = create_directory(sandbox, parent)?.join(file);
+    Ok(create_directory(sandbox, parent)?.join(file))
+}
+
+/// Returns the path for a new file `name` in the sandbox. Creates its directory, and unlinks an earlier file of that name,
+/// which may be a link or read-only.
+pub(super) fn prepare_file(sandbox: &Path, name: &Path) -> io::Result<PathBuf> {
+    let path = locate_file(sandbox, name)?;
     match fs::remove_file(&path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(path),

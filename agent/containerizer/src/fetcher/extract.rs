@@ -11,7 +11,7 @@ use std::path::Path;
 use flate2::read::MultiGzDecoder;
 
 use super::FetchError;
-use super::destination::{create_directory, escapes, prepare_file};
+use super::destination::{create_directory, escapes, locate_file, prepare_file};
 use crate::compression::Compression;
 
 /// The fraction of the disk that extraction must leave free.
@@ -72,44 +72,48 @@ fn extract_within(
     })
 }
 
+/// Avoids the `tar` crate's `unpack_in`, which canonicalizes paths: the task's user may be unable to search the directories
+/// above its sandbox.
 fn unpack(tar: impl Read, directory: &Path, spare: Spare<'_>) -> io::Result<()> {
-    let mut archive = tar::Archive::new(DiskSpaceGuard { inner: tar, spare, unchecked: 0 });
+    let mut tar = DiskSpaceGuard { inner: tar, spare, unchecked: 0 };
+    let mut archive = tar::Archive::new(&mut tar);
     let mut directories = Vec::new();
-    let checked = |done: io::Result<bool>, name: &Path| match done {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(escapes(name)),
-        Err(error) => Err(error),
-    };
     for entry in archive.entries()? {
         let mut entry = entry?;
-        // Unpack directories last, because a read-only directory would block its own files.
-        if entry.header().entry_type().is_dir() {
-            directories.push(entry);
-            continue;
-        }
-        let name = entry.path()?.into_owned();
-        match entry.header().entry_type() {
-            // tar(1) stores a file that is listed twice as a hard link to itself.
-            tar::EntryType::Link
-                if entry.link_name()?.is_some_and(|it| directory.join(it) == directory.join(&name)) => {}
-            // The `tar` crate replaces no file with a hard link, and unpacks a FIFO as a regular file.
+        let (name, kind) = (entry.path()?.into_owned(), entry.header().entry_type());
+        // Before ustar, a trailing slash marked a directory.
+        let is_old_directory =
+            kind.is_file() && entry.header().as_ustar().is_none() && entry.path_bytes().ends_with(b"/");
+        match kind {
+            _ if kind.is_dir() || is_old_directory => directories.push((name, entry)),
+            tar::EntryType::XGlobalHeader => {}
+            // The `tar` crate would resolve the target outside the sandbox.
             tar::EntryType::Link => {
-                prepare_file(directory, &name)?;
-                checked(entry.unpack_in(directory), &name)?;
+                let target = locate_file(directory, &entry.link_name()?.unwrap_or_default())?;
+                // tar(1) stores a file that is listed twice as a hard link to itself.
+                if target != locate_file(directory, &name)? {
+                    fs::hard_link(target, prepare_file(directory, &name)?)?;
+                }
             }
+            // The `tar` crate unpacks a FIFO as a regular file.
             tar::EntryType::Fifo => {
                 let mode = nix::sys::stat::Mode::from_bits_truncate(entry.header().mode()? & 0o777);
                 nix::unistd::mkfifo(&prepare_file(directory, &name)?, mode)?;
             }
-            _ => checked(entry.unpack_in(directory), &name)?,
+            _ => drop(entry.unpack(prepare_file(directory, &name)?)?),
         }
     }
-    directories.sort_by(|one, other| other.path_bytes().cmp(&one.path_bytes()));
-    for mut entry in directories {
-        let name = entry.path()?.into_owned();
-        checked(entry.unpack_in(directory), &name)?;
+    // Directories come last, and children first, because a read-only directory would block its own files.
+    directories.sort_by(|one, other| other.0.cmp(&one.0));
+    for (name, mut entry) in directories {
+        let path = create_directory(directory, &name)?;
+        // The entry `./` must not change the mode of the sandbox.
+        if path != directory {
+            entry.unpack(path)?;
+        }
     }
-    Ok(())
+    // Verifies the checksum of the compression.
+    io::copy(&mut tar, &mut io::sink()).map(drop)
 }
 
 fn unzip(file: BufReader<File>, directory: &Path, spare: Spare<'_>) -> io::Result<()> {
@@ -226,6 +230,42 @@ mod tests {
         tar.finish().unwrap();
         assert!(extract(&archive, "x.tar", &inner).is_err());
         assert!(!outer.path().join("bad").exists());
+
+        // A hard link cannot reach a file outside either.
+        link.set_entry_type(tar::EntryType::Link);
+        for target in [Path::new("../x.tar"), Path::new("up/x.tar"), archive.as_path()] {
+            let mut tar = tar::Builder::new(File::create(&archive).unwrap());
+            tar.append_link(&mut link, "stolen", target).unwrap();
+            tar.finish().unwrap();
+            assert!(extract(&archive, "x.tar", &inner).is_err(), "{target:?}");
+        }
+    }
+
+    #[test]
+    fn checksums_are_verified_and_padding_is_ignored() {
+        let (mut tar, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+        header.set_size(3);
+        tar.append_data(&mut header, "file", &b"abc"[..]).unwrap();
+        let tar = tar.into_inner().unwrap();
+        let (mut gzip, mut bzip2) = (Vec::new(), Vec::new());
+        // Two members, of which the first ends inside the file.
+        for part in [&tar[..513], &tar[513..]] {
+            flate2::read::GzEncoder::new(part, flate2::Compression::fast()).read_to_end(&mut gzip).unwrap();
+            bzip2::read::BzEncoder::new(part, bzip2::Compression::fast()).read_to_end(&mut bzip2).unwrap();
+        }
+        for (name, packed, crc_from_end) in [("x.tgz", gzip, 8), ("x.tbz2", bzip2, 2)] {
+            let sandbox = tempfile::tempdir().unwrap();
+            let extracts = |bytes: &[u8]| {
+                fs::write(sandbox.path().join(name), bytes).unwrap();
+                extract(&sandbox.path().join(name), name, sandbox.path()).is_ok()
+            };
+            assert!(extracts(&[&packed[..], &[0; 512]].concat()), "{name}");
+            assert_eq!(fs::read(sandbox.path().join("file")).unwrap(), b"abc");
+            assert!(!extracts(&packed[..packed.len() - 2]), "{name}");
+            let mut damaged = packed.clone();
+            damaged[packed.len() - crc_from_end] ^= 1;
+            assert!(!extracts(&damaged), "{name}");
+        }
     }
 
     /// MESOS-4885, MESOS-9008

@@ -212,8 +212,11 @@ impl Store {
         fs::create_dir(&files).map_err(failed)?;
         let mut file = io::BufReader::new(File::open(&archive).map_err(failed)?);
         let compression = Compression::detect(&mut file).map_err(failed)?;
+        let mut tar = compression.decoder(file);
         // `unpack` does not write outside the directory.
-        tar::Archive::new(compression.decoder(file)).unpack(&files).map_err(failed)?;
+        tar::Archive::new(&mut tar).unpack(&files).map_err(failed)?;
+        // Verifies the checksum of the compression.
+        io::copy(&mut tar, &mut io::sink()).map_err(failed)?;
         let below = |path: &str| -> Result<PathBuf, PullError> {
             let path = files.join(path).canonicalize().map_err(failed)?;
             let is_inside = path.starts_with(files.canonicalize().map_err(failed)?);

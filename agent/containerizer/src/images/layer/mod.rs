@@ -43,7 +43,8 @@ pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path) -> io::Resul
         Compression::Xz => return Err(io::Error::other("a layer is compressed with xz; use gzip or zstd")),
         compression => compression.decoder(blob),
     };
-    let mut reader = EntryReader::new(BufReader::with_capacity(CHUNK_BYTES, tar));
+    let mut tar = BufReader::with_capacity(CHUNK_BYTES, tar);
+    let mut reader = EntryReader::new(&mut tar);
     fs::create_dir(to)?;
     let stack = LayerStack::new(lower.iter().cloned().chain([to.to_owned()]));
     let mut layer = LayerWriter { root: to, last_parent: stack.root(), stack, added: HashSet::new() };
@@ -56,6 +57,8 @@ pub(super) fn unpack(blob: impl Read, lower: &[PathBuf], to: &Path) -> io::Resul
             io::Error::new(error.kind(), format!("`{}`: {error}", libprocess::quoted(&entry.path.display())))
         })?;
     }
+    // Verifies the checksum of the compression.
+    io::copy(&mut tar, &mut io::sink())?;
     remove(&to.join(AUFS_LINKS))
 }
 

@@ -134,6 +134,18 @@ fn malicious_and_truncated_layers_are_refused() {
 }
 
 #[test]
+fn a_layer_with_a_wrong_crc_is_refused() {
+    let mut packed = Vec::new();
+    flate2::read::GzEncoder::new(&tar("file", 0)[..], flate2::Compression::fast())
+        .read_to_end(&mut packed)
+        .unwrap();
+    unpack_all(std::slice::from_ref(&packed)).unwrap();
+    let crc = packed.len() - 8;
+    packed[crc] ^= 1;
+    unpack_all(&[packed]).unwrap_err();
+}
+
+#[test]
 fn sparse_files_and_long_names_of_gnu_tar_are_restored() {
     use std::os::unix::fs::FileExt;
     let (directory, name) = (tempdir().unwrap(), "n".repeat(150));
