@@ -66,6 +66,10 @@ pub enum CredentialError {
     MissingSecret { principal: String },
     #[error("it has no account")]
     Empty,
+    #[error("it has more than one account")]
+    Several,
+    #[error("it is not JSON, and line {line} is not a principal and a secret with a space between them")]
+    TextLine { line: usize },
     #[error(transparent)]
     Json(#[from] mesos_api::json::JsonError),
 }
@@ -90,9 +94,11 @@ impl Account {
     ///
     /// # Errors
     ///
-    /// `Unreadable` on an I/O error. `Malformed` if the JSON is invalid, or the principal or secret is empty.
+    /// `Unreadable` on an I/O error. `Malformed` if the file is invalid, or the principal or secret is empty.
     pub fn read(path: &Path) -> Result<Account, InvalidAccounts> {
-        let credential: Credential = parse(path, ONE)?;
+        let credential: Credential = parse(path, ONE, |all| {
+            <[Credential; 1]>::try_from(all).map(|[only]| only).map_err(|_| CredentialError::Several)
+        })?;
         account(credential).map_err(|reason| malformed(path, reason, ONE))
     }
 }
@@ -111,7 +117,7 @@ impl Accounts {
     ///
     /// # Errors
     ///
-    /// `Unreadable` on an I/O error. `Malformed` if the JSON is invalid, lists no account, or has an empty
+    /// `Unreadable` on an I/O error. `Malformed` if the file is invalid, lists no account, or has an empty
     /// principal or secret.
     pub fn read(path: &Path) -> Result<Accounts, InvalidAccounts> {
         let accounts = read_all(path)?;
@@ -235,7 +241,7 @@ impl FromIterator<Account> for Accounts {
 }
 
 fn read_all(path: &Path) -> Result<Vec<Account>, InvalidAccounts> {
-    let all: Credentials = parse(path, SEVERAL)?;
+    let all: Credentials = parse(path, SEVERAL, |credentials| Ok(Credentials { credentials }))?;
     let accounts: Result<Vec<_>, _> = all.credentials.into_iter().map(account).collect();
     accounts.map_err(|reason| malformed(path, reason, SEVERAL))
 }
@@ -263,10 +269,38 @@ fn malformed(path: &Path, reason: CredentialError, expected: &'static str) -> In
     InvalidAccounts::Malformed { path: path.to_owned(), reason, expected }
 }
 
-fn parse<M: mesos_api::schema::Described>(path: &Path, expected: &'static str) -> Result<M, InvalidAccounts> {
-    let text =
+/// Parses JSON, or else the text format, whose credentials `from_text` converts.
+fn parse<M: mesos_api::schema::Described>(
+    path: &Path,
+    expected: &'static str,
+    from_text: fn(Vec<Credential>) -> Result<M, CredentialError>,
+) -> Result<M, InvalidAccounts> {
+    let bytes =
         fs::read(path).map_err(|source| InvalidAccounts::Unreadable { path: path.to_owned(), source })?;
-    mesos_api::json::from_slice(&text).map_err(|error| malformed(path, error.into(), expected))
+    // Damaged JSON must not pass as text, where any two words are an account.
+    let is_text =
+        |text: &&str| !text.trim().is_empty() && !text.trim_start().starts_with(['{', '[', '"', '\u{feff}']);
+    let parsed = match str::from_utf8(&bytes).ok().filter(is_text) {
+        Some(text) => parse_text(text).and_then(from_text),
+        None => mesos_api::json::from_slice(&bytes).map_err(CredentialError::from),
+    };
+    parsed.map_err(|reason| malformed(path, reason, expected))
+}
+
+/// Parses lines of `PRINCIPAL SECRET`, which Apache Mesos reads up to 1.10 (`credentials.hpp`). As there, only spaces and
+/// line feeds separate, so that both read the same secret.
+fn parse_text(text: &str) -> Result<Vec<Credential>, CredentialError> {
+    let credential = |(text, line): (&str, usize)| match text
+        .split(' ')
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()[..]
+    {
+        [principal, secret] => {
+            Ok(Credential { principal: principal.to_owned(), secret: Some(secret.to_owned()) })
+        }
+        _ => Err(CredentialError::TextLine { line }),
+    };
+    text.split('\n').zip(1..).filter(|(text, _)| !text.is_empty()).map(credential).collect()
 }
 
 #[cfg(test)]
@@ -301,9 +335,13 @@ mod tests {
         assert!(!format!("{accounts:?}").contains("s3"));
         let one = Account::read(&file(r#"{"principal":"a","secret":"s"}"#)).unwrap();
         assert_eq!(one, Account::new("a", "s"));
+        assert_eq!(Account::read(&file("a s\n")).unwrap(), one);
+        assert!(Accounts::read(&file("a s\n\nb  t")).unwrap().verify("b", "t"));
+        Account::read(&file("a s\nb t")).unwrap_err();
         for (text, reason) in [
             ("{}", "it has no account"),
-            ("a s", "expected"),
+            ("a s\nb", "line 2 is not a principal and a secret"),
+            (r#"{"credentials": ["#, "not valid JSON"),
             (r#"{"credentials":[{"principal":"a"}]}"#, "the account `a` has no secret"),
         ] {
             let error = Accounts::read(&file(text)).unwrap_err().to_string();

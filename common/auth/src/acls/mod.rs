@@ -85,10 +85,8 @@ pub enum InvalidAcls {
     Json { error: serde_json::Error },
     #[error("`permissive` is neither true nor false")]
     Permissive,
-    #[error("there is no list `{name}`")]
+    #[error("there is no list `{name}`; correct the name, or remove the list, which Apache Mesos ignores")]
     UnknownList { name: String },
-    #[error("`{name}` is not a list")]
-    NotAList { name: String },
     #[error("entry {number} of `{name}`: {reason}")]
     Entry { number: usize, name: String, reason: AclEntryError },
 }
@@ -291,6 +289,24 @@ impl Acls {
     }
 }
 
+/// Lists that Apache's `acls.proto` lacks, but that its older versions or its `acls_template.json` have. Each is paired with
+/// the list that authorizes the action. Apache's parser ignores any unknown name; here a misspelled name is an error.
+const OBSOLETE_LISTS: [(&str, &str); 4] = [
+    ("get_weights", "view_roles"),
+    ("remove_quotas", "update_quotas"),
+    ("set_quotas", "update_quotas"),
+    ("shutdown_frameworks", "teardown_frameworks"),
+];
+
+/// Returns the elements of a repeated field. Like Apache's `stout/protobuf.hpp`, accepts null, and one element without brackets.
+fn repeated(value: &Value) -> &[Value] {
+    match value {
+        Value::Array(all) => all,
+        Value::Null => &[],
+        one => std::slice::from_ref(one),
+    }
+}
+
 impl FromStr for Acls {
     type Err = InvalidAcls;
 
@@ -300,15 +316,21 @@ impl FromStr for Acls {
         let mut acls = Acls::OPEN;
         for (name, value) in fields {
             if name == "permissive" {
-                acls.permissive = value.as_bool().ok_or(InvalidAcls::Permissive)?;
+                let quoted = || value.as_str()?.parse::<bool>().ok();
+                acls.permissive = value.as_bool().or_else(quoted).ok_or(InvalidAcls::Permissive)?;
+                continue;
+            }
+            if let Some((_, successor)) = OBSOLETE_LISTS.iter().find(|(list, _)| *list == name) {
+                tracing::warn!(
+                    "the ACL `{name}` has no effect, as in Apache Mesos 1.4 and later; use `{successor}`"
+                );
                 continue;
             }
             let known = LISTS.iter().find(|(_, list, ..)| *list == name);
             let Some((action, _, objects, kind)) = known else {
                 return Err(InvalidAcls::UnknownList { name });
             };
-            let entries = value.as_array().ok_or_else(|| InvalidAcls::NotAList { name: name.clone() })?;
-            let entries = entries.iter().enumerate().map(|(n, entry)| {
+            let entries = repeated(&value).iter().enumerate().map(|(n, entry)| {
                 let wrong = |reason| InvalidAcls::Entry { number: n + 1, name: name.clone(), reason };
                 parse_entry(entry, objects, *kind).map_err(wrong)
             });
@@ -368,14 +390,8 @@ fn parse_entry(entry: &Value, objects: &str, kind: ObjectKind) -> Result<(Entity
 
 fn parse_entity(value: &Value) -> Result<Entity, AclEntryError> {
     let fields = value.as_object().ok_or(AclEntryError::NotAnObject)?;
-    let names = match fields.get("values") {
-        None => Vec::new(),
-        Some(values) => {
-            let text = |value: &Value| value.as_str().map(str::to_owned);
-            let texts = values.as_array().and_then(|it| it.iter().map(text).collect());
-            texts.ok_or(AclEntryError::InvalidValues)?
-        }
-    };
+    let names = fields.get("values").into_iter().flat_map(repeated).map(|it| it.as_str().map(str::to_owned));
+    let names = names.collect::<Option<Vec<_>>>().ok_or(AclEntryError::InvalidValues)?;
     match fields.get("type").map_or(Some("SOME"), Value::as_str) {
         Some("SOME") => Ok(Entity::Some(names)),
         Some("ANY") => Ok(Entity::Any),
@@ -468,6 +484,14 @@ mod tests {
         assert_ne!(scope("a"), scope("c"));
         assert_eq!(scope("x"), scope("y"));
         assert_ne!(scope("x"), scope("c"));
+    }
+
+    #[test]
+    fn the_lenient_forms_of_apache_are_read() {
+        let lenient = r#"{"permissive":"false","get_weights":[],"run_tasks":{"principals":{"values":"a"},"users":{"type":"ANY"}}}"#;
+        let strict =
+            r#"{"permissive":false,"run_tasks":[{"principals":{"values":["a"]},"users":{"type":"ANY"}}]}"#;
+        assert_eq!(Acls::read(lenient).unwrap(), Acls::read(strict).unwrap());
     }
 
     #[test]
