@@ -16,6 +16,9 @@ use crate::keys::{Keys, NodeKeys, renewal};
 use crate::schedulers::ServicesFlags;
 use crate::{Mesos, notify, schedulers as services};
 
+/// How long a ZooKeeper that does not respond may delay the exit.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(2);
+
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos master --work_dir=/var/lib/mesos
@@ -123,6 +126,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     let end = first([interrupted.map(|()| None), fatal.map(Some), schedulers]);
     let fatal = wait_for(end).flatten();
     notify::stopping();
+    let _ = master.contender.dispatch(|contender, _| contender.withdraw()).flatten().wait(WITHDRAWAL_TIMEOUT);
     let _ = own_node.shutdown().wait(SHUTDOWN_TIMEOUT);
     match fatal {
         Some(reason) => Err(anyhow::anyhow!(reason).context("the master failed")),

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use libprocess::{Context, Process};
+use libprocess::{Context, Process, Promise};
 use mesos_api::v1::MasterInfo;
 use mesos_detector::zookeeper::{Address, Error, Member, Session, members};
 use mesos_detector::{HostPort, Leader};
@@ -31,6 +31,8 @@ pub(crate) struct Announcer {
     children: Option<Children>,
     /// The last error, so that a repeated error is logged only once.
     problem: Option<String>,
+    /// Set while [`Announcer::withdraw`] waits for the current poll.
+    withdrawn: Option<Promise<()>>,
 }
 
 #[derive(Debug, Clone)]
@@ -54,11 +56,19 @@ struct Children {
 impl Announcer {
     pub(crate) fn new(address: Address, timeout: Duration, lease: Lease) -> Announcer {
         let children = Children { address, timeout, session: None, own: None, is_done: false };
-        Announcer { lease, wanted: None, children: Some(children), problem: None }
+        Announcer { lease, wanted: None, children: Some(children), problem: None, withdrawn: None }
     }
 
     pub(crate) fn set_announcement(&mut self, wanted: Option<Announcement>) {
         self.wanted = wanted;
+    }
+
+    /// Closes the session for good, which deletes the znode, and then sets `done`.
+    pub(crate) fn withdraw(&mut self, done: Promise<()>, ctx: &mut Context<Self>) {
+        match self.children.take() {
+            Some(children) => done.follow(ctx.blocking(move || drop(children))),
+            None => self.withdrawn = Some(done),
+        }
     }
 
     fn poll(&mut self, ctx: &mut Context<Self>) {
@@ -78,6 +88,9 @@ impl Announcer {
         ctx.then(done, |this, done, ctx| {
             let Ok((children, result)) = done else { return };
             this.children = Some(children);
+            if let Some(done) = this.withdrawn.take() {
+                return this.withdraw(done, ctx);
+            }
             let (wait, problem) = match result {
                 Ok(()) => (Duration::ZERO, None),
                 Err(problem) => (RETRY, Some(problem.to_string())),

@@ -272,6 +272,17 @@ impl Contender {
         }
     }
 
+    /// Withdraws this master's announcement from ZooKeeper for good. Wait for that before the program exits, or clients
+    /// follow the announcement until the session expires.
+    pub fn withdraw(&self) -> Future<()> {
+        let (done, withdrawn) = Promise::new();
+        match &self.announcer {
+            Some(announcer) => announcer.call(move |announcer, ctx| announcer.withdraw(done, ctx)),
+            None => done.set(()),
+        }
+        withdrawn
+    }
+
     fn notify_watchers(&mut self, ctx: &mut Context<Self>) {
         if let Some(announcer) = &self.announcer {
             let masters = self.leadership.masters.clone();
