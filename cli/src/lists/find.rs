@@ -50,7 +50,15 @@ fn find_fields<R>(list: &List<R>, client: &Client, name: &str, filter: &str) -> 
                     .ok_or_else(|| anyhow::anyhow!("the {one} `{name}` no longer exists"));
             }
             n => {
-                let ids: Vec<_> = found.rows.iter().map(|row| text(row, id)).collect();
+                // Two schedulers of one kind differ in their address, and two agents of one host in their state.
+                let shown = |row: &Object| match row.get("url").and_then(Value::as_str) {
+                    Some(url) => format!("{} at {url}", text(row, id)),
+                    None if row.contains_key("state") => {
+                        format!("{} ({})", text(row, id), text(row, "state"))
+                    }
+                    None => text(row, id),
+                };
+                let ids: Vec<_> = found.rows.iter().map(shown).collect();
                 let (ids, view) = (ids.join(", "), list.view);
                 let why = format!("{n} {view} are named `{name}`; specify one by ID: {ids}");
                 return Err(CommandError::Usage(why).into());

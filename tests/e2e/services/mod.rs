@@ -298,6 +298,28 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
 }
 
 #[test]
+fn an_exported_app_with_volumes_is_imported_only_by_choice() {
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let dump = json!({"apps": [{"id": "/web", "cmd": "x", "instances": 0}, {
+        "id": "/db", "cmd": "x", "instances": 0, "version": "2015-09-25T15:13:48.343Z",
+        "container": {"type": "MESOS", "volumes": [volume]},
+    }]});
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(file.path(), dump.to_string()).expect("it is written");
+    let (_master, port) = lone_master(&[]);
+    eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
+    let service = format!("--service=127.0.0.1:{port}");
+    // Once the app exists, the same file needs no choice.
+    for (flag, code, n_apps) in
+        [(None, 6, 0), (Some("--stateful=skip"), 0, 1), (Some("--stateful=create"), 0, 2), (None, 0, 2)]
+    {
+        let done = mesos().args(["deploy", &service]).args(flag).arg(file.path()).output().expect("it runs");
+        assert_eq!(done.status.code(), Some(code), "{done:?}");
+        assert_eq!(get_json(port, "/v2/apps")["apps"].as_array().map(Vec::len), Some(n_apps), "{flag:?}");
+    }
+}
+
+#[test]
 fn metrics_and_logging_have_the_shapes_of_marathon() {
     let port = free_port();
     let cluster = mesos_testkit::Local::start(&[&format!("--services_port={port}")]);

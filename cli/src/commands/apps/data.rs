@@ -19,7 +19,7 @@ pub(crate) fn deleted_with(definition: &Value) -> Option<String> {
 }
 
 /// Lists the definition's persistent volumes, e.g. `logs at /var/log (10 MB)`. `None` if it has none.
-pub(super) fn persistent_volumes(definition: &Value) -> Option<String> {
+pub(crate) fn persistent_volumes(definition: &Value) -> Option<String> {
     let (volumes, name) = match is_pod(definition) {
         true => (&definition["volumes"], "name"),
         false => (&definition["container"]["volumes"], "containerPath"),

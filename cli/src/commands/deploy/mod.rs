@@ -1,6 +1,7 @@
 //! `mesos deploy`: creates or updates apps from Compose files or Marathon's JSON.
 
 mod compose;
+mod stateful;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -14,6 +15,7 @@ use mesos_services::{apps_in, groups_in};
 use serde_json::{Value, json};
 
 use self::compose::ComposeFlags;
+use self::stateful::Stateful;
 use crate::client::percent_encode;
 use crate::commands::apps::api::{Services, id, is_pod, path_of, path_of_pod};
 use crate::commands::apps::follow::StartedChange;
@@ -45,6 +47,10 @@ pub(crate) struct DeployFlags {
     /// the volumes of global services. Use `/` for all groups.
     #[arg(long = "prune", value_name = "GROUP")]
     prune: Option<String>,
+    /// What to do with new apps that have volumes under another scheduler, such as Marathon: skip them, or create them. Their
+    /// persistent volumes start empty. By default, nothing is deployed if there are such apps.
+    #[arg(long = "stateful", value_name = "CHOICE", value_enum)]
+    stateful: Option<Stateful>,
     #[command(flatten)]
     compose: ComposeFlags,
     #[command(flatten)]
@@ -58,6 +64,8 @@ struct Definitions {
     groups: BTreeMap<String, Value>,
     /// IDs of the apps that came from a dump of the root group.
     dumped: BTreeSet<String>,
+    /// IDs of the apps that were exported from a scheduler.
+    exported: BTreeSet<String>,
     /// The files of one Compose project.
     compose: Vec<mesos_compose::File>,
 }
@@ -74,7 +82,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
             project => project.iter().try_for_each(|file| read(file, &mut files))?,
         }
     }
-    let Definitions { apps: mut wanted, groups, dumped, compose } = files;
+    let Definitions { apps: mut wanted, groups, dumped, exported, compose } = files;
     let (stack_group, stack) = if !compose.is_empty() {
         compose::translate(&compose, &flags.compose, &flags.go).map(|(group, stack)| (Some(group), stack))?
     } else if flags.compose == ComposeFlags::default() {
@@ -95,6 +103,8 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     }
     let services = flags.go.services()?;
     let running = running(&services)?;
+    let new = wanted.iter().filter(|(id, _)| !running.contains_key(*id) && !stack.apps.contains_key(*id));
+    stateful::resolve(&stateful::hazards(new, &exported, &services.client), flags.stateful, &mut wanted)?;
     // The scheduler writes its default user into definitions, which is no difference from the files.
     let omits_user = |id: &str, app: &Value| {
         app["user"].is_null() && running.get(id).is_some_and(|old| old["user"].is_string())
@@ -162,7 +172,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     {
         rollout::warn_of_ephemeral_volumes(id, &rollout::status(&services, id)?.unwrap_or_default());
     }
-    confirm_plan(&plan, &flags.go)?;
+    confirm_plan(&plan, &services, &flags.go)?;
     if !flags.go.change.dry_run {
         compose::store_secrets(&stack, &services.client)?;
     }
@@ -192,12 +202,23 @@ fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<Str
 
 /// Prints the plan, applies it, and waits for the deployments.
 pub(crate) fn apply_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
-    confirm_plan(plan, go)?;
+    confirm_plan(plan, services, go)?;
     execute_plan(plan, services, go)
 }
 
 /// Prints the plan, and asks for confirmation if necessary. With `--dry_run`, fails unless the plan changes nothing.
-fn confirm_plan(plan: &Plan, go: &DeploymentFlags) -> anyhow::Result<()> {
+fn confirm_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<()> {
+    if plan.unchanged().next().is_some() {
+        // Marathon itself has no views.
+        for row in super::apps::list::rows(services, "state:blocked").unwrap_or_default() {
+            if let Some(failed) = row.blocked_by.filter(|_| plan.unchanged().any(|id| id == row.id)) {
+                eprintln!(
+                    "warning: {}: an earlier change is pending, and is applied once {failed} succeeds",
+                    row.id
+                );
+            }
+        }
+    }
     if plan.unchanged().count() == plan.steps.len() {
         print(&format!("{}\n", plan.text()));
         return Ok(());
@@ -310,13 +331,14 @@ fn read(path: &Path, files: &mut Definitions) -> anyhow::Result<()> {
     let document: Value = serde_json::from_str(&text)
         .map_err(|error| CommandError::Usage(format!("`{shown}` is not JSON: {error}")))?;
     files.groups.extend(groups_in(&document));
-    let is_dump = document["id"] == "/";
+    let (is_dump, is_export) = (document["id"] == "/", stateful::is_export(&document));
     for field in mesos_services::ignored_fields(document.clone()) {
         eprintln!("warning: `{shown}`: ignored: {field}");
     }
     let found = apps_in(document).map_err(|why| CommandError::Usage(format!("`{shown}`: {why}")))?;
     for (id, app) in found {
         files.dumped.extend(is_dump.then(|| id.clone()));
+        files.exported.extend(is_export.then(|| id.clone()));
         if files.apps.insert(id.clone(), app).is_some() {
             return Err(
                 CommandError::Usage(format!("{id} is defined twice, the second time in `{shown}`")).into()

@@ -44,7 +44,9 @@ pub enum ImportError {
     #[error("not a valid Apache Mesos registry: {0}")]
     Invalid(String),
     /// The registry requires a master capability that this version lacks.
-    #[error("a master needs the capability `{0}` to use this registry, and this version does not have it")]
+    #[error(
+        "a master needs the capability `{0}` to use this registry, and the import does not support it. If the source is not Apache Mesos, use `mesos masters backup` and `mesos masters restore`"
+    )]
     Capability(String),
     /// The registry is empty, for example because the response came from a standby.
     #[error("the registry is empty; query the leading master")]

@@ -1,0 +1,117 @@
+//! Keeps an import from starting a stateful app without its data, or beside the instance that still uses the data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::ValueEnum;
+use mesos_api::v1::Resource;
+use serde_json::Value;
+
+use crate::change::{reserved, volume_id};
+use crate::client::Client;
+use crate::commands::apps::data::persistent_volumes;
+use crate::error::CommandError;
+
+/// What to do with new apps whose data belongs to another scheduler.
+#[derive(ValueEnum, Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stateful {
+    Skip,
+    Create,
+}
+
+/// Returns whether a document was exported from a scheduler, which writes a `version` into every definition.
+pub(super) fn is_export(document: &Value) -> bool {
+    match document {
+        Value::Array(list) => list.iter().any(is_export),
+        Value::Object(fields) => {
+            let mut nested = ["app", "apps", "pods", "groups"].iter().filter_map(|key| fields.get(*key));
+            document["version"].is_string() || nested.any(is_export)
+        }
+        _ => false,
+    }
+}
+
+/// Returns why each of the `new` apps cannot simply be created, by ID. `exported` has the IDs from an [export](is_export).
+pub(super) fn hazards<'a>(
+    new: impl Iterator<Item = (&'a String, &'a Value)>,
+    exported: &BTreeSet<String>,
+    client: &Client,
+) -> BTreeMap<String, String> {
+    let mut marathons = None;
+    let mut hazard = |id: &String, app: &Value| {
+        let is_exported = exported.contains(id);
+        let Some(volumes) = persistent_volumes(app) else {
+            let external = app["container"]["volumes"]
+                .as_array()?
+                .iter()
+                .find_map(|it| it["external"]["name"].as_str())?;
+            return is_exported.then(|| {
+                format!(
+                    "{id} would mount the external volume `{external}`, which its old instance may still use"
+                )
+            });
+        };
+        let empty = format!("{id} would start on new, empty volumes: {volumes}");
+        if is_exported {
+            return Some(empty);
+        }
+        // Marathon names a volume `APP#PATH#UUID`.
+        let prefix = format!("{}#", id.trim_start_matches('/').replace('/', "_"));
+        let all = marathons.get_or_insert_with(|| volumes_of_marathon(client));
+        let (host, old) = all.iter().find(|(_, volume)| volume.starts_with(&prefix))?;
+        Some(format!("{empty}, although Marathon has the volume {old} on {host}"))
+    };
+    new.filter_map(|(id, app)| Some((id.clone(), hazard(id, app)?))).collect()
+}
+
+/// Returns the hostname and the ID of each persistent volume that Marathon has created.
+fn volumes_of_marathon(client: &Client) -> Vec<(String, String)> {
+    let is_marathons = |volume: &&Resource| {
+        let mut labels = volume.reservations.iter().flat_map(|it| &it.labels).flat_map(|it| &it.labels);
+        labels.any(|label| label.key == "marathon_framework_id")
+    };
+    // A standalone scheduler can be used without access to the masters.
+    let agents = reserved(&client.clone().without_leader_wait(), &[]).unwrap_or_else(|error| {
+        eprintln!("warning: could not check whether Marathon has volumes of the new apps: {error}");
+        Vec::new()
+    });
+    let mut found = Vec::new();
+    for (host, resources, _) in agents {
+        found.extend(
+            resources
+                .iter()
+                .filter(is_marathons)
+                .filter_map(volume_id)
+                .map(|id| (host.clone(), id.to_owned())),
+        );
+    }
+    found
+}
+
+/// Applies the user's choice to the apps that have `hazards`.
+///
+/// # Errors
+///
+/// `Conflict` if there is a hazard and no choice.
+pub(super) fn resolve(
+    hazards: &BTreeMap<String, String>,
+    choice: Option<Stateful>,
+    wanted: &mut BTreeMap<String, Value>,
+) -> Result<(), CommandError> {
+    match choice {
+        Some(Stateful::Create) => hazards.values().for_each(|why| eprintln!("warning: {why}")),
+        Some(Stateful::Skip) => {
+            for id in hazards.keys() {
+                eprintln!("skipping {id}: it has volumes");
+                wanted.remove(id);
+            }
+        }
+        None if hazards.is_empty() => {}
+        None => {
+            let lines: String = hazards.values().map(|why| format!("\n  {why}")).collect();
+            return Err(CommandError::Conflict(format!(
+                "nothing was deployed, because an import does not move data:{lines}\nPass --stateful=skip to deploy only the other apps, or --stateful=create to create these too. See docs/migration.md#apps-with-volumes"
+            )));
+        }
+    }
+    Ok(())
+}
