@@ -198,6 +198,22 @@ pub(crate) fn write(path: &Path, contents: impl AsRef<[u8]>) -> anyhow::Result<(
     file.commit()
 }
 
+/// Parses the value of `--plot`, so that a mistake is reported before the computation.
+pub(crate) fn svg_path(text: &str) -> Result<PathBuf, CommandError> {
+    let path = PathBuf::from(text);
+    if path.extension().is_some_and(|it| !it.eq_ignore_ascii_case("svg")) {
+        let svg = path.with_extension("svg");
+        return Err(CommandError::Usage(format!(
+            "plots are written as SVG; name the file `{}`",
+            svg.display()
+        )));
+    }
+    match path.parent().filter(|it| !it.as_os_str().is_empty() && !it.is_dir()) {
+        Some(missing) => Err(CommandError::Usage(format!("there is no directory `{}`", missing.display()))),
+        None => Ok(path),
+    }
+}
+
 /// Fails if `output` is one of the command's input files, under any name.
 pub(crate) fn check_not_input<'a>(
     output: &Path,
@@ -219,6 +235,12 @@ pub(crate) fn check_not_input<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_plot_needs_the_name_of_an_svg_file() {
+        let is_accepted = ["a.svg", "/dev/stdout", "a.png", "/nowhere/a.svg"].map(|it| svg_path(it).is_ok());
+        assert_eq!(is_accepted, [true, true, false, false]);
+    }
 
     #[test]
     fn a_file_that_is_not_committed_changes_nothing() {

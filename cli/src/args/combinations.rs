@@ -54,7 +54,7 @@ const REFUSED: &[Rule] = &[
     (&["logs"], &["stdout", "stderr"], Without(&["agent", "leader"])),
     (&["pi", "particles"], &["keys", "credential"], With(&["master", "context"])),
     (&["particles"], &["count", "seed"], Without(&["input"])),
-    (&["simulate"], &["compare", "sweep", "plot"], With(&["scenario"])),
+    (&["simulate"], &["compare", "sweep", "summary", "plot"], With(&["scenario"])),
     (&["join"], &["port", "services_port", "master_flag"], With(&["master"])),
     (&["local"], &["services_port", "services_user", "dns_port"], With(&["services"])),
     (&["local"], &["services", "services_port", "services_user", "dns_port"], Without(&["chaos"])),

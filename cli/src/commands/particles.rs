@@ -1,6 +1,7 @@
 //! `mesos particles`.
 
-use std::io::{BufWriter, Write};
+use std::fs::File;
+use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -8,7 +9,7 @@ use anyhow::Context;
 use clap::{ArgAction, Args, Subcommand};
 use mesos_particles as particles;
 use mesos_particles::generate::generate;
-use mesos_particles::plot;
+use mesos_particles::{ParticlesError, plot};
 
 use crate::framework::{FrameworkFlags, executor_command, run_framework};
 use crate::output::outln;
@@ -28,7 +29,7 @@ negative, right if it is zero or positive, never if there is no root.")]
 pub(crate) struct ParticlesFlags {
     #[command(subcommand)]
     command: Option<ParticlesCommand>,
-    /// Input file with one parabola per line. By default, random parabolas are generated.
+    /// Input file with one parabola per line, or `-` for stdin. By default, random parabolas are generated.
     #[arg(long = "input", value_name = "FILE")]
     input: Option<PathBuf>,
     /// Number of parabolas to generate.
@@ -41,7 +42,7 @@ pub(crate) struct ParticlesFlags {
     #[arg(long = "tasks", default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     tasks: u32,
     /// Plot trajectories and a histogram of landing points to this file.
-    #[arg(long = "plot", value_name = "OUT.svg")]
+    #[arg(long = "plot", value_name = "OUT.svg", value_parser = output_file::svg_path)]
     plot: Option<PathBuf>,
     /// Fail on the first malformed line instead of counting it.
     #[arg(long = "strict", default_value_t = false, action = ArgAction::Set)]
@@ -76,14 +77,20 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
     if let Some(plot) = &flags.plot {
         output_file::check_not_input(plot, &flags.input)?;
     }
-    // Dropping this removes the generated file.
-    let mut generated = None;
-    let input = match flags.input {
-        Some(input) => input,
-        None => {
-            let dir = generated.insert(tempfile::Builder::new().prefix("mesos-particles-").tempdir()?);
+    let given = flags.input.map(|it| if it == Path::new("-") { "/dev/stdin".into() } else { it });
+    // Dropping this removes the generated or copied file.
+    let mut temporary = None;
+    let input = match &given {
+        Some(input) if !is_stream(input) => input.clone(),
+        _ => {
+            let dir = temporary.insert(tempfile::Builder::new().prefix("mesos-particles-").tempdir()?);
             let path = dir.path().join("parabolas.csv");
-            write_parabolas(flags.count, flags.seed, &path)?;
+            match &given {
+                Some(stream) => copy_stream(stream, &path).with_context(|| {
+                    format!("could not copy `{}` to `{}`", stream.display(), path.display())
+                })?,
+                None => write_parabolas(flags.count, flags.seed, &path)?,
+            }
             path
         }
     };
@@ -98,9 +105,17 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
         account: http::account().cloned(),
     };
     let summary = run_framework(masters, true, |node, masters, cancel| {
-        particles::run(node, masters, options, StderrProgress::new("bytes"), cancel)
+        particles::run(node, masters, options, StderrProgress::new("bytes"), cancel).map_err(|mut error| {
+            // Name the input, not its copy.
+            if let (ParticlesError::Empty { path } | ParticlesError::Malformed { path, .. }, Some(given)) =
+                (&mut error, given)
+            {
+                *path = given;
+            }
+            error
+        })
     })?;
-    drop(generated);
+    drop(temporary);
     for line in summary.malformed_lines() {
         eprintln!("malformed: {line}");
     }
@@ -111,6 +126,21 @@ pub(crate) fn run(flags: ParticlesFlags) -> anyhow::Result<ExitCode> {
     }
     outln!("{summary}");
     Ok(ExitCode::SUCCESS)
+}
+
+/// Returns whether executors could not open `path` and seek in it, as with a pipe or `/dev/stdin`.
+fn is_stream(path: &Path) -> bool {
+    output_file::is_descriptor(path) || path.metadata().is_ok_and(|it| !it.is_file() && !it.is_dir())
+}
+
+fn copy_stream(from: &Path, to: &Path) -> io::Result<()> {
+    let mut to = File::create(to)?;
+    // Reopening stdin fails if it is a socket, or another user's pipe.
+    if from == Path::new("/dev/stdin") {
+        io::copy(&mut io::stdin(), &mut to).map(drop)
+    } else {
+        io::copy(&mut File::open(from)?, &mut to).map(drop)
+    }
 }
 
 fn write_parabolas(count: u64, seed: u64, path: &Path) -> anyhow::Result<()> {

@@ -32,7 +32,7 @@ pub(crate) struct PiFlags {
     #[arg(long = "seed", default_value_t = 1)]
     seed: u64,
     /// Plot the estimate's convergence to this file.
-    #[arg(long = "plot", value_name = "OUT.svg")]
+    #[arg(long = "plot", value_name = "OUT.svg", value_parser = output_file::svg_path)]
     plot: Option<PathBuf>,
     #[command(flatten)]
     framework: FrameworkFlags,

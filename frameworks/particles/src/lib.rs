@@ -59,13 +59,13 @@ pub enum ParticlesError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// The file is empty.
+    /// The file is empty, or has only blank lines.
     #[error("`{path}` is empty")]
     Empty {
         /// The path of the file.
         path: PathBuf,
     },
-    /// A line is not a parabola, and [`Options::strict`] is set.
+    /// A line is not a parabola, and [`Options::strict`] is set or no line is a parabola.
     #[error("`{path}`, line {line}: {reason} (malformed lines: {n_malformed})")]
     Malformed {
         /// The path of the file.
@@ -123,8 +123,8 @@ impl fmt::Display for Summary {
 ///
 /// # Errors
 ///
-/// Fails if the file is unreadable or empty, a line is malformed in strict mode, or the run is cancelled or
-/// fails.
+/// Fails if the file is unreadable or empty, all lines are malformed, a line is malformed in strict mode, or the run is
+/// cancelled or fails.
 pub fn run(
     node: &Node,
     masters: impl Into<Masters>,
@@ -159,13 +159,16 @@ pub fn run(
     parts.sort_by_key(|part| part.range.start);
     let mut tally = Tally::default();
     parts.iter().for_each(|part| tally.append(&part.tally));
-    if let (Some(first), true) = (tally.first_malformed.first(), strict) {
+    if let (Some(first), true) = (tally.first_malformed.first(), strict || tally.particles() == 0) {
         return Err(ParticlesError::Malformed {
             path,
             line: first.line + 1,
             reason: first.reason.clone(),
             n_malformed: tally.malformed,
         });
+    }
+    if tally.particles() == 0 {
+        return Err(ParticlesError::Empty { path });
     }
     let elapsed = node.clock().now() - started;
     Ok(Summary { tally, tasks, tasks_failed, elapsed })

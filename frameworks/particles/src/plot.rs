@@ -56,7 +56,10 @@ fn heading(area: &Area<'_>, tally: &Tally) -> Result {
 
 fn draw_flights(area: &Area<'_>, tally: &Tally, xs: Range<f64>) -> Result {
     let shown = tally.sample.iter().count();
-    let caption = format!("{shown} trajectories, chosen at random");
+    let caption = match is_sample_complete(tally) {
+        true => "all trajectories that land".to_owned(),
+        false => format!("{shown} trajectories, chosen at random"),
+    };
     let mut chart = chart(area, xs.clone(), vertical_extent(tally, &xs), &caption, "height")?;
     for (_, parabola) in tally.sample.iter() {
         let (Some((from, to)), color) = (parabola.roots(), color_of(parabola.side())) else { continue };
@@ -73,6 +76,26 @@ fn draw_flights(area: &Area<'_>, tally: &Tally, xs: Range<f64>) -> Result {
     Ok(())
 }
 
+/// Returns whether the sample has every particle that lands.
+fn is_sample_complete(tally: &Tally) -> bool {
+    tally.sample.iter().count() as u64 == tally.landings.total()
+}
+
+/// Returns the height of each of `n_bins` bars over `side`: a count if the sample is complete, and otherwise a density.
+fn heights(tally: &Tally, side: &Range<f64>, n_bins: usize) -> Vec<f64> {
+    let width = (side.end - side.start) / n_bins as f64;
+    if !is_sample_complete(tally) {
+        // Landings per unit of length: the bars of the two sides differ a little in width.
+        return tally.landings.resample(side.start, side.end, n_bins).iter().map(|it| it / width).collect();
+    }
+    // The histogram would spread a single landing over several bars.
+    let mut counts = vec![0.0; n_bins];
+    for x in tally.sample.iter().filter_map(|(_, it)| it.landing()).filter(|x| side.contains(x)) {
+        counts[(((x - side.start) / width) as usize).min(n_bins - 1)] += 1.0;
+    }
+    counts
+}
+
 fn draw_landings(area: &Area<'_>, tally: &Tally, xs: Range<f64>) -> Result {
     // Separate bins for each side, so that no bar crosses the origin.
     let n_left = ((N_BINS as f64 * -xs.start / (xs.end - xs.start)).round() as usize).clamp(1, N_BINS - 1);
@@ -81,17 +104,19 @@ fn draw_landings(area: &Area<'_>, tally: &Tally, xs: Range<f64>) -> Result {
         .into_iter()
         .flat_map(|(side, n_bins, color)| {
             let width = (side.end - side.start) / n_bins as f64;
-            let counts = tally.landings.resample(side.start, side.end, n_bins);
-            counts.into_iter().enumerate().map(move |(i, count)| {
+            heights(tally, &side, n_bins).into_iter().enumerate().map(move |(i, height)| {
                 let left = side.start + i as f64 * width;
-                // Landings per unit of length: the bars of the two sides differ a little in width.
-                (left..left + width, count / width, color)
+                (left..left + width, height, color)
             })
         })
         .collect();
     let highest = bars.iter().map(|(_, density, _)| *density).fold(0.0, f64::max);
     let top = if highest > 0.0 { highest * 1.08 } else { 1.0 };
-    let mut chart = chart(area, xs, 0.0..top, "landings per unit of length, all particles", "landings")?;
+    let caption = match is_sample_complete(tally) {
+        true => "number of landings",
+        false => "landings per unit of length, all particles; positions are accurate to 6 %",
+    };
+    let mut chart = chart(area, xs, 0.0..top, caption, "landings")?;
     chart.draw_series(bars.into_iter().filter(|(_, density, _)| *density > 0.0).map(
         |(x, density, color)| {
             let gap = (x.end - x.start) * 0.06;
@@ -212,6 +237,13 @@ mod tests {
         if let Ok(path) = std::env::var("PLOT_OUT") {
             std::fs::write(path, text).unwrap();
         }
+    }
+
+    #[test]
+    fn a_single_landing_is_a_single_bar() {
+        let mut bars = heights(&tally_data(b"-1,0,9", 0), &(0.0..3.3), N_BINS);
+        bars.retain(|height| *height > 0.0);
+        assert_eq!(bars, [1.0]);
     }
 
     #[test]

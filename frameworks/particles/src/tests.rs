@@ -91,6 +91,15 @@ fn malformed_lines_are_named_and_are_an_error_only_if_strict() {
     assert!(text.contains("line 101: 1 fields"), "{text}");
 }
 
+#[test]
+fn a_file_without_any_parabola_is_an_error() {
+    for (lines, why) in [("sand\nstone\n", "line 1: 1 fields"), ("\n\n", "is empty")] {
+        let file = file_of(lines.as_bytes());
+        let text = run_with(options(file.path(), 1), Faults::default()).unwrap_err().to_string();
+        assert!(text.contains(why), "{text}");
+    }
+}
+
 /// An executor on a machine that does not have the file.
 #[derive(Default)]
 struct WithoutFile;

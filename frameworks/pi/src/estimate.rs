@@ -20,7 +20,9 @@ impl Estimate {
     /// Returns the standard error of [`pi`](Self::pi). The number of points inside is binomially distributed,
     /// so the variance of the fraction is p(1 − p)/n.
     pub fn standard_error(&self) -> f64 {
-        let share = self.share();
+        // If all points fall on one side, the formula would claim an exact result. Count half a point on the other side.
+        let half_point = 0.5 / self.points as f64;
+        let share = self.share().max(half_point).min(1.0 - half_point);
         4.0 * (share * (1.0 - share) / self.points as f64).sqrt()
     }
 
@@ -64,8 +66,8 @@ mod tests {
     }
 
     #[test]
-    fn an_estimate_without_error_is_printed() {
-        assert_eq!(Estimate { inside: 1, points: 1 }.to_string(), "4.00000 ± 0.00000");
-        assert_eq!(Estimate { inside: 0, points: 7 }.to_string(), "0.00000 ± 0.00000");
+    fn points_on_one_side_give_no_exact_estimate() {
+        assert_eq!(Estimate { inside: 1, points: 1 }.to_string(), "4.00000 ± 2.00000");
+        assert_eq!(Estimate { inside: 0, points: 7 }.to_string(), "0.00000 ± 0.38936");
     }
 }

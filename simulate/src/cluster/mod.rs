@@ -130,12 +130,12 @@ impl Cluster {
         for (pid, framework) in self.frameworks.iter().zip(&scenario.frameworks) {
             let total = &self.total;
             let outcome = self.sim.with(pid, |process| {
-                let record = &mut process.scheduler().work.record;
-                for (name, amount) in record.average(now) {
+                let work = &mut process.scheduler().work;
+                for (name, amount) in work.record.average(now) {
                     let sum = used.iter_mut().find(|(known, _)| known == name.as_str());
                     sum.into_iter().for_each(|(_, sum)| *sum += part(amount, total.get(&name)));
                 }
-                record.outcome(framework.name.get_ref(), total, now)
+                work.outcome(framework.name.get_ref(), total, now)
             });
             frameworks.extend(outcome);
         }

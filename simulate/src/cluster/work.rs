@@ -12,7 +12,7 @@ use rand::{Rng as _, SeedableRng as _};
 use rand_xoshiro::Xoshiro256PlusPlus;
 
 use super::hosts::{Host, Hosts};
-use crate::results::FrameworkStats;
+use crate::results::{FrameworkOutcome, FrameworkStats};
 use crate::scenario::{Arrival, Jobs, Workload};
 
 /// Jobs are numbered in the order in which they are submitted.
@@ -59,6 +59,7 @@ struct Running {
     task: Task,
     launched: VirtualTime,
     is_preferred: bool,
+    has_started: bool,
 }
 
 /// A task to be launched.
@@ -124,6 +125,18 @@ impl JobQueue {
         self.jobs.is_empty()
     }
 
+    /// Returns the results at the end of the run, including the tasks and jobs that are left.
+    pub(super) fn outcome(&mut self, name: &str, total: &Quantities, now: VirtualTime) -> FrameworkOutcome {
+        let age = |since: VirtualTime| now.saturating_sub(since).as_secs_f64();
+        let launched = self.running.values().filter(|it| !it.has_started).map(|it| &it.task);
+        let waiting = self.jobs.values().flat_map(|job| &job.waiting).chain(launched);
+        FrameworkOutcome {
+            waiting: waiting.map(|task| age(task.since)).collect(),
+            incomplete: self.jobs.values().map(|job| age(job.submitted)).collect(),
+            ..self.record.outcome(name, total, now)
+        }
+    }
+
     /// Submits a job. Returns whether previously declined offers may now be useful.
     pub(super) fn submit(&mut self, arrival: &Arrival, now: VirtualTime) -> bool {
         let kind = &self.kinds[arrival.kind].jobs;
@@ -148,6 +161,7 @@ impl JobQueue {
         self.enqueue(self.n_jobs);
         self.n_jobs += 1;
         self.record.n_jobs += 1;
+        self.record.first_submission.get_or_insert(now);
         is_first
     }
 
@@ -242,7 +256,10 @@ impl JobQueue {
             let factor = if is_preferred { 1.0 } else { *kind.jobs.slower.get_ref() };
             launch.sleeps = (!kind.jobs.together).then(|| task.duration.mul_f64(factor));
             self.record.hold(&kind.amounts, now);
-            self.running.insert(launch.number, Running { job: number, task, launched: now, is_preferred });
+            self.running.insert(
+                launch.number,
+                Running { job: number, task, launched: now, is_preferred, has_started: false },
+            );
         }
         if job.waiting.is_empty() {
             let kind = job.kind;
@@ -256,7 +273,7 @@ impl JobQueue {
         if !state.is_terminal() {
             return (state == TaskState::TaskRunning).then(|| self.started(number, now)).flatten();
         }
-        let Running { job: job_number, task, launched, is_preferred } = self.running.remove(&number)?;
+        let Running { job: job_number, task, launched, is_preferred, .. } = self.running.remove(&number)?;
         let job = self.jobs.get_mut(&job_number)?;
         let kind = &self.kinds[job.kind];
         self.record.release(&kind.amounts, now);
@@ -287,7 +304,8 @@ impl JobQueue {
 
     /// Handles a task that has started running. Returns `Some` if that completes a gang.
     fn started(&mut self, number: u64, now: VirtualTime) -> Option<GangStart> {
-        let running = self.running.get(&number)?;
+        let running = self.running.get_mut(&number)?;
+        running.has_started = true;
         let job = self.jobs.get_mut(&running.job)?;
         self.record.waits.push((now - running.task.since).as_secs_f64());
         if !self.kinds[job.kind].jobs.together {

@@ -45,12 +45,28 @@ pub struct FrameworkOutcome {
     pub share: f64,
     /// The fraction of task run time spent working rather than waiting for other tasks.
     pub working: f64,
-    /// The time from pending to running for each task, in seconds.
+    /// The time from pending to running for each task that started, in seconds.
     pub waits: Vec<f64>,
+    /// How long each task that was still waiting at the end of the run had waited, in seconds.
+    pub waiting: Vec<f64>,
     /// The time from submission to completion for each job, in seconds.
     pub completions: Vec<f64>,
-    /// The time at which the framework first used each agent, in seconds.
-    pub reached: Vec<f64>,
+    /// The time since submission for each job that was incomplete at the end of the run, in seconds.
+    pub incomplete: Vec<f64>,
+    /// The time from the first submission until the framework had used each of the agents that it ever used, in seconds.
+    /// `None` if it launched nothing.
+    pub ramp_up: Option<f64>,
+}
+
+impl Outcome {
+    /// Returns the frameworks that had a waiting task, and no running task, throughout the second half of the run.
+    pub fn starved(&self) -> impl Iterator<Item = &FrameworkOutcome> {
+        let half = self.duration.as_secs_f64() / 2.0;
+        self.frameworks.iter().enumerate().filter_map(move |(n, framework)| {
+            let has_run = self.samples.iter().any(|it| it.at >= half && it.shares[n] > 0.0);
+            (!has_run && framework.waiting.iter().any(|wait| *wait >= half)).then_some(framework)
+        })
+    }
 }
 
 /// One sample of the cluster.

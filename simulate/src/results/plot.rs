@@ -10,7 +10,7 @@ use super::Outcome;
 const CHART: (u32, u32) = (640, 250);
 const HEAD: u32 = 90;
 const MARGIN: u32 = 20;
-/// The number of points in a CDF curve.
+/// The most steps in a CDF curve.
 const N_POINTS: usize = 300;
 /// Maximum number of legend entries that fit below the title.
 const LEGEND_ENTRIES_MAX: usize = 8;
@@ -31,6 +31,10 @@ const COLORS: [RGBColor; 8] = [
     RGBColor(200, 60, 50),
 ];
 
+/// The colors of resources, which share a legend with the frameworks.
+const RESOURCE_COLORS: [RGBColor; 4] =
+    [RGBColor(178, 184, 194), RGBColor(20, 20, 24), RGBColor(110, 60, 200), RGBColor(130, 80, 40)];
+
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Result<T = ()> = std::result::Result<T, DrawingAreaErrorKind<std::io::Error>>;
 
@@ -39,8 +43,8 @@ type Result<T = ()> = std::result::Result<T, DrawingAreaErrorKind<std::io::Error
 #[error("could not draw the plot: {0}")]
 pub struct PlotError(String);
 
-/// One curve: its points and its color index.
-type Curve = (Vec<(f64, f64)>, usize);
+/// One curve: its points and its stroke.
+type Curve = (Vec<(f64, f64)>, ShapeStyle);
 
 /// A chart's caption, and the function that extracts its curves from an outcome.
 struct Panel {
@@ -53,8 +57,12 @@ struct Panel {
 const PANELS: [Panel; 5] = [
     Panel { caption: "dominant share of each framework", curves: shares, is_fraction: true },
     Panel { caption: "utilization of each resource", curves: used, is_fraction: true },
-    Panel { caption: "CDF of task wait time", curves: waits, is_fraction: true },
-    Panel { caption: "CDF of job completion time", curves: completions, is_fraction: true },
+    Panel { caption: "CDF of task wait time; below 1 if tasks still wait", curves: waits, is_fraction: true },
+    Panel {
+        caption: "CDF of job completion time; below 1 if jobs are incomplete",
+        curves: completions,
+        is_fraction: true,
+    },
     Panel { caption: "offers: used, and declined (pale)", curves: offers, is_fraction: false },
 ];
 
@@ -93,14 +101,19 @@ fn heading(area: &Area<'_>, label: &str, outcome: &Outcome) -> Result {
     let title = [outcome.title.as_str(), label].into_iter().filter(|it| !it.is_empty()).collect::<Vec<_>>();
     write(area, title.join(": "), (4, 0), 20)?;
     let frameworks = outcome.frameworks.iter().map(|framework| framework.name.as_str());
-    names(area, frameworks, 34)?;
-    names(area, outcome.used.iter().map(|(name, _)| name.as_str()), 58)
+    names(area, frameworks, framework_stroke, 34)?;
+    names(area, outcome.used.iter().map(|(name, _)| name.as_str()), resource_stroke, 58)
 }
 
-fn names<'a>(area: &Area<'_>, names: impl Iterator<Item = &'a str>, y: i32) -> Result {
+fn names<'a>(
+    area: &Area<'_>,
+    names: impl Iterator<Item = &'a str>,
+    stroke: fn(usize) -> ShapeStyle,
+    y: i32,
+) -> Result {
     let mut x = 4;
     for (n, name) in names.take(LEGEND_ENTRIES_MAX).enumerate() {
-        area.draw(&Rectangle::new([(x, y + 4), (x + 10, y + 14)], color(n).filled()))?;
+        area.draw(&Rectangle::new([(x, y + 4), (x + 10, y + 14)], stroke(n).filled()))?;
         write(area, name.to_owned(), (x + 15, y), 15)?;
         x += 32 + 8 * name.chars().count() as i32;
     }
@@ -114,7 +127,7 @@ fn write(area: &Area<'_>, text: String, at: (i32, i32), size: u32) -> Result {
 fn chart(area: &Area<'_>, panel: &Panel, outcome: &Outcome, (most_x, most_y): (f64, f64)) -> Result {
     let is_time = panel.is_fraction;
     let (unit, name) = if is_time { unit(most_x) } else { (1.0, "") };
-    let xs = 0.0..(most_x / unit).max(f64::MIN_POSITIVE);
+    let xs = 0.0..(1.01 * most_x / unit).max(f64::MIN_POSITIVE);
     let ys = 0.0..if panel.is_fraction { 1.02 } else { (most_y * 1.05).max(1.0) };
     let mut chart = ChartBuilder::on(area)
         .margin(6)
@@ -130,12 +143,12 @@ fn chart(area: &Area<'_>, panel: &Panel, outcome: &Outcome, (most_x, most_y): (f
         true => mesh.x_desc(name).draw()?,
         false => mesh.disable_x_mesh().x_labels(0).draw()?,
     }
-    for (points, n) in (panel.curves)(outcome) {
+    for (points, stroke) in (panel.curves)(outcome) {
         let points = points.into_iter().map(|(x, y)| (x / unit, y));
         if is_time {
-            chart.draw_series(LineSeries::new(points, color(n).stroke_width(2)))?;
+            chart.draw_series(LineSeries::new(points, stroke))?;
         } else {
-            bars(&mut chart, points.collect(), n)?;
+            bars(&mut chart, points.collect(), stroke.color)?;
         }
     }
     Ok(())
@@ -144,16 +157,21 @@ fn chart(area: &Area<'_>, panel: &Panel, outcome: &Outcome, (most_x, most_y): (f
 type Chart<'a, 'b> = ChartContext<'a, SVGBackend<'b>, Cartesian2d<RangedCoordf64, RangedCoordf64>>;
 
 /// Draws a framework's offers: a pale bar for all offers, overlaid with a solid bar for the used offers.
-fn bars(chart: &mut Chart<'_, '_>, points: Vec<(f64, f64)>, n: usize) -> Result {
+fn bars(chart: &mut Chart<'_, '_>, points: Vec<(f64, f64)>, color: RGBAColor) -> Result {
     for (nth, (x, y)) in points.into_iter().enumerate() {
-        let style = if nth == 0 { color(n).mix(0.3).filled() } else { color(n).filled() };
+        let style = if nth == 0 { color.mix(0.3).filled() } else { color.filled() };
         chart.draw_series([Rectangle::new([(x - 0.85, 0.0), (x - 0.15, y)], style)])?;
     }
     Ok(())
 }
 
-fn color(n: usize) -> RGBColor {
-    COLORS[n % COLORS.len()]
+fn framework_stroke(n: usize) -> ShapeStyle {
+    COLORS[n % COLORS.len()].stroke_width(2)
+}
+
+/// The first resource has a wide stroke, so that it stays visible below an equal curve.
+fn resource_stroke(n: usize) -> ShapeStyle {
+    RESOURCE_COLORS[n % RESOURCE_COLORS.len()].stroke_width(if n == 0 { 5 } else { 1 })
 }
 
 /// A suitable time unit for an axis of this length, as seconds per unit and name.
@@ -168,39 +186,63 @@ fn unit(seconds: f64) -> (f64, &'static str) {
 
 fn shares(outcome: &Outcome) -> Vec<Curve> {
     let of = |n: usize| outcome.samples.iter().map(|it| (it.at, it.shares[n])).collect();
-    (0..outcome.frameworks.len()).map(|n| (of(n), n)).collect()
+    (0..outcome.frameworks.len()).map(|n| (of(n), framework_stroke(n))).collect()
 }
 
 fn used(outcome: &Outcome) -> Vec<Curve> {
     let of = |n: usize| outcome.samples.iter().map(|it| (it.at, it.used[n])).collect();
-    (0..outcome.used.len()).map(|n| (of(n), n)).collect()
+    (0..outcome.used.len()).map(|n| (of(n), resource_stroke(n))).collect()
 }
 
 fn waits(outcome: &Outcome) -> Vec<Curve> {
-    outcome.frameworks.iter().enumerate().map(|(n, it)| (cdf(&it.waits), n)).collect()
+    outcome
+        .frameworks
+        .iter()
+        .enumerate()
+        .map(|(n, it)| (cdf(&it.waits, &it.waiting), framework_stroke(n)))
+        .collect()
 }
 
 fn completions(outcome: &Outcome) -> Vec<Curve> {
-    outcome.frameworks.iter().enumerate().map(|(n, it)| (cdf(&it.completions), n)).collect()
+    outcome
+        .frameworks
+        .iter()
+        .enumerate()
+        .map(|(n, it)| (cdf(&it.completions, &it.incomplete), framework_stroke(n)))
+        .collect()
 }
 
 fn offers(outcome: &Outcome) -> Vec<Curve> {
     let of = |n: usize, offered: u64, used: u64| {
         let x = (n + 1) as f64;
-        (vec![(x, offered as f64), (x, used as f64)], n)
+        (vec![(x, offered as f64), (x, used as f64)], framework_stroke(n))
     };
     let frameworks = outcome.frameworks.iter().enumerate();
     frameworks.map(|(n, it)| of(n, it.n_offers, it.n_offers - it.n_refused)).collect()
 }
 
-/// The empirical CDF of `values`, downsampled to about `N_POINTS` points.
-fn cdf(values: &[f64]) -> Vec<(f64, f64)> {
+/// The empirical CDF of `values` as a staircase of at most `N_POINTS` steps. `censored` has lower bounds of further values,
+/// which count in the total and extend the last step.
+fn cdf(values: &[f64], censored: &[f64]) -> Vec<(f64, f64)> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let Some(last) = sorted.len().checked_sub(1) else { return Vec::new() };
-    let at = |n: usize| {
-        let index = last * n / N_POINTS;
-        (sorted[index], (index + 1) as f64 / sorted.len() as f64)
-    };
-    std::iter::once((0.0, 0.0)).chain((0..=N_POINTS).map(at)).collect()
+    let (total, n_steps) = ((values.len() + censored.len()) as f64, sorted.len().min(N_POINTS));
+    let (mut points, mut height) = (vec![(0.0, 0.0)], 0.0);
+    for rank in (1..=n_steps).map(|step| step * sorted.len() / n_steps) {
+        points.push((sorted[rank - 1], height));
+        height = rank as f64 / total;
+        points.push((sorted[rank - 1], height));
+    }
+    points.extend(censored.iter().chain(sorted.last()).copied().reduce(f64::max).map(|end| (end, height)));
+    points
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cdf_is_a_staircase_that_counts_unfinished_values() {
+        assert_eq!(cdf(&[3.0], &[9.0]), [(0.0, 0.0), (3.0, 0.0), (3.0, 0.5), (9.0, 0.5)]);
+    }
 }

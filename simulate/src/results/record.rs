@@ -16,6 +16,7 @@ pub(crate) struct FrameworkStats {
     pub(crate) n_refused: u64,
     pub(crate) waits: Vec<f64>,
     pub(crate) completions: Vec<f64>,
+    pub(crate) first_submission: Option<Duration>,
     n_finished: u64,
     n_better: u64,
     worked_s: f64,
@@ -77,10 +78,10 @@ impl FrameworkStats {
         self.sums.iter().map(|(name, sum)| (name.clone(), sum / seconds)).collect()
     }
 
+    /// Leaves `waiting` and `incomplete` empty, which only the job queue knows.
     pub(crate) fn outcome(&mut self, name: &str, total: &Quantities, now: Duration) -> FrameworkOutcome {
         let average = self.average(now);
-        let mut reached: Vec<f64> = self.reached.values().copied().collect();
-        reached.sort_by(f64::total_cmp);
+        let last_reached = self.reached.values().copied().reduce(f64::max);
         FrameworkOutcome {
             name: name.to_owned(),
             n_jobs: self.n_jobs,
@@ -93,7 +94,9 @@ impl FrameworkStats {
             working: if self.held_s > 0.0 { self.worked_s / self.held_s } else { 0.0 },
             waits: std::mem::take(&mut self.waits),
             completions: std::mem::take(&mut self.completions),
-            reached,
+            waiting: Vec::new(),
+            incomplete: Vec::new(),
+            ramp_up: last_reached.zip(self.first_submission).map(|(last, first)| last - first.as_secs_f64()),
         }
     }
 }

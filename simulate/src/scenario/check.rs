@@ -136,6 +136,13 @@ impl Scenario {
         }
         let classes = only.map_or(&self.agents[..], std::slice::from_ref);
         let needs = jobs.resources.get_ref().scalar_quantities();
+        let is_known =
+            |name| classes.iter().any(|class| !class.resources.scalar_quantities().get(name).is_zero());
+        if let Some((name, _)) = needs.iter().find(|(name, _)| !is_known(*name)) {
+            let message =
+                format!("expected resources that an agent has, found `{}`: {}", name.as_str(), most(classes));
+            return Err((jobs.resources.span(), message));
+        }
         let fits = |class: &&Agents| class.resources.scalar_quantities().contains(&needs);
         let n_fit = |class: &Agents| {
             let total = class.resources.scalar_quantities();

@@ -104,17 +104,22 @@ pub(super) fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Draw, 
     }
 }
 
+fn duration_text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+    String::deserialize(deserializer)
+        .map_err(|_| D::Error::custom("expected a duration with a unit, in quotes, such as \"60secs\""))
+}
+
 /// A duration, such as `"5mins"` or `"exponential 5mins"`.
 pub(super) fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Draw, D::Error> {
     let value =
         |text: &str| mesos_api::duration::parse(text).map(|it| it.as_secs_f64()).map_err(DrawError::from);
-    let text = String::deserialize(deserializer)?;
+    let text = duration_text(deserializer)?;
     Draw::parse(&text, value).map_err(D::Error::custom)
 }
 
 /// A fixed duration, such as `"5mins"`.
 pub(super) fn span<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    mesos_api::duration::parse(&String::deserialize(deserializer)?).map_err(D::Error::custom)
+    mesos_api::duration::parse(&duration_text(deserializer)?).map_err(D::Error::custom)
 }
 
 /// Like [`span`], for a field that may be absent.

@@ -23,6 +23,16 @@ pub enum ScenarioError {
         /// The line and the error message.
         fault: InvalidLine,
     },
+    /// The file is valid, but not with the values of a sweep.
+    #[error("`{path}` with {changes}: {message}")]
+    InvalidChange {
+        /// The file.
+        path: PathBuf,
+        /// The values, as `KEY=VALUE`.
+        changes: String,
+        /// What was expected.
+        message: String,
+    },
 }
 
 /// An invalid line, and what was expected there.
@@ -60,6 +70,16 @@ impl InvalidLine {
     /// An error at line `line`, whose content is `text`.
     pub(crate) fn at(line: usize, text: &str, message: &str) -> InvalidLine {
         InvalidLine { line, text: text.trim().chars().take(120).collect(), message: message.to_owned() }
+    }
+
+    /// Blames `changes` instead of the line, which may not be in the file.
+    pub(super) fn in_changes(self, path: &Path, changes: &[(&str, &str)]) -> ScenarioError {
+        let changes: Vec<_> = changes.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        ScenarioError::InvalidChange {
+            path: path.to_owned(),
+            changes: changes.join(" "),
+            message: self.message,
+        }
     }
 
     pub(crate) fn in_file(self, path: &Path) -> ScenarioError {

@@ -169,7 +169,11 @@ impl Scenario {
     /// Fails if either file cannot be read or is invalid.
     pub fn read(path: &Path, changes: &[(&str, &str)]) -> Result<Scenario, ScenarioError> {
         let text = error::read(path)?;
-        let mut scenario = Scenario::parse(&text, changes).map_err(|fault| fault.in_file(path))?;
+        let mut scenario =
+            Scenario::parse(&text, changes).map_err(|fault| match Scenario::parse(&text, &[]) {
+                Ok(_) => fault.in_changes(path, changes),
+                Err(own) => own.in_file(path),
+            })?;
         if let Some(trace) = scenario.trace.take() {
             let path = path.parent().unwrap_or(Path::new("")).join(trace.get_ref());
             scenario.add_trace(&path)?;

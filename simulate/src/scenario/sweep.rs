@@ -25,7 +25,8 @@ const JOB_FIELDS: [&str; 13] = [
     "slower",
 ];
 
-/// A parameter sweep: `weight.ads=1,2,4`, `master.allocation_interval=1secs,5secs`, `seed=1,2,3`.
+/// A parameter sweep: `weight.ads=1,2,4`, `master.allocation_interval=1secs,5secs`, `seed=1..20`. A range of integers
+/// includes both ends.
 ///
 /// `FIELD.NAME` selects a field of the agent class or framework with that name, or of all jobs of that
 /// framework.
@@ -37,19 +38,35 @@ pub struct Sweep {
     pub values: Vec<String>,
 }
 
-/// The text does not have the form `KEY=VALUE,…`.
+/// The most values in a range.
+const RANGE_MAX: u64 = 10_000;
+
+/// Why a text is not a sweep.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("expected FIELD.NAME=VALUE,VALUE such as weight.ads=1,2,4, found `{0}`")]
-pub struct SweepError(String);
+#[allow(missing_docs)] // The messages document the variants.
+pub enum SweepError {
+    #[error("expected FIELD.NAME=VALUE,VALUE such as weight.ads=1,2,4, found `{0}`")]
+    Syntax(String),
+    #[error("expected an ascending range of at most {RANGE_MAX} values, such as 1..20, found `{0}`")]
+    Range(String),
+}
 
 impl FromStr for Sweep {
     type Err = SweepError;
 
     fn from_str(text: &str) -> Result<Sweep, SweepError> {
-        let (key, values) = text.split_once('=').ok_or_else(|| SweepError(text.to_owned()))?;
-        let values: Vec<_> = values.split(',').map(|value| value.trim().to_owned()).collect();
+        let (key, values) = text.split_once('=').ok_or_else(|| SweepError::Syntax(text.to_owned()))?;
+        let range =
+            values.split_once("..").and_then(|(from, to)| Some(from.parse::<u64>().ok()?..=to.parse().ok()?));
+        let values: Vec<_> = match range {
+            Some(range) if range.is_empty() || range.end() - range.start() >= RANGE_MAX => {
+                return Err(SweepError::Range(values.to_owned()));
+            }
+            Some(range) => range.map(|value| value.to_string()).collect(),
+            None => values.split(',').map(|value| value.trim().to_owned()).collect(),
+        };
         match key.trim().is_empty() || values.iter().any(String::is_empty) {
-            true => Err(SweepError(text.to_owned())),
+            true => Err(SweepError::Syntax(text.to_owned())),
             false => Ok(Sweep { key: key.trim().to_owned(), values }),
         }
     }

@@ -118,6 +118,8 @@ fn a_sweep_overrides_existing_values_and_adds_missing_ones() {
     assert_eq!(weight.map(|it| it.into_inner()), Some(2.0));
     assert_eq!(*parse("count.node", "7").unwrap().agents[0].count.get_ref(), 7);
     assert_eq!(parse("duration.ads", "2mins").unwrap().frameworks[0].jobs[0].duration, Draw::Constant(120.0));
+    assert_eq!("seed=1..3".parse::<Sweep>().unwrap().values, ["1", "2", "3"]);
+    "seed=3..1".parse::<Sweep>().unwrap_err();
     assert_eq!(parse("seed", "9").unwrap().seed, 9);
     assert!(parse("master.allocation_interval", "5secs").unwrap().master.contains_key("allocation_interval"));
     expect!["line 1: expected agents or a framework with jobs for `weight.web`, and found none of that name"]

@@ -100,4 +100,6 @@ fn preemption_restores_a_guarantee() {
     assert!(web > 0, "the rack had tasks of `web`");
     assert_eq!(n_lost(&with), [web, batch + web]);
     assert_eq!(with.frameworks[0].waits.len() as u64, 40 + web, "all of them run again");
+    assert_eq!([&without, &with].map(|it| it.frameworks[0].waiting.len() as u64), [web, 0]);
+    assert_eq!(without.starved().count(), 0, "both frameworks have running tasks");
 }

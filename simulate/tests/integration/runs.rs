@@ -107,6 +107,7 @@ fn gang_scheduled_tasks_wait_for_each_other() {
 fn a_stuck_run_stops_early() {
     let text = TWO_TEAMS.replace("name = \"web\"", "name = \"web\"\nlimit = \"cpus:0.5;mem:8192\"");
     let outcome = run(&text, &[]);
+    assert_eq!(outcome.starved().map(|it| &*it.name).collect::<Vec<_>>(), ["web"]);
     assert!(outcome.note.is_some_and(|note| note.contains("nothing runs")));
     assert_eq!(outcome.frameworks[1].n_finished, 0);
 }

@@ -23,21 +23,18 @@ struct Measured {
 /// Measures a scenario, averaged over `n_seeds` seeds.
 fn measure(scenario: &str, changes: &[(&str, &str)], n_seeds: u64) -> Measured {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../docs/paper/{scenario}.toml"));
-    let run = |seed: u64| -> (f64, Outcome) {
+    let run = |seed: u64| -> Outcome {
         let seed = seed.to_string();
         let changes: Vec<_> = changes.iter().copied().chain([("seed", seed.as_str())]).collect();
         let scenario = Scenario::read(&path, &changes).unwrap();
-        let first = scenario.frameworks[1].jobs[0].first.as_secs_f64();
-        (first, mesos_simulate::run(&scenario, &mut |_| {}).unwrap())
+        mesos_simulate::run(&scenario, &mut |_| {}).unwrap()
     };
     let runs: Vec<_> = (1..=n_seeds).map(run).collect();
-    let over_all = |of: &dyn Fn(f64, &Outcome) -> f64| {
-        mean(&runs.iter().map(|(first, outcome)| of(*first, outcome)).collect::<Vec<_>>())
-    };
+    let over_all = |of: fn(&Outcome) -> f64| mean(&runs.iter().map(of).collect::<Vec<_>>());
     let measured = Measured {
-        ramp_up: over_all(&|first, outcome| (outcome.frameworks[1].reached.last().unwrap() - first) / T),
-        completion: over_all(&|_, outcome| outcome.frameworks[1].completions[0] / T),
-        utilisation: over_all(&|_, outcome| outcome.frameworks[1].working),
+        ramp_up: over_all(|outcome| outcome.frameworks[1].ramp_up.unwrap() / T),
+        completion: over_all(|outcome| outcome.frameworks[1].completions[0] / T),
+        utilisation: over_all(|outcome| outcome.frameworks[1].working),
     };
     println!("{scenario}: {measured:?}");
     measured

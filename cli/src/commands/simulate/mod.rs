@@ -1,11 +1,12 @@
 //! `mesos simulate`.
 
 mod queue;
+mod summary;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{ArgAction, Args, Subcommand};
 use mesos_simulate::convert::{Format, Sizes};
 use mesos_simulate::fairness::Policy;
 use mesos_simulate::scenario::{Scenario, Sweep, trace};
@@ -36,12 +37,15 @@ pub(crate) struct SimulateFlags {
     /// Run the scenario once per value, e.g. weight.ads=1,2,4. If repeated, run every combination.
     ///
     /// NAME is a framework or a group of agents in the scenario, and FIELD is one of its fields. A job field is set on
-    /// every job of that framework. To vary the random seed or a master flag, write seed=1,2,3 or
+    /// every job of that framework. To vary the random seed or a master flag, write seed=1..20 or
     /// master.allocation_interval=1secs,5secs.
     #[arg(long = "sweep", value_name = "FIELD.NAME=VALUE,…")]
     sweep: Vec<Sweep>,
+    /// Print ramp-up time, job time and utilization instead, as means over the seeds of --sweep.
+    #[arg(long = "summary", default_value_t = false, action = ArgAction::Set)]
+    summary: bool,
     /// Plot shares, wait times and offers to this file.
-    #[arg(long = "plot", value_name = "OUT.svg")]
+    #[arg(long = "plot", value_name = "OUT.svg", value_parser = output_file::svg_path)]
     plot: Option<PathBuf>,
 }
 
@@ -105,7 +109,8 @@ fn simulate(flags: &SimulateFlags) -> anyhow::Result<()> {
         outcomes.push((label, outcome));
     }
     drop(progress);
-    output::print(&report(&outcomes));
+    output::print(&if flags.summary { summary::table(&outcomes) } else { report(&outcomes) });
+    output::print(&notes(&outcomes));
     if let Some(path) = &flags.plot {
         output_file::write(path, mesos_simulate::plot(&outcomes)?)?;
         outln!("drawn: {}", path.display());
@@ -198,11 +203,12 @@ fn label(flags: &SimulateFlags, path: &Path, changes: &[(&str, &str)]) -> String
     file.filter(|_| flags.compare.is_some()).into_iter().chain(changes).collect::<Vec<_>>().join(" ")
 }
 
-const HEADS: [(&str, bool); 13] = [
+const HEADS: [(&str, bool); 14] = [
     ("RUN", false),
     ("FRAMEWORK", false),
     ("JOBS", true),
     ("TASKS", true),
+    ("WAITING", true),
     ("LOST", true),
     ("PREFERRED", true),
     ("SHARE", true),
@@ -243,21 +249,47 @@ fn report(outcomes: &[(String, Outcome)]) -> String {
             "{label}{} simulated, in use: {used}\n",
             time(outcome.duration.as_secs_f64())
         ));
-        text.extend(outcome.note.iter().map(|note| format!("{label}{note}.\n")));
     }
     text
+}
+
+/// Returns what a reader of either table has to know: lower bounds, starvation, and runs that stopped early.
+fn notes(outcomes: &[(String, Outcome)]) -> String {
+    let mut text = String::new();
+    if outcomes.iter().flat_map(|(_, it)| &it.frameworks).any(|it| !it.incomplete.is_empty()) {
+        text.push_str(
+            "≥ includes waiting tasks and incomplete jobs, with their time until the end of the run.\n",
+        );
+    }
+    for (label, outcome) in outcomes {
+        let label = if label.is_empty() { String::new() } else { format!("{label}: ") };
+        text.extend(outcome.note.iter().map(|note| format!("{label}{note}.\n")));
+        for starved in outcome.starved() {
+            text.push_str(&format!(
+                "{label}`{}` is starved: its tasks waited, and none ran, in the second half of the run. See docs/simulate.md#starvation\n",
+                starved.name
+            ));
+        }
+    }
+    text
+}
+
+/// Returns the prefix of a statistic that includes the lower bounds `censored`.
+fn bound(censored: &[f64]) -> &'static str {
+    if censored.is_empty() { "" } else { "≥ " }
 }
 
 /// Returns a framework's table row, with empty cells where nothing applies. `prefers` is set if any task has
 /// a placement preference.
 fn row(label: &str, framework: &FrameworkOutcome, prefers: bool) -> [String; HEADS.len()] {
-    let times = |values: &[f64]| match values.is_empty() {
-        true => ["-".to_owned(), "-".to_owned()],
-        false => [time(mean(values)), time(quantile(values, 0.95))],
+    let times = |values: &[f64], censored: &[f64]| match &[values, censored].concat()[..] {
+        [] => ["-".to_owned(), "-".to_owned()],
+        all => [mean(all), quantile(all, 0.95)].map(|it| format!("{}{}", bound(censored), time(it))),
     };
+    let unless_zero = |n: u64| if n == 0 { String::new() } else { n.to_string() };
     let percent = |part: f64| format!("{:.1} %", part * 100.0);
-    let [wait, wait_95] = times(&framework.waits);
-    let [job, job_95] = times(&framework.completions);
+    let [wait, wait_95] = times(&framework.waits, &framework.waiting);
+    let [job, job_95] = times(&framework.completions, &framework.incomplete);
     let preferred = match prefers {
         true => percent(framework.n_better as f64 / framework.n_finished.max(1) as f64),
         false => String::new(),
@@ -267,7 +299,8 @@ fn row(label: &str, framework: &FrameworkOutcome, prefers: bool) -> [String; HEA
         framework.name.clone(),
         format!("{}/{}", framework.completions.len(), framework.n_jobs),
         framework.n_finished.to_string(),
-        if framework.n_lost == 0 { String::new() } else { framework.n_lost.to_string() },
+        unless_zero(framework.waiting.len() as u64),
+        unless_zero(framework.n_lost),
         preferred,
         percent(framework.share),
         wait,

@@ -31,7 +31,7 @@ pub(super) struct QueueFlags {
     #[arg(long = "seed", default_value_t = 1, conflicts_with = "trace")]
     seed: u64,
     /// Plot the utilization and the number of waiting jobs to this file.
-    #[arg(long = "plot", value_name = "OUT.svg")]
+    #[arg(long = "plot", value_name = "OUT.svg", value_parser = output_file::svg_path)]
     plot: Option<PathBuf>,
 }
 
