@@ -54,6 +54,7 @@ pub use mesos_containerizer::isolators::{
     IsolationError, Isolator, IsolatorError, Limitation, check_name as check_isolator,
 };
 pub use mesos_containerizer::launch::{Preparation, unsupported_features};
+pub use mesos_containerizer::linkage;
 pub use mesos_containerizer::rotation::counter_file as rotation_counter_file;
 pub use mesos_containerizer::tracker::Stat;
 pub use mesos_containerizer::{

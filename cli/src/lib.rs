@@ -23,6 +23,7 @@ mod keys;
 mod lists;
 mod local_cluster;
 mod logging;
+mod name_services;
 mod notify;
 mod output;
 mod output_file;

@@ -40,7 +40,8 @@ pub(crate) fn environment() -> BTreeMap<String, String> {
 /// Returns this process's entry in the user database.
 pub(crate) fn user() -> anyhow::Result<User> {
     let uid = Uid::effective();
-    User::from_uid(uid)?.with_context(|| format!("UID {uid} is not in the user database"))
+    let hint = mesos_agent::linkage::unknown_user_hint();
+    User::from_uid(uid)?.with_context(|| format!("UID {uid} is not in the user database{hint}"))
 }
 
 /// Converts a path for the queue's API, which is JSON.

@@ -19,6 +19,7 @@ mod http;
 pub mod images;
 pub mod isolators;
 pub mod launch;
+pub mod linkage;
 pub mod logger;
 pub mod long_wait;
 pub mod machine;

@@ -259,7 +259,7 @@ impl Agent {
     }
 
     fn version(&self) -> (Option<String>, Option<Uuid>) {
-        let version = Some(mesos_http::API_LEVEL.to_owned());
+        let version = Some(mesos_http::agent_version());
         (version, Some(Uuid { value: self.workload.settings.resource_version.clone() }))
     }
 

@@ -60,6 +60,7 @@ enum Stop {
 pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitCode> {
     mesos_agent::reset_umask();
     let log_file = flags.log.start("agent")?;
+    crate::name_services::warn_if_ignored();
     let AgentFlags { port, listen, log, mut agent } = *flags;
     if agent.recover == mesos_agent::Recover::Cleanup {
         let processes = mesos_agent::clean_up(agent)?;
@@ -110,7 +111,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     agent.others.insert("port".to_owned(), port.to_string());
     let (master, hostname) = (agent.master.clone(), agent.hostname.clone());
     let agent = mesos.start_agent(&node, agent)?;
-    tracing::info!(address = %node.address(), master, "agent started");
+    tracing::info!(version = mesos_http::VERSION, address = %node.address(), master, "agent started");
     if let Some(keys) = NodeKeys::of_daemon(&listen) {
         renewal::start_for_agent(keys.clone(), master.parse()?, hostname, node.address().ip())?;
         crate::setup::membership::watch(agent.clone(), keys, master.parse()?)?;

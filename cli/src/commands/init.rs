@@ -107,7 +107,8 @@ fn sign_in_sudo_user(masters: &Masters, fingerprint: &str) -> anyhow::Result<()>
     else {
         return Ok(());
     };
-    let user = User::from_name(&name)?.with_context(|| format!("there is no user `{name}`"))?;
+    let hint = mesos_agent::linkage::unknown_user_hint();
+    let user = User::from_name(&name)?.with_context(|| format!("there is no user `{name}`{hint}"))?;
     let mesos = std::env::current_exe()?;
     let mut issue = Command::new(&mesos);
     issue.args(["accounts", "token", "admin"]).env_clear();

@@ -114,7 +114,9 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     } else {
         services::start(&own_node, &master, queue, services.max_shipping_size, None, user)?;
     }
-    tracing::info!(address = %own_node.address(), id = master.info.id, masters, "master started");
+    crate::name_services::warn_if_ignored();
+    let version = mesos_http::VERSION;
+    tracing::info!(version, address = %own_node.address(), id = master.info.id, masters, "master started");
     let contender = master.contender.clone();
     notify::start(move || {
         contender.dispatch(|contender, _| contender.status_line()).flatten().map(notify::DaemonStatus::Ready)

@@ -11,4 +11,6 @@ mod version;
 
 pub use media::{DecodeBodyError, Media, accepts};
 pub use stream::EventStream;
-pub use version::{API_LEVEL, version_document, write_version};
+pub use version::{
+    API_LEVEL, VERSION, agent_version, api_level_of, product_version_of, version_document, write_version,
+};

@@ -14,7 +14,7 @@ pub(crate) enum LaunchError {
     Command { program: Program, status: std::process::ExitStatus },
     #[error("could not {what}")]
     Step { what: String, source: io::Error },
-    #[error("there is no user `{0}` on this machine")]
+    #[error("there is no user `{0}` on this machine{hint}", hint = crate::linkage::unknown_user_hint())]
     UnknownUser(String),
 }
 

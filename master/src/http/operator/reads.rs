@@ -133,7 +133,7 @@ pub(crate) fn agent(agent: &Agent) -> get_agents::Agent {
         agent_info: (*agent.info).clone(),
         active: agent.active,
         deactivated: Some(false),
-        version: agent.version.clone(),
+        version: mesos_http::api_level_of(&agent.version).to_owned(),
         pid: Some(agent.pid.to_string()),
         registered_time: Some(time_info(agent.registered)),
         reregistered_time: agent.reregistered.map(time_info),

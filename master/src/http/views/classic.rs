@@ -159,7 +159,7 @@ fn agent_fields(slave: &mut Object<'_>, agent: &Agent, snapshot: &Snapshot) {
     slave.optional("drain_info", admin_state.drain.as_ref());
     let drain_sent = agent.drain_sent.map(|at| at.as_secs_f64());
     slave.optional("estimated_drain_start_time_seconds", drain_sent.as_ref());
-    slave.field("version", &agent.version);
+    slave.field("version", mesos_http::api_level_of(&agent.version));
     let mut capabilities = slave.array("capabilities");
     for capability in &agent.capability_list {
         capabilities.serialize(capability.r#type().as_str_name());

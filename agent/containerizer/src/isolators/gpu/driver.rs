@@ -37,6 +37,9 @@ pub(in crate::isolators) struct Nvidia;
 
 impl Driver for Nvidia {
     fn gpus(&self) -> Result<Vec<u32>, GpuError> {
+        if crate::linkage::is_static() {
+            return Err(GpuError::StaticBinary);
+        }
         let find = || -> Result<Vec<u32>, NvmlError> {
             // Clusterd's agents read this variable, too.
             let nvml = match std::env::var_os("MESOS_NVIDIA_LIB").filter(|path| !path.is_empty()) {

@@ -60,6 +60,9 @@ pub enum GpuError {
     /// `--isolation` does not include the device controller.
     #[error("`gpu/nvidia` needs `cgroups/devices`, too, to isolate the GPUs")]
     NoDeviceCgroup,
+    /// dlopen(3) from a static binary would load a second C library, and may crash.
+    #[error("`gpu/nvidia` needs NVML, which the static binary cannot load; install the .deb or .rpm package")]
+    StaticBinary,
     /// dlopen(3) of NVML failed.
     #[error("`gpu/nvidia` needs NVIDIA's driver, whose libnvidia-ml.so.1 cannot be loaded: {0}")]
     LoadLibrary(Box<dyn std::error::Error + Send + Sync>),

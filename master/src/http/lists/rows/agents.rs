@@ -184,7 +184,7 @@ impl<'a> Row<'a> for AgentRow<'a> {
         gpus_offered: Number = row.agent.map(|_| row.offered("gpus"));
         zone: Text = row.zone().and_then(non_empty);
         address: Text = row.agent.map(|agent| Cow::from(agent.pid.address().to_string()));
-        version: Text = row.agent.and_then(|agent| non_empty(&agent.version));
+        version: Text = row.agent.map(|agent| mesos_http::product_version_of(&agent.version));
         attributes: Named = row.attributes();
     });
 

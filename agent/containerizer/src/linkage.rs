@@ -1,0 +1,19 @@
+//! The limits of the static binary, which cannot load shared libraries. See `docs/install.md`.
+
+use nix::libc::{AT_BASE, getauxval};
+
+/// Returns whether this program is statically linked. `cfg!` cannot tell, because the release applies `crt-static`
+/// only to the last crate.
+pub fn is_static() -> bool {
+    // SAFETY: getauxval(3) has no preconditions. `AT_BASE` is the address of the dynamic loader.
+    unsafe { getauxval(AT_BASE) == 0 }
+}
+
+/// Returns a suffix for the error about an unknown user. It is empty unless this program is statically linked.
+pub fn unknown_user_hint() -> &'static str {
+    if is_static() {
+        "; the static binary reads only /etc/passwd, so users from LDAP or SSSD need the .deb or .rpm package"
+    } else {
+        ""
+    }
+}
