@@ -32,3 +32,4 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: cargo xtask guides
+      - run: cargo xtask crates

@@ -1,0 +1,57 @@
+name: Release
+
+on:
+  push:
+    tags: ['v*']
+
+permissions:
+  contents: read
+
+jobs:
+  build:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    # The packages need the glibc of this image at most. See docs/install.md before changing it.
+    container:
+      image: rust:1-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+      - name: Check that the tag names the version
+        run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid --package mesos | sed 's/.*[#@]//')"
+      - run: apt-get update && apt-get install -y --no-install-recommends rpm
+      - run: cargo xtask release
+      - name: Run the static binary and the package
+        run: |
+          "target/packages/mesos-${GITHUB_REF_NAME#v}-linux-$(uname -m)" pi
+          apt-get install -y ./target/packages/*.deb
+          mesos pi
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: target/packages
+          if-no-files-found: error
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+      - name: Merge and verify the checksums
+        run: |
+          cat ./*/SHA256SUMS >SHA256SUMS
+          mv ./*/mesos* .
+          sha256sum --check SHA256SUMS
+      - name: Publish
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+        run: |
+          gh release create "$GITHUB_REF_NAME" mesos* SHA256SUMS --verify-tag --prerelease=${{ contains(github.ref_name, '-') }} \
+            --notes "See [the changelog]($GITHUB_SERVER_URL/$GH_REPO/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
