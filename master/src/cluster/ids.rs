@@ -41,6 +41,13 @@ impl Ids {
         AgentId::from(value)
     }
 
+    /// Continues the numbers of agents after those in `known`, so that a suffix such as `S1` names only one agent.
+    pub(crate) fn skip_agents<'a>(&mut self, known: impl Iterator<Item = &'a AgentId>) {
+        // An agent can report any ID, and 32 bits keep the counter from overflowing.
+        let numbers = known.filter_map(|id| id.as_str().rsplit_once("-S")?.1.parse::<u32>().ok());
+        self.next_agent = numbers.map(|n| u64::from(n) + 1).fold(self.next_agent, u64::max);
+    }
+
     /// `<master id>-O<n>`, shared by offers and inverse offers.
     pub(crate) fn next_offer(&mut self) -> OfferId {
         let value = format!("{}-O{}", self.master, self.next_offer);
@@ -66,6 +73,8 @@ mod tests {
         assert_eq!(ids.next_framework().value, format!("{nil}-0000"));
         assert_eq!(ids.next_framework().value, format!("{nil}-0001"));
         assert_eq!(ids.next_agent(None).value, format!("{nil}-S0"));
+        ids.skip_agents(["old-S7", "old-S3", "other"].map(AgentId::from).iter());
+        assert_eq!(ids.next_agent(None).value, format!("{nil}-S8"));
         assert_eq!(ids.next_offer().value, format!("{nil}-O0"));
         assert_eq!(ids.next_offer().value, format!("{nil}-O1"));
     }

@@ -16,6 +16,8 @@ impl Cluster {
     pub(crate) fn recover(&mut self, registry: &mesos_registry::Registry) -> Result<(), InvalidRegistry> {
         let (quotas, weights) = (registry.quotas()?, registry.weights()?);
         self.load_agents(registry);
+        self.ids.skip_agents(registry.admitted().chain(registry.removed()).map(|(id, _)| id));
+        self.ids.skip_agents(registry.unreachable().chain(registry.gone()).map(|(id, _)| id));
         self.recovered_at = self.now;
         self.owners = Owners::recover(registry);
         self.policy = registry.without_agents();

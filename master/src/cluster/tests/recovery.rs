@@ -131,9 +131,9 @@ fn an_agent_that_restarted_without_its_id_during_a_failover_is_replaced() {
     assert_eq!(world.registry.unreachable().count(), 1);
     world.expect(expect![[r#"
         agent at 2
-        -> agent registered S0
-        agent at 1
         -> agent registered S1
+        agent at 1
+        -> agent registered S2
         -> framework lost S0
     "#]]);
 }
