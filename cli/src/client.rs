@@ -79,7 +79,7 @@ pub(crate) fn named(master: Option<&Masters>, context: Option<&str>) -> anyhow::
         (Some(_), Some(_)) => {
             Err(CommandError::Usage("--master and --context are mutually exclusive".into()).into())
         }
-        (Some(masters), None) => Ok(Some(masters.clone())),
+        (Some(masters), None) => contexts::reuse_login(masters).map(|()| Some(masters.clone())),
         (None, Some(name)) => contexts::masters(Some(name)).map(Some),
         (None, None) => Ok(None),
     }
@@ -253,7 +253,8 @@ fn response_of<T>(reply: Result<Reply<T>, Error>) -> anyhow::Result<Option<T>> {
 pub(crate) const NO_ACCOUNT: &str = "authentication is required, or the credential was rejected: run `mesos login`, pass --credential, \
                           or add a credential to the context (`mesos contexts add --help`)";
 
-const NO_KEYS: &str = "this cluster requires TLS: run `mesos login`, pass --keys, or add the keys to the context (`mesos contexts add --help`)";
+const NO_KEYS: &str = "this cluster requires TLS: run `mesos login`, pass --keys, or add the keys to the context (`mesos contexts add --help`). \
+                       With --master, only a login to the same cluster applies";
 
 /// The error for a 403 response, whose body may be only the status, as in Apache Mesos. Adds the account and the remedy.
 pub(crate) fn forbidden(message: String) -> CommandError {

@@ -8,12 +8,14 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use crossterm::style::{Color, Stylize};
 use mesos_auth::Account;
+use mesos_auth::directory::nodes::NodeRole;
 use mesos_client::percent_encode;
 use mesos_detector::Masters;
 use serde::{Deserialize, Serialize};
 
 use crate::error::CommandError;
 use crate::output_file::OutputFile;
+use crate::setup::layout::Layout;
 use crate::{discovery, flags, http, keys};
 
 /// The file in which a packaged installation lists the masters of this host's cluster.
@@ -208,6 +210,27 @@ pub(crate) fn label(name: Option<&str>) -> String {
     }
 }
 
+/// Returns the keys of this machine's master, if the user is root and has given no other keys or credential.
+fn own_master_keys() -> Option<PathBuf> {
+    let keys = Layout::System.keys(NodeRole::Master);
+    let is_anonymous = http::tls().is_none() && http::principal().is_none();
+    (is_anonymous && nix::unistd::geteuid().is_root() && keys.has_joined()).then(|| keys.dir().to_owned())
+}
+
+/// Installs the credentials that a command without `--master` would use, if `masters` belong to the same cluster.
+///
+/// Only the CA of a cluster from `mesos init` proves that. The CA of another context may also have signed other servers.
+pub(crate) fn reuse_login(masters: &Masters) -> anyhow::Result<()> {
+    // `--master` must work although the contexts cannot be read.
+    let Some(config) = Config::read().ok().filter(|_| http::tls().is_none()) else { return Ok(()) };
+    let cluster = match &config.context {
+        Some(name) => config.contexts.get(name).filter(|it| it.keys == login_dir(name).ok()).cloned(),
+        None => Some(Cluster { keys: own_master_keys(), ..Cluster::at(String::new()) }),
+    };
+    let is_same = |it: &Cluster| it.keys.as_ref().is_some_and(|dir| discovery::is_of_cluster(dir, masters));
+    cluster.filter(is_same).map_or(Ok(()), |it| it.install_credentials())
+}
+
 /// Returns the masters of the named context, the current context, the enclosing job, or this host, in that order.
 pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
     let config = Config::read();
@@ -228,7 +251,12 @@ pub(crate) fn masters(name: Option<&str>) -> anyhow::Result<Masters> {
             }
             &cluster.master
         }
-        None if Path::new(MASTERS_FILE).exists() => &format!("file://{MASTERS_FILE}"),
+        None if Path::new(MASTERS_FILE).exists() => {
+            if let Some(dir) = own_master_keys() {
+                keys::install_credentials(Some(&dir), None)?;
+            }
+            &format!("file://{MASTERS_FILE}")
+        }
         None => DEFAULT_MASTER,
     };
     Ok(flags::masters(master)?)

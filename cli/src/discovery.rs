@@ -9,6 +9,7 @@ use mesos_client::{Client, HttpClient};
 use mesos_detector::{HostPort, Masters};
 use serde::{Deserialize, Serialize};
 
+use crate::keys::anonymous_tls;
 use crate::keys::enroll::Membership;
 use crate::output_file;
 
@@ -48,6 +49,24 @@ pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     {
         eprintln!("mesos: warning: could not save the list of masters: {error:#}");
     }
+}
+
+/// Returns whether one of `masters` has a certificate from the CA in `dir`. Sends no credentials.
+pub(crate) fn is_of_cluster(dir: &Path, masters: &Masters) -> bool {
+    if matches!(masters, Masters::ZooKeeper(_)) {
+        return false;
+    }
+    let Ok(http) = HttpClient::new().with_tls(&anonymous_tls(&dir.join("authority.crt"))) else {
+        return false;
+    };
+    // In parallel, because each dead machine takes a timeout.
+    let (sender, responses) = mpsc::channel();
+    for master in masters.hosts().unwrap_or_default() {
+        let (http, sender) = (http.clone(), sender.clone());
+        std::thread::spawn(move || sender.send(http.send(&master, "GET", "/health", "").is_ok()));
+    }
+    drop(sender);
+    responses.into_iter().any(|is_verified| is_verified)
 }
 
 fn fetch_members(known: &Masters, http: HttpClient) -> Option<Vec<String>> {

@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::output::span;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const APPS_SHOWN_MAX: usize = 20;
 
 /// Returns whether a task is tied to its agent by persistent volumes. A pod's volumes belong to its executor, but all
 /// resources of such an instance have a labelled reservation.
@@ -18,34 +19,89 @@ fn is_resident(task: &Task) -> bool {
     task.resources.iter().any(|it: &Resource| it.reservations.iter().any(|it| it.labels.is_some()))
 }
 
-/// Counts the tasks on `agents` that their scheduler can move to another agent.
-pub(crate) fn movable_tasks(client: &Client, agents: &[Agent]) -> anyhow::Result<usize> {
+/// Returns the tasks of services on `agents`, each with whether its scheduler can move it to another agent.
+fn service_tasks(client: &Client, agents: &[Agent]) -> anyhow::Result<Vec<(bool, Task)>> {
     let frameworks = client.ask(call::Type::GetFrameworks)?.get_frameworks.unwrap_or_default().frameworks;
     let infos = frameworks.into_iter().map(|it| it.framework_info);
     let vacating: BTreeSet<_> =
         infos.filter(mesos_api::vacate::is_supported).filter_map(|it| it.id).collect();
-    if vacating.is_empty()
-        || client
-            .agents()?
-            .iter()
-            .all(|other| other.deactivated() || agents.iter().any(|it| has_id(other, &it.id)))
-    {
-        return Ok(0);
+    if vacating.is_empty() {
+        return Ok(Vec::new());
     }
-    let is_movable = |task: &&Task| {
+    let is_leaving = |other| agents.iter().any(|it| has_id(other, &it.id));
+    let all = client.agents()?;
+    let has_other = all.iter().any(|other| !other.deactivated() && !is_leaving(other));
+    let tasks = client.ask(call::Type::GetTasks)?.get_tasks.unwrap_or_default().tasks.into_iter();
+    let tasks = tasks.filter(|task| {
         vacating.contains(&task.framework_id)
             && agents.iter().any(|it| it.id == task.agent_id.as_str())
             && !task.state().is_terminal()
-            && !is_resident(task)
-    };
-    Ok(client
-        .ask(call::Type::GetTasks)?
-        .get_tasks
-        .unwrap_or_default()
-        .tasks
-        .iter()
-        .filter(is_movable)
-        .count())
+    });
+    Ok(tasks.map(|task| (has_other && !is_resident(&task), task)).collect())
+}
+
+/// Counts the tasks on `agents` that their scheduler can move to another agent.
+pub(crate) fn movable_tasks(client: &Client, agents: &[Agent]) -> anyhow::Result<usize> {
+    Ok(service_tasks(client, agents)?.iter().filter(|(moves, _)| *moves).count())
+}
+
+/// What happens to the apps and pods on agents that leave, by ID.
+#[derive(Default)]
+pub(crate) struct Impact {
+    /// Their instances have volumes on the agents.
+    resident: BTreeSet<String>,
+    /// No other agent is active.
+    stranded: BTreeSet<String>,
+    moving: BTreeSet<String>,
+}
+
+impl Impact {
+    pub(crate) fn of(client: &Client, agents: &[Agent]) -> anyhow::Result<Impact> {
+        let mut impact = Impact::default();
+        if agents.iter().all(|it| it.tasks == 0.0) {
+            return Ok(impact);
+        }
+        for (moves, task) in service_tasks(client, agents)? {
+            let Some((path, _)) = task.task_id.as_str().split_once(".instance-") else { continue };
+            let apps = match (moves, is_resident(&task)) {
+                (true, _) => &mut impact.moving,
+                (false, true) => &mut impact.resident,
+                (false, false) => &mut impact.stranded,
+            };
+            apps.insert(format!("/{}", path.replace('_', "/").escape_debug()));
+        }
+        Ok(impact)
+    }
+
+    /// Describes the instances that are not replaced.
+    fn outages(&self) -> impl Iterator<Item = String> {
+        let causes =
+            [(&self.resident, "their volumes cannot move"), (&self.stranded, "no other agent is active")];
+        causes.into_iter().filter_map(|(apps, cause)| {
+            Some(format!("instances of {} stay down, because {cause}", names(apps)?))
+        })
+    }
+
+    /// Returns the clauses for a confirmation prompt, each with a leading `; `.
+    pub(crate) fn clauses(&self) -> String {
+        let moving =
+            names(&self.moving).map(|it| format!("instances of {it} move if another agent suits them"));
+        self.outages().chain(moving).map(|it| format!("; {it}")).collect()
+    }
+
+    /// Prints the outages, because `--yes` skips the prompt.
+    pub(crate) fn warn(&self, agents: &[Agent]) {
+        self.outages().for_each(|outage| eprintln!("warning: {}: {outage}", hosts(agents)));
+    }
+}
+
+/// Lists the first [`APPS_SHOWN_MAX`] apps. `None` if there are none.
+fn names(apps: &BTreeSet<String>) -> Option<String> {
+    let shown = apps.iter().take(APPS_SHOWN_MAX).cloned().reduce(|all, one| format!("{all}, {one}"))?;
+    Some(match apps.len().saturating_sub(APPS_SHOWN_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    })
 }
 
 /// Tells the operator why the command waits, and how to stop waiting.

@@ -17,6 +17,7 @@ use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, volume_id};
 use crate::client::{Client, with_query};
 use crate::lists::ListFlags;
 use crate::output::{outln, span};
+use crate::vacate::Impact;
 use crate::{flags, lists, vacate};
 
 /// How often draining agents are polled.
@@ -42,11 +43,12 @@ pub(crate) struct AgentsFlags {
 #[derive(Subcommand, Debug, Clone)]
 enum AgentsCommand {
     /// Move services off the agents, kill their other tasks, and stop offering their resources. Waits until they are drained.
+    /// Instances with volumes cannot move, and stay down until their agent is reactivated.
     Drain {
         #[command(flatten)]
         agents: AgentSelection,
         /// Upper limit for the whole drain; services get up to half of it to move. By default, services get 10
-        /// minutes, and each task its own kill grace period.
+        /// minutes, and each task its own kill grace period. An agent that does not respond delays the drain beyond it.
         #[arg(long = "grace", value_name = "DURATION", value_parser = flags::duration)]
         grace: Option<Duration>,
         /// Mark the agents as gone once they are drained.
@@ -85,6 +87,9 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
             });
             let mut plan = format!("{}: {} {how}", hosts(&agents), describe_workload(&client, &agents)?);
             let lost = if gone { volumes_lost(&client, &agents)? } else { Vec::new() };
+            // Once the agents are gone, instances with volumes start elsewhere, which `lost` describes.
+            let impact = if gone { Impact::default() } else { Impact::of(&client, &agents)? };
+            plan += &impact.clauses();
             if gone {
                 plan += ", and the agents can never return";
                 plan.extend(lost.iter().map(|loss| format!("; {loss}")));
@@ -113,6 +118,7 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                 })?;
             }
             lost.iter().for_each(|loss| eprintln!("{loss}"));
+            impact.warn(&agents);
             if n_movable > 0 {
                 vacate::announce(&agents, n_movable);
             }

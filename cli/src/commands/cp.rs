@@ -48,7 +48,12 @@ pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
     };
     let task = one(&client, task)?;
     let sandbox = task.sandbox(&client)?;
-    let missing = || CommandError::NotFound(format!("task {} has no file `{path}`", task.id));
+    let missing = || {
+        CommandError::NotFound(format!(
+            "task {} has no file `{path}` in its sandbox; `mesos exec TASK -- cat PATH` reads other files of its container",
+            task.id
+        ))
+    };
     if flags.to == Path::new("-") {
         copy_file(&sandbox, path, &mut std::io::stdout().lock())?.ok_or_else(missing)?;
         return Ok(ExitCode::SUCCESS);

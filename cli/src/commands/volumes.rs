@@ -8,6 +8,7 @@ use mesos_api::v1::resource::disk_info::Persistence;
 use mesos_api::v1::resource::{DiskInfo, ReservationInfo};
 use mesos_api::v1::value::{self, Scalar};
 use mesos_api::v1::{Resource, Volume, volume};
+use mesos_api::views::Page;
 use mesos_services::definition::extensions::volumes::parse_persistence_id;
 use serde_json::{Value, json};
 
@@ -18,7 +19,7 @@ use crate::change::{
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
 use crate::lists::{AGENTS, List, Object, OutputFlags, amount, column, find, float, print_filtered, text};
-use crate::output::{megabytes, number, outln};
+use crate::output::{counted, megabytes, number, outln};
 
 static VOLUMES: List = List {
     view: "volumes",
@@ -114,12 +115,15 @@ struct VolumeArgs {
 
 pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
     let Some(change) = flags.change else {
-        print_filtered(
-            &VOLUMES,
-            &rows(&flags.cluster.client()?, &flags.filter)?,
-            &flags.filter,
-            &flags.form,
-        )?;
+        let client = flags.cluster.client()?;
+        print_filtered(&VOLUMES, &rows(&client, &flags.filter)?, &flags.filter, &flags.form)?;
+        // The master does not know the resources of these agents. Apache Mesos has no views.
+        let filter = "state:unreachable,recovering,removed";
+        let absent = client.get_json::<Page<Agent>>(&with_query("/views/agents", &[("filter", filter)]));
+        if let Some(absent) = absent.ok().filter(|it| it.matching > 0) {
+            let agents = counted(absent.matching as f64, "absent agent");
+            eprintln!("any volumes on {agents} are not listed; see `mesos agents {filter}`");
+        }
         return Ok(ExitCode::SUCCESS);
     };
     match change {

@@ -5,6 +5,7 @@ mod find;
 mod follow;
 mod show;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -211,7 +212,16 @@ impl<R: Serialize> Printer<R> {
             let columns = self.list.columns.iter().filter(|column| is_wide || !column.wide);
             columns.map(|column| (column.cell)(row)).collect::<Vec<_>>()
         };
-        let cells: Vec<_> = rows.iter().map(cells).collect();
+        let mut cells: Vec<_> = rows.iter().map(cells).collect();
+        // Different leaders can issue IDs with the same suffix.
+        let mut shown = self.list.columns.iter().filter(|column| is_wide || !column.wide);
+        if let Some(at) = shown.position(|column| column.head.0 == "ID" && self.list.key == ["id"]) {
+            let mut counts = BTreeMap::<String, usize>::new();
+            cells.iter().for_each(|line| *counts.entry(line[at].clone()).or_default() += 1);
+            for (line, row) in cells.iter_mut().zip(rows).filter(|(line, _)| counts[&line[at]] > 1) {
+                line[at] = text(&fields(row), "id");
+            }
+        }
         if cells.is_empty() { String::new() } else { self.rows.lines(&cells) }
     }
 
@@ -245,5 +255,24 @@ impl<R: Serialize> Printer<R> {
         if self.form.as_deref() == Some("json") {
             print(if self.n_printed == 0 { "[]\n" } else { "\n]\n" });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ids_with_the_same_suffix_are_shown_in_full() {
+        static IDS: List = List {
+            view: "agents",
+            name: "id",
+            key: &["id"],
+            name_fields: &["id"],
+            columns: &[column("ID", |row| text(row, "id").split_off(2))],
+        };
+        let rows = ["a-S0", "a-S1", "b-S0"].map(|id| Object::from_iter([("id".to_owned(), id.into())]));
+        let shown = lines_of(&IDS, &rows, &OutputFlags { output: None, no_header: true });
+        assert_eq!(shown.split_whitespace().collect::<Vec<_>>(), ["a-S0", "S1", "b-S0"]);
     }
 }

@@ -34,7 +34,7 @@ pub struct AppRow {
     /// Whether the row is a pod. Its resources are then the sum over its containers.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_pod: bool,
-    /// `unknown`, `canary`, `paused`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
+    /// `unknown`, `canary`, `paused`, `blocked`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -58,6 +58,9 @@ pub struct AppRow {
     pub mem: f64,
     /// The app's image or command, or the names of the pod's containers.
     pub runs: String,
+    /// In the state `blocked`, the ID of the failed service in an earlier step of the deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_by: Option<String>,
     /// Time of the latest version, in Unix seconds.
     pub since: f64,
     /// Set if the app runs on a schedule. Between runs, its state is `scheduled` or `failed`.

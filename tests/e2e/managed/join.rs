@@ -129,6 +129,8 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
         let joined = cluster.join(name, &[&token, "--master", &ports[0], &ports[1]]);
         assert_eq!(joined.code, Some(0), "{joined:?}");
         assert!(joined.stderr.contains("would change --cluster. "), "{joined:?}");
+        // The login also applies to a master that its context does not list.
+        admin.ok(&["masters", &ports[0].replace("--port=", "--master=127.0.0.1:")]);
     }
     let cache = cluster.dir.path().join("people/alice/mesos/login-alice/masters.json");
     eventually_is(SOON, "the laptop has its seed and three members", 4, || {

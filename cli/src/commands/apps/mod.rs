@@ -18,7 +18,7 @@ pub(crate) mod api;
 pub(crate) mod data;
 pub(crate) mod define;
 pub(crate) mod follow;
-mod list;
+pub(crate) mod list;
 pub(crate) mod plan;
 pub(crate) mod policy;
 mod publish;

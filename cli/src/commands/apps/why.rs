@@ -115,6 +115,11 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
     if row.is_held {
         return Ok(format!("{name} {HELD}"));
     }
+    if let Some(failed) = &row.blocked_by {
+        return Ok(format!(
+            "{name} is not changed, because {failed} has failed. The deployment continues once {failed} is corrected."
+        ));
+    }
     if let Some(status) = rollout::status(services, name)?
         && let Some(advice) = rollout::advice(name, status.state)
     {

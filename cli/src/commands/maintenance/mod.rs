@@ -114,9 +114,10 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
         MaintenanceCommand::Start { hosts: named, grace } => {
             let (client, agents, machines) = named.find()?;
             let (shown, tasks) = (hosts(&agents), agents.iter().map(|agent| agent.tasks).sum());
-            named
-                .flags
-                .confirm(&format!("{shown}: {} will be killed", counted(tasks, "task")), tasks > 0.0)?;
+            let impact = vacate::Impact::of(&client, &agents)?;
+            let plan = format!("{shown}: {} will be killed{}", counted(tasks, "task"), impact.clauses());
+            named.flags.confirm(&plan, tasks > 0.0)?;
+            impact.warn(&agents);
             take_down(&client, &agents, &machines, grace)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();
             outln!("{shown}: down. To undo: mesos maintenance stop {}", names.join(" "));

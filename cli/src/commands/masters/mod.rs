@@ -5,12 +5,14 @@ mod check;
 mod review;
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{ArgAction, Args, Subcommand};
+use libprocess::interfaces::external_ips;
 use mesos_api::error::with_causes;
 use mesos_client::Error;
 use mesos_detector::HostPort;
@@ -177,6 +179,24 @@ struct Group {
 }
 
 impl Group {
+    /// Returns the only member that is at `named`, under whichever hostname or IP address it is listed.
+    fn member_at(&self, named: &HostPort) -> Option<HostPort> {
+        let members = self.masters.iter().filter_map(|it| it.master.parse::<HostPort>().ok());
+        let mut members: Vec<_> = members.filter(|it| it.port() == named.port()).collect();
+        if !members.contains(named) {
+            let addresses = named.resolve().ok()?;
+            // On Debian, a machine's own name resolves to a loopback address.
+            let is_local = named.address().is_none() && addresses.iter().all(|it| it.ip().is_loopback());
+            let is_named = |at: &SocketAddr| {
+                addresses.contains(at)
+                    || (is_local && !at.ip().is_loopback() && external_ips().contains(&at.ip()))
+            };
+            members.retain(|it| it.resolve().unwrap_or_default().iter().any(is_named));
+            return members.pop().filter(|_| members.is_empty());
+        }
+        Some(named.clone())
+    }
+
     /// Returns whether the response came from the leader. Only the leader knows `matched`.
     fn is_from_leader(&self) -> bool {
         self.masters.iter().any(|member| member.leader && member.matched.is_some())
@@ -227,6 +247,9 @@ pub(crate) fn run(flags: MastersFlags) -> anyhow::Result<ExitCode> {
     };
     let client = cluster.client()?;
     let masters = client.masters();
+    // The leader reports whatever keeps this from listing the members.
+    let members = if change == "add" { None } else { group(masters).ok() };
+    let changed = members.and_then(|group| group.member_at(&changed)).unwrap_or(changed);
     // The files of batch jobs are not in the Raft log. A master hands them over while it is still a member.
     let queue = QueueSession::of(&client);
     let handed_over = (change == "remove").then(|| repair_shipments(&queue));
@@ -504,6 +527,22 @@ mod tests {
             (changed.to_string().as_str(), master.to_string().as_str()),
             ("m4:5050", "m1:5050,m2:5050")
         );
+    }
+
+    #[test]
+    fn a_member_is_found_by_another_name_of_its_address() {
+        let member = |master: &str| Member {
+            master: master.to_owned(),
+            voter: true,
+            leader: false,
+            matched: None,
+            heard_ms_ago: None,
+        };
+        let masters = vec![member("127.0.0.1:1"), member("127.0.0.1:2")];
+        let group = Group { term: 1, leader: None, waits: None, masters };
+        let found = |name: &str| group.member_at(&name.parse().unwrap()).map(|it| it.to_string());
+        assert_eq!(found("localhost:2").as_deref(), Some("127.0.0.1:2"));
+        assert_eq!((found("localhost:3"), found("127.0.0.2:1")), (None, None));
     }
 
     #[test]

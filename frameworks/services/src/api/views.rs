@@ -41,10 +41,11 @@ impl Call<'_, '_> {
             ));
         }
         let apps = self.visible().filter(|(_, managed)| !managed.is_being_deleted);
-        let (mut total, mut rows) = (0, Vec::new());
+        let (mut total, mut rows, blocked) = (0, Vec::new(), self.marathon.services.blocked());
         for (id, managed) in apps {
             total += 1;
-            let row = serde_json::to_value(row(self.marathon, id, managed, self.now));
+            let row =
+                serde_json::to_value(row(self.marathon, id, managed, blocked.get(id).copied(), self.now));
             let Ok(Value::Object(row)) = row else { continue };
             if matches(&row, &filter).map_err(|why| ApiError::new(400, why.to_string()))? {
                 rows.push(row);
@@ -75,7 +76,13 @@ impl Call<'_, '_> {
     }
 }
 
-fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestamp) -> AppRow {
+fn row(
+    marathon: &Marathon,
+    id: &PathId,
+    managed: &ManagedService,
+    blocked_by: Option<&PathId>,
+    now: Timestamp,
+) -> AppRow {
     let (services, is_held) = (&marathon.services, marathon.is_held());
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
@@ -93,6 +100,8 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
         "paused"
     } else if managed.has_given_up() {
         "failed"
+    } else if blocked_by.is_some() {
+        "blocked"
     } else if managed.wanted == 0 && managed.schedule.as_ref().is_some_and(|it| it.next_run_at.is_some()) {
         "scheduled"
     } else if managed.has_completed() {
@@ -132,7 +141,9 @@ fn row(marathon: &Marathon, id: &PathId, managed: &ManagedService, now: Timestam
         is_held,
         cpus: tasks.iter().map(|it| it.cpus).sum(),
         mem: tasks.iter().map(|it| it.mem).sum(),
-        runs: runs(service),
+        // The latest version does not run until its deployment reaches the service.
+        runs: runs(managed.enforced()),
+        blocked_by: blocked_by.map(PathId::to_string),
         schedule: managed.schedule.clone(),
         since: managed.changed_at().0 as f64 / 1000.0,
     }

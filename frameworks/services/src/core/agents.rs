@@ -30,6 +30,7 @@ pub(super) struct KnownAgents {
 
 #[derive(Default)]
 pub(super) struct KnownAgent {
+    host: String,
     /// Stays true while all GPUs are in use.
     pub(super) has_gpus: bool,
     pub(super) ports: HostPorts,
@@ -57,6 +58,7 @@ impl KnownAgents {
         let new =
             || KnownAgent { ports: HostPorts::new(uuid().as_u64_pair().0 >> 32), ..KnownAgent::default() };
         let agent = self.by_id.entry(offer.agent_id.to_string()).or_insert_with(new);
+        agent.host.clone_from(&offer.hostname);
         agent.has_gpus |= has_gpus(offer);
         agent.offered_in = Some(self.round);
         self.first_round.get_or_insert(self.round);
@@ -65,6 +67,11 @@ impl KnownAgents {
     /// Returns whether the scheduler is so new that it may have seen only some of the agents.
     pub(super) fn is_incomplete(&self) -> bool {
         self.first_round == Some(self.round)
+    }
+
+    /// Returns whether the agent `id` is lost, and another agent has its hostname.
+    pub(super) fn is_replaced(&self, id: &str, host: &str) -> bool {
+        !self.by_id.contains_key(id) && self.by_id.values().any(|it| it.host == host)
     }
 
     /// The IDs of the agents that are worth waiting for.

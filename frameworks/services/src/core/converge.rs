@@ -235,11 +235,7 @@ impl ManagedService {
     /// Selects the instances whose stop needs no replacement first: they cannot run on another agent.
     fn immovable_evictions(&self) -> Vec<String> {
         let is_global = self.is_global();
-        self.select(usize::MAX, |it| {
-            it.is_evicted
-                && it.is_active()
-                && (is_global || !it.volumes.is_empty() || self.of(it).has_named_volumes())
-        })
+        self.select(usize::MAX, |it| it.is_evicted && it.is_active() && (is_global || self.has_volumes(it)))
     }
 
     /// Returns for how many seconds the service has been waiting for nothing but a suitable offer.

@@ -1,6 +1,6 @@
 //! An app or pod with its instances.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -70,6 +70,9 @@ pub(crate) struct ManagedService {
     pub(super) coverage: Coverage,
     #[serde(skip)]
     pub(super) search: Option<Search>,
+    /// The IDs of the agents whose drains stop an instance with volumes, until the service has all its instances again.
+    #[serde(skip)]
+    pub(super) drained_agents: BTreeSet<String>,
     /// Instances by ID. Each is persisted as a separate entry.
     #[serde(skip)]
     pub(crate) instances: BTreeMap<String, Instance>,
@@ -161,6 +164,7 @@ impl ManagedService {
             schedule: None,
             coverage: Coverage::default(),
             search: None,
+            drained_agents: BTreeSet::new(),
             rollout: Rollout::default(),
             instances: BTreeMap::new(),
             delay: LaunchBackoff::default(),
@@ -202,6 +206,11 @@ impl ManagedService {
     /// Returns the definition that `instance` was launched with.
     pub(crate) fn of(&self, instance: &Instance) -> &Arc<Service> {
         self.versions.get(&instance.version).unwrap_or_else(|| self.enforced())
+    }
+
+    /// Returns whether volumes tie `instance` to its agent.
+    pub(super) fn has_volumes(&self, instance: &Instance) -> bool {
+        !instance.volumes.is_empty() || self.of(instance).has_named_volumes()
     }
 
     /// Returns the configuration of an earlier version that differs from `service` only in instance count.

@@ -50,11 +50,16 @@ impl Services {
     pub(crate) fn problems(&self, now: Timestamp) -> Vec<WorkloadProblem> {
         let deploying: BTreeSet<_> =
             self.deployments.iter().flat_map(|it| it.actions()).map(|it| &it.id).collect();
-        let mut problems = Vec::new();
+        let (blocked, mut problems) = (self.blocked(), Vec::new());
         for (id, managed) in &self.all {
             let n_up = managed.instances.values().filter(|it| self.is_up(it)).count();
             let it = Diagnosis { services: self, id, managed, n_up, now };
-            let causes = [it.crashes(), it.failing_check(), it.waiting(), it.absent_agents()];
+            let (waiting, absent) = match it.unavailable_volumes() {
+                Some(problem) => (Some(problem), None),
+                None => (it.waiting(), it.absent_agents()),
+            };
+            let blocked = blocked.get(id).map(|failed| it.blocked_by(failed));
+            let causes = [it.crashes(), it.failing_check(), waiting, absent, blocked];
             if causes.iter().all(Option::is_none) {
                 problems.extend(if deploying.contains(id) { it.deployment() } else { it.degraded() });
             }
@@ -159,6 +164,38 @@ impl Diagnosis<'_> {
                 &format!("on {}: {}", instance.host, failure.cause),
             )
         })
+    }
+
+    /// Reports volumes whose agent was drained, or was replaced by an agent that lacks them. Waiting repairs neither.
+    fn unavailable_volumes(&self) -> Option<WorkloadProblem> {
+        let managed = self.managed;
+        let is_down = |it: &Instance| !it.is_active() || it.is_evicted;
+        let named = self.services.named_volumes.of(self.id, managed.enforced());
+        let needs_named = managed.wanted > 0 && managed.instances.values().all(is_down);
+        let named = named.into_iter().filter(|_| needs_named).map(|it| (&it.agent_id, &it.host));
+        let resident = managed.instances.values().filter(|it| {
+            managed.wanted > 0 && !it.volumes.is_empty() && it.spare_since.is_none() && is_down(it)
+        });
+        named.chain(resident.map(|it| (&it.agent_id, &it.host))).find_map(|(agent, host)| {
+            if self.services.agents.is_replaced(agent, host) {
+                let cause = format!(
+                    "they are on the previous agent of {host}, {agent}. {host} now runs a new agent without them; check that its work directory is mounted"
+                );
+                let problem = self.problem(Condition::Waiting, "is waiting for its volumes", &cause);
+                return Some(WorkloadProblem { grace_secs: RECONNECT_GRACE_SECS, ..problem });
+            }
+            // An offer shows that the agent was reactivated.
+            (managed.drained_agents.contains(agent) && !managed.queue.rejected.contains_key(agent)).then(|| {
+                let cause = format!("its volumes are on {host}, so it waits until that agent is reactivated");
+                self.problem(Condition::Waiting, "is stopped by a drain", &cause)
+            })
+        })
+    }
+
+    fn blocked_by(&self, failed: &PathId) -> WorkloadProblem {
+        let kept = if self.n_up > 0 { "it keeps its previous version" } else { "it is not changed" };
+        let cause = format!("{failed} has failed; {kept} until that is corrected");
+        self.problem(Condition::DeploymentStuck, "is blocked by an earlier step of its deployment", &cause)
     }
 
     fn waiting(&self) -> Option<WorkloadProblem> {

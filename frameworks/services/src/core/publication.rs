@@ -4,6 +4,8 @@
 //! time. It is *published* when it is stable, or as soon as it is ready if nothing better serves. Before a planned stop
 //! it is *withdrawn*: it runs unpublished until the routers and their clients have moved on.
 
+use std::collections::BTreeSet;
+
 use mesos_api::problems::ProblemRequest;
 use mesos_api::vacate::VacateReason;
 
@@ -143,16 +145,35 @@ impl Services {
     /// Applies the master's report of the agents that are absent or must be vacated. It arrives every second.
     pub(crate) fn observe_agents(&mut self, report: ProblemRequest, now: Timestamp) {
         (self.absent_agents, self.vacating_agents) = (report.absent_agents, report.vacating_agents);
+        let is_drained =
+            |it: &&Instance| self.vacating_agents.get(&it.agent_id) == Some(&VacateReason::Drain);
+        // The draining agents that still run instances which can move.
+        let mut busy = BTreeSet::new();
+        for managed in self.all.values_mut() {
+            if managed.to_launch == 0 {
+                managed.drained_agents.clear();
+            }
+            for instance in managed.instances.values().filter(is_drained).filter(|it| !it.is_waiting()) {
+                if managed.has_volumes(instance) {
+                    managed.drained_agents.insert(instance.agent_id.clone());
+                } else if instance.is_active() && !managed.is_global() {
+                    busy.insert(instance.agent_id.clone());
+                }
+            }
+        }
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
             let is_pinned = managed.enforced().has_named_volumes();
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_absent = self.absent_agents.contains(&instance.agent_id);
+                // An instance with volumes cannot move, so it serves for as long as possible.
+                let can_move = instance.volumes.is_empty() && !is_pinned;
                 let is_evicted = match self.vacating_agents.get(&instance.agent_id) {
-                    Some(VacateReason::Drain) => true,
-                    // An instance with volumes cannot move, so it serves for as long as possible.
-                    Some(VacateReason::Maintenance) => instance.volumes.is_empty() && !is_pinned,
+                    Some(VacateReason::Drain) => {
+                        can_move || instance.is_evicted || !busy.contains(&instance.agent_id)
+                    }
+                    Some(VacateReason::Maintenance) => can_move,
                     // A new leader reports maintenance only once the agent has reregistered.
                     None => is_absent && instance.is_evicted,
                 };

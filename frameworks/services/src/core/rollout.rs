@@ -376,6 +376,19 @@ impl Services {
         }
     }
 
+    /// Returns the services whose change waits behind a failed step of their deployment, each with the failed service.
+    pub(crate) fn blocked(&self) -> BTreeMap<&PathId, &PathId> {
+        let has_failed =
+            |id: &&PathId| self.all.get(id).is_some_and(|it| it.has_failed() || it.has_given_up());
+        let mut blocked = BTreeMap::new();
+        for deployment in &self.deployments {
+            if let Some(failed) = deployment.actions().iter().map(|it| &it.id).find(has_failed) {
+                blocked.extend(deployment.later_actions().map(|it| (&it.id, failed)));
+            }
+        }
+        blocked
+    }
+
     /// Restarts all deadlines. Call this while no instance can start because there is no master.
     pub(crate) fn postpone_deadlines(&mut self, now: Timestamp) {
         self.all.values_mut().filter_map(|it| it.rollout.progress.as_mut()).for_each(|it| it.at = now);

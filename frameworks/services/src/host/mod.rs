@@ -61,6 +61,9 @@ pub use self::roles::subscribe_roles;
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// The delay before a failed scheduler is restarted.
 const RESTART: Duration = Duration::from_secs(5);
+/// The delay before a failure is reported. A node that shuts down terminates its processes in any order, so a host
+/// may see its scheduler or its store exit just before it is terminated itself.
+const FAILURE_DELAY: Duration = Duration::from_millis(200);
 /// The delay before retrying while the store is unavailable.
 const RETRY: Duration = Duration::from_millis(100);
 /// The message of a 507 Insufficient Storage response.
@@ -461,11 +464,17 @@ impl<S: Hosted> Host<S> {
 
     fn failed(&mut self, why: String, ctx: &mut Context<Self>) {
         self.stop_scheduler(ctx);
-        // The failure is expected if another scheduler has taken over the lease.
-        self.if_lease_is_held(ctx, move |host, ctx| {
-            tracing::error!(why, "the {} scheduler has stopped", S::ID);
-            (host.options.on_event)(LeadershipEvent::Failed(why));
-            host.restart_after(RESTART, ctx);
+        let n = self.n_starts;
+        ctx.delay(FAILURE_DELAY, move |host, ctx| {
+            if host.n_starts != n {
+                return;
+            }
+            // The failure is expected if another scheduler has taken over the lease.
+            host.if_lease_is_held(ctx, move |host, ctx| {
+                tracing::error!(why, "the {} scheduler has stopped", S::ID);
+                (host.options.on_event)(LeadershipEvent::Failed(why));
+                host.restart_after(RESTART, ctx);
+            });
         });
     }
 

@@ -115,6 +115,44 @@ fn an_app_follows_its_volume_to_a_new_agent_id() {
 }
 
 #[test]
+fn a_new_agent_without_the_volume_is_told_from_the_previous_agent_of_its_host() {
+    for state in [TaskState::TaskGone, TaskState::TaskUnreachable] {
+        let (mut world, task) = with_database();
+        world.send_status(&task, state);
+        world.services.forget_agent("a");
+        let is_told = |world: &ServicesFixture| {
+            world.services.problems(world.now).iter().all(|it| it.detail.contains("previous agent of a"))
+        };
+        assert!(!is_told(&world));
+        let empty = Offer { agent_id: "new".into(), ..offer("a", "", "cpus:9;mem:999;disk:9999") };
+        assert!(world.services.offer(&empty, world.now, Uuid::nil).is_empty());
+        assert!(is_told(&world) && world.services.problems(world.now).len() == 1);
+    }
+}
+
+#[test]
+fn a_drain_stops_a_database_last_and_reports_that_at_once() {
+    let (mut world, task) = with_database();
+    let b = world.agents.remove("b").unwrap();
+    deploy(&mut world, json!([app("web", "2", &[])]));
+    world.agents.insert("b".to_owned(), b);
+    let drain = |world: &mut ServicesFixture| {
+        let vacating_agents = [("a".to_owned(), mesos_api::vacate::VacateReason::Drain)].into();
+        let request = mesos_api::problems::ProblemRequest { vacating_agents, ..Default::default() };
+        world.services.observe_agents(request, world.now);
+        world.act();
+        world.services.problems(world.now).iter().any(|it| it.grace_secs == 0 && it.summary.contains("drain"))
+    };
+    assert!(!drain(&mut world));
+    world.agents.remove("a");
+    world.settle();
+    assert_eq!((hosts(&world), world.tasks[&task].is_withdrawn), (vec!["a", "b"], false));
+    assert!(drain(&mut world));
+    world.settle();
+    assert!(drain(&mut world) && hosts(&world) == ["b"]);
+}
+
+#[test]
 fn only_a_gone_agent_lets_an_app_start_without_its_data() {
     let (mut world, task) = with_database();
     world.agents.remove("a");

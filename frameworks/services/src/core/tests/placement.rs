@@ -197,6 +197,30 @@ fn a_changed_migration_is_awaited_and_its_old_version_never_runs_again() {
 }
 
 #[test]
+fn a_failed_migration_blocks_the_upgrade_of_its_dependent_until_it_is_corrected() {
+    let mut world = cluster();
+    let (mut init, mut web) = (app("/init", 1, json!({"restart": "no"})), dependent("completed"));
+    world.update(json!([init, web]), false).unwrap();
+    world.settle();
+    exit_newest(&mut world, TaskState::TaskFinished);
+    world.settle();
+    (init["cmd"], web["cmd"]) = (json!("v2"), json!("web2"));
+    for (state, command, n_blocked) in
+        [(TaskState::TaskFailed, "/web", 1), (TaskState::TaskFinished, "web2", 0)]
+    {
+        world.update(json!([init, web]), true).unwrap();
+        world.settle();
+        assert!(world.services.blocked().is_empty());
+        let task = world.tasks.keys().find(|it| it.starts_with("init")).unwrap().clone();
+        world.send_status(&task, state);
+        world.settle();
+        let problems = world.services.problems(world.now);
+        let blocked = problems.iter().filter(|it| it.detail.contains("/init has failed; it keeps"));
+        assert_eq!((world.commands(), blocked.count()), (vec![command], n_blocked));
+    }
+}
+
+#[test]
 fn the_events_of_a_large_service_take_effect_at_the_next_wakeup() {
     let (mut world, n) = (ServicesFixture::new(&["a"]), crate::core::converge::UNBATCHED_INSTANCES_MAX + 1);
     world.update(json!([{"id": "/web", "cmd": "one", "cpus": 0.1, "instances": n}]), false).unwrap();
