@@ -166,6 +166,8 @@ impl Tls {
         let mut provider = ring::default_provider();
         // Prefer X25519 (RFC 7748), as OpenSSL does. A key exchange with P-384 takes milliseconds.
         provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519);
+        // Prefer AES-128-GCM, the one suite that RFC 8446 §9.1 requires. It is as strong as X25519, and has 10 rounds, not 14.
+        provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
         if let Some(names) = &self.ciphers {
             let named: Vec<CipherSuite> = names.split(':').filter_map(cipher).collect();
             if named.is_empty() {
