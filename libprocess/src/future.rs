@@ -229,6 +229,8 @@ impl<T: Send + 'static> Future<T> {
             *callback = Some(Box::new(move |result| callbacks::run(Box::new(move || f(result)))));
         } else if let Some(result) = state.take() {
             drop(state);
+            // Another thread may have sent a message before it set the promise. What `f` posts must not overtake it.
+            crate::host::worker::flush_inbox();
             f(result);
         }
     }

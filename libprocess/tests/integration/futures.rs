@@ -16,6 +16,25 @@ fn a_value_passes_through_map_and_flatten() {
 }
 
 #[test]
+fn a_settled_future_does_not_overtake_what_its_producer_sent_before() {
+    let (tell, told) = mpsc::channel();
+    let node = Node::local().unwrap();
+    let process = node.spawn("idle", crate::support::Idle).unwrap();
+    process.call(move |_, ctx| {
+        let tell_earlier = tell.clone();
+        let earlier = ctx.defer(move |_, (), _| tell_earlier.send("call").unwrap());
+        let (promise, future) = Promise::new();
+        let producer = std::thread::spawn(move || {
+            earlier.call(());
+            promise.set(());
+        });
+        producer.join().unwrap();
+        ctx.then(future, move |_, _, _| tell.send("future").unwrap());
+    });
+    assert_eq!([told.recv_timeout(SOON), told.recv_timeout(SOON)], [Ok("call"), Ok("future")]);
+}
+
+#[test]
 fn dropping_a_promise_abandons_all_futures_derived_from_it() {
     let (promise, future) = Promise::<u64>::new();
     let (told, outcome) = Promise::new();

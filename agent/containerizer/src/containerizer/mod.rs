@@ -230,9 +230,6 @@ impl Containers {
         let has_image = image_of(config.container.as_ref()).is_some();
         let news = ctx.defer(|it: &mut Self, news: Report, _| it.forward_report(news));
         let (alive, gone) = Promise::new();
-        // Before the spawn: if the actor had already exited, this event could overtake its last report from another thread.
-        let exited = id.clone();
-        ctx.then(gone, move |it, _, ctx| it.on_actor_exit(exited, ctx));
         let outer = self.containers.get(id.root());
         let is_for_docker =
             outer.map_or(is_for_docker(config.container.as_ref()), |outer| outer.is_for_docker);
@@ -269,7 +266,8 @@ impl Containers {
                     was_forked,
                     ended,
                 };
-                self.containers.insert(id, entry);
+                self.containers.insert(id.clone(), entry);
+                ctx.then(gone, move |it, _, ctx| it.on_actor_exit(id, ctx));
             }
             Err(error) => {
                 tracing::warn!(container = %id, %error, "cannot create a container");
