@@ -17,7 +17,7 @@ use mesos_pi::PiError;
 use tokio::signal::unix::SignalKind;
 
 use crate::client::{self, Client, NO_ACCOUNT};
-use crate::commands::{SHUTDOWN_TIMEOUT, signalled_with_notice};
+use crate::commands::{SHUTDOWN_TIMEOUT, reraise_sigint, signalled_with_notice};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
 use crate::local_cluster::{Cluster, ClusterOptions, Security};
@@ -77,6 +77,7 @@ static RUNNING: Mutex<()> = Mutex::new(());
 pub(crate) fn exit_after_teardown(code: i32) -> ! {
     CANCEL.cancel();
     let _stopped = RUNNING.lock();
+    reraise_sigint();
     std::process::exit(code)
 }
 

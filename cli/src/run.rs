@@ -13,7 +13,9 @@ impl Mesos {
     /// Runs the command line and returns its exit code. Call this first in `main`: agents re-execute this
     /// binary to launch containers.
     pub fn run(self) -> ExitCode {
-        run(&self)
+        let code = run(&self);
+        commands::reraise_sigint();
+        code
     }
 }
 

@@ -50,12 +50,14 @@ pub(crate) mod why;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, NodeBuilder, Promise, Tls, Version};
+use nix::sys::signal::{SigHandler, Signal, raise};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::flags::ListenFlags;
@@ -115,6 +117,25 @@ pub(crate) fn when_port_is_free<T>(
     }
 }
 
+static HAS_CAUGHT_SIGINT: AtomicBool = AtomicBool::new(false);
+/// Whether SIGINT aborts this command's work. For a daemon, it is a normal way to stop.
+static ABORTS_ON_SIGINT: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether Ctrl-C has aborted this command, which may still be cleaning up.
+pub(crate) fn is_aborted() -> bool {
+    ABORTS_ON_SIGINT.load(Ordering::SeqCst) && HAS_CAUGHT_SIGINT.load(Ordering::SeqCst)
+}
+
+/// Terminates the process by SIGINT if [`is_aborted`]. A shell continues its script after any exit status, even 130.
+/// See SIGNALS in bash(1).
+pub(crate) fn reraise_sigint() {
+    if is_aborted() {
+        // SAFETY: the default action runs no code in this process.
+        let _ = unsafe { nix::sys::signal::signal(Signal::SIGINT, SigHandler::SigDfl) };
+        let _ = raise(Signal::SIGINT);
+    }
+}
+
 /// Resolves on the first SIGINT or SIGTERM. A second signal exits the process immediately.
 pub(crate) fn interrupted() -> anyhow::Result<Future<()>> {
     signalled(vec![SignalKind::interrupt(), SignalKind::terminate()])
@@ -127,12 +148,14 @@ pub(crate) fn signalled(kinds: Vec<SignalKind>) -> anyhow::Result<Future<()>> {
     Ok(future)
 }
 
-/// Like [`signalled`], but a second signal prints `notice`, which says what the command leaves behind.
+/// Like [`signalled`], but a second signal prints `notice`, which says what the command leaves behind. After SIGINT,
+/// the command ends with [`reraise_sigint`].
 pub(crate) fn signalled_with_notice(
     kinds: Vec<SignalKind>,
     notice: impl FnOnce() -> String + Send + 'static,
 ) -> anyhow::Result<Future<()>> {
     let ((first, future), (second, repeated)) = (Promise::new(), Promise::new());
+    ABORTS_ON_SIGINT.store(true, Ordering::SeqCst);
     on_signals(kinds, vec![first, second])?;
     repeated.settled(|signal| {
         if signal.is_ok() {
@@ -145,6 +168,7 @@ pub(crate) fn signalled_with_notice(
 /// Prints `text`, and exits with the status that shells report for SIGINT.
 pub(crate) fn exit_interrupted(text: &str) -> ! {
     logging::finish(text);
+    reraise_sigint();
     std::process::exit(130)
 }
 
@@ -161,12 +185,12 @@ pub(crate) fn on_signals(kinds: Vec<SignalKind>, promises: Vec<Promise<()>>) -> 
                 let mut any = |waker: &mut std::task::Context<'_>| {
                     // A closing terminal sends two SIGHUPs: one from the shell, and one from the kernel.
                     let counts = |kind: &SignalKind| is_first || *kind != SignalKind::hangup();
-                    signals
-                        .iter_mut()
-                        .zip(&kinds)
-                        .any(|(signal, kind)| counts(kind) && signal.poll_recv(waker).is_ready())
+                    signals.iter_mut().zip(&kinds).find_map(|(signal, kind)| {
+                        (counts(kind) && signal.poll_recv(waker).is_ready()).then_some(*kind)
+                    })
                 };
-                std::future::poll_fn(|waker| if any(waker) { Poll::Ready(()) } else { Poll::Pending }).await;
+                let kind = std::future::poll_fn(|waker| any(waker).map_or(Poll::Pending, Poll::Ready)).await;
+                HAS_CAUGHT_SIGINT.fetch_or(kind == SignalKind::interrupt(), Ordering::SeqCst);
                 let Some(promise) = promises.next() else { exit_interrupted("") };
                 promise.set(());
                 is_first = false;

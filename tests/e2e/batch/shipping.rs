@@ -211,6 +211,14 @@ fn all_nodes_of_a_shipped_job_have_a_home_and_a_private_tmpdir() {
 }
 
 #[test]
+fn the_warning_about_home_counts_files_and_tasks() {
+    let output = run("HOME=/no/such/home mesos submit --ship=always --array=1-3 -- 'touch ~/a{} ~/b{}' 2>&1");
+    for part in ["2 files or directories", "`mesos cp TASK:home DIR`", "3 array tasks made changes"] {
+        assert!(output.contains(part), "{output}");
+    }
+}
+
+#[test]
 fn a_single_job_has_no_placeholders() {
     assert_eq!(run("mesos submit --env='A={}' -- sh -c 'echo $A {} \"{#}\"'"), "{} {} {#}\n");
 }

@@ -1,5 +1,6 @@
 //! `mesos submit`, and `mesos jobs` on the jobs of the queue.
 
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 
 use mesos_testkit::{Daemon, Local, SOON, capture, eventually};
@@ -78,8 +79,10 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     shell.expect("submit --detach --after=train -- touch wrong", 6, "choose another --name");
     shell.expect("jobs", 0, "waiting for its dependencies");
     shell.expect("why 1", 0, "Job 1 (train) is held");
+    shell.expect("why train", 0, "Job 1 (train) is held");
     shell.expect("jobs release train", 0, "1: released");
     shell.expect("jobs wait 1 2", 42, "job 2 was cancelled");
+    shell.expect("why 2", 0, "job 1 did not end as required");
     shell.expect("jobs logs 1", 0, "small");
     shell.write("fixed", "");
     shell.expect("jobs retry 1", 0, "1: requeued");
@@ -100,8 +103,22 @@ fn a_single_job_acts_like_a_local_command() {
     let mut running = Daemon::start(shell.command("submit -- echo live; sleep 1000").stdout(terminal));
     eventually(SOON, "the output appears", || shell.read("terminal") == "live\n");
     running.signal("-INT");
-    running.wait(SOON);
+    assert_eq!(running.wait(SOON).signal(), Some(2));
     shell.expect("why job:echo-2", 0, "was cancelled");
+}
+
+#[test]
+fn an_interrupted_submit_fetches_the_files_although_its_pipe_is_closed() {
+    let shell = Shell::new();
+    let terminal = std::fs::File::create(shell.directory.path().join("terminal")).unwrap();
+    let (reader, writer) = std::io::pipe().unwrap();
+    let line = "submit --ship=always -- trap 'echo saving; sleep 1; echo 1 > saved; exit' TERM; \
+                echo live >&2; while :; do sleep 0.1; done";
+    let mut running = Daemon::start(shell.command(line).stdout(writer).stderr(terminal));
+    drop(reader);
+    eventually(SOON, "the output appears", || shell.read("terminal").contains("live\n"));
+    running.signal("-INT");
+    assert_eq!((running.wait(SOON).signal(), &*shell.read("saved")), (Some(2), "1\n"));
 }
 
 #[test]
@@ -112,7 +129,7 @@ fn an_interrupted_execute_prints_the_last_output_of_its_task() {
     let mut running = Daemon::start(shell.command(line).stdout(terminal));
     eventually(SOON, "the output appears", || shell.read("terminal") == "live\n");
     running.signal("-INT");
-    assert_eq!((running.wait(SOON).code(), &*shell.read("terminal")), (Some(1), "live\nsaved\n"));
+    assert_eq!((running.wait(SOON).signal(), &*shell.read("terminal")), (Some(2), "live\nsaved\n"));
 }
 
 #[test]

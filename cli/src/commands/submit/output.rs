@@ -13,6 +13,7 @@ use anyhow::{anyhow, bail};
 use mesos_batch_api::{Job, JobRef, JobRow, Origin, State};
 
 use super::results::{local_directory, open_if_present};
+use crate::commands::is_aborted;
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::{CLOSED_PIPE, CommandError};
@@ -177,6 +178,8 @@ struct Stream {
     cut: Cut,
     /// Whether to wait for the complete file once the sandbox has dropped output that is not printed yet.
     waits_for_file: bool,
+    /// Whether Ctrl-C has also terminated the reader of the pipe, as in `mesos submit | tee log`.
+    is_closed: bool,
 }
 
 /// The beginning of a log, which the worker has replaced with a notice.
@@ -213,7 +216,7 @@ impl Stream {
 
     fn print_remote(&mut self, sandbox: &Sandbox) -> anyhow::Result<()> {
         let path = format!("logs/{}", self.name);
-        loop {
+        while !self.is_closed {
             if self.cut.n_removed > self.offset {
                 if self.waits_for_file {
                     return Ok(());
@@ -237,12 +240,26 @@ impl Stream {
                 self.print(&mut &bytes[..])?;
             }
         }
+        Ok(())
     }
 
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for a signal")]
     fn print(&mut self, from: &mut dyn Read) -> io::Result<()> {
+        if self.is_closed {
+            return Ok(());
+        }
         let to: &mut dyn Write = if self.is_stderr { &mut io::stderr() } else { &mut io::stdout() };
         match io::copy(from, to).and_then(|n_bytes| to.flush().map(|()| n_bytes)) {
-            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(CLOSED_PIPE.into()),
+            Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
+                // The reader may die of a Ctrl-C before this process has handled it.
+                std::thread::sleep(POLL_INTERVAL);
+                if !is_aborted() {
+                    std::process::exit(CLOSED_PIPE.into());
+                }
+                // The files of the cancelled job have yet to be fetched.
+                self.is_closed = true;
+                Ok(())
+            }
             copied => copied.map(|n_bytes| self.offset += n_bytes),
         }
     }

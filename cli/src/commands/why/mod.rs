@@ -134,6 +134,8 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
                 return task::explain(&client, &flags.of, is_json)
                     .ok()
                     .flatten()
+                    // A job that has not started has no task.
+                    .or_else(|| explain_queued(&flags.of).ok())
                     .ok_or(unknown_job.unwrap_or(error));
             }
             answer => answer? + "\n",

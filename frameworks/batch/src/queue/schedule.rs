@@ -92,15 +92,17 @@ impl Queue {
         let Some(record) = self.jobs.get(&id) else { return };
         let (spec, pending) = (&record.job.spec, &record.tasks.pending);
         let (indices, message) = if record.abandoned_at.is_some_and(|at| at <= now) {
-            (pending.clone(), "its client stopped waiting")
+            (pending.clone(), "its client stopped waiting".to_owned())
         } else if spec.cancels_on_failed_dependency {
-            (record.conditions.failed(spec, pending), "its dependencies can no longer be satisfied")
+            let cause = record.conditions.describe();
+            (
+                record.conditions.failed(spec, pending),
+                format!("its dependencies can no longer be satisfied ({cause})"),
+            )
         } else {
             return;
         };
-        self.end_pending(id, &indices, now, |row| {
-            (row.state, row.message) = (State::Cancelled, message.to_owned())
-        });
+        self.end_pending(id, &indices, now, |row| (row.state, row.message) = (State::Cancelled, message));
     }
 
     /// Ends the `indices` that are pending. `describe` sets the state of their row.

@@ -128,9 +128,17 @@ impl Workspace {
 
     /// Describes the changes of the latest attempt that [`return_files`](Self::return_files) has not returned.
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let outside = siblings(&self.root).into_iter().find(|it| !self.siblings.contains(it));
-        let outside = outside
-            .map(|it| format!("{it:?} was written outside the job's directory, and stays in the sandbox"));
+        let paths = Vec::from_iter(siblings(&self.root).into_iter().filter(|it| !self.siblings.contains(it)));
+        let outside = paths.first().map(|first| {
+            let (what, verb) = match paths.len() {
+                1 => (format!("{first:?} was"), "stays"),
+                n => (format!("{n} files or directories, such as {first:?}, were"), "stay"),
+            };
+            let source = if paths.iter().all(|it| Path::new(it).starts_with(HOME)) { HOME } else { "PATH" };
+            format!(
+                "{what} written outside the job's directory, and {verb} in the sandbox; use `mesos cp TASK:{source} DIR`"
+            )
+        });
         let deleted =
             self.deleted.iter().map(|it| format!("files such as {it:?} were deleted only in the job's copy"));
         outside.into_iter().chain(deleted).collect()

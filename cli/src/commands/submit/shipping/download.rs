@@ -28,6 +28,8 @@ use crate::output::{counted, outln};
 const PAUSE_PER_RECORD: Duration = Duration::from_micros(200);
 /// How many results are downloaded before the queue is asked for the latest attempts again.
 const TASKS_PER_QUERY: usize = 100;
+/// Maximum number of task IDs in a warning.
+const SANDBOXES_SHOWN_MAX: usize = 20;
 /// How many of a job's paths go into [`Receipt::fetched`].
 const SAMPLE_MAX: usize = 100;
 const LOST: &str =
@@ -231,8 +233,10 @@ pub(crate) struct Fetcher<'a> {
     /// See [`files_of_later_jobs`].
     of_later_jobs: Vec<BTreeMap<String, (Stamp, ResultName)>>,
     n_records: u32,
-    /// Whether the warning of a task has been shown.
-    has_warned: bool,
+    /// The array indices that have succeeded with a warning.
+    warned: BTreeSet<u32>,
+    /// The IDs of the Mesos tasks that ran them.
+    sandboxes: BTreeSet<String>,
     /// Whether the files of the job's dependencies must come first. They go only to the directory of the submission.
     awaits_dependencies: bool,
     /// Dropping it stops the uploads.
@@ -277,7 +281,8 @@ impl<'a> Fetcher<'a> {
             marker: Marker { job: Some(job.id), ..marker },
             of_later_jobs: Vec::new(),
             n_records: 0,
-            has_warned: false,
+            warned: BTreeSet::new(),
+            sandboxes: BTreeSet::new(),
             awaits_dependencies: local_directory(job)
                 .is_some_and(|it| std::path::absolute(it).is_ok_and(|it| it == results)),
             _upload: None,
@@ -300,7 +305,7 @@ impl<'a> Fetcher<'a> {
             self.fetch()?;
         }
         self.mention_stranded(&progress.results);
-        self.mention_unreturned(&progress.results);
+        self.mention_unreturned(progress);
         for row in &mut progress.results {
             let index = row.index.unwrap_or(1);
             if self.marker.has_files_of(row) {
@@ -315,14 +320,31 @@ impl<'a> Fetcher<'a> {
         Ok(())
     }
 
-    /// The message of a success names changes that do not come back. The tasks of an array tend to be alike, so one suffices.
-    fn mention_unreturned(&mut self, rows: &[JobRow]) {
-        if let Some(row) = rows.iter().find(|it| it.state == State::Completed && !it.message.is_empty())
-            && let Some(node) = row.nodes.first()
-            && !std::mem::replace(&mut self.has_warned, true)
+    /// The message of a success names changes that do not come back. The tasks of an array tend to be alike, so this prints
+    /// the first message, and counts the others.
+    fn mention_unreturned(&mut self, progress: &Progress) {
+        for row in progress.results.iter().filter(|it| it.state == State::Completed && !it.message.is_empty())
         {
-            let others = if row.nodes.len() > 1 { ", or another node of the job" } else { "" };
-            eprintln!("warning: {} (task {} on {}{others})", row.message, node.task_id, node.host);
+            let Some(node) = row.nodes.first() else { continue };
+            if self.warned.is_empty() {
+                let index = row.index.map(|it| format!("array task {it}: ")).unwrap_or_default();
+                let others = if row.nodes.len() > 1 { ", or another node of the job" } else { "" };
+                eprintln!("warning: {index}{} (task {} on {}{others})", row.message, node.task_id, node.host);
+            }
+            self.warned.insert(row.index.unwrap_or(1));
+            self.sandboxes.extend(row.nodes.iter().map(|it| it.task_id.clone()));
+        }
+        if progress.is_done && self.warned.len() > 1 {
+            let shown = Vec::from_iter(self.sandboxes.iter().take(SANDBOXES_SHOWN_MAX).map(String::as_str));
+            let more = match self.sandboxes.len() - shown.len() {
+                0 => String::new(),
+                n => format!(" and {n} more"),
+            };
+            eprintln!(
+                "warning: {} made changes that do not come back, in the sandboxes of {}{more}",
+                counted(self.warned.len() as f64, "array task"),
+                shown.join(", ")
+            );
         }
     }
 
