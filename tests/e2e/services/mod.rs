@@ -300,7 +300,7 @@ fn a_dump_of_marathon_keeps_its_groups_and_gets_the_role_of_the_scheduler() {
 #[test]
 fn an_exported_app_with_volumes_is_imported_only_by_choice() {
     let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
-    let dump = json!({"apps": [{"id": "/web", "cmd": "x", "instances": 0}, {
+    let dump = json!({"apps": [{"id": "/web", "cmd": "x", "instances": 0, "dependencies": ["db"]}, {
         "id": "/db", "cmd": "x", "instances": 0, "version": "2015-09-25T15:13:48.343Z",
         "container": {"type": "MESOS", "volumes": [volume]},
     }]});
@@ -316,6 +316,15 @@ fn an_exported_app_with_volumes_is_imported_only_by_choice() {
         let done = mesos().args(["deploy", &service]).args(flag).arg(file.path()).output().expect("it runs");
         assert_eq!(done.status.code(), Some(code), "{done:?}");
         assert_eq!(get_json(port, "/v2/apps")["apps"].as_array().map(Vec::len), Some(n_apps), "{flag:?}");
+        let warns = String::from_utf8_lossy(&done.stderr).contains("/web depends on /db");
+        assert_eq!(warns, n_apps == 1, "{done:?}");
+    }
+    // The export overwrites a later change only after confirmation.
+    assert_eq!(send(port, "PUT", "/v2/apps/db?force=true", &json!({"cmd": "y"})).0, 200);
+    for (flags, code, cmd) in [(&[][..], 2, "y"), (&["--yes", "--force"], 0, "x")] {
+        let done = mesos().args(["deploy", &service]).args(flags).arg(file.path()).output().expect("it runs");
+        assert_eq!(done.status.code(), Some(code), "{done:?}");
+        assert_eq!(get_json(port, "/v2/apps/db")["app"]["cmd"], cmd);
     }
 }
 

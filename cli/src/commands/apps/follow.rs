@@ -26,6 +26,7 @@ const APPS_SHOWN_MAX: usize = 8;
 const REPORTS_MAX: usize = 5;
 /// Maximum number of addresses in the final summary.
 const ADDRESSES_SHOWN_MAX: usize = 3;
+const PENDING: &str = "the change is stored, and is applied once an earlier step of its deployment succeeds";
 
 /// A deployment that the scheduler has accepted.
 pub(crate) struct StartedChange {
@@ -143,6 +144,10 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
         reports.extend(
             kept.map(|(_, app, it)| format!("{app}: keeps its new version; {}", rollout::progress(it))),
         );
+        let pending = others
+            .iter()
+            .filter(|(started, _, it)| started.version.is_some() && it.state == RolloutState::Pending);
+        reports.extend(pending.map(|(_, app, _)| format!("{app}: {PENDING}")));
     }
     anyhow::ensure!(reports.is_empty(), "{}", reports.join("\n"));
     let has_canaries = others.iter().any(|(.., it)| it.state == RolloutState::AwaitingPromotion);
@@ -156,7 +161,7 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
             anyhow::ensure!(status.state == RolloutState::AwaitingPromotion, CommandError::Conflict(text));
             print(&format!("{text}\n"));
         } else if status.state == RolloutState::Pending && held.iter().any(|it| started.is_part_of(it)) {
-            let text = format!("{app}: not changed yet; it waits for an earlier step of its deployment");
+            let text = format!("{app}: {PENDING}");
             anyhow::ensure!(has_canaries, CommandError::Conflict(text));
             print(&format!("{text}\n"));
         } else {

@@ -170,7 +170,9 @@ impl DeploymentFlags {
 pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
     match flags.change {
         None => list::run(flags.list),
-        Some(AppsCommand::Scale { name, instances, go }) => change(&name, &go, |app| {
+        Some(AppsCommand::Scale { name, instances, go }) => change(&name, &go, |services, app| {
+            // Marathon itself has no views.
+            refuse_if_blocked(&list::row(services, id(app)).unwrap_or_default())?;
             let scaling = if is_pod(app) { &mut app["scaling"] } else { app };
             scaling["instances"] = instances.into();
             Ok(())
@@ -184,7 +186,7 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
             .into())
         }
         Some(AppsCommand::Update { name, definition, policy, go }) => {
-            change(&name, &go, |app| update(app, &definition, &policy))
+            change(&name, &go, |_, app| update(app, &definition, &policy))
         }
         Some(AppsCommand::Restart { names, go }) => restart(&names, &go),
         Some(AppsCommand::Promote { name, go }) => promote(&name, &go),
@@ -204,17 +206,26 @@ fn update(app: &mut Value, definition: &DefinitionFlags, policy: &PolicyFlags) -
     Ok(())
 }
 
+/// Refuses to scale or restart a blocked app, because that would take effect only at some later time.
+fn refuse_if_blocked(row: &AppRow) -> Result<(), CommandError> {
+    let Some(failed) = &row.blocked_by else { return Ok(()) };
+    Err(CommandError::Conflict(format!(
+        "nothing was changed: {} is blocked, because {failed} has failed. First deploy a correction, or run `mesos apps restart {failed}`",
+        row.id
+    )))
+}
+
 /// Applies `change` to an app's definition and deploys the result.
 fn change(
     name: &str,
     go: &DeploymentFlags,
-    change: impl FnOnce(&mut Value) -> anyhow::Result<()>,
+    change: impl FnOnce(&Services, &mut Value) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
     let app = services.find_app_or_pod(name)?;
     let old = definition(&app)?;
     let mut new = old.clone();
-    change(&mut new)?;
+    change(&services, &mut new)?;
     if old["instances"] == 0 {
         // The app may have been stopped for a rename, after which the same program uses its volumes under another ID.
         let is_same_program = |other: &Value| {
@@ -254,6 +265,7 @@ fn find_all(services: &Services, names: &[String]) -> anyhow::Result<(Vec<Value>
 fn restart(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
     let (apps, rows) = find_all(&services, names)?;
+    rows.iter().try_for_each(refuse_if_blocked)?;
     if let Some(row) = rows.iter().find(|row| row.instances == 0) {
         let why = format!("{0} has no instances to restart; `mesos apps scale {0} 1` starts one", row.id);
         return Err(CommandError::Conflict(why).into());

@@ -123,7 +123,15 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
         for (id, app) in wanted.iter_mut().filter(|(id, _)| dumped.contains(*id)) {
             let group = id.rsplit_once('/').and_then(|(group, _)| group.split('/').nth(1));
             let present = running.get(id).and_then(|it| it["role"].as_str());
-            for role in remove_other_roles(app, &[Some(own), group, present]) {
+            let mut removed = remove_other_roles(app, &[Some(own), group, present]);
+            let is_enforced = group
+                .and_then(|it| groups.get(&format!("/{it}")))
+                .is_some_and(|it| it["enforceRole"] == true);
+            if own == "*" && !is_enforced && super::apps::data::persistent_volumes(app).is_some() {
+                // The scheduler assigns this role again, because `*` cannot have volumes.
+                removed.remove("marathon");
+            }
+            for role in removed {
                 *counts.entry(role).or_default() += 1;
             }
         }
@@ -172,7 +180,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     {
         rollout::warn_of_ephemeral_volumes(id, &rollout::status(&services, id)?.unwrap_or_default());
     }
-    confirm_plan(&plan, &services, &flags.go)?;
+    confirm_plan(&plan, stateful::overwritten(&plan, &exported), &services, &flags.go)?;
     if !flags.go.change.dry_run {
         compose::store_secrets(&stack, &services.client)?;
     }
@@ -202,12 +210,18 @@ fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<Str
 
 /// Prints the plan, applies it, and waits for the deployments.
 pub(crate) fn apply_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
-    confirm_plan(plan, services, go)?;
+    confirm_plan(plan, None, services, go)?;
     execute_plan(plan, services, go)
 }
 
 /// Prints the plan, and asks for confirmation if necessary. With `--dry_run`, fails unless the plan changes nothing.
-fn confirm_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<()> {
+/// A `risk` is printed as a warning, and always needs confirmation.
+fn confirm_plan(
+    plan: &Plan,
+    risk: Option<String>,
+    services: &Services,
+    go: &DeploymentFlags,
+) -> anyhow::Result<()> {
     if plan.unchanged().next().is_some() {
         // Marathon itself has no views.
         for row in super::apps::list::rows(services, "state:blocked").unwrap_or_default() {
@@ -226,9 +240,12 @@ fn confirm_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
     if !go.change.dry_run {
         print(&format!("{}\n", plan.text()));
     }
+    if let Some(risk) = &risk {
+        eprintln!("warning: {risk}");
+    }
     go.change.confirm(
         &if go.change.dry_run { plan.text() } else { plan.short_summary() },
-        plan.needs_confirmation(),
+        risk.is_some() || plan.needs_confirmation(),
     )
 }
 

@@ -9,6 +9,7 @@ use serde_json::Value;
 use crate::change::{reserved, volume_id};
 use crate::client::Client;
 use crate::commands::apps::data::persistent_volumes;
+use crate::commands::apps::plan::{Plan, StepKind};
 use crate::error::CommandError;
 
 /// What to do with new apps whose data belongs to another scheduler.
@@ -40,10 +41,7 @@ pub(super) fn hazards<'a>(
     let mut hazard = |id: &String, app: &Value| {
         let is_exported = exported.contains(id);
         let Some(volumes) = persistent_volumes(app) else {
-            let external = app["container"]["volumes"]
-                .as_array()?
-                .iter()
-                .find_map(|it| it["external"]["name"].as_str())?;
+            let external = external_volume(app)?;
             return is_exported.then(|| {
                 format!(
                     "{id} would mount the external volume `{external}`, which its old instance may still use"
@@ -61,6 +59,22 @@ pub(super) fn hazards<'a>(
         Some(format!("{empty}, although Marathon has the volume {old} on {host}"))
     };
     new.filter_map(|(id, app)| Some((id.clone(), hazard(id, app)?))).collect()
+}
+
+fn external_volume(app: &Value) -> Option<&str> {
+    app["container"]["volumes"].as_array()?.iter().find_map(|it| it["external"]["name"].as_str())
+}
+
+/// Returns a warning if an export changes existing apps with volumes. They may have been stopped to copy their data.
+pub(super) fn overwritten(plan: &Plan, exported: &BTreeSet<String>) -> Option<String> {
+    let has_volumes = |app| persistent_volumes(app).is_some() || external_volume(app).is_some();
+    let changed = plan.steps.iter().filter(|step| {
+        exported.contains(&step.id) && matches!(&step.kind, StepKind::Change { old, .. } if has_volumes(old))
+    });
+    let ids = changed.map(|step| step.id.clone()).reduce(|all, one| format!("{all}, {one}"))?;
+    Some(format!(
+        "the export changes existing apps with volumes: {ids}. Do not continue while their data is being copied"
+    ))
 }
 
 /// Returns the hostname and the ID of each persistent volume that Marathon has created.
@@ -103,6 +117,14 @@ pub(super) fn resolve(
             for id in hazards.keys() {
                 eprintln!("skipping {id}: it has volumes");
                 wanted.remove(id);
+            }
+            for (id, app) in wanted.iter() {
+                for path in app["dependencies"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+                    let group = format!("{path}/");
+                    for skipped in hazards.keys().filter(|it| *it == path || it.starts_with(&group)) {
+                        eprintln!("warning: {id} depends on {skipped}, and starts without it");
+                    }
+                }
             }
         }
         None if hazards.is_empty() => {}

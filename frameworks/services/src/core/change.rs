@@ -357,6 +357,7 @@ impl Services {
                 managed.add_version(service, version, config);
                 if request.services.contains_key(&id) {
                     managed.forget_failure();
+                    managed.exits.is_retry_requested = managed.has_given_up();
                 }
                 managed.is_being_deleted = false;
             }

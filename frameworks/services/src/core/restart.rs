@@ -23,6 +23,9 @@ pub(super) struct Exits {
     pub(super) must_complete: bool,
     /// The restarts that count toward `maxRestarts`.
     n_restarts: u64,
+    /// Whether a client has changed this service since it gave up.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_retry_requested: bool,
 }
 
 impl Exits {
@@ -53,11 +56,15 @@ impl ManagedService {
                 || self.placed_instances().any(|it| it.config != self.config))
     }
 
-    /// Takes `wanted` as the number of instances that a deployment asks for, and gives failed instances another try.
+    /// Takes `wanted` as the number of instances that a deployment asks for. Failed instances get another try only if a
+    /// client has changed this service: the change of a dependent inherits the step, and must not rerun a migration.
     pub(super) fn begin_lifecycle(&mut self, is_new_config: bool) {
         let is_derived =
             self.is_global() || self.enforced().extensions().lifecycle.restart != Restart::Always;
         self.requested = is_derived.then_some(self.wanted);
+        if self.has_given_up() && !is_new_config && !self.exits.is_retry_requested {
+            return;
+        }
         let mut completed = std::mem::take(&mut self.exits).completed;
         if !self.is_global() || self.wanted == 0 {
             completed.truncate(self.wanted);

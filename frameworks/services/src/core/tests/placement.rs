@@ -214,6 +214,10 @@ fn a_failed_migration_blocks_the_upgrade_of_its_dependent_until_it_is_corrected(
         let task = world.tasks.keys().find(|it| it.starts_with("init")).unwrap().clone();
         world.send_status(&task, state);
         world.settle();
+        // A change of only the dependent does not rerun the migration.
+        web["instances"] = json!(1 + n_blocked);
+        world.update(json!([web]), true).unwrap();
+        world.settle();
         let problems = world.services.problems(world.now);
         let blocked = problems.iter().filter(|it| it.detail.contains("/init has failed; it keeps"));
         assert_eq!((world.commands(), blocked.count()), (vec![command], n_blocked));
