@@ -24,6 +24,13 @@ impl<R: BufRead> Read for MultiFrameDecoder<R> {
                 self.decoder.decode_blocks(&mut self.packed, one).map_err(io::Error::other)?;
                 continue;
             }
+            let checksum = self.decoder.get_checksum_from_data();
+            if checksum.is_some() && checksum != self.decoder.get_calculated_checksum() {
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "a zstd frame does not match its checksum",
+                ));
+            }
             // No frame starts with a zero, so that is padding.
             if matches!(self.packed.fill_buf()?, [] | [0, ..]) {
                 return Ok(0);
@@ -55,5 +62,13 @@ mod tests {
         let packed = [frame("one "), skipped, frame("two")].concat();
         assert_eq!(io::read_to_string(MultiFrameDecoder::new(&packed[..])).unwrap(), "one two");
         assert!(io::read_to_string(MultiFrameDecoder::new(&packed[..packed.len() - 1])).is_err());
+    }
+
+    #[test]
+    fn a_changed_byte_fails_the_checksum() {
+        let mut packed = compress_to_vec(&b"one"[..], CompressionLevel::Uncompressed);
+        *packed.iter_mut().find(|byte| **byte == b'o').unwrap() = b'a';
+        let error = io::read_to_string(MultiFrameDecoder::new(&packed[..])).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 }
