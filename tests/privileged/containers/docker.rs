@@ -18,8 +18,8 @@ use mesos_api::v1::{
 };
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, eventually_is, free_port, get,
-    get_json, master_command, post,
+    Cluster, Daemon, SOON, agent_command, agent_command_at, eventually, eventually_is, eventually_ok,
+    free_port, get, get_json, master_command, post,
 };
 use serde_json::{Value, json};
 
@@ -110,9 +110,9 @@ impl Engine {
     pub(super) fn ask(&self, method: &str, path: &str, headers: &str, body: &[u8]) -> Option<(u16, String)> {
         let mut stream = UnixStream::connect(&self.socket).ok()?;
         let length = body.len();
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: d\r\nConnection: close\r\n{headers}Content-Length: {length}\r\n\r\n"
-        );
+        // HTTP/1.0, so that a long response is not chunked.
+        let head =
+            format!("{method} {path} HTTP/1.0\r\nHost: d\r\n{headers}Content-Length: {length}\r\n\r\n");
         stream.write_all(head.as_bytes()).and_then(|()| stream.write_all(body)).ok()?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).ok()?;
@@ -150,9 +150,7 @@ impl Engine {
     /// The names and states of all containers.
     pub(super) fn containers(&self) -> Vec<String> {
         let answer = self.must("GET", "/containers/json?all=1", "", b"");
-        let start = answer.find('[').unwrap_or_default();
-        let end = answer.rfind(']').map_or(0, |end| end + 1);
-        let all: Value = serde_json::from_str(&answer[start..end]).expect("JSON");
+        let all: Value = serde_json::from_str(&answer).expect("JSON");
         let all = all.as_array().into_iter().flatten();
         all.map(|it| format!("{} {}", it["Names"][0].as_str().unwrap_or_default(), it["State"])).collect()
     }
@@ -250,13 +248,18 @@ fn tasks_run_in_docker_containers() {
         let command = status.check_status.and_then(|found| found.command);
         status.healthy() && command.and_then(|found| found.exit_code) == Some(1)
     });
-    let seen = read(&["logs", "--stdout", "serves"]);
+    // The output passes through the engine and the supervisor, so it can arrive after the server answers.
+    let seen = eventually_ok(SOON, "its output ends with the user ID 0", || {
+        let seen = read(&["logs", "--stdout", "serves"]);
+        if seen.ends_with("\n0\n") { Ok(seen) } else { Err(seen) }
+    });
     let lines: Vec<_> = seen.lines().collect();
     assert_eq!(&lines[..3], ["of the host", "read-only", "green inside"], "{seen}");
     assert!(lines.contains(&"stdout"), "{seen}");
-    assert_eq!(lines.last(), Some(&"0"), "{seen}");
-    let text = read(&["files", "serves:stderr"]);
-    assert!(text.contains("error\n"), "{text:?}");
+    eventually_ok(SOON, "its stderr is in the sandbox", || {
+        let text = read(&["files", "serves:stderr"]);
+        if text.contains("error\n") { Ok(()) } else { Err(text) }
+    });
     eventually(SOON, "its memory and threads are counted", || {
         let usage = get_json(port, "/containers")[0]["statistics"].clone();
         usage["mem_rss_bytes"].as_u64() > Some(0) && usage["threads"].as_u64() > Some(0)

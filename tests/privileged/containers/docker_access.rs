@@ -2,11 +2,14 @@
 
 use std::io::{BufRead, BufReader, Seek, Write};
 use std::process::Stdio;
+use std::time::Duration;
 
 use mesos_api::v1::container_info::docker_info::Network;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::{Parameter, TaskInfo, TtyInfo};
-use mesos_testkit::{CapturedOutput, capture, eventually_some, sleepers, unique_sleep};
+use mesos_testkit::{
+    CapturedOutput, capture, eventually_some, processes_with, signal, sleepers, unique_sleep,
+};
 use serde_json::Value;
 
 use super::docker::{Engine, IMAGE, enter, in_docker, run};
@@ -51,7 +54,7 @@ fn docker_tasks_have_sessions_options_and_gpus() {
     let (mut cluster, port) = cluster_with("docker-access", &change);
     let framework = Framework::with(cluster.port, &[capability::Type::GpuResources]);
     options(&cluster, &framework, &engine, &directory);
-    sessions(&cluster, port, &framework);
+    sessions(&cluster, port, &framework, &engine);
 
     let launch = |cluster: &Cluster, id: &str, container: Option<ContainerInfo>| {
         framework.launch_with(id, "exec sleep 1000", |task: &mut TaskInfo| {
@@ -173,7 +176,7 @@ fn options(cluster: &Cluster, framework: &Framework, engine: &Engine, directory:
     eventually(SOON, "`rm` removes the container", || engine.containers().is_empty());
 }
 
-fn sessions(cluster: &Cluster, port: u16, framework: &Framework) {
+fn sessions(cluster: &Cluster, port: u16, framework: &Framework, engine: &Engine) {
     let container = with(Network::None, &[("interactive", ""), ("user", "1234"), ("e", "COLOR=green")]);
     framework.launch_in(Some(container), "pipes", "read line; echo out $line; echo err $line >&2");
     let status = framework.until("pipes", "TASK_RUNNING");
@@ -187,12 +190,41 @@ fn sessions(cluster: &Cluster, port: u16, framework: &Framework) {
 
     // A command does not outlive its client.
     let sleep = unique_sleep();
-    let client = Daemon::start(
-        mesos().args(["exec", "pipes", "--"]).args(sleep.split(' ')).env("MESOS_MASTER", cluster.address()),
-    );
+    let start_client = || {
+        let master = cluster.address();
+        Daemon::start(
+            mesos().args(["exec", "pipes", "--"]).args(sleep.split(' ')).env("MESOS_MASTER", master),
+        )
+    };
+    let client = start_client();
     eventually(SOON, "the command runs", || !sleepers(&sleep).is_empty());
     drop(client);
     eventually(SOON, "the command is killed", || sleepers(&sleep).is_empty());
+
+    // The same holds while the engine has no pid for the command, here because the container's shim is stopped.
+    let inspect = |path: String| -> Value {
+        let body = engine.ask("GET", &path, "", b"").expect("an answer").1;
+        serde_json::from_str(&body).expect("JSON")
+    };
+    let container = status.container_status.as_ref().and_then(|it| it.container_id.as_ref()).expect("an ID");
+    let engine_id = inspect(format!("/containers/mesos-{container}/json"))["Id"].clone();
+    let shim = processes_with(&format!("-id {}", engine_id.as_str().expect("an ID")))[0];
+    let relays = || processes_with("containerizer docker exec");
+    eventually(SOON, "the last relay has exited", || relays().is_empty());
+    signal(shim, "-STOP");
+    let client = start_client();
+    // The list of the container's sessions is locked during a start, so the ID comes from the relay's arguments.
+    let relay = eventually_some(SOON, "the relay runs", || relays().pop());
+    let arguments = fs::read_to_string(format!("/proc/{relay}/cmdline")).expect("its arguments");
+    let exec = arguments.split('\0').nth(5).expect("an ID");
+    let state = || inspect(format!("/exec/{exec}/json"));
+    eventually(SOON, "the engine starts the command", || state()["Running"] == true);
+    drop(client);
+    // On a slow machine, this only checks the case above again.
+    #[expect(clippy::disallowed_methods, reason = "nothing shows that the agent is waiting for the pid")]
+    std::thread::sleep(Duration::from_millis(300));
+    signal(shim, "-CONT");
+    eventually_is(SOON, "the starting command is killed", json!(137), || state()["ExitCode"].clone());
 
     // The calls of Clusterd's CLI.
     let call = |kind: &str, part: Value| {

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mesos_api::v1::ContainerId;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -31,8 +31,12 @@ const WHAT: &str = "run a command in the container";
 const SIZE_INTERVAL_MS: u16 = 100;
 /// The engine may close the stream shortly before it records the exit code.
 const EXIT_INTERVAL: Duration = Duration::from_millis(20);
-/// How often the relay tries to kill its command, which has no pid until the engine has started it.
+/// How often the relay tries to kill its command.
 const KILL_ATTEMPTS: u32 = 250;
+/// How long a request to start an exec instance may take to reach the engine.
+const REQUEST_TIME: Duration = Duration::from_secs(1);
+/// How long the engine may take to start an exec instance.
+const START_TIME: Duration = Duration::from_secs(60);
 /// The EOF character of a terminal.
 const CTRL_D: u8 = 4;
 
@@ -99,9 +103,24 @@ fn inspect(engine: &Engine, exec: &str) -> Result<Value, EngineError> {
     engine.get(WHAT, &format!("/exec/{exec}/json"), &[])
 }
 
-/// Kills the processes of an exec instance. The Engine API has no call for that.
+/// Inspects an exec instance once it has a pid or an exit code, or once it is clear that nobody starts it. The engine
+/// reports an instance as running before it knows the pid, and the command may already run by then.
+#[expect(clippy::disallowed_methods, reason = "it waits for the engine, which is not simulated")]
+fn inspect_started(engine: &Engine, exec: &str) -> Result<Value, EngineError> {
+    let began = Instant::now();
+    loop {
+        let found = inspect(engine, exec)?;
+        let limit = if found["Running"] == true { START_TIME } else { REQUEST_TIME };
+        if found["Pid"] != 0 || !found["ExitCode"].is_null() || began.elapsed() > limit {
+            return Ok(found);
+        }
+        std::thread::sleep(EXIT_INTERVAL);
+    }
+}
+
+/// Kills the processes of an exec instance, even if it is still starting. The Engine API has no call for that.
 pub(super) fn kill_processes(engine: &Engine, exec: &str) -> Result<(), EngineError> {
-    let found = inspect(engine, exec)?;
+    let found = inspect_started(engine, exec)?;
     let pid = found["Pid"].as_u64().filter(|_| found["Running"] == true);
     if let Some(pid) = pid.filter(|pid| is_in_container(*pid, &found["ContainerID"])) {
         // All are stopped first, so that no stage of a pipeline sees EOF.
