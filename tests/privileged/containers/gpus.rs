@@ -66,7 +66,8 @@ fn a_task_can_open_only_its_own_gpus() {
             let done =
                 logs.args(["logs", "--stdout", id]).env("MESOS_MASTER", &master).output().expect("it runs");
             errors = String::from_utf8_lossy(&done.stdout).into_owned();
-            errors.contains("nvidia0") && errors.contains("nvidia1")
+            // `cat` writes the path and the reason separately.
+            errors.contains("nvidia0") && errors.contains("nvidia1") && errors.ends_with('\n')
         });
         // Opening the allowed device fails with ENXIO, because the kernel has no driver for it.
         ["nvidia0", "nvidia1"].map(|name| errors.contains(&format!("{name}: No such device or address")))

@@ -22,11 +22,16 @@ impl Assignments {
         Assignments { free: gpus.into_iter().collect(), held: BTreeMap::new() }
     }
 
+    /// Returns how many GPUs a container could hold now.
+    pub(super) fn n_available(&self, container: &ContainerId) -> usize {
+        self.held.get(container).map_or(0, BTreeSet::len) + self.free.len()
+    }
+
     /// Changes a container's GPU count to `n`. If too few are free, changes nothing and returns the number of
     /// free GPUs as the error.
     pub(super) fn resize(&mut self, container: &ContainerId, n: usize) -> Result<AssignmentChange, usize> {
         let has = self.held.get(container).map_or(0, BTreeSet::len);
-        if n > has + self.free.len() {
+        if n > self.n_available(container) {
             return Err(self.free.len());
         }
         let held = self.held.entry(container.clone()).or_default();

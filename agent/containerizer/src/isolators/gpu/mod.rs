@@ -8,7 +8,8 @@ mod driver;
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use mesos_api::v1::{ContainerId, Resource};
 use nvml_wrapper::error::NvmlError;
@@ -33,6 +34,8 @@ const CONTROLS: [&str; 2] = ["/dev/nvidiactl", "/dev/nvidia-uvm"];
 const TOOLS: &str = "/dev/nvidia-uvm-tools";
 /// Where images expect the driver's binaries and libraries.
 const VOLUME: &str = "/usr/local/nvidia";
+/// How long a container waits for GPUs. A terminal task's GPUs are offered again before its container is destroyed.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Major and minor number of a character device.
 pub(super) type Device = (u32, u32);
@@ -130,6 +133,10 @@ pub struct GpuPool {
     found: Vec<u32>,
     n: usize,
     assignments: Mutex<Assignments>,
+    /// Notified when GPUs become free.
+    released: Condvar,
+    /// See [`RELEASE_TIMEOUT`].
+    release_timeout: Duration,
     /// The device nodes of the `n` GPUs, then the control devices. Containers of type MESOS with an image see all of
     /// them, but can open only their own GPUs.
     files: Vec<PathBuf>,
@@ -156,18 +163,25 @@ impl GpuPool {
         self.assignments.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Assigns a container the number of GPUs in its resources. Also returns the lock.
+    /// Assigns a container the number of GPUs in its resources, and blocks while too few are free. Also returns the lock.
     fn resize(
         &self,
         container: &ContainerId,
         resources: &[Resource],
     ) -> Result<(AssignmentChange, MutexGuard<'_, Assignments>), IsolatorError> {
-        let (n, mut assignments) = (scalar_amount(resources, "gpus") as usize, self.assignments());
+        let n = scalar_amount(resources, "gpus") as usize;
+        let (mut assignments, _) = self
+            .released
+            .wait_timeout_while(self.assignments(), self.release_timeout, |it| n > it.n_available(container))
+            .unwrap_or_else(PoisonError::into_inner);
         let change = assignments.resize(container, n).map_err(|n_free| IsolatorError {
             isolator: NAME,
             what: format!("give {container} {n} GPUs"),
             source: io::Error::other(format!("free GPUs: {n_free}")),
         })?;
+        if !change.lost.is_empty() {
+            self.released.notify_all();
+        }
         Ok((change, assignments))
     }
 
@@ -199,6 +213,7 @@ impl GpuPool {
 
     pub(crate) fn release(&self, container: &ContainerId) {
         self.assignments().release(container);
+        self.released.notify_all();
     }
 }
 
@@ -233,7 +248,15 @@ impl Gpus {
             ..Mount::default()
         });
         let (n, assignments) = (gpus.len(), Mutex::new(Assignments::new(gpus)));
-        let pool = Arc::new(GpuPool { found, n, assignments, files, volume: volume.collect() });
+        let pool = Arc::new(GpuPool {
+            found,
+            n,
+            assignments,
+            released: Condvar::new(),
+            release_timeout: RELEASE_TIMEOUT,
+            files,
+            volume: volume.collect(),
+        });
         Ok(Gpus { devices, pool, controls })
     }
 

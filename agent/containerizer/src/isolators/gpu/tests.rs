@@ -81,7 +81,8 @@ fn containers_have_gpus_of_their_own_also_after_a_restart_of_the_agent() {
         let devices = groups.allowed(&id.into()).into_iter();
         devices.filter(|it| it.0 == MAJOR && it.1 != 255).map(|it| it.1).collect()
     };
-    let first = agent();
+    let mut first = agent();
+    Arc::get_mut(&mut first.pool).unwrap().release_timeout = Duration::ZERO;
     assert_eq!(first.gpus(), Some(3));
     first.prepare(&config("a", 1.0)).unwrap();
     first.prepare(&config("b", 1.0)).unwrap();
@@ -105,6 +106,22 @@ fn containers_have_gpus_of_their_own_also_after_a_restart_of_the_agent() {
     second.cleanup(&"b".into()).unwrap();
     second.prepare(&config("e", 1.0)).unwrap();
     assert_eq!(has("e"), [2]);
+}
+
+#[test]
+fn a_container_waits_for_the_gpus_of_one_that_is_being_destroyed() {
+    let isolator = Gpus::new(&FakeDriver, &Settings::default(), Arc::<FakeCgroups>::default()).unwrap();
+    isolator.prepare(&config("old", 3.0)).unwrap();
+    std::thread::scope(|scope| {
+        let new = scope.spawn(|| isolator.prepare(&config("new", 3.0)).is_ok());
+        // The control devices are allowed just before the wait.
+        mesos_testkit::eventually(mesos_testkit::SOON, "it starts", || {
+            isolator.devices.allowed(&"new".into()).len() >= CONTROLS.len()
+        });
+        isolator.cleanup(&"old".into()).unwrap();
+        assert!(new.join().unwrap());
+    });
+    assert_eq!(isolator.pool.n_held(&"new".into()), 3);
 }
 
 #[test]
