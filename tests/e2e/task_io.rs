@@ -419,4 +419,20 @@ fn execute_streams_task_output() {
     assert!(shown.contains("33 91"), "{shown}");
     assert!(shown.contains("got it"), "{shown}");
     drop(input);
+
+    // No output is lost or repeated while the terminal is being attached, even if the task exits meanwhile.
+    for count in [1, 100] {
+        let script = format!("for n in $(seq {count}); do echo line $n; sleep 0.005; done");
+        let (mesos, master) = (env!("CARGO_BIN_EXE_mesos"), cluster.address());
+        let line = format!("{mesos} execute --master={master} --role=eng --tty --command='{script}'");
+        let mut terminal = std::process::Command::new("script");
+        terminal.args(["-qec", &line, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut terminal = terminal.spawn().expect("`script` of util-linux");
+        let _input = terminal.stdin.take();
+        let done = terminal.wait_with_output().expect("it ends");
+        let shown = String::from_utf8_lossy(&done.stdout);
+        assert!(done.status.success(), "{shown}");
+        let numbers = shown.lines().filter_map(|it| it.trim().strip_prefix("line ")?.parse::<u32>().ok());
+        assert!(numbers.eq(1..=count), "{shown}");
+    }
 }

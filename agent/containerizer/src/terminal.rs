@@ -3,8 +3,10 @@
 //!
 //! It is a separate process, because the task must keep its terminal across agent restarts. A client that
 //! connects to its socket receives the pty master, for input and window size changes, followed by all
-//! subsequent output.
+//! subsequent output. A client that has read the beginning from the file connects to a second socket and sends
+//! its offset, so that it misses nothing in between.
 
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
@@ -13,6 +15,7 @@ use std::os::unix::fs::{PermissionsExt, fchown};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use mesos_api::v1::TtyInfo;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -26,6 +29,10 @@ use super::stdio::{Input, Output, Pty, open_pty};
 
 /// The name of the socket in its directory.
 const SOCKET: &str = "socket";
+/// The socket on which a client first sends the offset of the next byte that it wants, as a big-endian `u64`.
+const RESUME_SOCKET: &str = "resume";
+/// How much recent output is kept for clients that resume.
+const HISTORY_BYTES: usize = 1 << 20;
 const CHUNK_BYTES: usize = 32 << 10;
 /// The maximum backlog for a slow client. Beyond it the client is disconnected, because the task must not
 /// block on it.
@@ -47,8 +54,8 @@ pub(crate) struct Terminal {
 
 /// Returns the socket's path through the directory's file descriptor, because Unix socket paths are limited
 /// in length.
-fn socket_path(directory: &File) -> PathBuf {
-    format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()).into()
+fn socket_path(directory: &File, name: &str) -> PathBuf {
+    format!("/proc/self/fd/{}/{name}", directory.as_raw_fd()).into()
 }
 
 /// Opens a terminal and starts the process that serves it in `directory`. The output is also written to
@@ -62,8 +69,10 @@ pub(crate) fn start(
 ) -> io::Result<Terminal> {
     fs::create_dir_all(directory)?;
     fs::set_permissions(directory, fs::Permissions::from_mode(0o700))?;
-    let _ = fs::remove_file(directory.join(SOCKET));
-    let listener = UnixListener::bind(socket_path(&File::open(directory)?))?;
+    for socket in [SOCKET, RESUME_SOCKET] {
+        let _ = fs::remove_file(directory.join(socket));
+    }
+    let listener = UnixListener::bind(socket_path(&File::open(directory)?, SOCKET))?;
     let Pty { ours, theirs, path } = open_pty(size)?;
     if let Some(owner) = owner {
         fchown(&theirs, Some(owner.uid.as_raw()), Some(owner.gid.as_raw()))?;
@@ -80,8 +89,16 @@ pub(crate) fn start(
 }
 
 /// Attaches to the terminal that is served in `directory`. Blocks briefly.
-pub fn attach(directory: &Path) -> io::Result<(Input, Output)> {
-    let socket = UnixStream::connect(socket_path(&File::open(directory)?))?;
+///
+/// The output starts `offset` bytes after the terminal's first byte, but at most 1 MiB before its last. Without an
+/// offset, or if an older version started the terminal, it starts with the next byte.
+pub fn attach(directory: &Path, offset: Option<u64>) -> io::Result<(Input, Output)> {
+    let offset = offset.filter(|_| directory.join(RESUME_SOCKET).exists());
+    let name = if offset.is_some() { RESUME_SOCKET } else { SOCKET };
+    let mut socket = UnixStream::connect(socket_path(&File::open(directory)?, name))?;
+    if let Some(offset) = offset {
+        socket.write_all(&offset.to_be_bytes())?;
+    }
     let mut byte = [0];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut ancillary = RecvAncillaryBuffer::new(&mut space);
@@ -92,6 +109,33 @@ pub fn attach(directory: &Path) -> io::Result<(Input, Output)> {
     });
     let terminal = passed.next().ok_or_else(|| io::Error::other("the terminal has just been closed"))?;
     Ok((Input::terminal(terminal.into()), Output::one(OwnedFd::from(socket).into())))
+}
+
+/// The last `HISTORY_BYTES` of the output.
+#[derive(Default)]
+struct History {
+    bytes: VecDeque<u8>,
+    /// The offset of the first of `bytes` in the whole output.
+    start: u64,
+}
+
+impl History {
+    fn push(&mut self, bytes: &[u8]) {
+        self.bytes.extend(bytes);
+        let excess = self.bytes.len().saturating_sub(HISTORY_BYTES);
+        self.bytes.drain(..excess);
+        self.start += excess as u64;
+    }
+
+    /// Returns the output from `offset` on. A notice replaces what is no longer kept.
+    fn since(&self, offset: u64) -> Vec<u8> {
+        let notice = match self.start.saturating_sub(offset) {
+            0 => String::new(),
+            n => format!("\r\n[{n} bytes of output omitted; see `mesos logs`]\r\n"),
+        };
+        let skipped = usize::try_from(offset.saturating_sub(self.start)).unwrap_or(usize::MAX);
+        notice.bytes().chain(self.bytes.iter().skip(skipped).copied()).collect()
+    }
 }
 
 /// An attached client.
@@ -110,6 +154,16 @@ impl AttachedClient {
         sendmsg(&socket, &[IoSlice::new(&[0])], &mut ancillary, SendFlags::empty())?;
         socket.set_nonblocking(true)?;
         Ok(AttachedClient { socket, waiting: Vec::new() })
+    }
+
+    /// Accepts a client of `RESUME_SOCKET`, and queues the output that it has missed.
+    fn resume(mut socket: UnixStream, terminal: &File, history: &History) -> io::Result<AttachedClient> {
+        // Only the agent can connect, and it sends the offset at once.
+        socket.set_read_timeout(Some(Duration::from_secs(10)))?;
+        let mut offset = [0; 8];
+        socket.read_exact(&mut offset)?;
+        let waiting = history.since(u64::from_be_bytes(offset));
+        Ok(AttachedClient { waiting, ..AttachedClient::new(socket, terminal)? })
     }
 
     /// Buffers and sends output. Returns false if the client has disconnected or is too slow.
@@ -141,6 +195,7 @@ pub fn main() -> ExitCode {
         Ok(opened) => opened,
         Err(code) => return code,
     };
+    let Ok(resume_listener) = UnixListener::bind(RESUME_SOCKET) else { return ExitCode::FAILURE };
     // SAFETY: this process is single-threaded.
     match unsafe { fork() } {
         Ok(ForkResult::Parent { .. }) => return ExitCode::SUCCESS,
@@ -150,19 +205,21 @@ pub fn main() -> ExitCode {
     // A new process group avoids signals from the agent's terminal. Stay in the session, or the agent would
     // mistake this process for an orphan.
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
-    serve(terminal, log, &listener);
-    remove_socket();
+    serve(terminal, log, &listener, &resume_listener);
+    remove_sockets();
     ExitCode::SUCCESS
 }
 
 /// Copies output until the slave side of the terminal is closed.
-fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
+fn serve(mut terminal: File, mut log: File, listener: &UnixListener, resume_listener: &UnixListener) {
+    let mut history = History::default();
     let mut readers: Vec<AttachedClient> = Vec::new();
     let mut piece = vec![0; CHUNK_BYTES];
     loop {
         let mut polled = vec![
             PollFd::new(terminal.as_fd(), PollFlags::POLLIN),
             PollFd::new(listener.as_fd(), PollFlags::POLLIN),
+            PollFd::new(resume_listener.as_fd(), PollFlags::POLLIN),
         ];
         polled.extend(readers.iter().map(|reader| {
             let wants = if reader.waiting.is_empty() { PollFlags::empty() } else { PollFlags::POLLOUT };
@@ -172,7 +229,7 @@ fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
             continue;
         }
         let ready: Vec<_> = polled.iter().map(|it| it.revents().unwrap_or(PollFlags::POLLERR)).collect();
-        let mut attached = ready[2..].iter();
+        let mut attached = ready[3..].iter();
         readers.retain_mut(|reader| match attached.next() {
             Some(found) if found.intersects(PollFlags::POLLHUP | PollFlags::POLLERR) => false,
             Some(found) if found.contains(PollFlags::POLLOUT) => reader.write(&[]),
@@ -186,6 +243,7 @@ fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
                 Ok(n) => {
                     // On a full disk the output is lost, but the task keeps running.
                     let _ = log.write_all(&piece[..n]);
+                    history.push(&piece[..n]);
                     readers.retain_mut(|reader| reader.write(&piece[..n]));
                 }
             }
@@ -196,20 +254,74 @@ fn serve(mut terminal: File, mut log: File, listener: &UnixListener) {
         {
             readers.push(reader);
         }
+        if !ready[2].is_empty()
+            && let Ok((socket, _)) = resume_listener.accept()
+            && let Ok(reader) = AttachedClient::resume(socket, &terminal, &history)
+        {
+            readers.push(reader);
+        }
     }
     for AttachedClient { mut socket, waiting } in readers {
         let _ = socket.set_nonblocking(false);
-        let _ = socket.set_write_timeout(Some(std::time::Duration::from_secs(10)));
+        let _ = socket.set_write_timeout(Some(Duration::from_secs(10)));
         let _ = socket.write_all(&waiting);
     }
 }
 
-/// Removes the socket, its directory (the working directory), and any ancestors that become empty.
-fn remove_socket() {
-    let _ = fs::remove_file(SOCKET);
+/// Removes the sockets, their directory (the working directory), and any ancestors that become empty.
+fn remove_sockets() {
+    for socket in [SOCKET, RESUME_SOCKET] {
+        let _ = fs::remove_file(socket);
+    }
     let Ok(mut directory) = std::env::current_dir() else { return };
     while directory.file_name().is_some_and(|name| name != "terminals") && fs::remove_dir(&directory).is_ok()
     {
         directory.pop();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::stdio::ReadResult;
+
+    #[test]
+    fn history_keeps_the_end_of_the_output() {
+        let mut history = History::default();
+        history.push(b"one two");
+        assert_eq!((history.since(4), history.since(u64::MAX)), (b"two".to_vec(), Vec::new()));
+        history.push(&vec![b'.'; HISTORY_BYTES - 2]);
+        assert_eq!(history.since(5).len(), HISTORY_BYTES);
+        assert!(history.since(6).starts_with(b"o."));
+        assert!(history.since(0).starts_with(b"\r\n[5 bytes of output omitted; see `mesos logs`]\r\nwo."));
+    }
+
+    #[test]
+    fn a_client_resumes_at_its_offset() {
+        let directory = tempfile::tempdir().unwrap();
+        let [plain, resume] =
+            [SOCKET, RESUME_SOCKET].map(|it| UnixListener::bind(directory.path().join(it)).unwrap());
+        let Pty { ours, mut theirs, .. } = open_pty(SIZE).unwrap();
+        let (mut logged, log) = io::pipe().unwrap();
+        let server = std::thread::spawn(move || serve(ours, OwnedFd::from(log).into(), &plain, &resume));
+        theirs.write_all(b"read missed ").unwrap();
+        logged.read_exact(&mut [0; 12]).unwrap();
+
+        let outputs = [Some(5), None].map(|offset| attach(directory.path(), offset).unwrap().1);
+        theirs.write_all(b"new").unwrap();
+        logged.read_exact(&mut [0; 3]).unwrap();
+        drop(theirs);
+        server.join().unwrap();
+        let texts = outputs.map(|mut output| {
+            let mut text = Vec::new();
+            loop {
+                match output.read() {
+                    ReadResult::Output(data) | ReadResult::Errors(data) => text.extend(data),
+                    ReadResult::Nothing => {}
+                    ReadResult::End => return String::from_utf8(text).unwrap(),
+                }
+            }
+        });
+        assert_eq!(texts, ["missed new", "new"]);
     }
 }

@@ -44,6 +44,8 @@ enum ClientMessage {
     Attach {
         framework_id: String,
         task_id: String,
+        /// How many bytes of the output the client has already read from the file `stdout`.
+        offset: Option<u64>,
     },
     Input(String),
     EndInput,
@@ -227,7 +229,7 @@ impl Session {
         match serde_json::from_str(text) {
             Ok(
                 ClientMessage::Run { framework_id, task_id, .. }
-                | ClientMessage::Attach { framework_id, task_id },
+                | ClientMessage::Attach { framework_id, task_id, .. },
             ) if self.only.as_ref().is_some_and(|it| it.0.value != framework_id || it.1.value != task_id) => {
                 self.close_with(
                     &ServerMessage::Refused("the connection is for another task".to_owned()),
@@ -249,16 +251,16 @@ impl Session {
                     Err(_) => session.close_with(&ServerMessage::Refused("agent failed".to_owned()), ctx),
                 });
             }
-            Ok(ClientMessage::Attach { framework_id, task_id }) if self.input.is_none() => {
+            Ok(ClientMessage::Attach { framework_id, task_id, offset }) if self.input.is_none() => {
                 let (framework_id, task_id) = (FrameworkId::from(framework_id), TaskId::from(task_id));
                 let permissions = self.permissions.clone();
                 let found = ctx.dispatch(&self.agent, move |agent, _| {
                     agent.terminal_of_task(&framework_id, &task_id, &permissions)
                 });
                 let (attached, done) = Promise::new();
-                ctx.then(found, |session, found, ctx| {
+                ctx.then(found, move |session, found, ctx| {
                     let attaches = match found {
-                        Ok(Ok(AttachTarget::Console(console))) => session.attach(console, true, ctx),
+                        Ok(Ok(AttachTarget::Console(console))) => session.attach(console, true, offset, ctx),
                         Ok(Ok(AttachTarget::Session(_))) | Err(_) => return ctx.terminate_self(),
                         Ok(Err(refused)) => Future::ready(Err(refused)),
                     };
@@ -302,16 +304,18 @@ impl Session {
         Future::ready(())
     }
 
-    /// Attaches to a task's container for input, and also for output if `sees` is set.
+    /// Attaches to a task's container for input, and also for output if `sees` is set. For `offset`, see
+    /// [`terminal::attach`].
     pub(crate) fn attach(
         &mut self,
         console: Console,
         sees: bool,
+        offset: Option<u64>,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), Refused>> {
         let (promise, done) = Promise::new();
         let attached = ctx.blocking(move || match console {
-            Console::Terminal(directory) => terminal::attach(&directory),
+            Console::Terminal(directory) => terminal::attach(&directory, offset),
             Console::Docker(socket, id) => docker::attach(&socket, &id, sees).map_err(std::io::Error::other),
         });
         ctx.then(attached, move |session, attached, ctx| {

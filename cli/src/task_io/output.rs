@@ -123,6 +123,11 @@ impl Output {
         Ok(has_read)
     }
 
+    /// Returns how many bytes of `stdout` have been printed, unless the file has been rotated.
+    pub(crate) fn stdout_offset(&self) -> Option<u64> {
+        self.streams.iter().find(|it| it.name == "stdout" && it.generation == 0).map(|it| it.offset)
+    }
+
     /// Flushes buffered partial lines.
     pub(crate) fn finish(&mut self) {
         for stream in &mut self.streams {

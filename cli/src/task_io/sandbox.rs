@@ -262,8 +262,8 @@ impl Task {
     }
 
     /// Returns the request message that attaches to the task's terminal.
-    pub(crate) fn attach(&self) -> Value {
-        json!({ "attach": { "framework_id": self.framework_id, "task_id": self.id } })
+    pub(crate) fn attach(&self, offset: Option<u64>) -> Value {
+        json!({ "attach": { "framework_id": self.framework_id, "task_id": self.id, "offset": offset } })
     }
 
     fn agent(&self, client: &Client) -> anyhow::Result<HostPort> {

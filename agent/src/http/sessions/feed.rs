@@ -139,7 +139,7 @@ impl InputForwarder {
                         ))),
                         Ok(session) => {
                             let attached =
-                                session.dispatch(|it, ctx| it.attach(console, false, ctx)).flatten();
+                                session.dispatch(|it, ctx| it.attach(console, false, None, ctx)).flatten();
                             attached.map(|attached| attached.map(|()| (session, true)))
                         }
                     }

@@ -134,7 +134,7 @@ pub(super) fn attach_output(
     let Ok(session) = Session::start(String::new(), Permissions::default(), ctx) else {
         return Future::ready(unavailable());
     };
-    let attached = session.dispatch(|it, ctx| it.attach(console, true, ctx)).flatten();
+    let attached = session.dispatch(|it, ctx| it.attach(console, true, None, ctx)).flatten();
     attached.map(move |attached| match attached {
         Err((status, why)) => Response::text(status, why),
         Ok(()) => {

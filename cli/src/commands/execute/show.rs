@@ -10,12 +10,16 @@ use mesos_api::v1::{TaskState, TaskStatus};
 use mesos_batch::execute::Event;
 
 use crate::client::Client;
+use crate::output::now;
+use crate::task_io::session::SessionRefused;
 use crate::task_io::{
     Output, SessionOptions, StartAt, TASK_OUTPUT_FILES, Task, exec_session, retry_during_outage,
 };
 
 /// How often the output of running tasks is read.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
+/// How long after a task's exit its status update is expected at the latest.
+const EXIT_REPORT_SECS: f64 = 2.0;
 
 /// Returns whether this process may read from its terminal. A background job would be stopped by SIGTTIN.
 pub(super) fn is_in_foreground() -> bool {
@@ -35,6 +39,8 @@ pub(super) struct EventPrinter {
     running: BTreeMap<String, Output>,
     /// The error from reading a task's output, if any.
     problem: Option<String>,
+    /// Why the agent did not attach this terminal, and the Unix time at which to say so if the task has not ended.
+    attach_refusal: Option<(String, f64)>,
     /// The last line about an image pull.
     pull_progress: String,
 }
@@ -49,6 +55,7 @@ impl EventPrinter {
             launched: BTreeMap::new(),
             running: BTreeMap::new(),
             problem: None,
+            attach_refusal: None,
             pull_progress: String::new(),
         }
     }
@@ -59,6 +66,9 @@ impl EventPrinter {
             match events.recv_timeout(READ_INTERVAL) {
                 Ok(Some(event)) => self.on_event(event),
                 Err(RecvTimeoutError::Timeout) => {
+                    if let Some((why, _)) = self.attach_refusal.take_if(|(_, due)| *due < now()) {
+                        eprintln!("input is not forwarded to the task: {why}");
+                    }
                     for output in self.running.values_mut() {
                         // The agent may be restarting. Only an error in the final read is reported.
                         let _ = output.read(StartAt::Start);
@@ -119,7 +129,7 @@ impl EventPrinter {
                     let mut output = Output::new(sandbox, &TASK_OUTPUT_FILES).fail_on_closed_pipe();
                     output.label = (!self.is_one).then(|| id.to_owned());
                     if self.has_terminal && runs {
-                        return self.join(&task, output);
+                        return self.join(id, &task, output);
                     }
                     self.running.insert(id.to_owned(), output);
                 }
@@ -139,14 +149,20 @@ impl EventPrinter {
     }
 
     /// Attaches this terminal to the task until the task exits.
-    fn join(&mut self, task: &Task, mut written: Output) {
+    fn join(&mut self, id: &str, task: &Task, mut written: Output) {
         let options = SessionOptions { input: true, is_terminal: true, can_detach: false };
         // A shell has already printed its first prompt.
-        let joined = written
-            .read(StartAt::Start)
-            .and_then(|_| exec_session(&task.endpoints(&self.client)?, &task.attach(), options));
-        if let Err(error) = joined {
-            self.problem = Some(format!("{error:#}"));
+        let joined = written.read(StartAt::Start).and_then(|_| {
+            exec_session(&task.endpoints(&self.client)?, &task.attach(written.stdout_offset()), options)
+        });
+        match joined {
+            Ok(_) => {}
+            // A short task has exited by now, and the rest of its output is in the file.
+            Err(error) if error.is::<SessionRefused>() => {
+                self.running.insert(id.to_owned(), written);
+                self.attach_refusal = Some((format!("{error:#}"), now() + EXIT_REPORT_SECS));
+            }
+            Err(error) => self.problem = Some(format!("{error:#}")),
         }
     }
 }
