@@ -52,29 +52,6 @@ impl Allocator {
         Ok(())
     }
 
-    /// Adds a resource provider's resources to an agent. `used` is the part that frameworks already hold.
-    ///
-    /// # Errors
-    ///
-    /// Returns `UnknownAgent`, or `NotAllocated` or `InvalidRole` for an invalid entry in `used`.
-    pub fn add_resource_provider(
-        &mut self,
-        id: &AgentId,
-        total: &Resources,
-        used: &[(FrameworkId, Resources)],
-    ) -> Result<()> {
-        let agent = self.agent(id)?;
-        for (framework_id, resources) in used {
-            check_allocated(framework_id, id, resources)?;
-        }
-        self.forget_unused_names();
-        let total = self.agents[agent.0].total.clone() + total;
-        self.replace_total(agent, total);
-        self.hold_used(agent, used);
-        self.reconsider(agent);
-        Ok(())
-    }
-
     fn hold_used(&mut self, agent: AgentKey, used: &[(FrameworkId, Resources)]) {
         for (framework_id, resources) in used.iter().filter(|(_, resources)| !resources.is_empty()) {
             match self.framework_keys.get(framework_id) {

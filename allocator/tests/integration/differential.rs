@@ -332,10 +332,6 @@ impl AllocatorPair {
                 }
                 known
             }
-            "provider" => {
-                let used = option("used").map(crate::common::used);
-                naive.add_resource_provider(id, &resources(word(2)), used.as_slice())
-            }
             "unavailable" | "available" => naive.update_unavailability(id, word(0) == "unavailable"),
             "answer" => naive.answer_inverse_offer(id, word(2), word(3).parse().ok()),
             "pause" | "resume" => {

@@ -258,17 +258,6 @@ impl AllocatorFixture {
                 let conversion = Conversion { consumed: resources(word(2)), converted: resources(word(4)) };
                 self.allocator.update_available(&aid, &[conversion])
             }
-            // provider AGENT TOTAL [used=FRAMEWORK,ROLE,RESOURCES]: a resource provider of the agent
-            "provider" => {
-                let used = option("used").map(used);
-                let known = used.iter().map(|(framework, held)| (framework_id(framework), held.clone()));
-                let known: Vec<_> = known.collect();
-                let done = self.allocator.add_resource_provider(&aid, &resources(word(2)), &known);
-                if let Some((framework, held)) = used.filter(|_| done.is_ok()) {
-                    *self.held.entry((framework, id.to_owned())).or_default() += &held;
-                }
-                done
-            }
             "consumed" => {
                 let name = word(2).into();
                 let (held, used) =

@@ -147,15 +147,3 @@ fn offer_constraints_exclude_agents_and_can_change() {
         "#]],
     );
 }
-
-#[test]
-fn resources_of_a_provider_belong_to_its_agent() {
-    check(
-        "framework f role=r | agent a cpus:1;mem:64 | cycle | provider a disk:10;mem:100 | cycle | share r",
-        expect![[r#"
-            f <- a cpus:1; mem:64
-            f <- a mem:100; disk:10
-            r 1.0000
-        "#]],
-    );
-}

@@ -88,21 +88,6 @@ impl Naive {
         true
     }
 
-    /// Grows the agent's total. Frameworks already hold `used`.
-    pub(crate) fn add_resource_provider(
-        &mut self,
-        id: &str,
-        total: &Resources,
-        used: &[(String, Resources)],
-    ) -> Accepted {
-        let Some(agent) = self.agents.get_mut(id) else { return false };
-        agent.total += total;
-        for (framework, resources) in used {
-            self.hold(framework, id, resources);
-        }
-        true
-    }
-
     pub(crate) fn set_agent_active(&mut self, id: &str, active: bool) -> Accepted {
         self.agents.get_mut(id).map(|agent| agent.active = active).is_some()
     }

@@ -87,10 +87,6 @@ fn agents_change() -> impl Strategy<Value = String> {
         1 => agent().prop_map(|a| format!("deactivate_agent {a}")),
         2 => agent().prop_map(|a| format!("activate_agent {a}")),
         2 => (agent(), total()).prop_map(|(a, total)| format!("total {a} {total}")),
-        1 => (agent(), one_of(&["disk:50", "cpus:1;mem:100", "gpus:1"]))
-            .prop_map(|(a, total)| format!("provider {a} {total}")),
-        1 => (agent(), framework(), one_of(&["r,disk:20", "s,cpus:1;mem:50", "r/x,disk:50"]))
-            .prop_map(|(a, f, held)| format!("provider {a} cpus:1;mem:50;disk:50 used={f},{held}")),
         2 => (agent(), 0..3u8).prop_map(|(a, value)| format!("attribute {a} {value}")),
         1 => agent().prop_map(|a| format!("upgrade_agent {a}")),
         1 => one_of(&["all", "all", "h,a0", "a1,a2"]).prop_map(|it| format!("whitelist {it}")),
