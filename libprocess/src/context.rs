@@ -305,6 +305,12 @@ impl<P: Process> Context<P> {
         self.node.transport().is_some_and(|transport| transport.has_alias_at(peer))
     }
 
+    /// Returns why the node of `peer` has refused the latest attempt to connect, or why the TLS handshake with it has failed.
+    /// Returns `None` after any other outcome. Only the latest few refusals are kept, so call it in [`Process::exited`].
+    pub fn refusal_by(&self, peer: &Upid) -> Option<String> {
+        self.node.transport()?.refusal_by(peer)
+    }
+
     /// Like `link`, but forces a new connection. Use it when the current connection may be half-open.
     pub fn link_reconnect(&mut self, to: impl AsRef<Upid>) {
         self.node.link(&self.upid, to.as_ref(), true);

@@ -13,6 +13,7 @@ use crate::codec;
     message = "`{Self}` is not a message",
     label = "does not implement `libprocess::Message`",
     note = "add `#[derive(serde::Serialize, serde::Deserialize, libprocess::Message)]` to the type",
+    note = "a tuple, `Vec`, `Option` or `Result` has no wire name: wrap it in a struct, such as `struct Names(Vec<String>);`",
     note = "messages are sent and received by value: write `Ping`, not `&Ping`"
 )]
 pub trait Message: Send + Sized + 'static {

@@ -41,6 +41,8 @@ pub struct Detector {
     read: Option<Masters>,
     /// The last file or ZooKeeper error, kept so that it is logged only once.
     last_error: Option<String>,
+    /// The master that has most recently refused this node, and its reason.
+    refusal: Option<(Upid, String)>,
     /// The ZooKeeper leader currently being followed.
     announced: Option<Leader>,
     search: Search,
@@ -63,6 +65,7 @@ impl Detector {
             masters: masters.into(),
             read: None,
             last_error: None,
+            refusal: None,
             announced: None,
             search: Search::default(),
             wake: None,
@@ -100,7 +103,10 @@ impl Detector {
             let why = self.last_error.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             Some(format!("{} names no master{why}", self.masters))
         } else if !self.search.is_answered() {
-            Some(no_answer_from(&asked))
+            Some(match &self.refusal {
+                Some((master, why)) => format!("cannot connect to the master at {}: {why}", master.address()),
+                None => no_answer_from(&asked),
+            })
         } else if self.leader().is_none() && waited >= ELECTION_GRACE_PERIOD {
             Some(format!("masters answer, but none of {asked} leads: a quorum of masters must be running"))
         } else {
@@ -196,6 +202,7 @@ impl Detector {
 
     fn leader_is(&mut self, from: &Upid, message: LeaderIs, ctx: &mut Context<Self>) {
         let now = ctx.now();
+        self.refusal = None;
         // The response may come from a different address than the query was sent to.
         let asked = self.search.contenders().find(|asked| ctx.is_same_process(from, asked)).cloned();
         self.search.answered(asked.as_ref().unwrap_or(from), message, now, ctx.rng());
@@ -277,6 +284,8 @@ impl Process for Detector {
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        let earlier = self.refusal.take().filter(|(master, _)| master != pid);
+        self.refusal = ctx.refusal_by(pid).map(|why| (pid.clone(), why)).or(earlier);
         let now = ctx.now();
         self.search.lost(pid, now, ctx.rng());
         self.run_steps(ctx);

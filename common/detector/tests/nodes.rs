@@ -28,6 +28,11 @@ impl Watched {
         self.0.dispatch(|owner, _| owner.notifications.clone()).wait(DEADLINE).unwrap()
     }
 
+    /// The number of notifications since the first response. Until then, a sole master may be assumed to lead.
+    fn n_since_response(&self) -> usize {
+        self.notifications().iter().skip_while(|id| id.as_deref() == Some("")).count()
+    }
+
     /// The number of masters in the latest response.
     fn n_members(&self) -> usize {
         let detector = self.0.dispatch(|owner, _| owner.detector.clone()).wait(DEADLINE).unwrap().unwrap();
@@ -92,7 +97,7 @@ fn a_file_is_read_again() {
     };
     names("nobody:here");
     wait();
-    assert_eq!(watched.notifications().len(), 1);
+    assert_eq!(watched.n_since_response(), 1);
     names(&format!("{}\n", second.address()));
     eventually_ok(DEADLINE, "the second master is detected", || {
         let notifications = watched.notifications();
@@ -143,5 +148,5 @@ fn a_master_that_advertises_another_address_is_followed_by_that() {
     let two = leader(advertised, "two");
     contender.call(|it, ctx| it.report_leader(2, two, ctx));
     watched.follows(Some("two"));
-    assert_eq!((asked().1, watched.notifications().len()), (1, 2));
+    assert_eq!((asked().1, watched.n_since_response()), (1, 2));
 }

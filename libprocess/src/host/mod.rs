@@ -114,6 +114,11 @@ pub(crate) trait Transport: Send + Sync {
         false
     }
 
+    /// See [`Context::refusal_by`](crate::Context::refusal_by).
+    fn refusal_by(&self, _peer: &Upid) -> Option<String> {
+        None
+    }
+
     /// Notifies linked peers that a local process has exited.
     fn local_exited(&self, upid: &Upid, reason: &ExitReason);
 

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use actix_web::App;
 use actix_web::dev::{AppConfig, ServiceRequest};
 use bytes::BytesMut;
 use nix::errno::Errno;
-use nix::sys::socket::{Backlog, listen};
+use nix::sys::socket::{Backlog, Shutdown, listen, shutdown};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::sync::{mpsc, watch};
@@ -105,7 +106,12 @@ async fn accept(
         };
         let accepted = tokio::select! {
             accepted = next_client => accepted,
-            _ = stopping.wait_for(|stop| *stop) => return,
+            _ = stopping.wait_for(|stop| *stop) => {
+                // A child that another thread has forked keeps a copy of the socket until it execs. Unlike close(2),
+                // shutdown(2) frees the port for all copies.
+                let _ = shutdown(listener.as_raw_fd(), Shutdown::Both);
+                return;
+            }
         };
         let accepted = accepted.and_then(|(stream, peer)| {
             prepare(&stream);

@@ -136,23 +136,12 @@ impl Metrics {
 
     /// Returns the named counter, creating it if needed.
     pub fn counter(&self, name: &str) -> Counter {
-        self.counter_with(name, None)
-    }
-
-    /// Like `counter`, but snapshots also include the count, minimum, maximum and percentiles of its values
-    /// over the last `window`.
-    pub fn counter_with_window(&self, name: &str, window: Duration) -> Counter {
-        self.counter_with(name, Some(window))
-    }
-
-    fn counter_with(&self, name: &str, window: Option<Duration>) -> Counter {
         self.table.obtain(
             name,
             self.owner.as_ref(),
             |metric| if let Metric::Counter(counter) = metric { Some(counter) } else { None },
             || {
-                let history = window.map(|window| Recorder::new(&self.table, window));
-                let counter = Counter(Arc::new(CounterInner { value: AtomicI64::new(0), history }));
+                let counter = Counter(Arc::default());
                 (counter.clone(), Metric::Counter(counter))
             },
         )
@@ -223,14 +212,9 @@ impl Recorder {
     }
 }
 
-struct CounterInner {
-    value: AtomicI64,
-    history: Option<Recorder>,
-}
-
 /// An integer counter, normally only incremented.
 #[derive(Clone)]
-pub struct Counter(Arc<CounterInner>);
+pub struct Counter(Arc<AtomicI64>);
 
 impl Counter {
     /// Adds one.
@@ -240,23 +224,17 @@ impl Counter {
 
     /// Adds `n`.
     pub fn add(&self, n: i64) {
-        let value = self.0.value.fetch_add(n, Ordering::Relaxed).wrapping_add(n);
-        if let Some(history) = &self.0.history {
-            history.record(value as f64);
-        }
+        self.0.fetch_add(n, Ordering::Relaxed);
     }
 
     /// Resets the counter to zero.
     pub fn reset(&self) {
-        self.0.value.store(0, Ordering::Relaxed);
-        if let Some(history) = &self.0.history {
-            history.record(0.0);
-        }
+        self.0.store(0, Ordering::Relaxed);
     }
 
     /// Returns the current value.
     pub fn get(&self) -> i64 {
-        self.0.value.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed)
     }
 }
 

@@ -188,7 +188,7 @@ pub(super) fn take(table: &MetricTable, timeout: Option<Duration>) -> Future<Sna
             let recorder = match &entry.metric {
                 Metric::Counter(counter) => {
                     samples.push(sample(Kind::Counter, counter.get() as f64));
-                    counter.0.history.as_ref()
+                    None
                 }
                 Metric::Gauge(gauge) => {
                     samples.push(sample(Kind::Gauge, gauge.get()));

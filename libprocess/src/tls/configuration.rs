@@ -13,6 +13,7 @@ use tokio_rustls::rustls::{
     CipherSuite, ClientConfig, Error, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite,
     SupportedProtocolVersion,
 };
+use x509_parser::x509::X509Version;
 
 use super::verifier::PeerVerifier;
 use super::{CertificateSubject, Identity, Tls};
@@ -27,6 +28,10 @@ pub enum TlsError {
     Missing { path: PathBuf, what: &'static str },
     #[error("the certificate in `{certificate}` cannot be used with the key in `{key}`")]
     Unusable { certificate: PathBuf, key: PathBuf, source: Error },
+    #[error(
+        "the certificate in `{0}` has X.509 version 1; issue one with a subjectAltName extension, which has version 3"
+    )]
+    Version1(PathBuf),
     #[error("the CA certificates in `{path}` cannot be used")]
     InvalidCa { path: PathBuf, source: VerifierBuilderError },
     #[error(
@@ -60,6 +65,12 @@ impl Identity {
     }
 
     fn unusable(&self, source: Error) -> TlsError {
+        let is_version_1 = |der: &CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der).is_ok_and(|(_, it)| it.version() == X509Version::V1)
+        };
+        if certificates(&self.certificate).is_ok_and(|chain| chain.first().is_some_and(is_version_1)) {
+            return TlsError::Version1(self.certificate.clone());
+        }
         TlsError::Unusable { certificate: self.certificate.clone(), key: self.key.clone(), source }
     }
 }

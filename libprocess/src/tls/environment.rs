@@ -90,10 +90,13 @@ impl Variables {
             return Ok(None);
         }
         // A client needs only the CA. The legacy `SSL_CERT_FILE` does not count, since OpenSSL also reads it.
-        if let (None, Some(ca)) = (self.text("KEY_FILE"), self.text("CA_FILE"))
-            && self.0.get("CERT_FILE").is_none_or(|it| it.is_old)
-        {
-            return self.change(Tls::anonymous(Some(ca.into()))).map(Some);
+        if self.text("KEY_FILE").is_none() && self.0.get("CERT_FILE").is_none_or(|it| it.is_old) {
+            if let Some(ca) = self.text("CA_FILE") {
+                return self.change(Tls::anonymous(Some(ca.into()))).map(Some);
+            }
+            let expected = "the path of a PEM file, because LIBPROCESS_SSL_ENABLED is true; \
+                            a client without a certificate sets LIBPROCESS_SSL_CA_FILE instead";
+            return Err(EnvironmentError::new(&format!("{PREFIX}CERT_FILE"), "", expected));
         }
         self.change(Tls::unverified(self.path("CERT_FILE")?, self.path("KEY_FILE")?)).map(Some)
     }
@@ -187,6 +190,7 @@ mod tests {
     fn an_error_names_the_variable() {
         let enabled = ("LIBPROCESS_SSL_ENABLED", "true");
         assert!(tls(&[enabled]).unwrap_err().to_string().starts_with("LIBPROCESS_SSL_CERT_FILE"));
+        assert!(tls(&[enabled]).unwrap_err().to_string().contains("sets LIBPROCESS_SSL_CA_FILE instead"));
         let wrong = [("LIBPROCESS_SSL_ENABLED", "on")];
         assert_eq!(
             tls(&wrong).unwrap_err().to_string(),

@@ -1,9 +1,12 @@
 //! The subject of an X.509 certificate, and verification of its names against a peer's address.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::ffi::CStr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use nix::libc;
+use nix::sys::socket::{SockaddrLike, SockaddrStorage};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -77,16 +80,17 @@ impl CertificateSubject {
     }
 
     /// Returns whether the certificate is valid for `ip`: it lists the address, lists a hostname that
-    /// resolves to it, or lists no DNS or IP names at all.
+    /// resolves to it, has a wildcard for the name that reverse DNS gives it, or lists no DNS or IP names at all.
     pub(super) async fn matches_address(&self, ip: IpAddr, found: &HostnameCache) -> bool {
         let is_driver = self.addresses.is_empty() && self.hosts.is_empty();
         if is_driver || self.addresses.contains(&ip) || found.is_one_of(ip, &self.hosts) {
             return true;
         }
-        for hosts in self.hosts.chunks(CONCURRENT_LOOKUPS) {
+        let (wildcards, hosts): (Vec<_>, Vec<_>) = self.hosts.iter().partition(|it| it.starts_with("*."));
+        for hosts in hosts.chunks(CONCURRENT_LOOKUPS) {
             let mut lookups = JoinSet::new();
             for host in hosts {
-                lookups.spawn(has_address(host.clone(), ip));
+                lookups.spawn(has_address(String::clone(host), ip));
             }
             while let Some(named) = lookups.join_next().await {
                 if let Ok(Some(host)) = named {
@@ -94,6 +98,15 @@ impl CertificateSubject {
                     return true;
                 }
             }
+        }
+        if !wildcards.is_empty()
+            && let Ok(Some(name)) = tokio::task::spawn_blocking(move || reverse_lookup(ip)).await
+            && let Some(wildcard) = wildcards.into_iter().find(|it| covers(it, &name))
+            // The owner of an address chooses its PTR record, so the name must lead back to the address.
+            && has_address(name, ip).await.is_some()
+        {
+            found.add(ip, wildcard.clone());
+            return true;
         }
         false
     }
@@ -112,6 +125,32 @@ async fn has_address(host: String, ip: IpAddr) -> Option<String> {
     is_there.then_some(host)
 }
 
+/// Returns whether a name such as `*.example.org` stands for `host`. The `*` is exactly one label (RFC 9525, section 6.3).
+fn covers(wildcard: &str, host: &str) -> bool {
+    let domains = wildcard.strip_prefix("*.").zip(host.split_once('.'));
+    domains.is_some_and(|(wanted, (label, domain))| !label.is_empty() && domain.eq_ignore_ascii_case(wanted))
+}
+
+/// Returns the hostname of an address. Blocks. See getnameinfo(3).
+fn reverse_lookup(ip: IpAddr) -> Option<String> {
+    let address = SockaddrStorage::from(SocketAddr::new(ip, 0));
+    let mut name = [0_u8; libc::NI_MAXHOST as usize];
+    // SAFETY: each pointer is valid for the length that follows it, and no service name is requested.
+    let status = unsafe {
+        libc::getnameinfo(
+            address.as_ptr(),
+            address.len(),
+            name.as_mut_ptr().cast(),
+            libc::NI_MAXHOST,
+            std::ptr::null_mut(),
+            0,
+            libc::NI_NAMEREQD,
+        )
+    };
+    let name = CStr::from_bytes_until_nul(&name).ok().filter(|_| status == 0)?;
+    name.to_str().ok().map(str::to_owned)
+}
+
 fn address(bytes: &[u8]) -> Option<IpAddr> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
     v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
@@ -122,6 +161,16 @@ mod tests {
     use rcgen::{CertificateParams, KeyPair};
 
     use super::*;
+
+    #[test]
+    fn a_wildcard_stands_for_one_label() {
+        let hosts =
+            ["m1.example.org", "m1.Example.ORG", "example.org", "a.m1.example.org", "m1.example.org.evil"];
+        assert_eq!(hosts.map(|host| covers("*.example.org", host)), [true, true, false, false, false]);
+        assert!(
+            reverse_lookup(IpAddr::from([127, 0, 0, 1])).is_some_and(|name| name.starts_with("localhost"))
+        );
+    }
 
     #[tokio::test]
     async fn certificate_matches_only_its_listed_addresses() {

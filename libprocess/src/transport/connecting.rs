@@ -59,6 +59,21 @@ impl TcpTransport {
         });
     }
 
+    fn record_refusal(&self, address: Address, error: Option<&ConnectError>) {
+        const REFUSALS_MAX: usize = 16;
+        let mut refusals = self.refusals.lock();
+        refusals.retain(|(other, _)| *other != address);
+        let why = match error {
+            Some(ConnectError::Refused(why)) => quoted(why).to_string(),
+            Some(error @ ConnectError::Insecure(_)) => error.to_string(),
+            _ => return,
+        };
+        if refusals.len() == REFUSALS_MAX {
+            refusals.pop_front();
+        }
+        refusals.push_back((address, why));
+    }
+
     async fn connect(self: Arc<Self>, peer: &Arc<Peer>, attempt: u64) {
         let address = peer.address;
         // Always succeeds, because the semaphore is never closed.
@@ -66,7 +81,9 @@ impl TcpTransport {
         let error = if self.apache.contains(address) && !peer.is_native() {
             None
         } else {
-            match handshake::connect(address, &self).await {
+            let connected = handshake::connect(address, &self).await;
+            self.record_refusal(address, connected.as_ref().err());
+            match connected {
                 Ok((stream, opened)) => {
                     drop(permit);
                     let connection = Connection::new(address, &opened, false, self.peer_policy());

@@ -24,7 +24,7 @@ mod proof;
 mod reading;
 mod wire;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
@@ -154,6 +154,8 @@ pub(crate) struct TcpTransport {
     watchers: Mutex<HashMap<Box<str>, Connections>>,
     /// The peers treated as Apache libprocess nodes.
     apache: RecentAddresses,
+    /// The peers that refused the latest attempt to connect, oldest first, with their reasons.
+    refusals: Mutex<VecDeque<(Address, String)>>,
     attempts: Semaphore,
     forwarded: Arc<Semaphore>,
     idle: idle::IdleConnections,
@@ -189,6 +191,7 @@ impl TcpTransport {
             links: Mutex::default(),
             watchers: Mutex::default(),
             apache: RecentAddresses::default(),
+            refusals: Mutex::default(),
             attempts: Semaphore::new(MAX_ATTEMPTS),
             forwarded: Arc::new(Semaphore::new(MAX_FORWARDED)),
             idle: idle::IdleConnections::default(),
@@ -404,6 +407,14 @@ impl Transport for TcpTransport {
 
     fn has_alias_at(&self, peer: &Upid) -> bool {
         self.peers.read().known.get(&peer.address()).is_some_and(|peer| peer.has_assigned_alias())
+    }
+
+    fn refusal_by(&self, peer: &Upid) -> Option<String> {
+        self.refusals
+            .lock()
+            .iter()
+            .find(|(address, _)| *address == peer.address())
+            .map(|(_, why)| why.clone())
     }
 
     fn local_exited(&self, upid: &Upid, reason: &ExitReason) {
