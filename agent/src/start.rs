@@ -65,6 +65,14 @@ pub enum StartError {
     /// `--attributes` is invalid.
     #[error("--attributes")]
     Attributes(#[from] mesos_api::attributes::AttributeError),
+    /// A hook has returned text that cannot be parsed.
+    #[error("the hook `{hook}` has returned an invalid value")]
+    Hook {
+        /// The name of the hook's method.
+        hook: &'static str,
+        /// Why the value is invalid.
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
     /// `--isolation` is invalid.
     #[error(transparent)]
     Isolation(#[from] IsolationError),
@@ -443,8 +451,15 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
     if *flags.registration_backoff_factor > BACKOFF_FACTOR_MAX {
         return refused("registration_backoff_factor", "it must be at most 1mins");
     }
-    if flags.executor_reregistration_retry_interval.as_ref().is_some_and(|it| it.is_zero()) {
-        return refused("executor_reregistration_retry_interval", "it must be more than 0secs");
+    let periods = [
+        ("container_disk_watch_interval", Some(flags.disk.container_disk_watch_interval)),
+        ("container_ports_watch_interval", Some(flags.container_ports_watch_interval)),
+        ("disk_watch_interval", Some(flags.disk_watch_interval)),
+        ("executor_reregistration_retry_interval", flags.executor_reregistration_retry_interval),
+        ("oversubscribed_resources_interval", Some(flags.oversubscription.oversubscribed_resources_interval)),
+    ];
+    if let Some((flag, _)) = periods.iter().find(|(_, period)| period.is_some_and(|it| it.is_zero())) {
+        return refused(flag, "it must be more than 0secs");
     }
     let invalid = |flag| move |error: ConfigError| StartError::Flag { flag, reason: error.to_string() };
     let (estimator, controller) =

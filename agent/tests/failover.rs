@@ -68,6 +68,10 @@ struct FailoverFixture {
 
 impl FailoverFixture {
     fn new(backoff: Duration) -> FailoverFixture {
+        FailoverFixture::with_credential(backoff, None)
+    }
+
+    fn with_credential(backoff: Duration, credential: Option<std::path::PathBuf>) -> FailoverFixture {
         let masters = [Master::new(), Master::new()];
         let node = Node::builder().listen("127.0.0.1:0").delegate("slave(1)").start().unwrap();
         let work_dir = tempfile::tempdir().unwrap();
@@ -76,6 +80,7 @@ impl FailoverFixture {
         flags.launcher = env!("CARGO_BIN_EXE_agent-test-helper").into();
         flags.resources = Some("cpus:1;mem:64".into());
         flags.registration_backoff_factor = backoff.into();
+        flags.security.credential = credential;
         let agent = mesos_agent::start(&node, flags).unwrap();
         FailoverFixture { masters, node, agent, _work_dir: work_dir }
     }
@@ -110,6 +115,19 @@ fn agent_waits_for_a_leader_and_reregisters_immediately_after_failover() {
     assert_eq!((one.attempts(), two.attempts()), (1, 1));
     two.send(PingSlaveMessage { connected: true });
     two.until("it is still there", |it| it.pongs == 1);
+}
+
+#[test]
+fn agent_authenticates_again_if_its_registrations_are_ignored() {
+    let credential = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&credential, r#"{"principal":"node","secret":"s"}"#).unwrap();
+    let stage = FailoverFixture::with_credential(Duration::ZERO, Some(credential.path().into()));
+    let master = &stage.masters[0];
+    master.get(|it| it.silent = true);
+    master.reports_leader(1, Some(master));
+    master.until("a second authentication", |it| it.registrations >= 3 && it.authentications >= 2);
+    master.get(|it| it.silent = false);
+    until_registered(&stage.node, true);
 }
 
 #[test]

@@ -24,6 +24,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(75);
 const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Minimum backoff. Applies even with `--registration_backoff_factor=0secs`.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// After this many unanswered registrations, the agent authenticates again. The master drops an authentication when its
+/// own link to the agent breaks or when an earlier attempt arrives late, and then ignores the agent without telling it.
+const ATTEMPTS_PER_AUTHENTICATION: u32 = 3;
 /// Rate limit for log lines about ignored messages from senders other than the master.
 const UNKNOWN_SENDER_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Rate limit for log lines about an unresponsive master.
@@ -161,6 +164,9 @@ impl Agent {
     pub(super) fn attempt_after(&mut self, wait: Duration, backoff: Backoff, ctx: &mut Context<Self>) {
         let timer = ctx.delay(wait, move |agent, ctx| {
             if agent.state == AgentState::Disconnected {
+                if backoff.attempts() > 0 && backoff.attempts().is_multiple_of(ATTEMPTS_PER_AUTHENTICATION) {
+                    agent.registration.authenticated_with = None;
+                }
                 agent.register(backoff, ctx);
             }
         });
@@ -450,6 +456,7 @@ impl Agent {
     pub(super) fn master_lost(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
         self.master_responsive(pid, ctx);
         if self.registration.leader() == Some(pid) && self.state == AgentState::Disconnected {
+            self.registration.authenticated_with = None;
             // If there is a detector, it logs this.
             self.log_unresponsive(self.registration.follower.detector().is_none(), ctx);
         }

@@ -1,5 +1,7 @@
 //! Applies hooks to the agent's resources and attributes.
 
+use std::error::Error;
+
 use mesos_api::hooks::Hooks;
 use mesos_api::resources::{Name, Resources};
 use mesos_api::v1::AgentInfo;
@@ -13,17 +15,21 @@ use crate::start::StartError;
 /// Fails if a hook's output is not in the syntax of `--resources` or `--attributes`.
 pub(crate) fn apply_hooks(info: &mut AgentInfo, hooks: &Hooks, default_role: &str) -> Result<(), StartError> {
     for text in hooks.agent_resources(info) {
-        let added = Resources::parse(&text, default_role)?;
+        let added = Resources::parse(&text, default_role).map_err(invalid("agent_resources"))?;
         let is_replaced = |name: &Name| added.iter().any(|entry| entry.name() == name);
         let kept = Resources::from_checked(&info.resources).filter(|entry| !is_replaced(entry.name()));
         info.resources = (kept + &added).to_messages();
     }
     for text in hooks.agent_attributes(info) {
-        let added = mesos_api::attributes::parse(&text)?;
+        let added = mesos_api::attributes::parse(&text).map_err(invalid("agent_attributes"))?;
         info.attributes.retain(|old| added.iter().all(|new| new.name != old.name));
         info.attributes.extend(added);
     }
     Ok(())
+}
+
+fn invalid<E: Error + Send + Sync + 'static>(hook: &'static str) -> impl FnOnce(E) -> StartError {
+    move |error| StartError::Hook { hook, source: Box::new(error) }
 }
 
 #[cfg(test)]
@@ -58,6 +64,9 @@ mod tests {
         let names: Vec<_> = info.attributes.iter().map(|it| it.name.as_str()).collect();
         assert_eq!(names, ["size", "rack"]);
         hooks.add(Licenses("licenses"));
-        assert!(apply_hooks(&mut info, &hooks, "*").is_err());
+        assert!(matches!(
+            apply_hooks(&mut info, &hooks, "*"),
+            Err(StartError::Hook { hook: "agent_resources", .. })
+        ));
     }
 }

@@ -61,9 +61,11 @@ impl Workload {
         let (state, reason, message) = match self.rebooted {
             // TASK_DROPPED would imply that the task never ran.
             true => (state_or_lost(info, TaskState::TaskGone), Reason::AgentRestarted, REBOOTED),
-            false => {
-                (dropped(info), Reason::Reconciliation, "the task never reached this agent, or is long over")
-            }
+            false => (
+                dropped(info),
+                Reason::Reconciliation,
+                "the task is not running: the agent never received it, or no longer remembers its end",
+            ),
         };
         for status in &reconciliation.statuses {
             let known =

@@ -20,6 +20,7 @@ pub struct FakeMaster {
     pub agent: Option<Upid>,
     pub updates: Vec<StatusUpdate>,
     pub exited: Vec<ExitedExecutorMessage>,
+    pub authentications: usize,
     pub registrations: usize,
     pub reregistrations: Vec<ReregisterSlaveMessage>,
     pub unregistered: bool,
@@ -35,6 +36,10 @@ pub struct FakeMaster {
 impl Process for FakeMaster {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         self.acknowledge = true;
+        ctx.install(|master: &mut FakeMaster, _: AuthenticateMessage, ctx: &mut Context<_>| {
+            master.authentications += 1;
+            ctx.reply(AuthenticationCompletedMessage {});
+        });
         ctx.install(|master: &mut FakeMaster, from: &Upid, _: RegisterSlaveMessage, ctx: &mut Context<_>| {
             master.agent = Some(from.clone());
             master.registrations += 1;

@@ -294,7 +294,7 @@ fn tasks_that_only_the_master_knows_are_reported_as_lost() {
             launch c1 t
             after 60s Registration
         reconcile
-            store lost TASK_LOST REASON_RECONCILIATION "the task never reached this agent, or is long over"
+            store lost TASK_LOST REASON_RECONCILIATION "the task is not running: the agent never received it, or no longer remembers its end"
     "#]]);
     let message = scenario.workload.reregistration();
     assert_eq!(message.tasks.len(), 1);
