@@ -119,7 +119,7 @@ pub struct Flags {
     /// Display name of the cluster.
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// Hostname to advertise. Defaults to the IP address.
+    /// Hostname to advertise. Defaults to the IP address, or to this machine's name in a certificate that has no address.
     #[arg(long, value_name = "NAME")]
     pub hostname: Option<String>,
     /// The fault domain of this master: {"fault_domain":{"region":{"name":"r"},"zone":{"name":"z"}}}.
@@ -344,8 +344,13 @@ impl Flags {
         if let Some(timeout) = self.agent_reregister_timeout.filter(|it| **it < MIN_RECOVERY_TIMEOUT) {
             return invalid("agent_reregister_timeout", timeout.to_string(), "it is at least 6secs");
         }
-        if self.offer_timeout.is_some_and(|it| it.is_zero()) {
-            return invalid("offer_timeout", "0ns".into(), "it must be greater than zero");
+        let periods = [
+            ("allocation_interval", Some(self.allocation_interval)),
+            ("offer_timeout", self.offer_timeout),
+            ("registry_gc_interval", Some(self.registry_gc_interval)),
+        ];
+        if let Some((name, _)) = periods.iter().find(|(_, period)| period.is_some_and(|it| it.is_zero())) {
+            return invalid(name, "0ns".into(), "it must be greater than zero");
         }
         for role in &self.roles {
             if let Err(error) = mesos_api::roles::validate(role) {

@@ -58,6 +58,21 @@ pub struct Handle {
     audit: AuditLog,
 }
 
+/// The clone's [`fatal`](Handle::fatal) is abandoned, because a future has only one consumer.
+impl Clone for Handle {
+    fn clone(&self) -> Handle {
+        Handle {
+            pid: self.pid.clone(),
+            contender: self.contender.clone(),
+            info: self.info.clone(),
+            fatal: libprocess::Promise::new().1,
+            work_dir: self.work_dir.clone(),
+            guard: self.guard.clone(),
+            audit: self.audit.clone(),
+        }
+    }
+}
+
 impl Handle {
     /// Authenticates and audits the requests of another node of this program, as for the master's own node.
     pub fn protect(&self, node: &Node) {

@@ -1,6 +1,7 @@
 //! `mesos status`: a two-line cluster summary, followed by any problems.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
@@ -17,6 +18,9 @@ use crate::problems::{self, Problem, facts};
 
 /// The exit code if there are problems.
 const EXIT_PROBLEMS: u8 = 8;
+/// How often a new leader is asked again, and after how many seconds the wait is mentioned.
+const SETTLING_INTERVAL: Duration = Duration::from_millis(200);
+const SETTLING_QUIET_SECS: f64 = 2.0;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -27,7 +31,8 @@ const EXIT_PROBLEMS: u8 = 8;
 
 Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers or leads.
 Exits with 3 if the filter names an app, pod or job that does not exist.
-An event that is more than a minute old is listed with `-`, and does not count.")]
+An event that is more than a minute old is listed with `-`, and does not count.
+Right after an election, the answer can take up to 15 seconds.")]
 pub(crate) struct StatusFlags {
     /// Filter problems by words and terms such as app:web, state:unreachable or not:state:failed.
     #[arg(value_name = "FILTER")]
@@ -56,7 +61,7 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
             Ok(WatchFrame { whole, delta })
         });
     }
-    let report = Report::ask(&client, &filter).map_err(|error| explain_no_leader(&client, error))?;
+    let report = Report::settled(&client, &filter).map_err(|error| explain_no_leader(&client, error))?;
     check_workloads(&client, &filter, &report.found)?;
     print(&report.text(&client, is_json)?);
     Ok(if report.current().is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
@@ -120,10 +125,29 @@ struct Report {
 
 impl Report {
     fn ask(client: &Client, filter: &str) -> anyhow::Result<Report> {
-        let problems = client.get(&with_query("/views/problems", &[("filter", filter), ("rows", "1000")]))?;
+        // In this order, a summary that is not `settling` vouches for the problems.
         let summary = client.get("/views/summary")?;
+        let problems = client.get(&with_query("/views/problems", &[("filter", filter), ("rows", "1000")]))?;
         let found = client.parse::<Page<Problem>>(&problems)?.rows;
         Ok(Report { summary, problems, found })
+    }
+
+    /// Like `ask`, but waits while a new leader knows of no problem only because it is new.
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+    fn settled(client: &Client, filter: &str) -> anyhow::Result<Report> {
+        let mut mention_at = Some(now() + SETTLING_QUIET_SECS);
+        loop {
+            let report = Report::ask(client, filter)?;
+            if !report.current().is_empty() || !client.parse::<Summary>(&report.summary)?.settling {
+                return Ok(report);
+            }
+            if mention_at.take_if(|at| now() > *at).is_some() {
+                eprintln!(
+                    "waiting: the leader is new, and has not confirmed the state of all agents and apps yet"
+                );
+            }
+            std::thread::sleep(SETTLING_INTERVAL);
+        }
     }
 
     /// The problems that make the cluster unhealthy.

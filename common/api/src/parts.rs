@@ -30,7 +30,9 @@ impl<T: ?Sized> Extensions<T> {
     pub fn ask<A>(&self, ask: impl Fn(&T) -> A) -> impl Iterator<Item = Option<A>> {
         self.0.iter().map(move |part| {
             let answer = catch_unwind(AssertUnwindSafe(|| ask(part)));
-            answer.inspect_err(|_| tracing::error!("an extension panicked")).ok()
+            answer
+                .inspect_err(|_| tracing::error!(kind = std::any::type_name::<T>(), "an extension panicked"))
+                .ok()
         })
     }
 }

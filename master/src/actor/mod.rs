@@ -132,6 +132,8 @@ pub struct Master {
     pub(crate) leadership: Option<Leadership>,
     /// Why the latest scheduled backup failed, for display.
     pub(crate) backup_failure: Option<String>,
+    /// Why the leader is not announced in ZooKeeper, for display.
+    pub(crate) announcement_failure: Option<String>,
     pub(crate) reports: imbl::OrdMap<mesos_api::v1::FrameworkId, reports::Report>,
     pub(crate) gate: LeaseGate,
     /// The nodes whose certificate requests are being processed.
@@ -437,6 +439,7 @@ impl Master {
             leads: false,
             leadership: None,
             backup_failure: None,
+            announcement_failure: None,
             reports: imbl::OrdMap::new(),
             gate: LeaseGate::new(lease),
             certificate_requests: Default::default(),

@@ -27,6 +27,8 @@ pub(crate) struct Report {
     /// Each problem with the monotonic time since which it has been reported without progress.
     pub(crate) problems: Arc<Vec<(WorkloadProblem, Time)>>,
     n_unanswered: u32,
+    /// Whether the scheduler has answered this leader at least once.
+    pub(crate) is_received: bool,
 }
 
 impl Report {
@@ -43,8 +45,8 @@ impl Report {
             (problem, since)
         };
         let problems: Arc<Vec<_>> = Arc::new(problems.into_iter().map(with_start).collect());
-        let has_changed = self.is_stale() || problems != self.problems;
-        *self = Report { problems, n_unanswered: 0 };
+        let has_changed = self.is_stale() || !self.is_received || problems != self.problems;
+        *self = Report { problems, n_unanswered: 0, is_received: true };
         has_changed
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use libprocess::{Context, Process, Promise};
+use libprocess::{Context, Deferred, Process, Promise};
 use mesos_api::v1::MasterInfo;
 use mesos_detector::zookeeper::{Address, Error, Member, Session, members};
 use mesos_detector::{HostPort, Leader};
@@ -31,6 +31,8 @@ pub(crate) struct Announcer {
     children: Option<Children>,
     /// The last error, so that a repeated error is logged only once.
     problem: Option<String>,
+    /// Receives every error, and `None` once the errors have stopped.
+    on_failure: Deferred<Option<String>>,
     /// Set while [`Announcer::withdraw`] waits for the current poll.
     withdrawn: Option<Promise<()>>,
 }
@@ -54,9 +56,21 @@ struct Children {
 }
 
 impl Announcer {
-    pub(crate) fn new(address: Address, timeout: Duration, lease: Lease) -> Announcer {
+    pub(crate) fn new(
+        address: Address,
+        timeout: Duration,
+        lease: Lease,
+        on_failure: Deferred<Option<String>>,
+    ) -> Announcer {
         let children = Children { address, timeout, session: None, own: None, is_done: false };
-        Announcer { lease, wanted: None, children: Some(children), problem: None, withdrawn: None }
+        Announcer {
+            lease,
+            wanted: None,
+            children: Some(children),
+            problem: None,
+            on_failure,
+            withdrawn: None,
+        }
     }
 
     pub(crate) fn set_announcement(&mut self, wanted: Option<Announcement>) {
@@ -97,6 +111,9 @@ impl Announcer {
             };
             if let Some(problem) = problem.as_ref().filter(|it| this.problem.as_ref() != Some(it)) {
                 tracing::error!(problem, "the leader cannot be announced in ZooKeeper; retrying");
+            }
+            if problem.is_some() || this.problem.is_some() {
+                this.on_failure.call(problem.clone());
             }
             this.problem = problem;
             ctx.delay(wait, Self::poll);

@@ -135,7 +135,15 @@ impl Contender {
         ctx.link(&registrar);
         self.registrar = Some(registrar.clone());
         if let Some((address, timeout)) = self.template.zookeeper.clone() {
-            match ctx.spawn("announcer", Announcer::new(address, timeout, self.lease.clone())) {
+            let on_failure = ctx.defer(|this: &mut Contender, failure: Option<String>, _| {
+                if let Some(master) = &this.master {
+                    master.call(move |master, _| {
+                        master.announcement_failure = failure;
+                        master.version += 1;
+                    });
+                }
+            });
+            match ctx.spawn("announcer", Announcer::new(address, timeout, self.lease.clone(), on_failure)) {
                 Ok(pid) => self.announcer = Some(pid),
                 Err(error) => return self.fail(format!("the announcer cannot be started: {error}"), ctx),
             }

@@ -188,6 +188,12 @@ fn nothing_is_running_on_a_silent_agent() {
     it.run(&["jobs", "add", "long", &format!("--command={}", unique_sleep())]);
     it.run(&["jobs", "run", "long"]);
     eventually(SOON, "both run", || get_json(port, "/views/summary")["states"]["running"] == 2);
+    // The master learns a task's latest state before the agent has sent the scheduler that update.
+    eventually(SOON, "both schedulers know it", || {
+        get_json(it.service_port, "/v2/apps/web")["app"]["tasksRunning"] == 1
+            && get_json(it.service_port, "/v1/jobs/long?embed=activeRuns")["activeRuns"][0]["status"]
+                == "ACTIVE"
+    });
     it.cluster.agent.signal("-STOP");
     wait_for_problem(&masters, "App /web is on an absent agent  0 of 1 up");
     wait_for_problem(&masters, "Job long is on an absent agent");

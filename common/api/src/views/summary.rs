@@ -23,6 +23,9 @@ pub struct Summary {
     pub trusted_networks: Vec<String>,
     /// Number of rows in `/views/problems`.
     pub problems: usize,
+    /// Whether the leader is so new that it may not report all problems yet. This lasts at most 15 seconds.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub settling: bool,
     /// Number of registered and recovering agents.
     pub agents: usize,
     /// Number of unreachable agents.

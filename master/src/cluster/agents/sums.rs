@@ -21,6 +21,10 @@ pub(crate) struct AgentTotals {
     pub n_disconnected: i128,
     pub n_inactive: i128,
     pub n_unhealthy: i128,
+    /// These three let the periodic search for problems skip its scans of all agents.
+    pub n_with_full_disks: i128,
+    pub n_with_shortfall: i128,
+    pub n_with_volumes: i128,
 }
 
 impl AgentTotals {
@@ -37,6 +41,9 @@ impl AgentTotals {
         self.n_disconnected += sign * i128::from(!agent.connected);
         self.n_inactive += sign * i128::from(!agent.active);
         self.n_unhealthy += sign * i128::from(!agent.is_healthy());
+        self.n_with_full_disks += sign * i128::from(!agent.full_disks.is_empty());
+        self.n_with_shortfall += sign * i128::from(!agent.shortfall.is_empty());
+        self.n_with_volumes += sign * i128::from(agent.total.iter().any(|it| it.is_persistent_volume()));
     }
 
     /// Modifies a framework's usage on an agent. The totals are updated from the old and new usage rather

@@ -16,6 +16,12 @@ pub(crate) fn stored_schedulers(store: &Entries) -> impl Iterator<Item = (Framew
     })
 }
 
+/// Returns whether `store` has apps or pods, although their scheduler has never registered.
+pub(crate) fn has_unscheduled_services(store: &Entries) -> bool {
+    let [workloads, _, definitions] = STORED[0];
+    !has_scheduler(store, workloads) && !store.list(definitions).entries.is_empty()
+}
+
 /// Returns whether the scheduler of `workloads` has stored its framework ID in `store`.
 pub(crate) fn has_scheduler(store: &Entries, workloads: &str) -> bool {
     STORED

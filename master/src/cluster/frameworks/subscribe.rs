@@ -399,14 +399,12 @@ impl Cluster {
         let tasks: Vec<_> = framework.tasks.values().cloned().collect();
         let lost: Vec<_> = framework.unreachable_tasks.iter().cloned().collect();
         for task in tasks {
-            let update = self.master_update(
-                id,
-                &task,
-                TaskState::TaskKilled,
-                Reason::FrameworkRemoved,
-                message.clone(),
-            );
-            self.update_task(id, &task.task_id, &update);
+            // A scheduler that aborts because a task has failed leaves that update unacknowledged. Keep its reason.
+            if !task.state().is_terminal() {
+                let (state, reason) = (TaskState::TaskKilled, Reason::FrameworkRemoved);
+                let update = self.master_update(id, &task, state, reason, message.clone());
+                self.update_task(id, &task.task_id, &update);
+            }
             self.remove_task(id, &task.task_id);
         }
         for mut task in lost {

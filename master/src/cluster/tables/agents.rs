@@ -301,14 +301,15 @@ impl Cluster {
 
     /// Records which of the reservations and volumes that an agent has checkpointed exceed its resources.
     pub(crate) fn record_shortfall(&mut self, id: &AgentId, checkpointed: &[Resource]) {
-        let Some(agent) = self.agents.inner.get_mut(id) else { return };
-        agent.shortfall = match checkpointed {
+        let Some(agent) = self.agents.get(id) else { return };
+        let shortfall = match checkpointed {
             [] => Resources::new(),
             _ => Resources::from_checked(checkpointed) - &total(&agent.info, checkpointed),
         };
-        if !agent.shortfall.is_empty() {
-            tracing::warn!(agent = %id, missing = %quoted(&agent.shortfall), "the reservations of an agent no longer fit");
+        if !shortfall.is_empty() {
+            tracing::warn!(agent = %id, missing = %quoted(&shortfall), "the reservations of an agent no longer fit");
         }
+        self.agents.inner.change(id, |agent| agent.shortfall = shortfall);
     }
 
     pub(crate) fn set_agent_address(&mut self, id: &AgentId, pid: Upid) {

@@ -34,6 +34,8 @@ const NO_OFFERS_SECS: f64 = 60.0;
 const DRAIN_STALL_SECS: f64 = 300.0;
 /// Seconds after an election from which agents that have not reregistered are reported.
 const MISSING_AGENT_SECS: f64 = 5.0;
+/// How long after its election a leader may be unsure of the cluster's health.
+const SETTLING_SECS: f64 = 15.0;
 /// Log entries by which a master may lag before it is reported.
 const ENTRIES_BEHIND: u64 = 1000;
 /// Milliseconds of silence after which a master counts as unresponsive.
@@ -85,6 +87,12 @@ impl Problem {
             task: None,
         }
     }
+
+    /// Returns whether the grace period has passed at `now`, in Unix seconds.
+    fn is_due(&self, now: f64) -> bool {
+        // The start is in the future if a clock was ahead.
+        (now - self.since.unwrap_or(now)).max(0.0) >= self.min_age_secs
+    }
 }
 
 /// When each problem was first observed, by key. The times are monotonic.
@@ -119,25 +127,51 @@ pub(super) fn keys(seen: &ViewSnapshot) -> BTreeSet<String> {
 
 /// The problems to report, most severe first.
 pub(super) fn problems(seen: &ViewSnapshot) -> Vec<Problem> {
+    let mut problems = dated(seen);
+    problems.retain(|problem| problem.is_due(seen.now));
+    problems.sort_by_key(|problem| problem.state == views::ProblemRow::PAST);
+    problems
+}
+
+/// Returns whether a new leader cannot tell yet if the cluster is healthy. It does not know how old a problem is, so every
+/// grace period starts again, and it knows nothing of the apps and jobs until their schedulers have reported.
+pub(super) fn is_settling(seen: &ViewSnapshot) -> bool {
+    let snapshot = &seen.snapshot;
+    let is_unreported = |framework: &Framework| {
+        reported_workloads(&framework.info).is_some()
+            && framework.is_connected()
+            && !snapshot.reports.get(&framework.id).is_some_and(|it| it.is_received)
+    };
+    let Some(end) = snapshot.leading_since.map(|at| seen.unix_secs(at) + SETTLING_SECS) else { return false };
+    // A problem that is first seen shortly before the end counts until its grace period is over.
+    let may_be_old = |problem: &Problem| {
+        !problem.is_due(seen.now)
+            && problem.min_age_secs < SETTLING_SECS
+            && problem.since.is_some_and(|since| since < end)
+    };
+    (seen.now < end && snapshot.frameworks.values().any(|it| is_unreported(it)))
+        || (seen.now < end + SETTLING_SECS && dated(seen).iter().any(may_be_old))
+}
+
+/// Returns all problems with their start times, including those within their grace period.
+fn dated(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut problems = all(seen);
     // Last, because a problem of the cluster is often their cause.
     problems.extend(conditions(seen));
-    problems.retain_mut(|problem| {
+    for problem in &mut problems {
         let known = seen.since.0.get(&problem.key).map(|at| seen.unix_secs(*at));
         let since = *problem.since.get_or_insert(known.unwrap_or(seen.now));
         if problem.happened && (seen.now - since).abs() > RECENT_EVENT_SECS {
             problem.state = views::ProblemRow::PAST;
         }
-        // The start is in the future if a clock was ahead.
-        (seen.now - since).max(0.0) >= problem.min_age_secs
-    });
-    problems.sort_by_key(|problem| problem.state == views::ProblemRow::PAST);
+    }
     problems
 }
 
 fn all(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut all = Vec::new();
     all.extend(backups_and_restores(seen));
+    all.extend(unannounced_leader(seen));
     all.extend(lost_agents(seen));
     all.extend(missing_agents(seen));
     all.extend(unhealthy_agents(seen).take(PER_KIND_MAX));
@@ -216,7 +250,9 @@ fn failed_tasks(seen: &ViewSnapshot) -> Vec<Problem> {
     let frameworks = snapshot.frameworks.values().chain(&snapshot.completed);
     let tasks = frameworks.filter(|it| reported_workloads(&it.info).is_none()).flat_map(|framework| {
         let waiting = framework.tasks.values().take_while(move |_| some_wait);
+        // The agent reports a terminal state before the update that has the reason, which is part of the problem's key.
         waiting
+            .filter(|task| FAILED.contains(&task.state()) && !task.brief().reason.is_empty())
             .chain(framework.unreachable_tasks.iter())
             .chain(&framework.completed_tasks)
             .map(move |task| (framework, task))
@@ -393,7 +429,8 @@ fn duplicate_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
 }
 
 fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
-    seen.snapshot.agents.values().filter(|agent| !agent.shortfall.is_empty()).map(|agent| {
+    let all = seen.snapshot.agents.values().take_while(|_| seen.snapshot.sums.n_with_shortfall > 0);
+    all.filter(|agent| !agent.shortfall.is_empty()).map(|agent| {
         let missing = agent.shortfall.iter().map(|entry| {
             let owner = match entry.persistence() {
                 Some(volume) => format!("the volume {}", volume.id),
@@ -415,17 +452,16 @@ fn reservation_shortfalls(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> 
 }
 
 fn full_data_disks(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
-    seen.snapshot.agents.values().filter(|agent| agent.connected && !agent.full_disks.is_empty()).map(
-        |agent| Problem {
-            key: format!("full disks {}", agent.id),
-            what: format!("A data disk of {} is full", agent.info.hostname),
-            detail: agent.full_disks.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("; "),
-            link: format!("#/agents/{}", agent.id),
-            see: "Agent",
-            command: "mesos volumes".to_owned(),
-            ..Problem::new(Kind::DataDiskFull)
-        },
-    )
+    let all = seen.snapshot.agents.values().take_while(|_| seen.snapshot.sums.n_with_full_disks > 0);
+    all.filter(|agent| agent.connected && !agent.full_disks.is_empty()).map(|agent| Problem {
+        key: format!("full disks {}", agent.id),
+        what: format!("A data disk of {} is full", agent.info.hostname),
+        detail: agent.full_disks.iter().map(|it| it.message.as_str()).collect::<Vec<_>>().join("; "),
+        link: format!("#/agents/{}", agent.id),
+        see: "Agent",
+        command: "mesos volumes".to_owned(),
+        ..Problem::new(Kind::DataDiskFull)
+    })
 }
 
 fn unhealthy_agents(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
@@ -513,6 +549,18 @@ fn failing_audit_log(seen: &ViewSnapshot) -> Option<Problem> {
         see: "Masters",
         command: "mesos audit".to_owned(),
         ..Problem::new(Kind::AuditFailing)
+    })
+}
+
+fn unannounced_leader(seen: &ViewSnapshot) -> Option<Problem> {
+    Some(Problem {
+        detail: seen.snapshot.announcement_failure.clone()?,
+        key: "announcement".to_owned(),
+        what: "The leader is not announced in ZooKeeper".to_owned(),
+        link: "#/masters".to_owned(),
+        see: "Masters",
+        command: "mesos masters".to_owned(),
+        ..Problem::new(Kind::LeaderUnannounced)
     })
 }
 

@@ -72,15 +72,15 @@ impl SkewMonitor {
     fn peers(&self, seen: &ViewSnapshot) -> BTreeMap<Daemon, Upid> {
         let all = &seen.snapshot.agents;
         let n_turns = all.len().div_ceil(AGENTS_PER_ROUND).max(1);
-        let in_turn = all.iter().skip(self.round as usize % n_turns).step_by(n_turns);
+        let in_turn = all.keys().skip(self.round as usize % n_turns).step_by(n_turns).cloned();
         let outliers = self.offsets.outliers().into_iter().filter_map(|(daemon, _)| match daemon {
-            Daemon::Agent(id) => all.get(&id).map(|agent| (&agent.id, agent)),
+            Daemon::Agent(id) => Some(id),
             Daemon::Leader | Daemon::Standby(_) => None,
         });
         let agents = in_turn
             .chain(outliers.take(OUTLIERS_PER_ROUND))
-            .filter(|(_, agent)| agent.connected && !agent.unresponsive)
-            .map(|(id, agent)| (Daemon::Agent(id.clone()), agent.pid.clone()));
+            .filter_map(|id| all.get(&id).filter(|agent| agent.connected && !agent.unresponsive))
+            .map(|agent| (Daemon::Agent(agent.id.clone()), agent.pid.clone()));
         let standbys = seen.masters.iter().filter_map(|member| {
             let address = member.address.filter(|_| member.heard_ms_ago.is_some_and(|ms| ms < SILENT_MS))?;
             Some((Daemon::Standby(member.host_port.clone()), Upid::new(CONTENDER, address)))

@@ -84,6 +84,7 @@ pub(super) fn summary(seen: &ViewSnapshot, n_problems: usize) -> Vec<u8> {
         masters: seen.masters.iter().map(|master| master.host_port.clone()).collect(),
         trusted_networks: snapshot.trusted_networks.iter().map(ToString::to_string).collect(),
         problems: n_problems,
+        settling: super::problems::is_settling(seen),
         agents: snapshot.agents.len() + snapshot.recovered.len(),
         unreachable_agents: snapshot.unreachable.len(),
         tasks: snapshot.tasks.values().sum::<usize>() + n_unreachable,

@@ -44,8 +44,8 @@ enum ReadQueryError {
     NotANumber { name: &'static str },
 }
 
-const NO_ACCOUNT: &str = "The agent requires authentication. Masters forward credentials only to authenticated agents: \
-                          start the masters with --authenticate_agents, and sign in";
+const NO_ACCOUNT: &str = "The agent requires authentication, and did not accept your account. The agent's --http_credentials must have \
+                          that account, and masters forward it only if they have --authenticate_agents and you are signed in";
 
 /// The `Authorization` value for anonymous clients. Without the header, the other daemon would authenticate
 /// the request by the connection's certificate, which is this master's.

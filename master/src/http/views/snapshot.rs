@@ -58,6 +58,7 @@ pub(crate) struct Snapshot {
     pub(crate) policy: Registry,
     pub(crate) backup_failure: Option<String>,
     pub(crate) audit: mesos_auth::audit::AuditLog,
+    pub(crate) announcement_failure: Option<String>,
     pub(crate) lineage_conflicts: Vec<LineageConflict>,
     /// Task counts by state, excluding completed and unreachable tasks.
     pub(crate) tasks: BTreeMap<TaskState, usize>,
@@ -96,6 +97,7 @@ impl Snapshot {
             reports: master.reports.clone(),
             policy: cluster.policy.clone(),
             audit: master.setup.security.audit.clone(),
+            announcement_failure: master.announcement_failure.clone(),
             backup_failure: master.backup_failure.clone(),
             lineage_conflicts: master.leadership.iter().flat_map(|it| it.conflicts.clone()).collect(),
             tasks: cluster.tasks_by_state().clone(),

@@ -44,7 +44,8 @@ pub enum LogError {
     },
     /// A file operation failed.
     #[error(
-        "could not {doing} `{file}`: {source}. No acknowledged change is lost: repair the disk or free up space, then start this master again"
+        "could not {doing} `{file}`: {source}. No acknowledged change is lost: {}, then start this master again",
+        repair(.source)
     )]
     Disk {
         /// The affected file.
@@ -171,6 +172,16 @@ impl<F: FileSystem + 'static> Disk for Log<F> {
     fn submit(&mut self, write: Write) -> Job {
         let open = Arc::clone(&self.open);
         Box::new(move || open.lock().write(write))
+    }
+}
+
+fn repair(error: &io::Error) -> &'static str {
+    match error.kind() {
+        // Root may have imported or restored the registry.
+        io::ErrorKind::PermissionDenied => {
+            "make the master's user the owner of its work directory (`chown -R`)"
+        }
+        _ => "repair the disk or free up space",
     }
 }
 

@@ -59,7 +59,7 @@ pub(super) fn shortage(needs: [f64; 4], agents: &[Capacity]) -> String {
     let cause = if agents.is_empty() {
         "no agent is active"
     } else if agents.iter().any(|agent| needed().all(|n| agent.free[n] >= needs[n])) {
-        "an agent has that free, but no offer has matched (constraints, reservations, quota or other frameworks)"
+        "an agent has that free, but a constraint, a reservation, a quota or another framework is in the way"
     } else {
         "no single agent has all of that free"
     };

@@ -47,6 +47,7 @@ kinds! {
         ClockSkew: "clock_skew", "a-clock-is-ahead-or-behind";
         MasterSilent: "master_silent", "a-master-is-not-responding";
         MasterBehind: "master_behind", "a-master-is-behind";
+        LeaderUnannounced: "leader_unannounced", "the-leader-is-not-announced-in-zookeeper";
         RestorePending: "restore_pending", "a-restore-awaits-your-review";
         AuditFailing: "audit_failing", "the-audit-log-is-failing";
         BackupFailing: "backup_failing", "scheduled-backups-are-failing";

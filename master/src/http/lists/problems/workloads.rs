@@ -8,7 +8,7 @@ use mesos_auth::Action;
 
 use super::capacity::{capacities, shortage};
 use super::{Kind, Problem, ViewSnapshot, shell_word};
-use crate::cluster::frameworks::stored::{has_scheduler, stored_schedulers};
+use crate::cluster::frameworks::stored::{has_scheduler, has_unscheduled_services, stored_schedulers};
 
 /// Seconds after an election within which the schedulers are expected to subscribe.
 const SUBSCRIBE_SECS: f64 = 8.0;
@@ -66,10 +66,7 @@ fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> 
     let (name, link, see) = match workload {
         Workload::App(id) => (format!("App {id}"), format!("#/apps/{}", segment(id)), "App"),
         Workload::Job(id) => (format!("Job {id}"), format!("#/jobs/{}", segment(id)), "Job"),
-        Workload::Pod(id) => {
-            let tasks = id.trim_start_matches('/').replace('/', "_");
-            (format!("Pod {id}"), format!("#/tasks?filter=id:{tasks}.instance-*"), "Tasks")
-        }
+        Workload::Pod(id) => (format!("Pod {id}"), format!("#/apps/{}", segment(id)), "Pod"),
     };
     Problem {
         key: format!("{} {workload}", condition.name()),
@@ -119,7 +116,20 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut unknown = unknown_volumes(seen);
     for (id, framework) in &snapshot.frameworks {
         let Some(workloads) = reported_workloads(&framework.info) else { continue };
-        if !framework.is_connected() {
+        let has_successor = || {
+            let mut connected = snapshot.frameworks.values().filter(|it| it.is_connected());
+            connected.any(|it| reported_workloads(&it.info) == Some(workloads))
+        };
+        if !framework.is_connected() && has_successor() {
+            problems.push(Problem {
+                what: format!("One of several schedulers of {} is disconnected", workloads.escape_debug()),
+                detail: format!(
+                    "if it was retired, remove it with `mesos frameworks teardown {}`",
+                    shell_word(id.as_str())
+                ),
+                ..absent(id, workloads, "")
+            });
+        } else if !framework.is_connected() {
             problems.push(match unknown.take_if(|_| workloads == SERVICES) {
                 Some(cause) => Problem { key: super::disconnected(id), ..cause },
                 None => absent(id, workloads, "is disconnected"),
@@ -132,6 +142,13 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
     // A new leader learns of frameworks from their tasks. Without tasks, only the store shows that a scheduler is expected.
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
     for store in seen.stores.iter().filter(|_| snapshot.permissions.allow(Action::ViewFramework, None)) {
+        if has_unscheduled_services(store) {
+            problems.push(Problem {
+                min_age_secs: SUBSCRIBE_SECS,
+                command: "mesos apps".to_owned(),
+                ..absent(&FrameworkId::default(), SERVICES, "cannot register")
+            });
+        }
         for (id, workloads) in stored_schedulers(store) {
             if !known.contains_key(&id) {
                 problems.push(Problem {
@@ -149,7 +166,8 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
 fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
     let snapshot = &seen.snapshot;
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
-    if !snapshot.permissions.allow(Action::ViewFramework, None)
+    if snapshot.sums.n_with_volumes == 0
+        || !snapshot.permissions.allow(Action::ViewFramework, None)
         || seen.stores.iter().any(|store| has_scheduler(store, SERVICES))
         || known.values().any(|it| it.is_connected() && reported_workloads(&it.info) == Some(SERVICES))
     {

@@ -70,6 +70,8 @@ impl<'a> AgentRow<'a> {
             None if self.snapshot.recovered.contains_key(self.id) => "recovering",
             None => "removed",
             Some(agent) if agent.is_absent() => "disconnected",
+            // An imported registry can be older than the agent's tasks. Nothing kills them until the next drain.
+            Some(agent) if drain == Some(DrainState::Drained) && !agent.tasks.is_empty() => "deactivated",
             _ if drain == Some(DrainState::Drained) => "drained",
             _ if drain.is_some() => "draining",
             _ if admin_state.deactivated => "deactivated",

@@ -51,6 +51,8 @@ pub(crate) enum WhyError {
     InvalidResources { text: String, source: ParseError },
     #[error("no framework or agent is called `{}`; `mesos frameworks` and `mesos agents` list them", quoted(.name))]
     UnknownSubject { name: String },
+    #[error("the framework `{}` has ended, and gets no offers; `mesos tasks` lists its tasks", quoted(.name))]
+    FrameworkEnded { name: String },
     #[error("this framework is not in that role, or has just been removed")]
     NotInRole,
     /// `kind` is `agent` or `framework`.
@@ -69,6 +71,7 @@ impl WhyError {
             }
             Self::NoFrameworkInRole { .. }
             | Self::UnknownSubject { .. }
+            | Self::FrameworkEnded { .. }
             | Self::NotInRole
             | Self::NotFound { .. } => StatusCode::NOT_FOUND,
         }
@@ -111,6 +114,10 @@ impl Subject {
                 Ok(demand) => Ok(Subject::Demand(demand)),
                 Err(source) => Err(WhyError::InvalidResources { text: of.to_owned(), source }),
             };
+        }
+        let mut ended = seen.snapshot.completed.iter();
+        if ended.any(|it| it.info.name.eq_ignore_ascii_case(of) || is_id(it.id.as_str(), of)) {
+            return Err(WhyError::FrameworkEnded { name: of.to_owned() });
         }
         Err(WhyError::UnknownSubject { name: of.to_owned() })
     }

@@ -99,6 +99,7 @@ pub(crate) fn snapshot(n_agents: usize, n_tasks: usize) -> Snapshot {
         reports: Default::default(),
         backup_failure: None,
         audit: Default::default(),
+        announcement_failure: None,
         lineage_conflicts: Vec::new(),
         policy: Default::default(),
         tasks: Default::default(),
