@@ -91,6 +91,10 @@ pub(crate) fn an_actor_moves_when_its_machine_dies() {
     let (first, placement) = (os_pid(&cluster, &counter), counter.ready().wait(SOON).unwrap().unwrap());
     // The executor falls silent, and replacing the agent kills it.
     signal(first, "-STOP");
+    // Its other threads keep running until the main thread has handled the signal.
+    kit::eventually(SOON, "the executor stops", || {
+        std::fs::read_to_string(format!("/proc/{first}/stat")).unwrap().contains(") T ")
+    });
     mesos.agent = kit::agent(mesos.port, &mesos.dir.path().join("second"));
     let second = os_pid(&cluster, &counter);
     signal(first, "-KILL");

@@ -24,4 +24,5 @@ pub use emulated::SimulatedAgents;
 pub use error::{ActorError, ConnectError, SpawnError};
 pub use launcher::Placement;
 pub use mesos::ConnectOptions;
+pub use mesos_driver::Account;
 pub use types::ActorTypes;

@@ -9,10 +9,10 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::{
     ExecutorInfo, FrameworkId, FrameworkInfo, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus,
 };
-use mesos_driver::run::ExecutorCommand;
+use mesos_driver::run::{ExecutorCommand, exit_code};
 use mesos_driver::{
-    Executor, ExecutorCalls, ExecutorDriver, Masters, OfferRemainder, Outcome, Scheduler, SchedulerCalls,
-    SchedulerDriver, bind_node_for,
+    Account, Executor, ExecutorCalls, ExecutorDriver, Masters, OfferRemainder, Outcome, Scheduler,
+    SchedulerCalls, SchedulerDriver, SchedulerOptions, bind_node_for,
 };
 
 /// The resources of one task.
@@ -20,6 +20,7 @@ const TASK: &str = "cpus:0.1;mem:16";
 
 struct Hello {
     program: ExecutorCommand,
+    needed: Resources,
     n_launched: usize,
     n_finished: usize,
     n_tasks: usize,
@@ -30,11 +31,14 @@ impl Scheduler for Hello {
         println!("registered as {id}");
     }
 
+    fn no_master(&mut self, _: &mut SchedulerCalls<'_, Self>, why: &str, _: Duration) {
+        eprintln!("{why}; retrying");
+    }
+
     fn resource_offers(&mut self, calls: &mut SchedulerCalls<'_, Self>, offers: Vec<Offer>) {
         for offer in offers {
-            let needed = Resources::parse(TASK, "*").unwrap_or_default();
             if self.n_launched < self.n_tasks
-                && let Some(resources) = OfferRemainder::new(&offer).take(&needed)
+                && let Some(resources) = OfferRemainder::new(&offer).take(&self.needed)
             {
                 let task = self.next_task(&offer, &resources);
                 calls.launch(vec![offer.id], vec![task], None);
@@ -89,18 +93,7 @@ impl Executor for Greeter {
 }
 
 fn main() -> ExitCode {
-    let arguments: Vec<String> = std::env::args().collect();
-    match run(&arguments) {
-        Ok(Outcome::Stopped) => ExitCode::SUCCESS,
-        Ok(Outcome::Aborted(reason)) => {
-            eprintln!("aborted: {}", reason.unwrap_or_default());
-            ExitCode::FAILURE
-        }
-        Err(error) => {
-            eprintln!("{error}");
-            ExitCode::FAILURE
-        }
-    }
+    exit_code(run(&std::env::args().collect::<Vec<_>>()))
 }
 
 fn run(arguments: &[String]) -> Result<Outcome, Box<dyn std::error::Error>> {
@@ -110,11 +103,22 @@ fn run(arguments: &[String]) -> Result<Outcome, Box<dyn std::error::Error>> {
         Some(masters) => {
             let masters: Masters = masters.parse()?;
             let program = ExecutorCommand::ship("--executor", &masters)?;
-            let scheduler = Hello { program, n_launched: 0, n_finished: 0, n_tasks: 5 };
-            let framework =
-                FrameworkInfo { user: mesos_driver::user(), name: "hello".to_owned(), ..Default::default() };
+            let needed = Resources::parse(TASK, "*")?;
+            let scheduler = Hello { program, needed, n_launched: 0, n_finished: 0, n_tasks: 5 };
+            // A cluster from `mesos init` needs an account, its token, and the role and the Unix user of its team.
+            let variable = |name| std::env::var(name).ok();
+            let account = variable("HELLO_ACCOUNT").zip(variable("HELLO_TOKEN"));
+            let account = account.map(|(name, token)| Account::new(name, token));
+            #[allow(deprecated, reason = "frameworks without MULTI_ROLE use `role`")]
+            let framework = FrameworkInfo {
+                name: "hello".to_owned(),
+                role: variable("HELLO_ROLE"),
+                user: variable("HELLO_USER").unwrap_or_else(mesos_driver::user),
+                ..Default::default()
+            };
+            let options = SchedulerOptions { account, ..SchedulerOptions::default() };
             let node = bind_node_for(&masters)?;
-            let outcome = SchedulerDriver::start(&node, scheduler, framework, masters)?.join();
+            let outcome = SchedulerDriver::start_with(&node, scheduler, framework, masters, options)?.join();
             // Flush the last messages to the master.
             node.shutdown().wait(Duration::from_secs(1))?;
             Ok(outcome)

@@ -26,13 +26,14 @@ const MAX_FAILURES: u32 = 20;
 /// The bookkeeping of a batch scheduler: which work items wait, which task computes which item, and where.
 ///
 /// The queue does no I/O. A [`Scheduler`](crate::Scheduler) passes it offers and status updates, and launches the tasks that it
-/// returns. It starts one executor with 64 MB for each free core. A task's data is an item, encoded as a [`Message`]. The
+/// returns. It starts one executor with [64 MB](Self::with_executor_memory) for each free core. A task's data is an item, encoded as a [`Message`]. The
 /// executor works on the item, and returns it with [`ExecutorCalls::finish_item`]. Each item is finished exactly once, but may be
 /// computed several times. The crate `mesos-pi` is a complete example.
 pub struct TaskQueue<T> {
     name: String,
     command: ExecutorCommand,
     depth: usize,
+    executor_mem_mb: u64,
     waiting: VecDeque<T>,
     running: BTreeMap<TaskId, RunningTask<T>>,
     agents: BTreeMap<AgentId, AgentPool>,
@@ -103,6 +104,7 @@ impl<T: Message> TaskQueue<T> {
             name: name.to_owned(),
             command,
             depth: depth.max(1),
+            executor_mem_mb: EXECUTOR_MEM_MB,
             waiting: VecDeque::new(),
             running: BTreeMap::new(),
             agents: BTreeMap::new(),
@@ -111,6 +113,12 @@ impl<T: Message> TaskQueue<T> {
             n_failed: 0,
             n_failed_in_a_row: 0,
         }
+    }
+
+    /// Sets the memory of each executor, in megabytes. An agent with a memory isolator kills an executor that exceeds it.
+    #[must_use]
+    pub fn with_executor_memory(self, megabytes: u32) -> TaskQueue<T> {
+        TaskQueue { executor_mem_mb: megabytes.max(1).into(), ..self }
     }
 
     /// Adds an item to the end of the queue.
@@ -162,7 +170,7 @@ impl<T: Message> TaskQueue<T> {
         let Some((executor_id, cpus, is_new)) = self.find_executor(&offer.agent_id, free, level) else {
             return Ok(None);
         };
-        let per_executor = resources(cpus, EXECUTOR_MEM_MB);
+        let per_executor = resources(cpus, self.executor_mem_mb);
         let mut remainder = OfferRemainder::from(free.clone());
         if remainder.take(per_task).is_none() || is_new && remainder.take(&per_executor).is_none() {
             return Ok(None);
@@ -277,7 +285,7 @@ impl<T: Message> TaskQueue<T> {
         }
         self.n_failed_in_a_row += 1;
         if self.n_failed_in_a_row >= MAX_FAILURES {
-            return Err(QueueError::Failing(reason));
+            return Err(QueueError::Failing(format!("{reason}; see `mesos why {}`", status.task_id)));
         }
         Ok(Some(QueueEvent::Retrying(format!("running {} again: {reason}", status.task_id))))
     }
@@ -385,7 +393,8 @@ fn resources(cpus: f64, mem_mb: u64) -> Resources {
 }
 
 fn describe(status: &TaskStatus) -> String {
-    let reason = if status.message().is_empty() { status.reason().as_str_name() } else { status.message() };
+    // Memory statistics follow the first line after an OOM kill.
+    let reason = status.message().lines().next().unwrap_or(status.reason().as_str_name());
     format!("{}: {reason}", status.state().as_str_name())
 }
 

@@ -1,5 +1,6 @@
 //! Runs a scheduler to completion from a blocking program, with cancellation and progress reports.
 
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -9,7 +10,7 @@ use libprocess::{Future, SpawnError};
 use mesos_api::v1::FrameworkId;
 
 pub use crate::command::ExecutorCommand;
-use crate::{QueueError, Scheduler, SchedulerDriver};
+use crate::{Outcome, QueueError, Scheduler, SchedulerDriver};
 
 /// The `failover_timeout` of a framework that lives as long as its program. A master cannot tell a reset connection from
 /// a killed program, so this is both the time to reconnect and the time for which a killed program's tasks keep running.
@@ -164,6 +165,28 @@ pub trait ProgressObserver: Send + 'static {
 /// Ignores the progress.
 impl ProgressObserver for () {
     fn changed(&mut self, _: &ProgressCounters) {}
+}
+
+/// Prints the messages for the user to stderr, and ignores the counters.
+#[derive(Clone, Copy, Debug)]
+pub struct PrintNotes;
+
+impl ProgressObserver for PrintNotes {
+    fn changed(&mut self, _: &ProgressCounters) {}
+
+    fn note(&mut self, text: &str) {
+        eprintln!("{text}");
+    }
+}
+
+/// Returns the exit status of a scheduler or executor program, after printing the reason for a failure to stderr.
+pub fn exit_code(result: Result<Outcome, Box<dyn std::error::Error>>) -> ExitCode {
+    match result {
+        Ok(Outcome::Stopped) => return ExitCode::SUCCESS,
+        Ok(Outcome::Aborted(reason)) => eprintln!("aborted: {}", reason.unwrap_or_default()),
+        Err(error) => eprintln!("{}", mesos_api::error::with_causes(&*error)),
+    }
+    ExitCode::FAILURE
 }
 
 /// The progress of a run.

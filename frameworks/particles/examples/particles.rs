@@ -1,12 +1,18 @@
 //! The framework as a program of its own: `particles MASTER:PORT FILE`. Agents download it, and start it as the executor.
 
+use std::process::ExitCode;
 use std::time::Duration;
 
-use mesos_driver::run::{Cancel, ExecutorCommand};
+use mesos_driver::Outcome;
+use mesos_driver::run::{Cancel, ExecutorCommand, PrintNotes, exit_code};
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
+fn main() -> ExitCode {
+    exit_code(run())
+}
+
+fn run() -> Result<Outcome, Box<dyn std::error::Error>> {
     match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
-        [mode] if mode == "--executor" => println!("{:?}", mesos_particles::executor()?),
+        [mode] if mode == "--executor" => Ok(mesos_particles::executor()?),
         [masters, input] => {
             let masters = masters.parse()?;
             let executor = ExecutorCommand::ship("--executor", &masters)?;
@@ -19,10 +25,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
                 account: None,
             };
             let node = mesos_driver::bind_node_for(&masters)?;
-            println!("{}", mesos_particles::run(&node, masters, options, (), &Cancel::new())?);
-            node.shutdown().wait(Duration::from_secs(5))?;
+            let summary = mesos_particles::run(&node, masters, options, PrintNotes, &Cancel::new());
+            // Flush the teardown to the master, also if the run has failed.
+            let flushed = node.shutdown().wait(Duration::from_secs(5));
+            println!("{}", summary?);
+            flushed?;
+            Ok(Outcome::Stopped)
         }
-        _ => return Err("usage: particles MASTER:PORT FILE".into()),
+        _ => Err("usage: particles MASTER:PORT FILE".into()),
     }
-    Ok(())
 }

@@ -143,7 +143,8 @@ fn right_if(condition: bool) -> Side {
 }
 
 fn number(field: &str) -> Result<f64, MalformedLine> {
-    let field = field.trim();
+    // Spreadsheets begin a CSV file with a byte order mark.
+    let field = field.trim_start_matches('\u{feff}').trim();
     let shortened = || field.chars().take(40).collect::<String>();
     match field.parse::<f64>() {
         Ok(value) if value.is_finite() => Ok(value),
@@ -272,6 +273,11 @@ mod tests {
         assert_eq!(parabola(5e-324, 0.0, -5e-324).landing(), Some(1.0));
         assert_eq!(parabola(5e-324, 1e308, 5e-324).side(), Side::Left);
         assert!(parabola(5e-324, 1e308, 5e-324).landing().unwrap() < 0.0);
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_ignored() {
+        assert_eq!(Parabola::parse("\u{feff}-1,2,3".as_bytes()), Parabola::parse(b"-1,2,3"));
     }
 
     #[test]

@@ -32,7 +32,8 @@ pub struct ConnectOptions {
     pub name: String,
     /// The role whose resources the actors use. The default is `*`.
     pub role: String,
-    /// The Unix user that runs the actors. The default is the user of this process.
+    /// The Unix user that runs the actors. The default is the user of this process. A cluster with teams
+    /// replaces a user that the team does not have with the team's default user.
     pub user: String,
     /// The credential for authenticating with the master.
     pub account: Option<Account>,

@@ -125,12 +125,11 @@ impl ActorScheduler {
         let task_id = request.task_id.clone();
         self.pending.push((request, calls.now()));
         calls.revive(Vec::new());
-        calls.after(WARN_IF_PENDING_FOR, move |scheduler, calls| {
+        calls.after(WARN_IF_PENDING_FOR, move |scheduler, _| {
             if let Some((request, _)) = scheduler.pending.iter().find(|(it, _)| it.task_id == task_id)
-                && let Some(framework) = calls.framework_id()
             {
                 let (actor, resources) = (request.proxy.id(), &request.resources);
-                tracing::warn!(actor, %resources, "an actor is waiting for resources; see `mesos why {framework}`");
+                tracing::warn!(actor, %resources, "an actor is waiting for resources; see `mesos why '{resources}'`");
             }
         });
     }

@@ -38,6 +38,9 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
     /// Sends a status update, filling in its UUID, source and timestamp. The driver keeps the update until
     /// the agent acknowledges it.
     ///
+    /// An update above 60 MiB could never be delivered. It is sent without its data and with a message that says so, and
+    /// `TASK_FINISHED` becomes `TASK_FAILED`.
+    ///
     /// # Errors
     ///
     /// Returns `InvalidUpdate` if the state is `TASK_STAGING`.
@@ -46,6 +49,7 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
             let state = TaskState::TaskStaging.as_str_name();
             return Err(InvalidUpdate { task: status.task_id.to_string(), state });
         }
+        bound_size(&mut status);
         let environment = &self.link.environment;
         let uuid = self.ctx.uuid().as_bytes().to_vec();
         let timestamp = status.timestamp.unwrap_or(self.ctx.wall_time().as_secs_f64());
@@ -245,5 +249,37 @@ impl<'a, E: Executor> ExecutorCalls<'a, E> {
     /// The environment that the agent set for this executor.
     pub fn environment(&self) -> &ExecutorEnvironment {
         &self.link.environment
+    }
+}
+
+/// libprocess drops a message above 64 MiB, and the agent adds fields to an update.
+const UPDATE_BYTES_MAX: usize = 60 << 20;
+
+fn bound_size(status: &mut TaskStatus) {
+    let n_bytes = prost::Message::encoded_len(status);
+    if n_bytes > UPDATE_BYTES_MAX {
+        let state =
+            if status.state() == TaskState::TaskFinished { TaskState::TaskFailed } else { status.state() };
+        let message =
+            Some(format!("the status update has {n_bytes} bytes, and the limit is {UPDATE_BYTES_MAX}"));
+        *status = TaskStatus {
+            task_id: status.task_id.clone(),
+            state: state.into(),
+            message,
+            ..TaskStatus::default()
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_oversized_result_fails_its_task() {
+        let (state, data) = (TaskState::TaskFinished.into(), Some(vec![0; UPDATE_BYTES_MAX]));
+        let mut status = TaskStatus { state, data, ..TaskStatus::default() };
+        bound_size(&mut status);
+        assert_eq!((status.state(), status.data), (TaskState::TaskFailed, None));
     }
 }

@@ -21,6 +21,10 @@ use super::session::{Registration, Session};
 use super::{Scheduler, SchedulerCalls, SchedulerOptions, refuse_for};
 use crate::Outcome;
 use crate::backoff::{REGISTRATION_BACKOFF_MAX, spread_over};
+use crate::run::AuthFailure;
+
+/// How often in a row a driver authenticates again, before it gives up on a master that keeps refusing it as unauthenticated.
+const REAUTHENTICATIONS_MAX: u32 = 5;
 
 /// Delay from startup to the first check that a master has responded.
 const FIRST_CHECK: Duration = Duration::from_millis(800);
@@ -45,6 +49,8 @@ pub struct SchedulerProcess<S: Scheduler> {
     authenticated_with: Option<Upid>,
     /// Identifies the latest authentication attempt.
     n_authentications: u64,
+    /// How often the driver will still authenticate again if the master has forgotten a successful authentication.
+    reauthentications_left: Option<u32>,
     has_begun: bool,
     /// Identifies the current registration, so that reconciliation timers of earlier registrations are ignored.
     n_registrations: u64,
@@ -111,6 +117,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             retry: None,
             authenticated_with: None,
             n_authentications: 0,
+            reauthentications_left: None,
             has_begun: false,
             n_registrations: 0,
             is_agent_loss_pending: false,
@@ -253,6 +260,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             match proved {
                 Ok(Ok(())) => {
                     this.session.authenticated_as(principal);
+                    this.reauthentications_left.get_or_insert(REAUTHENTICATIONS_MAX);
                     this.authenticated_with = Some(master);
                     this.subscribe(ctx);
                 }
@@ -343,6 +351,7 @@ impl<S: Scheduler> SchedulerProcess<S> {
             Registration::Ignored => {}
         });
         self.n_registrations += 1;
+        self.reauthentications_left = None;
         self.reconcile(self.n_registrations, 0, ctx);
     }
 
@@ -488,6 +497,16 @@ impl<S: Scheduler> SchedulerProcess<S> {
                 self.register_soon(ctx);
             }
             return;
+        }
+        // The master drops an authentication when its own link to the driver breaks, or when an earlier attempt arrives late.
+        // The driver sees neither.
+        if AuthFailure::from_message(&message.message) == Some(AuthFailure::NotAuthenticated)
+            && let Some(left @ 1..) = &mut self.reauthentications_left
+        {
+            *left -= 1;
+            tracing::warn!(master = %from, "the master has dropped the authentication; authenticating again");
+            self.disconnected(ctx);
+            return self.register_soon(ctx);
         }
         self.fail(message.message, ctx);
     }

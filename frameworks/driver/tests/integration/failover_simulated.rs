@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Context, Pid, Process, Upid};
-use mesos_api::internal::{AuthenticateMessage, AuthenticationCompletedMessage};
+use mesos_api::internal::{AuthenticateMessage, AuthenticationCompletedMessage, FrameworkErrorMessage};
 use mesos_api::v0::scheduler::Call;
 use mesos_api::v0::scheduler::call::Type;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, MasterInfo};
@@ -176,4 +176,30 @@ fn the_driver_subscribes_only_after_its_latest_authentication() {
         sim.run_for(SECOND / 10);
         assert_eq!(sim.with(&master, |it| it.has_subscription).unwrap(), subscribes, "attempt {attempt}");
     }
+}
+
+#[test]
+fn the_driver_authenticates_again_if_the_master_has_dropped_its_authentication() {
+    let mut sim = Simulation::new(Seed(1));
+    let [node, home] = ["10.0.0.1:5050", "10.0.1.1:6000"].map(|address| sim.node(address.parse().unwrap()));
+    let master = sim.spawn(node, "master", SlowAuthenticator::default()).unwrap();
+    let options = SchedulerOptions { account: Some(Account::new("eng", "secret")), ..Default::default() };
+    let (process, _) = SchedulerProcess::new(
+        ConnectionState::default(),
+        FrameworkInfo::default(),
+        master.upid().clone(),
+        options,
+    );
+    let driver = sim.spawn(home, "scheduler", process).unwrap().upid().clone();
+    // The first attempt, and five more.
+    for attempt in 0..6 {
+        sim.run_for(3 * SECOND);
+        assert_eq!(sim.with(&master, |it| it.attempts.len()).unwrap(), attempt + 1);
+        master.call(move |it, ctx| ctx.send(&it.attempts[attempt], AuthenticationCompletedMessage {}));
+        sim.run_for(SECOND / 10);
+        let (driver, message) = (driver.clone(), format!("Framework at {driver} is not authenticated"));
+        master.call(move |_, ctx| ctx.send(&driver, FrameworkErrorMessage { message }));
+    }
+    sim.run_for(3 * SECOND);
+    assert_eq!(sim.with(&master, |it| it.attempts.len()).unwrap(), 6);
 }
