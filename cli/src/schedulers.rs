@@ -173,6 +173,7 @@ pub(crate) fn start(
     let shipments =
         ShipmentStore::new(master.work_dir.as_ref().map(|dir| dir.join("shipping")), *shipping_size);
     let shipments = Some(node.spawn(store::ID, shipments)?);
+    let allowed_roles = queue.roles.clone();
     let queue = jobs::QueueSettings { metrics: Some(jobs::QueueMetrics::new(node.metrics())), ..queue };
     let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue), shipments };
     let jobs = jobs::Host::new(options(jobs::ID), settings).with_webui_url(webui_url(jobs::ID));
@@ -188,6 +189,7 @@ pub(crate) fn start(
         services::Host::new(options(services::ID), names)
             .with_webui_url(webui_url(services::ID))
             .with_role(role)
+            .with_allowed_roles(allowed_roles)
             .with_subnet(subnet)
             .with_user(user),
     )?;

@@ -337,6 +337,12 @@ fn data_loss_is_announced_and_no_ops_fail() {
     let deleted = "/db: the data in its persistent volumes will be deleted: files (10 MB)";
     world.check(&["apps", "remove", "db", "--dry-run"], 8, deleted);
     world.check(&["apps", "remove", "db"], 2, deleted);
+    let volume: Value =
+        serde_json::from_str(&world.check(&["volumes", "-o", "jsonl"], 0, "db#")).expect("JSON");
+    let [host, id] = ["host", "id"].map(|it| volume[it].as_str().expect("a string"));
+    for flag in ["--dry-run", "--yes"] {
+        world.check(&["volumes", "destroy", host, id, flag], 6, "a task uses volume");
+    }
     world.check(&["agents", "gone", "state:active", "--dry-run"], 8, "persistent volumes is lost: db");
     world.check(
         &["agents", "drain", "state:active", "--gone", "--dry-run"],
@@ -374,6 +380,24 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     apps.check(&["deploy", path, "--dry_run"], 0, "--prune=/my-shop removes it");
     apps.check(&["deploy", path, "--prune=/my-shop", "--yes"], 0, "/my-shop/old: removed");
     apps.check(&["apps", "remove", "/my-shop/", "--yes"], 0, "/my-shop/job: removed");
+}
+
+#[test]
+fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
+    let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
+    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let directory = tempfile::tempdir().unwrap();
+    let after = |service: &str, condition: &str| json!({"command": "exec sleep 1000", "depends_on": {service: {"condition": condition}}});
+    let file = json!({"name": "s", "services": {"migrate": {"command": "exit 1"},
+        "server": after("migrate", "service_completed_successfully"), "web": after("server", "service_started")}});
+    std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+    apps.check(&["deploy", directory.path().to_str().unwrap()], 1, "/s/migrate");
+    eventually(SOON, "both are blocked", || apps.run(&["apps"]).1.matches("blocked").count() >= 2);
+
+    apps.check(&["apps", "remove", "/s/migrate", "--yes"], 6, "/s/server waits for /s/migrate");
+    apps.check(&["apps", "remove", "/s/", "--yes"], 0, "/s/web: removed");
+    let tasks = apps.check(&["tasks"], 0, "migrate");
+    assert!(!tasks.contains("server") && !tasks.contains("web"), "{tasks}");
 }
 
 #[test]

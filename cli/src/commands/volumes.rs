@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 
 use super::apps::api::Services;
 use crate::change::{
-    Agent, ChangeFlags, WaitFlags, convert, reservation, reserved, resources_of, role_of, scalar, volume_id,
+    Agent, ChangeFlags, WaitFlags, convert, has_id, reservation, reserved, resources_of, role_of, scalar,
+    volume_id,
 };
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::error::CommandError;
@@ -157,6 +158,12 @@ pub(crate) fn run(flags: VolumesFlags) -> anyhow::Result<ExitCode> {
         VolumesCommand::Destroy(volume) => {
             let (client, agent, found) = volume.find()?;
             let VolumeArgs { on, id } = &volume;
+            // A dry run does not reach the master's check. The service scheduler explains a named volume better.
+            if (on.flags.dry_run || found.shared.is_none()) && volume.is_in_use(&client, &agent)? {
+                let host = &agent.host;
+                let why = format!("{host}: a task uses volume {id}; stop the task, or remove its app");
+                return Err(CommandError::Conflict(why).into());
+            }
             on.flags.confirm(&format!("{}: the data in volume {id} will be deleted", agent.host), true)?;
             if found.shared.is_some()
                 && parse_persistence_id(id).is_some()
@@ -219,6 +226,11 @@ impl AgentArgs {
 }
 
 impl VolumeArgs {
+    fn is_in_use(&self, client: &Client, agent: &Agent) -> anyhow::Result<bool> {
+        let agents = client.agents()?.into_iter().filter(|it| has_id(it, &agent.id));
+        Ok(agents.flat_map(|it| it.allocated_resources).any(|it| volume_id(&it) == Some(&self.id)))
+    }
+
     /// Destroys a named volume through the service scheduler. Returns false if the scheduler does not know the volume.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     fn destroy_named(&self, client: &Client, agent: &Agent) -> anyhow::Result<bool> {

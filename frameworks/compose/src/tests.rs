@@ -248,6 +248,14 @@ fn a_secret_changes_its_app_without_appearing_in_it() {
 }
 
 #[test]
+fn a_secret_from_an_empty_variable_is_refused() {
+    assert_refused(
+        translate(&(service("secrets: [s]") + "secrets: {s: {environment: EMPTY}}")),
+        "$EMPTY is empty",
+    );
+}
+
+#[test]
 fn hostile_projects_are_bounded() {
     let aliases: String = (0..40).map(|n| format!("x-{0}: &a{0} [*a{n}, *a{n}]\n", n + 1)).collect();
     assert_refused(translate(&format!("x-0: &a0 {}\n{aliases}", "x".repeat(10_000))), "aliases expand");

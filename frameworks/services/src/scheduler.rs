@@ -24,6 +24,7 @@ use super::access::Audience;
 use super::core::{Effect, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
+use crate::core::MasterLimits;
 use crate::host::{
     DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
@@ -136,6 +137,10 @@ impl Hosted for Marathon {
         role.clone_into(&mut self.services.settings.role);
     }
 
+    fn set_allowed_roles(&mut self, roles: &[String]) {
+        self.services.settings.limits = Some(MasterLimits { roles: roles.to_vec(), permissions: None });
+    }
+
     fn set_subnet(&mut self, subnet: Subnet) {
         self.services.settings.subnet = subnet;
         let in_use = self.services.subnet();
@@ -214,6 +219,12 @@ impl Hosted for Marathon {
         request: Request,
         permissions: Permissions,
     ) -> Response {
+        // In a cluster from `mesos init`, the directory allows this scheduler everything that it needs.
+        if let Some(limits) =
+            self.services.settings.limits.as_mut().filter(|_| permissions.directory().is_none())
+        {
+            limits.permissions = Some(permissions.of_principal(Some(Self::ID)));
+        }
         super::api::answer(self, calls, path, request, permissions)
     }
 }

@@ -68,6 +68,70 @@ fn deployments_are_authorized_by_group() {
 }
 
 #[test]
+fn an_app_that_the_master_would_not_allow_is_refused() {
+    let acls =
+        json!({"destroy_volumes": [{"principals": {"type": "ANY"}, "creator_principals": {"type": "NONE"}}]});
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let db = json!({"id": "db", "cmd": "true", "container": {"type": "MESOS", "volumes": [volume]}});
+    for (flag, why) in
+        [("--roles=eng".to_owned(), "--roles"), (format!("--acls={acls}"), "in destroy_volumes")]
+    {
+        let (_master, port) = lone_master(&[&flag]);
+        eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
+        let (status, body) = send(port, "POST", "/v2/apps", &db);
+        assert!(status == 422 && body.contains(why), "{status} {body}");
+        assert_eq!(send(port, "POST", "/v2/apps", &json!({"id": "web", "cmd": "true"})).0, 201);
+    }
+}
+
+#[test]
+fn an_app_is_not_removed_if_its_volumes_would_stay() {
+    let (dir, port, services_port) = (tempfile::tempdir().expect("a directory"), free_port(), free_port());
+    let start = |flags: &[String]| {
+        let mut command = mesos_testkit::master_command(port, dir.path());
+        let master = Daemon::start(
+            command.args(["--services", &format!("--services_port={services_port}")]).args(flags),
+        );
+        eventually(SOON, "the scheduler serves", || get_json(services_port, "/v2/deployments").is_array());
+        master
+    };
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let db = json!({"id": "db", "cmd": "true", "container": {"type": "MESOS", "volumes": [volume]}});
+    let mut master = start(&[]);
+    assert_eq!(send(services_port, "POST", "/v2/apps", &db).0, 201);
+    master.signal("-KILL");
+    master.wait(SOON);
+
+    let acls =
+        json!({"destroy_volumes": [{"principals": {"type": "ANY"}, "creator_principals": {"type": "NONE"}}]});
+    let _master = start(&[format!("--acls={acls}")]);
+    let (status, body) = send(services_port, "DELETE", "/v2/apps/db?force=true", &json!({}));
+    assert!(status == 422 && body.contains("delete the volumes of /db"), "{status} {body}");
+
+    // A dry run predicts a refusal.
+    let (file, mut copy) = (dir.path().join("copy.json"), db);
+    copy["id"] = "copy".into();
+    std::fs::write(&file, copy.to_string()).expect("a writable directory");
+    let mut dry_run = mesos_testkit::mesos();
+    dry_run.args(["deploy", "--dry_run", &format!("--master=127.0.0.1:{port}")]).arg(file);
+    let (code, text) = mesos_testkit::capture(&mut dry_run).into_trimmed();
+    assert!(code == 8 && text.contains("would refuse") && text.contains("for /copy"), "{code} {text}");
+}
+
+#[test]
+fn a_scheduler_that_the_acls_lock_out_says_so() {
+    let acls = json!({"register_frameworks": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
+    let (_master, port) = lone_master(&[&format!("--acls={acls}")]);
+    let job = json!({"id": "j", "run": {"cmd": "true", "cpus": 1, "mem": 32, "disk": 0}}).to_string();
+    eventually(SOON, "the API names the cause", || {
+        // The scheduler registers once it has something to run.
+        request(port, "POST", "/v1/jobs", &[JSON], job.as_bytes());
+        request(port, "POST", "/v1/jobs/j/runs", &[JSON], b"")
+            .is_some_and(|(_, body)| body.contains("`jobs` in ACLs) keeps failing: Not authorized"))
+    });
+}
+
+#[test]
 fn standalone_schedulers_have_their_own_credentials() {
     let (dir, master) = (tempfile::tempdir().expect("a directory"), free_port());
     let _master = mesos_testkit::master(master, dir.path());

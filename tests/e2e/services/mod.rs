@@ -7,7 +7,7 @@ mod launches;
 use std::process::Stdio;
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, address_list, eventually, eventually_some, free_port, get, get_json,
+    Cluster, Daemon, SOON, address_list, capture, eventually, eventually_some, free_port, get, get_json,
     group_master_command, master_command, mesos, request,
 };
 use serde_json::{Value, json};
@@ -67,6 +67,31 @@ impl Masters {
             self.ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"] == 1.0)
         })
     }
+}
+
+#[test]
+fn a_new_leader_does_not_call_a_cluster_with_an_old_problem_healthy() {
+    let mut masters = Masters::start();
+    let (list, ports) = (format!("--master={}", masters.list()), masters.ports.clone());
+    let status = || capture(mesos().args(["status", &list])).into_trimmed();
+    // There is no agent.
+    let app = json!({"id": "web", "cmd": "true"}).to_string();
+    eventually(SOON, "the app is created", || {
+        request(masters.services_ports[0], "PUT", "/v2/apps/web", &[JSON], app.as_bytes());
+        get_json(masters.services_ports[0], "/v2/apps/web")["app"].is_object()
+    });
+    eventually(SOON, "the app is reported", || status().1.contains("App /web"));
+
+    let leader = eventually_some(SOON, "a master leads", || {
+        ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"].is_number())
+    });
+    masters.running[leader].signal("-KILL");
+    masters.running[leader].wait(SOON);
+    eventually(SOON, "the new leader reports the app", || {
+        let (code, text) = status();
+        assert_ne!(code, 0, "{text}");
+        text.contains("App /web")
+    });
 }
 
 #[test]

@@ -319,15 +319,17 @@ fn outcome(
         return Ok(());
     }
     if n_running < app.spec.instances {
-        let state = state(&app, n_running);
-        if has_failed(&app) {
+        // Without a deployment, the last failure may be one that the app has long recovered from.
+        if has_failed(&app) && (started.version.is_some() || status.fault.is_some()) {
+            let state = state(&app, n_running);
             anyhow::bail!("{name}: {state}. `mesos logs app:{name}` shows its output");
         }
         let why = match started.version {
             Some(_) => "the deployment was cancelled".to_owned(),
             None => format!("run `mesos why app:{name}` for details"),
         };
-        return Err(CommandError::Conflict(format!("{name}: {state}; {why}")).into());
+        let wanted = app.spec.instances;
+        return Err(CommandError::Conflict(format!("{name}: {n_running} of {wanted} running; {why}")).into());
     }
     if started.version.is_none() {
         let is_superseded = status.state == RolloutState::Deploying && status.outdated > 0;

@@ -272,11 +272,10 @@ fn restart(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     }
     go.change
         .confirm(&format!("{} will be replaced in a rolling restart", instances_of(&rows)), apps.len() > 1)?;
-    let all = apps.iter().map(|app| {
+    let all = start_each(&apps, "restarted", |app| {
         let path = go.path(&subresource(app, "restart"));
         StartedChange::of(services.ask("POST", &path, None)?, vec![id(app).to_owned()])
-    });
-    let all = all.collect::<anyhow::Result<_>>()?;
+    })?;
     go.wait(&services, all)
 }
 
@@ -325,22 +324,51 @@ fn expand_groups(services: &Services, names: &[String]) -> anyhow::Result<Vec<St
 
 fn remove(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let (apps, rows) = find_all(&services, &expand_groups(&services, names)?)?;
+    let (mut apps, rows) = find_all(&services, &expand_groups(&services, names)?)?;
+    // Removing a failed service, such as a migration, deploys the services that it blocks. So they must be removed before it.
+    let blocked = list::rows(&services, "state:blocked")?;
+    let is_removed = |app: &str| rows.iter().any(|row| row.id == app);
+    for row in blocked.iter().filter(|row| !go.force && !is_removed(&row.id)) {
+        if let Some(failed) = row.blocked_by.as_deref().filter(|failed| is_removed(failed)) {
+            let why = format!(
+                "nothing was changed: {} waits for {failed}, and would be deployed without it. Remove both, or pass --force",
+                row.id
+            );
+            return Err(CommandError::Conflict(why).into());
+        }
+    }
+    apps.sort_by_key(|app| blocked.iter().all(|row| row.id != id(app)));
     let deleted = data::warnings(apps.iter());
     go.change.confirm(&format!("{} will be stopped{deleted}", instances_of(&rows)), true)?;
     if let Some(deleted) = deleted.strip_prefix("; ") {
         outln!("{deleted}");
     }
-    let all = apps.iter().map(|app| {
+    let all = start_each(&apps, "removed", |app| {
         if is_pod(app) {
             services.ask("DELETE", &go.path(&path_of_pod(id(app))), None)?;
             return StartedChange::of_pod(&services, id(app).to_owned());
         }
         let said = services.ask("DELETE", &go.path(&path_of(id(app))), None)?;
         StartedChange::of(said, vec![id(app).to_owned()])
-    });
-    let all = all.collect::<anyhow::Result<_>>()?;
+    })?;
     go.wait(&services, all)
+}
+
+/// Starts a change of each app. If one is refused, says which apps are already being changed. `done` is a past participle.
+fn start_each(
+    apps: &[Value],
+    done: &str,
+    start: impl Fn(&Value) -> anyhow::Result<StartedChange>,
+) -> anyhow::Result<Vec<StartedChange>> {
+    let start = |(n, app)| {
+        start(app).inspect_err(|_| {
+            apps[..n].iter().for_each(|app| eprintln!("{} is being {done}", id(app)));
+            if n > 0 {
+                eprintln!("stopped at {}", id(app));
+            }
+        })
+    };
+    apps.iter().enumerate().map(start).collect()
 }
 
 /// `/web, /db: 4 instances`

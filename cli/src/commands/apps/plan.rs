@@ -138,7 +138,11 @@ impl Plan {
     /// volume a second writer.
     pub(crate) fn needs_confirmation(&self) -> bool {
         let n_changed = self.steps.iter().filter(|step| matches!(step.kind, StepKind::Change { .. })).count();
-        self.removals().next().is_some() || n_changed > 1 || self.second_writers().next().is_some()
+        let unmounts = |step: &Step| matches!(&step.kind, StepKind::Change { old, new, .. } if !data::moved_mounts(old, new).is_empty());
+        self.removals().next().is_some()
+            || n_changed > 1
+            || self.steps.iter().any(unmounts)
+            || self.second_writers().next().is_some()
     }
 
     fn second_writers(&self) -> impl Iterator<Item = (&String, String)> {
@@ -223,7 +227,8 @@ impl std::fmt::Display for FieldDiff {
             };
         }
         let [old, new] = [&self.old, &self.new].map(|value| match value {
-            Some(Value::String(text)) => text.clone(),
+            // Each change takes one line.
+            Some(Value::String(text)) => text.replace('\n', "\\n"),
             Some(value) => value.to_string(),
             None => "–".to_owned(),
         });
@@ -380,6 +385,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_change_that_leaves_a_volume_behind_needs_confirmation() {
+        let apps = |name: &str| {
+            BTreeMap::from([(
+                "/s/db".to_owned(),
+                json!({"extensions": {"volumes": {"/data": {"name": name}}}}),
+            )])
+        };
+        assert!(Plan::new(&apps("data"), apps("dbdata"), &BTreeSet::new()).needs_confirmation());
+    }
+
+    #[test]
     fn a_second_writer_of_a_volume_needs_confirmation() {
         for (from, read_only, asks) in [(1, false, true), (1, true, false), (2, false, false)] {
             let apps = |n: u32| {
@@ -392,6 +408,13 @@ mod tests {
             let plan = Plan::new(&apps(from), apps(3), &BTreeSet::new());
             assert_eq!((plan.needs_confirmation(), plan.text().contains("warning")), (asks, asks));
         }
+    }
+
+    #[test]
+    fn a_script_is_shown_on_one_line() {
+        let apps = |script: &str| BTreeMap::from([("/s".to_owned(), json!({"cmd": script, "instances": 1}))]);
+        let text = Plan::new(&apps("a\nb"), apps("a\nc"), &BTreeSet::new()).text();
+        assert!(text.ends_with(r"cmd: a\nb → a\nc"), "{text}");
     }
 
     #[test]

@@ -180,6 +180,14 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     {
         rollout::warn_of_ephemeral_volumes(id, &rollout::status(&services, id)?.unwrap_or_default());
     }
+    // A dry run does not store the secrets, so the scheduler would miss them. A viewer may ask for the plan too.
+    if flags.go.change.dry_run
+        && stack.secrets.is_empty()
+        && !plan.wanted().is_empty()
+        && let Err(error) = validate(&plan, &services, &flags.go)
+    {
+        eprintln!("warning: the scheduler would refuse this change: {error:#}");
+    }
     confirm_plan(&plan, stateful::overwritten(&plan, &exported), &services, &flags.go)?;
     if !flags.go.change.dry_run {
         compose::store_secrets(&stack, &services.client)?;
@@ -249,6 +257,19 @@ fn confirm_plan(
     )
 }
 
+/// Has the scheduler check the plan's definitions without applying them.
+fn validate(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<()> {
+    let (pods, apps): (Vec<_>, Vec<_>) = plan.wanted().into_iter().partition(is_pod);
+    let with_id = |(id, settings): (&str, &Value)| {
+        let mut group = settings.clone();
+        group["id"] = id.into();
+        group
+    };
+    let groups: Vec<_> = plan.groups().filter(|(id, _)| *id != "/").map(with_id).collect();
+    let all = json!({ "apps": apps, "pods": pods, "groups": groups });
+    services.ask("PUT", &go.path("/groups?partialUpdate=true&dryRun=true"), Some(&all)).map(drop)
+}
+
 fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     if go.change.dry_run {
         return Ok(ExitCode::SUCCESS);
@@ -257,14 +278,7 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
     if !pods.is_empty() || plan.groups().next().is_some() {
         // This takes several requests. Validate all definitions first, so that an invalid one cannot leave
         // the plan half applied.
-        let with_id = |(id, settings): (&str, &Value)| {
-            let mut group = settings.clone();
-            group["id"] = id.into();
-            group
-        };
-        let groups: Vec<_> = plan.groups().filter(|(id, _)| *id != "/").map(with_id).collect();
-        let all = json!({ "apps": apps, "pods": pods, "groups": groups });
-        services.ask("PUT", &go.path("/groups?partialUpdate=true&dryRun=true"), Some(&all))?;
+        validate(plan, services, go)?;
     }
     // Groups come first: they determine their apps' roles and start order.
     for (id, settings) in plan.groups() {

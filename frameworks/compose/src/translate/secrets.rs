@@ -130,6 +130,15 @@ impl Service<'_> {
                 Secret::Inline(contents(declared)?)
             }
         };
+        if matches!(&secret, Secret::Inline(value) if value.is_empty()) {
+            // CI systems expand an unknown secret to an empty variable.
+            if let Some(variable) = declared.optional("environment", Node::text)? {
+                return Err(
+                    declared.diagnostic(format!("${variable} is empty; set it, or use an empty `file`"))
+                );
+            }
+            self.warn(declared, "is empty");
+        }
         self.warn_of_unread(declared);
         Ok(secret)
     }

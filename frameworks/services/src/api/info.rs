@@ -22,6 +22,8 @@ impl Call<'_, '_> {
         let port = address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(80);
         let master = self.marathon.leader.as_ref();
         let master = master.map(|it| format!("{}:{}", it.hostname(), it.port)).unwrap_or_default();
+        let has_tls = self.marathon.framework.webui_url.as_ref().is_some_and(|it| it.starts_with("https:"));
+        let (scheme, https_port) = if has_tls { ("https", port) } else { ("http", 0) };
         let marathon_config = SchedulerConfig {
             mesos_role: self.marathon.services.settings.role.clone(),
             default_user: self.marathon.default_user.clone(),
@@ -31,7 +33,7 @@ impl Call<'_, '_> {
                 "hostname": address.split(':').next(), "webui_url": self.marathon.framework.webui_url,
                 "mesos_user": self.marathon.framework.user,
                 "leader_proxy_connection_timeout_ms": 5000, "leader_proxy_read_timeout_ms": 10_000,
-                "mesos_leader_ui_url": format!("http://{master}"), "reconciliation_initial_delay": 0,
+                "mesos_leader_ui_url": format!("{scheme}://{master}"), "reconciliation_initial_delay": 0,
                 "reconciliation_interval": 600_000, "task_launch_timeout": 300_000,
             })),
         };
@@ -39,7 +41,7 @@ impl Call<'_, '_> {
         let other = fields(json!({
             "name": "marathon", "version": VERSION, "buildref": "mesos", "elected": true, "leader": address,
             "zookeeper_config": {},
-            "http_config": {"http_port": port, "https_port": 0},
+            "http_config": {"http_port": port, "https_port": https_port},
         }));
         let framework_id = self.calls.framework_id().map(ToString::to_string);
         ok(&json!(Info { framework_id, marathon_config, other }))

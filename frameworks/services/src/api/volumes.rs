@@ -25,6 +25,9 @@ impl Call<'_, '_> {
             return Ok(Response::new(StatusCode::NO_CONTENT));
         };
         access::check_run(&self.permissions, Some(&volume.role), volume.user.as_deref())?;
+        if let Some(limits) = &self.marathon.services.settings.limits {
+            limits.check_deletion(&format!("the volume {name}"))?;
+        }
         let destroyed = self.marathon.services.destroy_named_volume(&group, name, self.now);
         destroyed.map_err(|why| ApiError::new(409, why.to_string()))?;
         Ok(response(StatusCode::ACCEPTED, &serde_json::json!({"id": id})))

@@ -159,6 +159,19 @@ impl Services {
                 self.check_kind(id, service).map_err(ChangeError::Invalid)?;
                 self.assign_role(id, service, request).map_err(ChangeError::Invalid)?;
                 self.check_volumes(id, service).map_err(ChangeError::Invalid)?;
+                // An app that the master no longer allows can still be scaled to zero.
+                if let Some(limits) = self
+                    .settings
+                    .limits
+                    .as_ref()
+                    .filter(|_| service.instances() > 0 || !self.all.contains_key(id))
+                {
+                    limits.check(id, service).map_err(ChangeError::Invalid)?;
+                }
+            } else if let Some(limits) = self.settings.limits.as_ref().filter(|_| !request.reverts)
+                && self.all.get(id).is_some_and(|it| !it.service().persistent_volumes().is_empty())
+            {
+                limits.check_deletion(&format!("the volumes of {id}")).map_err(ChangeError::Invalid)?;
             }
         }
         self.check_addresses(&services).map_err(ChangeError::Invalid)?;

@@ -90,6 +90,32 @@ impl Services {
             };
             return Err(Invalid::value("/extensions/lifecycle/conditions", format!("{id} {why}")));
         }
-        Ok(())
+        self.check_running_dependencies(service, changes)
+    }
+
+    /// Rejects a service that runs to completion, such as a migration, while a dependency outside this change is down. A
+    /// deployment waits only for the services that it changes, and nothing would repeat the failed run.
+    fn check_running_dependencies(
+        &self,
+        service: &Service,
+        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+    ) -> Result<(), Invalid> {
+        let lifecycle = &service.extensions().lifecycle;
+        if lifecycle.restart != Restart::No || lifecycle.schedule.is_some() || service.instances() == 0 {
+            return Ok(());
+        }
+        let is_down = |it: &ManagedService| {
+            it.wanted > 0 && !it.placed_instances().any(|instance| self.is_up(instance))
+        };
+        let mut unchanged = conditions_of(service).filter(|(id, condition)| {
+            *condition == DependencyCondition::Healthy && !changes.contains_key(id)
+        });
+        match unchanged.find(|(id, _)| self.all.get(id).is_some_and(is_down)) {
+            Some((id, _)) => Err(Invalid::value(
+                "/dependencies",
+                format!("{id} is down; see `mesos why app:{id}`, and deploy again when it runs"),
+            )),
+            None => Ok(()),
+        }
     }
 }

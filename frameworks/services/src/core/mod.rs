@@ -43,6 +43,7 @@ mod index;
 mod instance;
 mod launch;
 mod managed;
+mod master_limits;
 mod named_volumes;
 mod offers;
 pub(super) mod once;
@@ -66,6 +67,7 @@ pub(super) mod tests;
 mod versions;
 mod volumes;
 
+pub(crate) use self::master_limits::MasterLimits;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -143,11 +145,19 @@ pub(super) struct Settings {
     pub(super) region: Option<String>,
     /// The subnet for virtual and overlay IPs.
     pub(super) subnet: mesos_discovery::Subnet,
+    /// `None` unless the scheduler runs in a master.
+    pub(super) limits: Option<MasterLimits>,
 }
 
 impl Default for Settings {
     fn default() -> Settings {
-        Settings { role: "*".to_owned(), principal: None, region: None, subnet: Default::default() }
+        Settings {
+            role: "*".to_owned(),
+            principal: None,
+            region: None,
+            subnet: Default::default(),
+            limits: None,
+        }
     }
 }
 

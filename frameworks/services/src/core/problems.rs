@@ -187,7 +187,8 @@ impl Diagnosis<'_> {
             // An offer shows that the agent was reactivated.
             (managed.drained_agents.contains(agent) && !managed.queue.rejected.contains_key(agent)).then(|| {
                 let cause = format!("its volumes are on {host}, so it waits until that agent is reactivated");
-                self.problem(Condition::Waiting, "is stopped by a drain", &cause)
+                let summary = if self.n_up < managed.wanted { "is stopped by a drain" } else { "is being stopped by a drain" };
+                self.problem(Condition::Waiting, summary, &cause)
             })
         })
     }

@@ -147,16 +147,20 @@ impl Services {
         (self.absent_agents, self.vacating_agents) = (report.absent_agents, report.vacating_agents);
         let is_drained =
             |it: &&Instance| self.vacating_agents.get(&it.agent_id) == Some(&VacateReason::Drain);
-        // The draining agents that still run instances which can move.
+        // The draining agents that still run instances which can move, or will complete.
         let mut busy = BTreeSet::new();
         for managed in self.all.values_mut() {
             if managed.to_launch == 0 {
                 managed.drained_agents.clear();
             }
             for instance in managed.instances.values().filter(is_drained).filter(|it| !it.is_waiting()) {
-                if managed.has_volumes(instance) {
+                let has_volumes = managed.has_volumes(instance);
+                if has_volumes {
                     managed.drained_agents.insert(instance.agent_id.clone());
-                } else if instance.is_active() && !managed.is_global() {
+                }
+                if instance.is_active()
+                    && (managed.exits.must_complete || !has_volumes && !managed.is_global())
+                {
                     busy.insert(instance.agent_id.clone());
                 }
             }
@@ -164,12 +168,15 @@ impl Services {
         let mut affected = Vec::new();
         for (id, managed) in &mut self.all {
             let mut has_changed = false;
-            let is_pinned = managed.enforced().has_named_volumes();
+            let (is_pinned, must_complete) =
+                (managed.enforced().has_named_volumes(), managed.exits.must_complete);
             for instance in managed.instances.values_mut().filter(|it| !it.is_waiting()) {
                 let is_absent = self.absent_agents.contains(&instance.agent_id);
                 // An instance with volumes cannot move, so it serves for as long as possible.
                 let can_move = instance.volumes.is_empty() && !is_pinned;
                 let is_evicted = match self.vacating_agents.get(&instance.agent_id) {
+                    // A migration would be interrupted halfway, and start over. The master bounds the wait for it.
+                    Some(_) if must_complete => false,
                     Some(VacateReason::Drain) => {
                         can_move || instance.is_evicted || !busy.contains(&instance.agent_id)
                     }

@@ -14,6 +14,7 @@ use super::named_volumes::NamedVolume;
 use super::pool::owner_of;
 use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
+use crate::definition::extensions::lifecycle::Restart;
 use crate::definition::extensions::volumes::parse_persistence_id;
 use crate::definition::{PathId, Service};
 use crate::host::{Consequence, Difference, Inventory};
@@ -76,8 +77,17 @@ impl Services {
             let service = service_of(instance).filter(|id| defined.contains(id));
             by_service.entry(service).or_default().insert(instance, tasks);
         }
-        for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
+        for (id, managed) in self.all.iter_mut().filter(|(id, _)| defined.contains(id)) {
             let running = by_service.remove(&Some(id.clone())).unwrap_or_default();
+            // An upgrade fills gaps with the last healthy version, and rolls back to it. If only newer tasks run, the backup's
+            // version may no longer fit the data.
+            if !running.is_empty()
+                && managed.fallback_version().is_some()
+                && !managed.instances.values().any(|it| is_current(it, inventory))
+            {
+                managed.rollout.healthy.clear();
+                self.dirty.services.insert(id.clone());
+            }
             differences.extend(compare_tasks(id, managed, &running, inventory));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
@@ -288,6 +298,13 @@ fn compare_tasks(
     let mut differences = Vec::new();
     for (n, (_, tasks)) in others.into_iter().enumerate() {
         let (consequence, detail) = match kept.len() + n < wanted {
+            true if managed.enforced != version => (
+                Consequence::Replace,
+                format!(
+                    "runs {id} as defined at {}, and as defined at {version} only after its dependencies have been deployed",
+                    managed.enforced
+                ),
+            ),
             true => (
                 Consequence::Replace,
                 format!("restarts with, or rolls back to, {id} as defined at {version}"),
@@ -300,7 +317,10 @@ fn compare_tasks(
     if kept.len() > wanted {
         differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
     } else if running.len() < wanted {
-        let detail = format!("scales from {} to {wanted}, as defined at {version}", running.len());
+        let mut detail = format!("scales from {} to {wanted}, as defined at {version}", running.len());
+        if managed.service().extensions().lifecycle.restart != Restart::Always {
+            detail += "; it runs once more even if it has completed since the backup";
+        }
         differences.push(Consequence::Start.of(object, detail));
     }
     differences

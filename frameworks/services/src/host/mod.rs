@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::http::{Request, Response};
-use libprocess::{Context, Future, FutureError, Pid, Process, SpawnError, Upid};
+use libprocess::{Context, Future, FutureError, Pid, Process, SpawnError, Time, Upid};
 use mesos_api::store::{List, Store, StoreError};
 use mesos_api::v1::framework_info::Capability;
 use mesos_api::v1::framework_info::capability::Type;
@@ -128,6 +128,9 @@ pub trait Hosted: Scheduler {
     /// Sets the default role for workloads that specify none. Only services support this.
     fn set_role(&mut self, _role: &str) {}
 
+    /// Tells a scheduler in a master that master's `--roles`. An empty list allows all roles. Only services support this.
+    fn set_allowed_roles(&mut self, _roles: &[String]) {}
+
     /// Sets the subnet for the addresses within stacks. Only services support this.
     fn set_subnet(&mut self, _subnet: Subnet) {}
 
@@ -221,6 +224,7 @@ pub struct Host<S: Hosted> {
     options: Options,
     listener: S::Listener,
     role: Option<String>,
+    allowed_roles: Vec<String>,
     user: Option<String>,
     subnet: Subnet,
     webui_url: Option<String>,
@@ -234,6 +238,20 @@ pub struct Host<S: Hosted> {
     /// A generation counter, used to ignore late results from an earlier start of the scheduler.
     n_starts: u64,
     scheduler: Option<Pid<SchedulerProcess<S>>>,
+    last_failure: Option<Failure>,
+}
+
+struct Failure {
+    why: String,
+    at: Time,
+    /// Whether the previous start failed for the same reason, so that waiting for the next start is futile.
+    is_repeated: bool,
+}
+
+impl Failure {
+    fn is_recent(&self, now: Time) -> bool {
+        now - self.at < 3 * RESTART
+    }
 }
 
 impl<S: Hosted> Host<S> {
@@ -243,6 +261,7 @@ impl<S: Hosted> Host<S> {
             options,
             listener,
             role: None,
+            allowed_roles: Vec::new(),
             user: None,
             subnet: Subnet::default(),
             webui_url: None,
@@ -252,6 +271,7 @@ impl<S: Hosted> Host<S> {
             lease: Default::default(),
             n_starts: 0,
             scheduler: None,
+            last_failure: None,
         }
     }
 
@@ -259,6 +279,12 @@ impl<S: Hosted> Host<S> {
     #[must_use]
     pub fn with_role(self, role: Option<String>) -> Host<S> {
         Host { role, ..self }
+    }
+
+    /// See [`Hosted::set_allowed_roles`].
+    #[must_use]
+    pub fn with_allowed_roles(self, allowed_roles: Vec<String>) -> Host<S> {
+        Host { allowed_roles, ..self }
     }
 
     /// Sets the subnet. See [`Hosted::set_subnet`].
@@ -297,6 +323,7 @@ impl<S: Hosted> Host<S> {
         let leader = message.leader.filter(|leader| leader.pid.is_on_same_node(ctx.upid()));
         if self.master.as_ref().map(|(id, _)| id) != leader.as_ref().map(|leader| &leader.id) {
             self.stop_scheduler(ctx);
+            self.last_failure = None;
             self.master = leader.map(|leader| (leader.id, Masters::Appointed(leader.pid)));
             self.begin(ctx);
         }
@@ -376,6 +403,9 @@ impl<S: Hosted> Host<S> {
         let is_embedded = matches!(self.options.ha_mode, HaMode::Embedded);
         if let Some(role) = &self.role {
             hosted.set_role(role);
+        }
+        if is_embedded {
+            hosted.set_allowed_roles(&self.allowed_roles);
         }
         hosted.set_subnet(self.subnet);
         hosted.set_masters(ctx.address(), &self.master_addresses);
@@ -472,10 +502,24 @@ impl<S: Hosted> Host<S> {
             // The failure is expected if another scheduler has taken over the lease.
             host.if_lease_is_held(ctx, move |host, ctx| {
                 tracing::error!(why, "the {} scheduler has stopped", S::ID);
+                let at = ctx.now();
+                let is_repeated =
+                    host.last_failure.take().is_some_and(|it| it.is_recent(at) && it.why == why);
+                host.last_failure = Some(Failure { why: why.clone(), at, is_repeated });
                 (host.options.on_event)(LeadershipEvent::Failed(why));
                 host.restart_after(RESTART, ctx);
             });
         });
+    }
+
+    /// Describes a failure that restarts have not cured.
+    fn lasting_failure(&self, now: Time) -> Option<String> {
+        let failure = self.last_failure.as_ref().filter(|it| it.is_repeated && it.is_recent(now))?;
+        let principal = match self.options.ha_mode {
+            HaMode::Embedded => format!(" (principal `{}` in ACLs)", S::ID),
+            HaMode::Standalone(..) | HaMode::Leased(..) => String::new(),
+        };
+        Some(format!("the {} scheduler{principal} keeps failing: {}", S::ID, failure.why))
     }
 
     fn restart_after(&self, delay: Duration, ctx: &mut Context<Self>) {

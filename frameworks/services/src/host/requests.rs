@@ -71,6 +71,9 @@ impl<S: Hosted> Host<S> {
         promise: Promise<Response>,
         ctx: &mut Context<Self>,
     ) {
+        if let (None, Some(why)) = (&self.scheduler, self.lasting_failure(ctx.now())) {
+            return promise.set(message(StatusCode::INTERNAL_SERVER_ERROR, &why));
+        }
         match &self.scheduler {
             Some(scheduler) => {
                 let answer = dispatch_request(scheduler, path, request, permissions).outcome();

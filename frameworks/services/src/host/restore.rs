@@ -76,7 +76,9 @@ impl Inventory<'_> {
     /// Names a task and its host, for [`Difference::object`].
     pub fn describe(&self, task: &Task) -> String {
         let id = task.agent_id.as_str();
-        format!("task {} on {}", task.task_id, self.agents.get(id).map_or(id, |it| &it.agent_info.hostname))
+        let agent = self.agents.get(id);
+        let state = if agent.is_some_and(|it| it.deactivated()) { " (deactivated)" } else { "" };
+        format!("task {} on {}{state}", task.task_id, agent.map_or(id, |it| &it.agent_info.hostname))
     }
 }
 

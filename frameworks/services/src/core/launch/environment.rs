@@ -60,8 +60,9 @@ impl Variables {
             if let Some(name) = port.port.name {
                 self.set(&format!("PORT_{}", variable_name(name)), number);
             }
-            if let Some(inside) = port.port.container.filter(|inside| *inside > 0) {
-                self.set(&format!("PORT_{inside}"), number);
+            // On the host network, the declared port is the service port.
+            if let declared @ 1.. = port.port.container.unwrap_or(port.port.service) {
+                self.set(&format!("PORT_{declared}"), number);
             }
             all.push(number.to_string());
         }

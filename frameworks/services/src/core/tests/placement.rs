@@ -168,6 +168,31 @@ fn a_dependent_starts_only_after_a_successful_completion() {
 }
 
 #[test]
+fn a_drain_waits_for_a_migration() {
+    let mut world = cluster();
+    world.update(json!([app("/init", 1, json!({"restart": "no"})), dependent("completed")]), false).unwrap();
+    world.settle();
+    let task = world.tasks.keys().next().unwrap().clone();
+    let agent = world.services.instance(&task).unwrap().1.agent_id.clone();
+    let vacating_agents = [(agent, mesos_api::vacate::VacateReason::Drain)].into();
+    let report = mesos_api::problems::ProblemRequest { vacating_agents, ..Default::default() };
+    world.services.observe_agents(report, world.now);
+    world.settle();
+    assert_eq!(Vec::from_iter(world.tasks.keys()), [&task]);
+}
+
+#[test]
+fn a_migration_is_refused_while_its_unchanged_database_is_down() {
+    let mut world = cluster();
+    let mut migration = app("/migrate", 1, json!({"restart": "no"}));
+    migration["dependencies"] = json!(["/db"]);
+    world.update(json!([app("/db", 1, json!({}))]), false).unwrap();
+    assert!(matches!(world.update(json!([migration]), false), Err(ChangeError::Invalid(_))));
+    world.settle();
+    world.update(json!([migration]), false).unwrap();
+}
+
+#[test]
 fn a_started_dependency_must_still_become_healthy() {
     for (condition, n_tasks) in [("started", 2), ("healthy", 1)] {
         let mut world = cluster();

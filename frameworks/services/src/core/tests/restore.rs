@@ -52,6 +52,25 @@ fn the_differences_predict_what_the_scheduler_does() {
 }
 
 #[test]
+fn a_redeployed_app_never_starts_the_version_of_the_backup() {
+    let web = |cmd: &str| json!([{"id": "/web", "cmd": cmd, "instances": 2}]);
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, web("v1"));
+    let backup = world.stored.clone();
+    deploy(&mut world, web("v2"));
+    world.stored = backup;
+    compare(&mut world);
+    world.update(web("v2"), false).unwrap();
+    assert_eq!(compare(&mut world), [Replace, Replace]);
+    assert_eq!(world.services.all[&id("/web")].last_healthy(), None);
+    world.restart();
+    world.offer();
+    assert!(!world.commands().contains(&"v1"), "{:?}", world.commands());
+    world.settle();
+    assert_eq!(world.commands(), ["v2", "v2"]);
+}
+
+#[test]
 fn a_redeployed_app_adopts_the_volume_that_is_newer_than_the_backup() {
     let mut world = ServicesFixture::new(&["a"]);
     deploy(&mut world, json!([database("a", 1)]));
