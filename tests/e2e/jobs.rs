@@ -22,14 +22,14 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
     let path = directory.path();
     let cluster = Local::start(&["--resources=cpus:4;mem:2048", "--services=false"]);
     let port = free_port();
+    let is_connected = || {
+        let frameworks = get_json(cluster.port, "/frameworks");
+        let frameworks = frameworks["frameworks"].as_array().cloned().unwrap_or_default();
+        frameworks.iter().any(|it| it["name"] == "metronome" && it["active"] == true)
+    };
     let start = || {
         let words = ["service", "--ip=127.0.0.1", "--work_dir=services", &format!("--port={port}")];
         let service = Daemon::start(command(&cluster, path, &words).stdout(Stdio::null()));
-        let is_connected = || {
-            let frameworks = get_json(cluster.port, "/frameworks");
-            let frameworks = frameworks["frameworks"].as_array().cloned().unwrap_or_default();
-            frameworks.iter().any(|it| it["name"] == "metronome" && it["active"] == true)
-        };
         eventually(SOON, "the scheduler of jobs is connected", is_connected);
         service
     };
@@ -66,6 +66,7 @@ fn jobs_run_by_schedule_after_others_and_by_hand() {
     // The scheduler is killed, and recovers the run after a restart.
     service.signal("-KILL");
     service.wait(SOON);
+    eventually(SOON, "the master has noticed the disconnect", || !is_connected());
     let _service = start();
     assert_eq!(job("first")["historySummary"]["successCount"], 1);
     assert_eq!(job("long")["activeRuns"][0]["status"], "ACTIVE");

@@ -498,6 +498,7 @@ fn row(job: &Job, absent: &[Problem]) -> JobRow {
     let crons: Vec<_> = schedules().map(|it| it.cron.as_str()).collect();
     let after: Vec<_> = job.dependencies.iter().map(|it| it.id.as_str()).collect();
     let schedule = match (&crons[..], &after[..]) {
+        ([], []) if !job.schedules.is_empty() => "disabled".to_owned(),
         ([], []) => "–".to_owned(),
         ([], after) => format!("after {}", after.join(", ")),
         (crons, _) => crons.join("; "),

@@ -1,7 +1,8 @@
 //! The queue in a plain master, and the identity of its clients.
 
 use mesos_testkit::{
-    Cluster, ManagedCluster, SOON, binary, capture, eventually, get, get_json, post, shared_dir,
+    Cluster, ManagedCluster, SOON, binary, capture, eventually, eventually_some, get, get_json, post,
+    shared_dir,
 };
 use serde_json::{Value, json};
 
@@ -16,8 +17,10 @@ fn a_plain_master_registers_the_queue_on_first_use_and_ignores_a_claimed_user() 
     let program = json!({"command": {"argv": ["true"]}, "directory": "/"});
     let body = json!({"key": "k", "client_user": "mallory", "spec": {"name": "a", "is_held": true}, "program": program});
     let submit = || {
-        let (status, text) =
-            post(cluster.port, "/jobs/queue/submit", &[], body.to_string().as_bytes()).unwrap();
+        let (status, text) = eventually_some(SOON, "the queue has started", || {
+            let answer = post(cluster.port, "/jobs/queue/submit", &[], body.to_string().as_bytes()).unwrap();
+            (!answer.1.contains("the scheduler is starting")).then_some(answer)
+        });
         assert_eq!(status, 200, "{text}");
         serde_json::from_str::<Value>(&text).unwrap()
     };

@@ -40,6 +40,33 @@ fn a_job_does_not_run_in_another_directory_of_the_same_path() {
 }
 
 #[test]
+fn a_retry_keeps_the_earlier_output_and_prints_its_own_once() {
+    let output = run("chmod 777 .; for ship in always never; do
+            mesos submit --name=$ship --ship=$ship --retries=1 -- \
+                sh -c \"if test -e $ship; then echo second; sleep 0.5; else touch $ship; echo first; false; fi\" > ../printed
+            grep -c second ../printed; cat $ship.results/1.out.attempt-1 $ship.results/1.out
+        done");
+    assert_eq!(output, "1\nfirst\nsecond\n".repeat(2));
+}
+
+#[test]
+fn output_does_not_overwrite_what_a_job_wrote_to_its_output_file() {
+    let script = "mkdir -p x.results; echo own > x.results/1.out; echo printed";
+    let output =
+        run(&format!("mesos submit --name=x --ship=always -- sh -c '{script}' >&2; cat x.results/1.out"));
+    assert_eq!(output, "own\nprinted\n");
+}
+
+#[test]
+fn logs_show_the_latest_attempt_before_it_is_fetched() {
+    let output =
+        run("mesos submit --name=x --ship=always -- sh -c 'echo try${SLURM_RESTART_COUNT:-0}; false' || true
+        mesos jobs retry x --yes >&2
+        mesos jobs logs -f x");
+    assert_eq!(output, "try0\ntry1\n");
+}
+
+#[test]
 fn a_retry_finds_its_checkpoint_and_all_nodes_of_a_gang_return_files() {
     let output =
         run("mesos submit --ship=always --retries=1 -- sh -c 'echo x >> state; test $(wc -l < state) = 2'

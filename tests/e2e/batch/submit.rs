@@ -66,15 +66,42 @@ fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
 
     let flaky = "submit --name=b --after=a --array=1-3 -- [ -e fixed ] || exit $(({} - 1))";
     shell.expect(flaky, 1, "failed: 2 (status 1), 3 (status 2)");
+    shell.expect("why b_2", 0, "status 1");
     shell.expect("submit --after=b -- true", 6, "only 1 of 3 array tasks of `b` have succeeded");
     shell.write("fixed", "");
     shell.expect(flaky, 0, "3 succeeded, 0 failed; 2 array tasks");
+
+    // The success of a part is not the success of the whole.
+    shell.expect("submit --name=c --array=1-3 -- [ -e repaired ]", 1, "3 failed");
+    shell.write("repaired", "");
+    shell.expect("submit --name=c --array=2 -- [ -e repaired ]", 0, "in earlier jobs: 1,3");
+    shell.expect("submit --after=c -- true", 6, "the tasks 1,3 of `c` have not succeeded");
+}
+
+#[test]
+fn submit_says_what_a_job_will_not_get() {
+    let shell = Shell::new();
+    shell.write("job.sh", "#!/bin/sh\n#SBATCH --array=1-3\n");
+    shell.expect("submit -- sh job.sh", 0, "the #SBATCH lines of job.sh are ignored");
+    shell.expect("submit --array=1-3%2 -- true", 2, "--array=1-3 --at_once=2");
+    shell.expect("submit --detach --hold --name=s --grid=rate=1,2 -- echo {rate}", 0, "2");
+    shell.expect("submit --detach --after=s -- true", 0, "not a complete s.results/results.jsonl");
+    shell.expect("submit --detach --name=half --array=0-1 -- exit {}", 0, "4");
+    eventually(SOON, "the array has ended", || {
+        let (_, text) = capture(&mut shell.command("jobs show half")).into_trimmed();
+        text.contains("1 succeeded") && text.contains("1 failed")
+    });
+    shell.expect("submit --name=merge --after=half -- true", 6, "only 1 of 2 array tasks");
 }
 
 #[test]
 fn a_detached_job_is_managed_by_its_id_or_name() {
     let shell = Shell::new();
-    shell.expect("submit --detach --hold --name=train -- echo $DATA_SET; [ -e fixed ] || exit 42", 0, "1");
+    shell.expect(
+        "submit --detach --hold --time=01:30:00 --name=train -- echo $DATA_SET; [ -e fixed ] || exit 42",
+        0,
+        "1",
+    );
     shell.expect("submit --detach --after=train -- touch wrong", 0, "2");
     shell.expect("submit --detach --after=train -- touch wrong", 6, "choose another --name");
     shell.expect("jobs", 0, "waiting for its dependencies");
@@ -83,11 +110,13 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     shell.expect("jobs release train", 0, "1: released");
     shell.expect("jobs wait 1 2", 42, "job 2 was cancelled");
     shell.expect("why 2", 0, "job 1 did not end as required");
+    shell.expect("jobs retry 2", 6, "it depends on job 1, which has not succeeded");
     shell.expect("jobs logs 1", 0, "small");
     shell.write("fixed", "");
     shell.expect("jobs retry 1", 0, "1: requeued");
     shell.expect("jobs wait train", 0, "job 1 succeeded");
     shell.expect("jobs show 1", 0, "CPU time");
+    shell.expect("why train", 0, "Job 1 (train) succeeded");
     shell.expect("jobs cancel 1", 6, "it has ended");
     shell.expect("jobs cancel 99", 3, "does not exist");
     shell.expect("submit --after=99 -- true", 3, "does not exist");

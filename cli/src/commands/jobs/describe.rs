@@ -89,7 +89,7 @@ pub(crate) fn pending(row: &JobRow) -> String {
     }
 }
 
-pub(super) fn hosts(row: &JobRow) -> String {
+pub(crate) fn hosts(row: &JobRow) -> String {
     hostlist::fold(row.nodes.iter().map(|node| &node.host))
 }
 

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{ArgAction, Args, Subcommand};
-use mesos_batch_api::{Action, JobId, JobView, Origin, Refusal, State};
+use mesos_batch_api::{Action, Dependency, JobId, JobRef, JobView, Origin, Refusal, State};
 use serde::Serialize;
 
 use super::JobRow;
@@ -99,6 +99,10 @@ impl Selection {
         for job in &jobs {
             let view = queue.view(job.clone())?;
             if matches!(action, Action::Retry) {
+                if overall_state(&view) == State::Completed {
+                    bail!(CommandError::Conflict(format!("job {job} cannot be requeued: it has succeeded")));
+                }
+                check_dependencies(&queue, &view, &jobs)?;
                 submit::check_retry(&queue, &view)?;
             }
         }
@@ -115,6 +119,26 @@ impl Selection {
             Some(_) => bail!(CommandError::Conflict(why)),
         }
     }
+}
+
+/// Fails if the queue would cancel the job again at once. `retried` are all jobs of the command.
+fn check_dependencies(queue: &QueueSession, view: &JobView, retried: &[JobRef]) -> anyhow::Result<()> {
+    let (id, spec) = (view.job.id, &view.job.spec);
+    for dependency in spec.dependencies.iter().filter(|_| spec.cancels_on_failed_dependency) {
+        if let Dependency::AfterOk(JobRef { id: needed, indices: None }) = dependency
+            && !spec.needs_any_dependency
+            && retried.iter().all(|it| it.id != *needed)
+            && let Some(state) = queue.find((*needed).into())?.as_ref().map(overall_state)
+            && state.is_terminal()
+            && state != State::Completed
+        {
+            bail!(CommandError::Conflict(format!(
+                "job {id} cannot be requeued: it depends on job {needed}, which has not succeeded; \
+                 submit it again, or retry both jobs in one command if job {needed} has not been replaced"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn refusal(refusal: Refusal) -> &'static str {
@@ -228,6 +252,7 @@ fn attempt_facts(row: &mesos_batch_api::JobRow) -> Vec<(&'static str, String)> {
         }),
     );
     facts.extend((row.restarts > 0).then(|| ("restarts", row.restarts.to_string())));
+    facts.extend(row.previous.as_ref().map(|it| ("last attempt", describe::failure(it))));
     facts.extend(describe::elapsed_secs(row).map(|secs| ("run time", span(secs))));
     if row.state.is_terminal() && row.state != State::Completed {
         facts.push(("cause", describe::failure(row)));

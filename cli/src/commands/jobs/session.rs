@@ -124,16 +124,30 @@ impl QueueSession {
         self.find(job.clone())?.ok_or_else(|| not_found(job))
     }
 
-    /// Parses an ID, or finds the user's latest job with this name, preferably from the current directory.
+    /// Parses an ID or a name. Either may be followed by array indices, as in `12_3` and `train_3`.
     pub(crate) fn resolve(&self, word: &str) -> anyhow::Result<JobRef> {
-        word.parse().or_else(|_| {
-            if let Some(view) = submitted_here(self, word)? {
-                return Ok(view.job.id.into());
-            }
-            let filter = Filter { names: vec![word.to_owned()], is_mine: true, ..Filter::default() };
-            let found = self.at_least(1, Query { limit: Some(1), ..with_history(filter) })?;
-            found.first().map(|view| view.job.id.into()).ok_or_else(|| not_found(word))
-        })
+        if let Ok(job) = word.parse() {
+            return Ok(job);
+        }
+        if let Some(view) = self.named(word)? {
+            return Ok(view.job.id.into());
+        }
+        if let Some((name, indices)) = word.rsplit_once('_')
+            && let Ok(tasks) = format!("1_{indices}").parse::<JobRef>()
+            && let Some(view) = self.named(name)?.filter(|it| it.job.spec.array.is_some())
+        {
+            return Ok(JobRef { id: view.job.id, ..tasks });
+        }
+        Err(not_found(word))
+    }
+
+    /// Returns the user's latest job with this name, preferably from the current directory.
+    fn named(&self, name: &str) -> anyhow::Result<Option<JobView>> {
+        if let Some(view) = submitted_here(self, name)? {
+            return Ok(Some(view));
+        }
+        let filter = Filter { names: vec![name.to_owned()], is_mine: true, ..Filter::default() };
+        Ok(self.at_least(1, Query { limit: Some(1), ..with_history(filter) })?.into_iter().next())
     }
 
     /// Returns the active jobs and the latest other jobs, or all jobs, in the order of their IDs.

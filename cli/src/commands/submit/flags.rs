@@ -1,6 +1,9 @@
 //! The flags of `mesos submit`, and the job that they describe.
 
+use std::fs::File;
+use std::io::Read;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgAction, Args};
@@ -14,6 +17,9 @@ use crate::error::CommandError;
 use crate::task_flags::TaskFlags;
 use crate::tenancy::TenancyFlags;
 use crate::{flags, submitter};
+
+/// How much of a script is searched for `#SBATCH` lines.
+const SCRIPT_HEAD_BYTES: u64 = 16 << 10;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -55,8 +61,8 @@ pub(crate) struct SubmitFlags {
     /// Number of agents, which are allocated together. The command runs on the first; `srun` and `mpirun` use them all.
     #[arg(long = "nodes", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     nodes: Option<u32>,
-    /// Time limit for each attempt, such as 90secs or 2hrs. A job with a limit can start ahead of larger jobs.
-    #[arg(long = "time", value_name = "DURATION")]
+    /// Time limit for each attempt, such as 90secs, 2hrs or 02:00:00. A job with a limit can start ahead of larger jobs.
+    #[arg(long = "time", value_name = "DURATION", value_parser = time_limit)]
     time: Option<mesos_api::flag::Duration>,
     /// Send SIGUSR1 to the command this long before its time limit.
     #[arg(long = "warn_before", value_name = "DURATION", requires = "time")]
@@ -93,6 +99,16 @@ struct RelativePath;
 
 fn absolute(path: &str) -> Result<String, RelativePath> {
     path.starts_with('/').then(|| path.to_owned()).ok_or(RelativePath)
+}
+
+/// Also accepts Slurm's `HOURS:MINUTES:SECONDS`. Its shorter forms are easily misread, and are refused.
+fn time_limit(text: &str) -> anyhow::Result<mesos_api::flag::Duration> {
+    let parts: Option<Vec<u64>> = text.split(':').map(|it| it.parse::<u32>().ok().map(u64::from)).collect();
+    Ok(match parts.as_deref() {
+        Some([hours, minutes, secs]) => Duration::from_secs(3600 * hours + 60 * minutes + secs).into(),
+        Some([_, _]) => bail!("expected HOURS:MINUTES:SECONDS, or a duration such as 90mins"),
+        _ => text.parse()?,
+    })
 }
 
 fn whole_secs(duration: mesos_api::flag::Duration) -> u64 {
@@ -133,6 +149,17 @@ impl SubmitFlags {
         let program = self.task.arguments.first().and_then(|it| it.split_whitespace().next());
         let stem = program.and_then(|it| Path::new(it).file_stem()?.to_str());
         stem.filter(|it| it.chars().all(|c| c.is_alphanumeric() || "+-._".contains(c))).unwrap_or("job")
+    }
+
+    /// Returns the script that the command runs, directly or through an interpreter, if it has options for `sbatch`.
+    pub(super) fn sbatch_script(&self) -> Option<&str> {
+        let has_options = |path: &&str| {
+            let mut start = Vec::new();
+            Path::new(path).is_file()
+                && File::open(path).and_then(|it| it.take(SCRIPT_HEAD_BYTES).read_to_end(&mut start)).is_ok()
+                && start.split(|byte| *byte == b'\n').any(|line| line.starts_with(b"#SBATCH "))
+        };
+        self.task.arguments.iter().flat_map(|it| it.split_whitespace()).take(2).find(has_options)
     }
 
     fn command(&self) -> Result<Vec<String>, CommandError> {

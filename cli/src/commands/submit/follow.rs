@@ -8,7 +8,7 @@ use mesos_batch_api::{Job, JobId, JobRow, JobView, Progress, Reason, State, Watc
 use mesos_driver::run::{ProgressCounters, ProgressObserver};
 
 use super::output::LiveOutput;
-use super::results::{Results, local_directory};
+use super::results::{Journal, Results, local_directory};
 use super::shipping::{Fetcher, mention_foreign, mention_unfetched, recreate_results, unfetched_ancestors};
 use super::{array_tasks, interrupt};
 use crate::commands::jobs::describe::{self, overall_state};
@@ -180,14 +180,12 @@ impl<'a> Follower<'a> {
             text += &format!(", {} cancelled", number(n_cancelled as f64));
         } else {
             let took_ms = self.ended_ms.saturating_sub(self.job.submitted_at.0) as f64;
-            text += &format!(
-                "; {} in {}, {:.2} ms each",
-                array_tasks(n),
-                span(took_ms / 1000.0),
-                took_ms / n as f64
-            );
+            text += &format!("; {} in {}", array_tasks(n), span(took_ms / 1000.0));
         }
         text.extend(self.results.iter().map(|it| format!("; see {}", it.directory.display())));
+        if let Some(left_out) = journal.map(Journal::left_out).filter(|it| !it.is_empty()) {
+            text += &format!("\nnot part of this job, and without success in earlier jobs: {left_out}");
+        }
         if !self.failures.is_empty() {
             let named: Vec<_> = self.failures.iter().map(|(index, why)| format!("{index} ({why})")).collect();
             text += &format!("\nfailed: {}", named.join(", "));
@@ -226,15 +224,36 @@ struct Display {
     /// When a task was last seen running, in Unix seconds.
     active_at: f64,
     shown: Option<Reason>,
+    /// The number of the latest attempt whose end was mentioned, from 1.
+    n_mentioned: u32,
 }
 
 impl Display {
     fn new(job: &Job) -> Display {
         let bar = job.spec.array.is_some().then(|| StderrProgress::new("array tasks"));
-        Display { id: job.id, bar, active_at: now(), shown: None }
+        Display { id: job.id, bar, active_at: now(), shown: None, n_mentioned: 0 }
+    }
+
+    fn note(&mut self, text: &str) {
+        self.bar.as_mut().map_or_else(|| eprintln!("{text}"), |bar| bar.note(text));
+    }
+
+    /// For an array, mentions only one task for each attempt.
+    fn mention_restart(&mut self, progress: &Progress) {
+        let previous =
+            progress.active.iter().filter_map(|row| row.previous.as_deref()).max_by_key(|it| it.restarts);
+        if let Some(row) = previous.filter(|it| it.restarts >= self.n_mentioned) {
+            self.n_mentioned = row.restarts + 1;
+            let task = row.index.map(|index| format!("_{index}")).unwrap_or_default();
+            let host =
+                if row.nodes.is_empty() { String::new() } else { format!(" on {}", describe::hosts(row)) };
+            let (attempt, why) = (self.n_mentioned, describe::failure(row));
+            self.note(&format!("job {}{task} is requeued; attempt {attempt}{host} ended: {why}", self.id));
+        }
     }
 
     fn update(&mut self, progress: &Progress) {
+        self.mention_restart(progress);
         let n_running = progress.counts.get(&State::Running).map_or(0, |n| *n as usize);
         if n_running > 0 || !progress.results.is_empty() {
             (self.active_at, self.shown) = (now(), None);
@@ -242,8 +261,7 @@ impl Display {
             && now() - self.active_at > QUIET_SECS
             && self.shown.replace(row.reason) != Some(row.reason)
         {
-            let text = format!("job {} {}", self.id, describe::status(row));
-            self.bar.as_mut().map_or_else(|| eprintln!("{text}"), |bar| bar.note(&text));
+            self.note(&format!("job {} {}", self.id, describe::status(row)));
         }
         if let Some(bar) = &mut self.bar {
             bar.changed(&ProgressCounters {

@@ -105,6 +105,22 @@ fn warn_of_newer_dependencies(
     Ok(())
 }
 
+/// Only the submitter writes the journal, so a dependent job cannot rely on it for the parameters of a sweep.
+fn warn_of_incomplete_journal(queue: &QueueSession, dependency: &str) {
+    let view = queue.resolve(dependency).and_then(|job| queue.view(job));
+    if let Some(directory) = view.ok().and_then(|view| results::local_directory(&view.job))
+        && let Ok(journal) = Journal::read(&directory)
+        && journal.inputs().is_some_and(|it| !it.parameters.is_empty())
+        && journal.indices().is_some_and(|it| !it.difference(&journal.succeeded).is_empty())
+    {
+        eprintln!(
+            "warning: this job gets the output files of {dependency}, but not a complete {}; if it reads that file, \
+             run `mesos jobs wait {dependency}` before you submit it",
+            directory.join(results::JOURNAL).display()
+        );
+    }
+}
+
 fn results_directory(name: &str) -> PathBuf {
     PathBuf::from(format!("{name}.results"))
 }
@@ -192,7 +208,15 @@ fn submit(
 ) -> anyhow::Result<JobView> {
     submission.spec.role = flags.tenancy.role_of_job(&queue.master)?;
     for word in &flags.after {
-        submission.spec.dependencies.extend(dependency(queue, word)?);
+        if let Some(dependency) = dependency(queue, word)? {
+            warn_of_incomplete_journal(queue, word);
+            submission.spec.dependencies.push(dependency);
+        }
+    }
+    if let Some(script) = flags.sbatch_script() {
+        eprintln!(
+            "warning: the #SBATCH lines of {script} are ignored; pass them as flags, or use `mesos slurm sbatch`"
+        );
     }
     for path in
         submission.program.volumes.iter().map(|it| &it.container_path).filter(|it| !it.starts_with('/'))
@@ -257,8 +281,14 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
         queue.view(job.clone())?;
         return Ok(Some(Dependency::AfterOk(job)));
     };
-    let n_succeeded = indices.intersection(&journal.succeeded).len();
-    if n_succeeded == indices.len() {
+    let left_out = journal.left_out();
+    if !left_out.is_empty() {
+        bail!(CommandError::Conflict(format!(
+            "the tasks {left_out} of `{word}` have not succeeded, and its latest submission left them out; \
+             submit them again, or pass a job ID to depend on only that job"
+        )));
+    }
+    if indices.difference(&journal.succeeded).is_empty() {
         // The files of its own dependencies may not be here yet.
         let view = submitted_here(queue, word)?.filter(|it| overall_state(it) == State::Completed);
         return Ok(view
@@ -269,9 +299,17 @@ fn dependency(queue: &QueueSession, word: &str) -> anyhow::Result<Option<Depende
         Some(view) if !overall_state(&view).is_terminal() || overall_state(&view) == State::Completed => {
             Ok(Some(Dependency::AfterOk(view.job.id.into())))
         }
-        _ => {
-            let (some, all) = (number(n_succeeded as f64), array_tasks(indices.len()));
-            bail!(CommandError::Conflict(format!("only {some} of {all} of `{word}` have succeeded")))
+        view => {
+            // The journal lacks the results that nobody has waited for.
+            let mut succeeded = journal.succeeded;
+            view.iter()
+                .filter_map(|it| it.indices.get(&State::Completed))
+                .for_each(|it| succeeded.insert_all(it));
+            let (some, all) =
+                (number(indices.intersection(&succeeded).len() as f64), array_tasks(indices.len()));
+            bail!(CommandError::Conflict(format!(
+                "only {some} of {all} of `{word}` have succeeded; run `mesos jobs retry {word}`, or submit it again"
+            )))
         }
     }
 }

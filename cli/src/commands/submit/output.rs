@@ -13,6 +13,7 @@ use anyhow::{anyhow, bail};
 use mesos_batch_api::{Job, JobRef, JobRow, Origin, State};
 
 use super::results::{local_directory, open_if_present};
+use super::shipping::{has_stale_output, runs_in_copy};
 use crate::commands::is_aborted;
 use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
@@ -41,6 +42,11 @@ pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: boo
         let row = view.rows.pop().unwrap_or_default();
         reader.update(row.clone());
         if row.state.is_terminal() || !follows {
+            if let Some(results) = &reader.directory
+                && has_stale_output(queue, &view.job, results, &row)?
+            {
+                reader.directory = None;
+            }
             if !reader.print_local()? && row.nodes.is_empty() {
                 eprintln!("no output: job {selected} {}", describe::status(&row));
             }
@@ -89,7 +95,10 @@ impl LiveOutput {
 
 struct Reader {
     queue: QueueSession,
+    job: Job,
     directory: Option<PathBuf>,
+    /// Whether the job runs in a copy. Determined once the results directory has output.
+    is_in_copy: Option<bool>,
     /// The latest attempt that has started.
     row: JobRow,
     sandbox: Option<Sandbox>,
@@ -105,7 +114,9 @@ impl Reader {
         });
         Reader {
             queue: queue.clone(),
+            job: job.clone(),
             directory: local_directory(job),
+            is_in_copy: None,
             row: JobRow::default(),
             sandbox: None,
             streams,
@@ -125,17 +136,36 @@ impl Reader {
 
     /// Prints new output. The sandbox may not exist yet, or its agent may be restarting.
     fn poll(&mut self) -> anyhow::Result<()> {
-        self.print_local()?;
+        if self.has_live_files() {
+            self.print_local()?;
+        }
+        self.try_print_remote();
+        Ok(())
+    }
+
+    /// Returns whether the job writes directly to the results directory. Output that comes back from a copy arrives after its
+    /// attempt has ended, when the next attempt may be running.
+    fn has_live_files(&mut self) -> bool {
+        let exists =
+            |stream: &Stream| self.directory.as_ref().is_some_and(|it| it.join(&stream.name).exists());
+        (self.is_local() || self.streams.iter().any(exists))
+            && !*self.is_in_copy.get_or_insert_with(|| runs_in_copy(&self.queue, &self.job))
+    }
+
+    fn try_print_remote(&mut self) {
         if let Err(error) = self.print_remote() {
             tracing::debug!(%error, "cannot read the output of the job");
         }
-        Ok(())
     }
 
     /// Prints the rest. The output of a job that could not return its files is only in the sandbox.
     fn finish(&mut self) -> anyhow::Result<()> {
         self.streams.iter_mut().for_each(|stream| stream.waits_for_file = false);
-        if self.row.state == State::Completed { self.print_local().map(drop) } else { self.poll() }
+        self.print_local()?;
+        if self.row.state != State::Completed {
+            self.try_print_remote();
+        }
+        Ok(())
     }
 
     /// Returns whether the results directory has output.

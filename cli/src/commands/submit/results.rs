@@ -134,6 +134,8 @@ pub(super) fn open_if_present(path: &Path) -> anyhow::Result<Option<File>> {
 #[derive(Default)]
 pub(super) struct Journal {
     header: Option<Header>,
+    /// The indices that the commands before the latest asked for.
+    earlier: IndexSet,
     pub(super) succeeded: IndexSet,
     /// The index and end of each failure, so that no failure is recorded twice.
     failures: BTreeSet<(u32, Option<Timestamp>)>,
@@ -152,7 +154,7 @@ impl Journal {
                 journal.add(&line);
             } else {
                 let header = serde_json::from_slice(&text);
-                journal.header = Some(header.with_context(|| format!("{} is corrupt", path.display()))?);
+                journal.set_header(header.with_context(|| format!("{} is corrupt", path.display()))?);
             }
             journal.n_bytes += text.len() as u64;
             text.clear();
@@ -167,6 +169,20 @@ impl Journal {
     /// Returns the indices that the latest command asked for.
     pub(super) fn indices(&self) -> Option<IndexSet> {
         self.header.as_ref()?.steps.parse().ok()
+    }
+
+    /// Returns the tasks that have not succeeded, and that only an earlier command asked for.
+    pub(super) fn left_out(&self) -> IndexSet {
+        self.earlier.difference(&self.succeeded).difference(&self.indices().unwrap_or_default())
+    }
+
+    fn set_header(&mut self, header: Header) {
+        // The indices of other inputs are other tasks.
+        match self.indices().filter(|_| self.inputs() == Some(&header.inputs)) {
+            Some(indices) => self.earlier.insert_all(&indices),
+            None => self.earlier = IndexSet::default(),
+        }
+        self.header = Some(header);
     }
 
     /// Returns whether the line is new.
@@ -207,38 +223,46 @@ impl Results {
             && (old.command != inputs.command || old != inputs && !self.journal.succeeded.is_empty())
         {
             let directory = self.directory.display();
-            bail!("`{directory}` has the results of `{old}`; choose another --name, or remove it");
+            let lines = if old.to_string() == inputs.to_string() { ", with other lines" } else { "" };
+            bail!("`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it");
         }
         Ok(())
     }
 
     /// Forgets the outcome and output of a single job, before it runs again.
     pub(super) fn clear(&mut self) -> anyhow::Result<()> {
-        self.remove_output(1)?;
+        self.remove_output(|index| index == 1)?;
         self.journal = Journal::default();
         Ok(self.file.set_len(0)?)
     }
 
     /// Removes the output of the failed tasks among `indices`, before they run again. A silent task would not replace it.
     pub(super) fn clear_failed(&self, indices: &IndexSet) -> anyhow::Result<()> {
-        let failed = self.journal.failures.iter().map(|(index, _)| *index);
-        failed.filter(|it| indices.contains(*it)).try_for_each(|it| self.remove_output(it))
+        let failed: IndexSet = self.journal.failures.iter().map(|(index, _)| *index).collect();
+        match failed.intersection(indices) {
+            again if again.is_empty() => Ok(()),
+            again => self.remove_output(|index| again.contains(index)),
+        }
     }
 
-    fn remove_output(&self, index: u32) -> anyhow::Result<()> {
-        let paths = ["out", "err"].map(|suffix| self.directory.join(format!("{index}.{suffix}")));
-        for path in paths.iter().filter(|it| it.exists()) {
-            fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
+    /// Removes the output of all attempts of the selected tasks.
+    fn remove_output(&self, is_selected: impl Fn(u32) -> bool) -> anyhow::Result<()> {
+        let failed = || format!("cannot remove the earlier output in {}", self.directory.display());
+        for entry in fs::read_dir(&self.directory).with_context(failed)? {
+            let entry = entry.with_context(failed)?;
+            if entry.file_name().to_str().and_then(index_of_output).is_some_and(&is_selected) {
+                fs::remove_file(entry.path()).with_context(failed)?;
+            }
         }
         Ok(())
     }
 
     /// Appends a header, unless the latest header is the same.
     pub(super) fn begin(&mut self, inputs: Inputs, indices: &IndexSet) -> anyhow::Result<()> {
-        let header = Some(Header { inputs, steps: indices.to_string() });
-        if header != self.journal.header {
+        let header = Header { inputs, steps: indices.to_string() };
+        if Some(&header) != self.journal.header.as_ref() {
             self.append(&[&header])?;
-            self.journal.header = header;
+            self.journal.set_header(header);
         }
         Ok(())
     }
@@ -267,6 +291,13 @@ impl Results {
         }
         self.file.write_all(&text).with_context(|| format!("cannot write to {}", self.directory.display()))
     }
+}
+
+/// Returns 7 for `7.out`, `7.err` and `7.out.attempt-1`. Similar names, such as `07.out`, are the user's own files.
+fn index_of_output(name: &str) -> Option<u32> {
+    let exact = |text: &str| text.parse::<u32>().ok().filter(|number| number.to_string() == text);
+    let (name, attempt) = name.split_once(".attempt-").unwrap_or((name, "1"));
+    exact(attempt).and(exact(name.strip_suffix(".out").or(name.strip_suffix(".err"))?))
 }
 
 /// Creates a missing directory. The job may run as another user, so any user who could replace the directory may write to it.
@@ -338,5 +369,11 @@ mod tests {
         }
         assert_eq!(Journal::read(directory.path()).unwrap().succeeded.to_string(), "1");
         assert_eq!(fs::read_to_string(directory.path().join(JOURNAL)).unwrap().lines().count(), 4);
+    }
+
+    #[test]
+    fn only_the_output_of_attempts_is_removed() {
+        let names = ["7.out", "7.err.attempt-2", "07.out", "+7.out", "7.out.attempt-2.bak"];
+        assert_eq!(names.map(index_of_output), [Some(7), Some(7), None, None, None]);
     }
 }

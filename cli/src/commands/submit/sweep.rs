@@ -12,7 +12,7 @@ use crate::error::CommandError;
 #[derive(Args, Debug, Clone)]
 pub(super) struct SweepFlags {
     /// Run once for each index: 1-100, 0-30:10 or 1,5,9-12. With --lines or --grid, selects among their tasks.
-    #[arg(long = "array", value_name = "NUMBERS")]
+    #[arg(long = "array", value_name = "NUMBERS", value_parser = array)]
     array: Option<IndexSet>,
     /// Run once for each non-empty line of this file, which replaces {}. `-` is stdin.
     #[arg(long = "lines", value_name = "FILE")]
@@ -33,6 +33,13 @@ fn parameter(text: &str) -> Result<Parameter, ParameterError> {
         return Err(ParameterError);
     }
     Ok(Parameter { name: name.to_owned(), values: values.split(',').map(str::to_owned).collect() })
+}
+
+fn array(text: &str) -> anyhow::Result<IndexSet> {
+    if let Some((indices, limit)) = text.split_once('%') {
+        bail!("pass the limit separately: --array={indices} --at_once={limit}");
+    }
+    Ok(text.parse()?)
 }
 
 fn read_lines(path: &Path) -> anyhow::Result<Parameter> {

@@ -135,6 +135,9 @@ pub struct JobRow {
     /// How many times it was requeued or retried.
     #[serde(skip_serializing_if = "is_default")]
     pub restarts: u32,
+    /// How the previous attempt ended, for the job's most recently requeued task while it is active. A new leader has forgotten it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub previous: Option<Box<JobRow>>,
     /// The nodes of the latest attempt. The main process runs on the first.
     #[serde(skip_serializing_if = "is_default")]
     pub nodes: Vec<NodeShare>,

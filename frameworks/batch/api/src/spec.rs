@@ -265,6 +265,16 @@ pub enum Output {
     Directory(String),
 }
 
+impl Output {
+    /// Returns the name under which a retry keeps the file `path` of an earlier attempt, such as `1.out.attempt-1`.
+    /// Attempts count from 1.
+    pub fn of_attempt(path: &std::path::Path, attempt: u32) -> std::path::PathBuf {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!(".attempt-{attempt}"));
+        name.into()
+    }
+}
+
 /// A signal that announces the time limit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -268,6 +268,8 @@ impl Queue {
             record.backoff.last_suspect =
                 record.backoff.last_suspect.max(slot.attempts.values().max().copied());
             (outcome.state, slot.has_crashed) = (State::NodeFail, false);
+            let why = format!("{} (one of several array tasks was at fault)", outcome.message);
+            outcome.message = validate::shorten(&why, validate::TEXT_MAX);
         }
         (outcome.sequence, outcome.started_at) = (first, slot.busy_since);
         outcome.elapsed_ms = now.0.saturating_sub(slot.busy_since.0);
@@ -382,7 +384,8 @@ impl Queue {
         } else if grant_restart(record, index, row.state, stop, slot.has_crashed, now) {
             record.tasks.restarts.increment(&one(index));
             record.tasks.pending.insert(index);
-            record.backoff.message = row.message;
+            record.backoff.message.clone_from(&row.message);
+            record.backoff.requeued = Some(Box::new(JobRow { steps: Vec::new(), ..row }));
         } else {
             record.tasks.end(&one(index), row.state);
             self.history.record(&record.job, row);

@@ -191,9 +191,16 @@ impl Queue {
             message: (slot.live_workers().find(|worker| worker.is_unreachable))
                 .map(|it| format!("{} is unreachable; waiting for its lease to expire", it.node.host))
                 .unwrap_or_default(),
+            previous: record.requeued(|it| it == index),
             ..record.row(index)
         });
-        self.pending_rows(record, pending, now).into_iter().chain(running)
+        let pending = self.pending_rows(record, pending, now).into_iter().map(|row| {
+            let has_task = |index| {
+                row.group.as_ref().map_or(row.index.unwrap_or(SINGLE) == index, |it| it.contains(index))
+            };
+            JobRow { previous: record.requeued(has_task), ..row }
+        });
+        pending.chain(running)
     }
 
     /// Groups pending tasks by their reason.

@@ -67,6 +67,8 @@ pub(super) struct Record {
 pub(super) struct Backoff {
     /// The latest failure.
     pub(super) message: String,
+    /// The latest attempt that was requeued.
+    pub(super) requeued: Option<Box<JobRow>>,
     /// The failed tasks that wait for `retry_at`.
     pub(super) retrying: IndexSet,
     pub(super) retry_at: Option<Timestamp>,
@@ -167,6 +169,11 @@ impl Record {
     /// Returns a pending row for one task.
     pub(super) fn row(&self, index: u32) -> JobRow {
         JobRow { restarts: self.tasks.restarts.get(index), ..tasks::task_row(&self.job, index) }
+    }
+
+    /// Returns the latest requeued attempt, if `has_task` accepts its index.
+    pub(super) fn requeued(&self, has_task: impl Fn(u32) -> bool) -> Option<Box<JobRow>> {
+        self.backoff.requeued.as_ref().filter(|row| has_task(row.index.unwrap_or(tasks::SINGLE))).cloned()
     }
 
     /// Returns a pending row for tasks that are not in a slot.

@@ -14,9 +14,15 @@ const TOTAL_BYTES_MAX: u64 = 32 << 20;
 /// The disk usage of a log is rounded up to this, which also bounds the number of logs.
 const BLOCK_BYTES: u64 = 4096;
 
-/// Returns the open file, after creating it and its directory if there is none.
-pub(crate) fn get_or_create<'a>(slot: &'a mut Option<File>, path: &Path) -> io::Result<&'a mut File> {
-    let create = || OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path);
+/// Returns the open file, after creating it and its directory if there is none. An existing file is truncated unless `appends` is set.
+pub(crate) fn get_or_create<'a>(
+    slot: &'a mut Option<File>,
+    path: &Path,
+    appends: bool,
+) -> io::Result<&'a mut File> {
+    let create = || {
+        OpenOptions::new().read(true).write(true).create(true).append(appends).truncate(!appends).open(path)
+    };
     let file = slot.take().map_or_else(create, Ok).or_else(|error| match path.parent() {
         Some(parent) if error.kind() == io::ErrorKind::NotFound => {
             fs::create_dir_all(parent).and_then(|()| create())
@@ -93,7 +99,7 @@ impl Log {
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let file = get_or_create(&mut self.file, &self.path)?;
+        let file = get_or_create(&mut self.file, &self.path, false)?;
         file.write_all(bytes)?;
         self.len += bytes.len() as u64;
         self.n_appended += bytes.len() as u64;

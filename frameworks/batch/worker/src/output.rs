@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use mesos_batch_api::protocol::{Attempt, Launch};
-use mesos_batch_api::{FilenameContext, Output};
+use mesos_batch_api::{FilenameContext, Output, Shipment};
 use nix::libc::{O_NOCTTY, O_TRUNC};
 
 use crate::error::WorkerError;
@@ -55,7 +55,9 @@ impl Streams {
         let stdin = File::open(&input).map_err(WorkerError::file("open the input file", &input))?;
         let [out, err] = ["out", "err"].map(|suffix| format!("{}.{suffix}", index.unwrap_or(1)));
         let mut pipe = |directory: Option<&String>, name: &str| {
-            self.open_pipe(directory.map(|directory| Path::new(directory).join(name)), logs.open(name))
+            let path = directory.map(|directory| Path::new(directory).join(name));
+            path.as_deref().map(|path| move_earlier_output(path, attempt)).transpose()?;
+            self.open_pipe(path, logs.open(name))
         };
         let (stdout, stderr) = match &launch.program.output {
             Output::Discard => (pipe(None, &out)?, pipe(None, &err)?),
@@ -69,10 +71,6 @@ impl Streams {
     }
 
     fn open_pipe(&mut self, path: Option<PathBuf>, log: Log) -> Result<File, WorkerError> {
-        // unlink(2) would lock the directory, which all workers of the array share, even if there is no such file.
-        if let Some(path) = path.as_ref().filter(|path| path.symlink_metadata().is_ok()) {
-            fs::remove_file(path).map_err(WorkerError::file("remove the earlier output", path))?;
-        }
         let (pipe, writer) = io::pipe().map_err(WorkerError::system("create a pipe"))?;
         self.pipes.push(Piped { pipe, path, file: None, log });
         Ok(OwnedFd::from(writer).into())
@@ -131,6 +129,19 @@ impl Streams {
     }
 }
 
+fn move_earlier_output(path: &Path, attempt: &Attempt) -> Result<(), WorkerError> {
+    // unlink(2) would lock the directory, which all workers of the array share, even if there is no such file.
+    let moved = if path.symlink_metadata().is_err() {
+        Ok(())
+    } else if attempt.restarts > 0 && Shipment::copy_around(path).is_none() {
+        fs::rename(path, Output::of_attempt(path, attempt.restarts))
+    } else {
+        // The submitter keeps the earlier output of a job that runs in a copy.
+        fs::remove_file(path)
+    };
+    moved.map_err(WorkerError::file("remove the earlier output", path))
+}
+
 impl Piped {
     fn copy(&mut self) -> Result<(), WorkerError> {
         let available = rustix::io::ioctl_fionread(&self.pipe).map_err(WorkerError::system("read a pipe"))?;
@@ -145,7 +156,8 @@ impl Piped {
     fn write(&mut self, bytes: &[u8]) -> Result<(), WorkerError> {
         self.log.append(bytes);
         let Some(path) = &self.path else { return Ok(()) };
-        let file = crate::logs::get_or_create(&mut self.file, path);
+        // The earlier output is gone, so any content is the job's own.
+        let file = crate::logs::get_or_create(&mut self.file, path, true);
         file.and_then(|file| file.write_all(bytes)).map_err(WorkerError::file("write the output file", path))
     }
 }

@@ -73,7 +73,9 @@ pub(crate) fn fetch(flags: FetchFlags) -> anyhow::Result<()> {
     }
     let elsewhere = flags.to.zip(Path::new(name).file_name()).map(|(root, name)| root.join(name));
     let Some(directory) = elsewhere.or_else(|| local_directory(job)) else {
-        bail!(CommandError::Usage(format!("the directory of job {id} is not here; pass --to=DIR")));
+        bail!(CommandError::Usage(format!(
+            "the results directory of job {id} is not here, or a later job has taken it over; pass --to=. or another directory"
+        )));
     };
     let Some(_lock) = Results::lock(&directory)? else {
         bail!(CommandError::Conflict(format!("another process is fetching to `{}`", directory.display())));
@@ -170,8 +172,21 @@ pub(crate) fn check_retry(queue: &QueueSession, view: &JobView) -> anyhow::Resul
     Ok(())
 }
 
+/// Returns whether the output in `results` may be from an earlier attempt than the row's.
+pub(crate) fn has_stale_output(
+    queue: &QueueSession,
+    job: &Job,
+    results: &Path,
+    row: &JobRow,
+) -> anyhow::Result<bool> {
+    let Some(shipment) = job.spec.shipment.as_ref().filter(|_| row.restarts > 0) else { return Ok(false) };
+    let Some(marker) = Marker::read(&shipment.marker(results))? else { return Ok(false) };
+    let is_fetched = row.state.is_terminal() && row.n_archives > 0 && marker.has_files_of(row);
+    Ok(!is_fetched && runs_in_copy(queue, job))
+}
+
 /// Returns false if that is unknown.
-fn runs_in_copy(queue: &QueueSession, job: &Job) -> bool {
+pub(crate) fn runs_in_copy(queue: &QueueSession, job: &Job) -> bool {
     let remote = job.spec.shipment.as_ref().map(|it| Remote::new(queue, it.id));
     remote.is_some_and(|it| matches!((it.has(INPUT), it.has(SHARED)), (Ok(true), Ok(false))))
 }
@@ -237,6 +252,8 @@ pub(crate) struct Fetcher<'a> {
     warned: BTreeSet<u32>,
     /// The IDs of the Mesos tasks that ran them.
     sandboxes: BTreeSet<String>,
+    /// The index and the restarts of each attempt whose files were reported as not returned.
+    stranded: BTreeSet<(Option<u32>, u32)>,
     /// Whether the files of the job's dependencies must come first. They go only to the directory of the submission.
     awaits_dependencies: bool,
     /// Dropping it stops the uploads.
@@ -283,6 +300,7 @@ impl<'a> Fetcher<'a> {
             n_records: 0,
             warned: BTreeSet::new(),
             sandboxes: BTreeSet::new(),
+            stranded: BTreeSet::new(),
             awaits_dependencies: local_directory(job)
                 .is_some_and(|it| std::path::absolute(it).is_ok_and(|it| it == results)),
             _upload: None,
@@ -304,7 +322,8 @@ impl<'a> Fetcher<'a> {
             repair_shipments(self.queue)?;
             self.fetch()?;
         }
-        self.mention_stranded(&progress.results);
+        self.mention_stranded(progress.results.iter());
+        self.mention_stranded(progress.active.iter().filter_map(|row| row.previous.as_deref()));
         self.mention_unreturned(progress);
         for row in &mut progress.results {
             let index = row.index.unwrap_or(1);
@@ -349,17 +368,20 @@ impl<'a> Fetcher<'a> {
     }
 
     /// A worker that is killed along with its job returns nothing.
-    fn mention_stranded(&self, rows: &[JobRow]) {
+    fn mention_stranded<'r>(&mut self, mut rows: impl Iterator<Item = &'r JobRow>) {
         let is_stranded = |row: &&JobRow| {
             matches!(row.state, State::OutOfMemory | State::NodeFail)
                 && (row.n_archives as usize) < row.nodes.len()
         };
-        if let Some(row) = rows.iter().find(is_stranded)
+        if let Some(row) = rows.find(is_stranded)
+            && self.stranded.insert((row.index, row.restarts))
             && runs_in_copy(self.queue, self.job)
         {
+            // The row does not say which nodes have returned their files.
+            let verb = if row.n_archives == 0 { "were not" } else { "may not have been" };
             for node in &row.nodes {
                 eprintln!(
-                    "warning: the job's files were not returned from {}; try `mesos cp {}:work DIR`",
+                    "warning: the job's files {verb} returned from {}; try `mesos cp {}:work DIR`",
                     node.host, node.task_id
                 );
             }
@@ -457,6 +479,7 @@ impl<'a> Fetcher<'a> {
             let is_superseded = restarts.get(&result.index).is_some_and(|it| *it > result.restarts);
             let mut merge = Merge {
                 job: self.job.id,
+                root: &self.root,
                 output: &self.output,
                 result,
                 is_superseded,

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use mesos_batch_api::{JobId, Shipment};
+use mesos_batch_api::{JobId, Output, Shipment};
 use mesos_batch_shipping::protocol::{Hash, ResultName};
 use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp};
 
@@ -19,6 +19,8 @@ const NAME_MAX: usize = 255;
 /// Merges one result into the submitter's directory.
 pub(super) struct Merge<'a> {
     pub(super) job: JobId,
+    /// The submitter's directory.
+    pub(super) root: &'a Path,
     /// The results directory, relative to the root.
     pub(super) output: &'a Path,
     pub(super) result: ResultName,
@@ -47,10 +49,12 @@ impl Merge<'_> {
         })
     }
 
-    /// Returns another name for the job's version of a path, and warns once.
+    /// Returns another name for the job's version of a path, and warns once for each attempt.
     fn set_aside(&mut self, path: &Path, reason: &str) -> PathBuf {
-        let other = with_suffix(path, &format!(".job-{}-{:x}", self.job, self.result.worker));
-        if self.marker.conflicts.insert(path.to_string_lossy().into_owned()) {
+        let ResultName { worker, restarts, .. } = self.result;
+        let attempt = if restarts > 0 { format!(".attempt-{}", restarts + 1) } else { String::new() };
+        let other = with_suffix(path, &format!(".job-{}-{worker:x}{attempt}", self.job));
+        if self.marker.conflicts.insert(format!("{}{attempt}", path.display())) {
             // Quoted, because the job chooses the name.
             eprintln!("warning: {path:?} {reason}; the job's versions have names like {other:?}");
         }
@@ -60,6 +64,31 @@ impl Merge<'_> {
 
     fn divert(&mut self, path: &Path, reason: &str) -> Placement {
         Placement::Divert(self.set_aside(path, reason))
+    }
+
+    /// Places stdout or stderr, and keeps the output of the other attempt under its own name.
+    fn place_output(&mut self, path: &Path) -> Placement {
+        let size = |path: &Path| self.root.join(path).symlink_metadata().ok().map(|it| it.len());
+        let ResultName { index, restarts, .. } = self.result;
+        // An attempt that was killed has returned nothing, so the local file may be from an attempt before it.
+        let mut fetched = self.marker.attempts.range(..restarts).rev();
+        let previous = fetched.find(|(_, nodes)| nodes.values().any(|it| it.contains(index)));
+        let attempt = match self.is_superseded {
+            true => restarts + 1,
+            false => previous.filter(|_| !self.may_share).map_or(restarts, |(restarts, _)| restarts + 1),
+        };
+        let earlier = Output::of_attempt(path, attempt);
+        let is_kept = size(&earlier).is_some();
+        let placement = match self.is_superseded {
+            true if is_kept => return Placement::Skip,
+            true => Placement::Divert(earlier.clone()),
+            false if is_kept || restarts == 0 || size(path).unwrap_or(0) == 0 => {
+                return Placement::Replace;
+            }
+            false => Placement::BackUpTo(earlier.clone()),
+        };
+        self.dirty.extend(earlier.ancestors().map(Path::to_owned));
+        placement
     }
 
     /// Places a file that has also changed here. The write of a failed attempt in this directory looks like the user's edit,
@@ -108,12 +137,10 @@ impl Policy for Merge<'_> {
         if self.is_reserved(path) || self.is_output(path) && !incoming.kind.is_file() {
             return self.divert(path, "is reserved");
         }
-        if self.is_superseded && self.is_output(path) {
-            return Placement::Skip;
+        if self.is_output(path) {
+            return self.place_output(path);
         }
-        let Some(existing) = incoming.existing.filter(|_| !self.is_output(path)) else {
-            return Placement::Replace;
-        };
+        let Some(existing) = incoming.existing else { return Placement::Replace };
         let backups = self.output.join(REPLACED).join(self.job.to_string());
         let key = path.to_string_lossy();
         // A later job may have restored the content that this job started from.

@@ -16,7 +16,8 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::download::{FetchFlags, check_retry, fetch};
 pub(super) use self::download::{
-    Fetcher, mention_foreign, mention_old_copy, mention_unfetched, recreate_results, release_unused,
+    Fetcher, has_stale_output, mention_foreign, mention_old_copy, mention_unfetched, recreate_results,
+    release_unused, runs_in_copy,
 };
 pub(super) use self::upload::{ShipFlags, prepare, unfetched_ancestors};
 use super::results::open_if_present;
@@ -85,7 +86,7 @@ struct Marker {
     lost: IndexSet,
     /// The fetched files by path, each with the result that it is from.
     written: BTreeMap<String, (Stamp, ResultName)>,
-    /// The paths whose conflicts have been reported.
+    /// The paths whose conflicts have been reported, each with the suffix of its attempt.
     conflicts: BTreeSet<String>,
     /// Whether the job has replaced a file that its copy did not have.
     has_replaced_ignored: bool,

@@ -266,7 +266,13 @@ impl Call<'_> {
             let value = match *name {
                 "activeRuns" => self.scheduler.jobs.runs_of(&record.job.id).map(run).collect(),
                 "schedules" => {
-                    json!(record.job.schedules.iter().map(|it| self.schedule_spec(it)).collect::<Vec<_>>())
+                    let specs = record.job.schedules.iter().map(|it| self.schedule_spec(it));
+                    // Chronos disables a whole job, and Metronome only its schedules.
+                    json!(Vec::from_iter(specs.map(|it| if record.job.is_disabled {
+                        it.disabled()
+                    } else {
+                        it
+                    })))
                 }
                 "history" => history(&record.history, true),
                 "historySummary" => history(&record.history, false),

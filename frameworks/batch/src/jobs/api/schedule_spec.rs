@@ -119,4 +119,8 @@ impl ScheduleSpec {
             next_run_at: schedule.due.map(time),
         }
     }
+
+    pub(super) fn disabled(self) -> ScheduleSpec {
+        ScheduleSpec { enabled: false, next_run_at: None, ..self }
+    }
 }

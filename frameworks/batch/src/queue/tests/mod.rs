@@ -58,6 +58,7 @@ fn a_gang_is_requeued_only_after_the_lease_of_its_lost_node() {
     assert_eq!(cluster.row(id).restarts, 0);
     cluster.run(5);
     assert_eq!((cluster.row(id).state, cluster.row(id).restarts), (State::Running, 1));
+    assert_eq!(cluster.row(id).previous.map(|it| it.state), Some(State::NodeFail));
 }
 
 #[test]
