@@ -1,5 +1,6 @@
 //! Injects agent power failures and restarts.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rand::SeedableRng;
@@ -20,6 +21,8 @@ struct Event {
 pub(super) struct Faults {
     /// In reverse time order, so the next event is last.
     events: Vec<Event>,
+    /// The number of faults in progress on each agent. An agent restarts when the last one is over.
+    n_active: BTreeMap<(usize, u32), u32>,
 }
 
 impl Faults {
@@ -38,20 +41,30 @@ impl Faults {
                 }
             }
         }
-        events.sort_by_key(|event| std::cmp::Reverse(event.at));
-        Faults { events }
+        events.sort_by_key(|event| std::cmp::Reverse((event.at, event.is_back)));
+        Faults { events, n_active: BTreeMap::new() }
     }
 
     pub(super) fn next(&self) -> Duration {
         self.events.last().map_or(Duration::MAX, |event| event.at)
     }
 
+    /// Whether an agent has yet to restart.
+    pub(super) fn has_restarts(&self) -> bool {
+        self.events.iter().any(|event| event.is_back)
+    }
+
     /// Injects all events that are due.
     pub(super) fn inject(&mut self, cluster: &mut Cluster) -> Result<(), RunError> {
         while let Some(event) = self.events.pop_if(|event| event.at <= cluster.now()) {
+            let n_active = self.n_active.entry((event.class, event.nth)).or_default();
             if event.is_back {
-                cluster.start_agent(event.class, event.nth)?;
+                *n_active -= 1;
+                if *n_active == 0 {
+                    cluster.start_agent(event.class, event.nth)?;
+                }
             } else {
+                *n_active += 1;
                 cluster.stop_agent(event.class, event.nth);
             }
         }

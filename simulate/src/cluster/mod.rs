@@ -21,7 +21,8 @@ pub use start::RunError;
 use crate::results::{Outcome, dominant, part};
 use crate::scenario::Scenario;
 
-/// The run is considered stuck if tasks are pending but none has run for this long.
+/// The run is considered stuck if tasks are pending but none has made progress for this long, on top of the longest wait
+/// that a framework chooses.
 const STUCK_AFTER: Duration = Duration::from_secs(3600);
 
 /// The progress of a run.
@@ -44,13 +45,16 @@ pub fn run(scenario: &Scenario, progress: &mut dyn FnMut(Progress)) -> Result<Ou
     let mut faults = Faults::new(scenario);
     let mut last_running = Duration::ZERO;
     let mut note = None;
+    let waits =
+        scenario.frameworks.iter().flat_map(|it| it.jobs.iter().map(|jobs| jobs.patience).chain([it.refuse]));
+    let stuck_after = STUCK_AFTER.saturating_add(waits.max().unwrap_or_default());
     loop {
         let now = cluster.now();
         let state = cluster.look(scenario)?;
         if samples.is_due(now) {
             samples.add(now, &state, &cluster.total);
         }
-        if state.n_running > 0 || state.n_arriving > 0 {
+        if state.is_working || state.n_arriving > 0 || faults.has_restarts() {
             last_running = now;
         }
         let by_time = scenario.end.map(|end| now.as_secs_f64() / end.as_secs_f64().max(f64::MIN_POSITIVE));
@@ -59,9 +63,9 @@ pub fn run(scenario: &Scenario, progress: &mut dyn FnMut(Progress)) -> Result<Ou
         if state.is_done || scenario.end.is_some_and(|end| now >= end) {
             break;
         }
-        if now - last_running >= STUCK_AFTER {
+        if now - last_running >= stuck_after {
             note = Some(
-                "It ended early: tasks wait, but nothing runs, so no agent will ever have room for them"
+                "It ended early, because tasks wait and none has made progress for an hour. See docs/simulate.md#starvation"
                     .to_owned(),
             );
             break;
@@ -88,7 +92,7 @@ struct Cluster {
 #[derive(Default)]
 struct State {
     held: Vec<mesos_api::resources::Quantities>,
-    n_running: usize,
+    is_working: bool,
     n_arriving: usize,
     n_finished: u64,
     is_done: bool,
@@ -108,7 +112,7 @@ impl Cluster {
             let seen = self.sim.with(pid, |process| {
                 let it = process.scheduler();
                 state.held.push(it.work.record.held().clone());
-                state.n_running += it.work.n_running();
+                state.is_working |= it.work.is_working();
                 state.n_arriving += it.n_arriving();
                 state.n_finished += it.work.record.n_finished();
                 state.is_done &= it.is_done() || !counts;

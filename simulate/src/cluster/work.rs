@@ -44,6 +44,15 @@ struct Job {
     /// For a gang-scheduled job, its running tasks; `n_starts` counts how often the gang was complete.
     together: BTreeSet<u64>,
     n_starts: u32,
+    /// `Some` once the gang has run long enough, with the tasks that have stopped since. They count as finished only when
+    /// all have, because another task may have died unnoticed.
+    stopped: Option<Vec<Stopped>>,
+}
+
+struct Stopped {
+    task: Task,
+    held: Duration,
+    is_preferred: bool,
 }
 
 struct Task {
@@ -117,8 +126,10 @@ impl JobQueue {
         !self.heads.is_empty()
     }
 
-    pub(super) fn n_running(&self) -> usize {
-        self.running.len()
+    /// Whether a task makes progress. The tasks of an incomplete gang only hold resources.
+    pub(super) fn is_working(&self) -> bool {
+        let mut jobs = self.running.values().filter_map(|it| self.jobs.get(&it.job));
+        jobs.any(|job| !self.kinds[job.kind].jobs.together || job.waiting.is_empty())
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -155,6 +166,7 @@ impl JobQueue {
             delayed_since: None,
             together: BTreeSet::new(),
             n_starts: 0,
+            stopped: None,
         };
         let is_first = self.kinds[arrival.kind].waiting.is_empty();
         self.jobs.insert(self.n_jobs, job);
@@ -277,24 +289,26 @@ impl JobQueue {
         let job = self.jobs.get_mut(&job_number)?;
         let kind = &self.kinds[job.kind];
         self.record.release(&kind.amounts, now);
+        job.together.remove(&number);
         // Gang-scheduled tasks are killed when they are done.
         let is_done = match kind.jobs.together {
-            true => {
-                job.waiting.is_empty()
-                    && job.together.len() as u32 == job.n_left
-                    && state == TaskState::TaskKilled
-            }
+            true => job.stopped.is_some() && state == TaskState::TaskKilled,
             false => state == TaskState::TaskFinished,
         };
-        job.together.remove(&number);
+        let mut stopped = job.stopped.take().unwrap_or_default();
+        stopped.push(Stopped { task, held: now - launched, is_preferred });
         if !is_done {
-            self.record.n_lost += 1;
-            job.waiting.push_front(Task { since: now, ..task });
+            self.record.n_lost += stopped.len() as u64;
+            stopped.into_iter().for_each(|it| job.waiting.push_front(Task { since: now, ..it.task }));
             self.enqueue(job_number);
             return None;
         }
-        self.record.finished(task.duration, now - launched, is_preferred);
-        job.n_left -= 1;
+        if !job.together.is_empty() {
+            job.stopped = Some(stopped);
+            return None;
+        }
+        job.n_left -= stopped.len() as u32;
+        stopped.iter().for_each(|it| self.record.finished(it.task.duration, it.held, it.is_preferred));
         if job.n_left == 0 {
             self.record.completions.push((now - job.submitted).as_secs_f64());
             self.jobs.remove(&job_number);
@@ -312,19 +326,24 @@ impl JobQueue {
             return None;
         }
         job.together.insert(number);
-        let is_complete = job.together.len() as u32 == job.n_left;
-        is_complete.then(|| {
-            job.n_starts += 1;
-            GangStart { job: running.job, start: job.n_starts, after: running.task.duration }
-        })
+        if job.together.len() as u32 != job.n_left {
+            return None;
+        }
+        job.n_starts += 1;
+        let (number, duration) = (running.job, running.task.duration);
+        // A gang is as slow as its slowest task.
+        let is_preferred =
+            job.together.iter().filter_map(|it| self.running.get(it)).all(|it| it.is_preferred);
+        let factor = if is_preferred { 1.0 } else { *self.kinds[job.kind].jobs.slower.get_ref() };
+        Some(GangStart { job: number, start: job.n_starts, after: duration.mul_f64(factor) })
     }
 
     /// The tasks to kill because their gang has run long enough. Empty if a task was lost in the meantime.
-    pub(super) fn done_together(&self, done: &GangStart) -> Vec<u64> {
-        let job = self
-            .jobs
-            .get(&done.job)
-            .filter(|job| job.n_starts == done.start && job.together.len() as u32 == job.n_left);
-        job.map_or_else(Vec::new, |job| job.together.iter().copied().collect())
+    pub(super) fn done_together(&mut self, done: &GangStart) -> Vec<u64> {
+        let is_complete =
+            |job: &&mut Job| job.n_starts == done.start && job.together.len() as u32 == job.n_left;
+        let Some(job) = self.jobs.get_mut(&done.job).filter(is_complete) else { return Vec::new() };
+        job.stopped = Some(Vec::new());
+        job.together.iter().copied().collect()
     }
 }

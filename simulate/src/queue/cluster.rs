@@ -49,7 +49,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn submit(&mut self, TracedJob { job, run_secs }: &TracedJob) -> Result<(), QueueError> {
+    pub(super) fn submit(&mut self, TracedJob { job, run_secs, .. }: &TracedJob) -> Result<(), QueueError> {
         let submission = Submission {
             spec: JobSpec { role: ROLE.to_owned(), ..job.spec.clone() },
             program: Program { command: Command::Argv(vec!["job".to_owned()]), ..Program::default() },

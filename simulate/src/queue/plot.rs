@@ -38,11 +38,12 @@ pub fn plot(title: &str, replays: &[Replay; 2]) -> std::result::Result<String, P
 /// `value` gets the start and the end of an interval, in seconds.
 fn chart(area: &Area<'_>, label: &str, replays: &[Replay; 2], value: fn(&Replay, f64, f64) -> f64) -> Result {
     let end = replays.iter().map(Replay::makespan).fold(1.0, f64::max);
+    let (unit, unit_secs) = if end < 2.0 * 3600.0 { ("seconds", 1.0) } else { ("hours", 3600.0) };
     let step = end / f64::from(N_POINTS);
     let curves = replays.each_ref().map(|replay| {
         let starts = (0..N_POINTS).map(|n| f64::from(n) * step);
         starts
-            .map(|from| ((from + step / 2.0) / 3600.0, value(replay, from, from + step)))
+            .map(|from| ((from + step / 2.0) / unit_secs, value(replay, from, from + step)))
             .collect::<Vec<_>>()
     });
     let top = curves.iter().flatten().map(|point| point.1).fold(1.0, f64::max);
@@ -50,7 +51,7 @@ fn chart(area: &Area<'_>, label: &str, replays: &[Replay; 2], value: fn(&Replay,
         .margin(10)
         .x_label_area_size(44)
         .y_label_area_size(60)
-        .build_cartesian_2d(0.0..end / 3600.0, 0.0..top * 1.03)?;
+        .build_cartesian_2d(0.0..end / unit_secs, 0.0..top * 1.03)?;
     chart
         .configure_mesh()
         .max_light_lines(0)
@@ -59,7 +60,7 @@ fn chart(area: &Area<'_>, label: &str, replays: &[Replay; 2], value: fn(&Replay,
         .label_style(("sans-serif", 17).into_font().color(&INK))
         .x_label_formatter(&|it| short(*it))
         .y_label_formatter(&|it| short(*it))
-        .x_desc("hours")
+        .x_desc(unit)
         .y_desc(label)
         .draw()?;
     for (curve, color) in curves.into_iter().zip(COLORS) {

@@ -21,6 +21,8 @@ pub struct TracedJob {
     pub(super) job: Job,
     /// At most the time limit.
     pub(super) run_secs: u64,
+    /// Whether the time limit ends the job before its recorded run time.
+    pub times_out: bool,
 }
 
 impl TracedJob {
@@ -30,7 +32,8 @@ impl TracedJob {
         let mut job = Job { submitted_at: Timestamp(0).after_secs(whole(submitted)), ..Job::default() };
         let limit = (limit > 0.0).then(|| whole(limit));
         (job.owner.user, job.spec.request, job.spec.time_limit_secs) = (user, request, limit);
-        TracedJob { job, run_secs: whole(run).clamp(1, limit.unwrap_or(u64::MAX)) }
+        let run_secs = whole(run).clamp(1, limit.unwrap_or(u64::MAX));
+        TracedJob { job, run_secs, times_out: run_secs < whole(run) }
     }
 }
 

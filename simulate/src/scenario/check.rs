@@ -96,7 +96,7 @@ impl Scenario {
 
     fn check_frameworks(&self) -> Result<(), Fault> {
         let mut names = BTreeSet::new();
-        let mut weights = BTreeMap::new();
+        let (mut weights, mut quotas) = (BTreeMap::new(), BTreeMap::new());
         for framework in &self.frameworks {
             let name = framework.name.get_ref();
             if !names.insert(name) {
@@ -114,6 +114,19 @@ impl Scenario {
                 if let Some(other) = other {
                     let message = format!("expected {other}, the weight that this role already has");
                     return Err((weight.span(), message));
+                }
+            }
+            let quota = (&framework.guarantee, &framework.limit);
+            if quota != (&None, &None)
+                && quotas.insert(framework.role(), quota).is_some_and(|other| other != quota)
+            {
+                let message = "expected the `guarantee` and the `limit` that this role already has";
+                return Err((framework.name.span(), message.to_owned()));
+            }
+            for quota in framework.guarantee.iter().chain(&framework.limit).map(|it| it.scalar_quantities()) {
+                if let Some(name) = unknown_resource(&quota, &self.agents) {
+                    let message = format!("expected a quota of resources that an agent has, found `{name}`");
+                    return Err((framework.name.span(), message));
                 }
             }
             framework.jobs.iter().try_for_each(|jobs| self.check_jobs(jobs))?;
@@ -136,11 +149,8 @@ impl Scenario {
         }
         let classes = only.map_or(&self.agents[..], std::slice::from_ref);
         let needs = jobs.resources.get_ref().scalar_quantities();
-        let is_known =
-            |name| classes.iter().any(|class| !class.resources.scalar_quantities().get(name).is_zero());
-        if let Some((name, _)) = needs.iter().find(|(name, _)| !is_known(*name)) {
-            let message =
-                format!("expected resources that an agent has, found `{}`: {}", name.as_str(), most(classes));
+        if let Some(name) = unknown_resource(&needs, classes) {
+            let message = format!("expected resources that an agent has, found `{name}`: {}", most(classes));
             return Err((jobs.resources.span(), message));
         }
         let fits = |class: &&Agents| class.resources.scalar_quantities().contains(&needs);
@@ -178,6 +188,12 @@ impl Scenario {
             (name.span(), message)
         })
     }
+}
+
+fn unknown_resource<'a>(amounts: &'a Quantities, classes: &[Agents]) -> Option<&'a str> {
+    let is_known =
+        |name| classes.iter().any(|class| !class.resources.scalar_quantities().get(name).is_zero());
+    amounts.iter().find(|(name, _)| !is_known(*name)).map(|(name, _)| name.as_str())
 }
 
 /// Describes the largest amount of each resource on any agent.

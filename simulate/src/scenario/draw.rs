@@ -99,6 +99,7 @@ pub(super) fn count<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Draw, 
         number.ok_or_else(|| DrawError::InvalidNumber { text: text.to_owned() })
     };
     match Count::deserialize(deserializer)? {
+        Count::Number(0) => Err(D::Error::custom("expected at least 1, found 0")),
         Count::Number(number) => Ok(Draw::Constant(number.into())),
         Count::Text(text) => Draw::parse(&text, value).map_err(D::Error::custom),
     }

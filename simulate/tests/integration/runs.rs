@@ -93,6 +93,57 @@ fn tasks_of_a_lost_agent_run_again() {
 }
 
 #[test]
+fn an_agent_restarts_after_the_last_of_its_faults() {
+    let fault =
+        |at, lasts| format!("[[faults]]\nat = '{at}'\nagents = 'node'\ncount = 10\nlasts = '{lasts}'\n");
+    let text = format!("{TWO_TEAMS}{}{}", fault("1mins", "2hrs"), fault("2mins", "10secs"));
+    let outcome = run(&text, &[("tasks.ads", "1"), ("tasks.web", "1")]);
+    assert_eq!(outcome.note, None);
+    assert!(outcome.duration.as_secs() > 2 * 3600, "{:?}", outcome.duration);
+}
+
+#[test]
+fn a_gang_starts_over_if_a_member_has_died_unnoticed() {
+    let text = r#"
+        agents = [{ name = "n", count = 4, resources = "cpus:1;mem:64" }]
+        frameworks = [{ name = "f", jobs = [{ tasks = 4, together = true, resources = "cpus:1;mem:64", duration = "100secs" }] }]
+        faults = [{ at = "50secs", agents = "n", count = 1, lasts = "10mins" }]"#;
+    let outcome = &run(text, &[]).frameworks[0];
+    assert_eq!((outcome.n_finished, outcome.n_lost), (4, 4));
+    assert!(outcome.completions[0] >= 750.0, "{outcome:?}");
+}
+
+#[test]
+fn a_gang_is_slowed_by_one_task_on_another_agent() {
+    let text = r#"
+        agents = [{ name = "a", count = 1, resources = "cpus:1;mem:64" }, { name = "b", count = 1, resources = "cpus:1;mem:64" }]
+        [[frameworks]]
+        name = "f"
+        jobs = [{ tasks = 2, together = true, prefers = "a", slower = 3.0, resources = "cpus:1;mem:64", duration = "100secs" }]"#;
+    let completions = &run(text, &[]).frameworks[0].completions;
+    assert!((300.0..320.0).contains(&completions[0]), "{completions:?}");
+}
+
+#[test]
+fn two_quotas_for_one_role_are_refused() {
+    let changes = [("role.web", "ads"), ("limit.web", "cpus:1"), ("limit.ads", "cpus:2")];
+    assert!(Scenario::parse(TWO_TEAMS, &changes).unwrap_err().to_string().contains("already has"));
+}
+
+#[test]
+fn a_quota_of_an_unknown_resource_is_refused() {
+    let error = Scenario::parse(TWO_TEAMS, &[("limit.web", "cpu:3")]).unwrap_err();
+    assert!(error.to_string().contains("found `cpu`"), "{error}");
+}
+
+#[test]
+fn a_gang_above_its_quota_limit_stops_the_run() {
+    let changes =
+        [("together.web", "true"), ("tasks.web", "4"), ("limit.web", "cpus:2"), ("refuse.web", "10mins")];
+    assert!(run(TWO_TEAMS, &changes).note.is_some_and(|note| note.contains("ended early")));
+}
+
+#[test]
 fn gang_scheduled_tasks_wait_for_each_other() {
     let text =
         TWO_TEAMS.replacen("duration = \"exponential 1mins\"", "duration = \"1mins\"\ntogether = true", 1);
@@ -108,7 +159,7 @@ fn a_stuck_run_stops_early() {
     let text = TWO_TEAMS.replace("name = \"web\"", "name = \"web\"\nlimit = \"cpus:0.5;mem:8192\"");
     let outcome = run(&text, &[]);
     assert_eq!(outcome.starved().map(|it| &*it.name).collect::<Vec<_>>(), ["web"]);
-    assert!(outcome.note.is_some_and(|note| note.contains("nothing runs")));
+    assert!(outcome.note.is_some_and(|note| note.contains("ended early")));
     assert_eq!(outcome.frameworks[1].n_finished, 0);
 }
 

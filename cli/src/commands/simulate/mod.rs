@@ -95,6 +95,11 @@ fn simulate(flags: &SimulateFlags) -> anyhow::Result<()> {
     if let Some(plot) = &flags.plot {
         output_file::check_not_input(plot, flags.scenario.iter().chain(&flags.compare))?;
     }
+    let mut keys = std::collections::BTreeSet::new();
+    if let Some(Sweep { key, .. }) = flags.sweep.iter().find(|it| !keys.insert(&it.key)) {
+        let why = format!("--sweep has {key} twice; list all its values once, as in {key}=1,2");
+        return Err(crate::error::CommandError::Usage(why).into());
+    }
     let mut runs = Vec::new();
     for path in flags.scenario.iter().chain(&flags.compare) {
         for changes in combinations(&flags.sweep) {

@@ -9,7 +9,7 @@ use mesos_simulate::queue::{self, Nodes, Policy, Replay};
 use mesos_simulate::{mean, quantile};
 
 use super::time;
-use crate::output::{self, Rows, outln};
+use crate::output::{self, Rows, counted, outln};
 use crate::output_file;
 
 #[derive(Args, Debug, Clone)]
@@ -51,7 +51,11 @@ pub(super) fn run(flags: &QueueFlags) -> anyhow::Result<()> {
         outln!("jobs that exceed --nodes and --resources: {}. The first: {first}", refusals.len());
     }
     ensure!(!jobs.is_empty(), "no job can be replayed");
-    let title = format!("{} jobs on {} nodes with {}", jobs.len(), flags.nodes, flags.resources);
+    if let n @ 1.. = jobs.iter().filter(|job| job.times_out).count() {
+        outln!("jobs that are killed at their time limit, before their recorded run time: {n}");
+    }
+    let (n_jobs, n_nodes) = (counted(jobs.len() as f64, "job"), counted(flags.nodes.into(), "node"));
+    let title = format!("{n_jobs} on {n_nodes} with {}", flags.resources);
     outln!("{title}\n");
     let replays = Policy::ALL.map(|policy| queue::replay(&jobs, &nodes, policy));
     let heads = ["POLICY", "UTILIZATION", "MAKESPAN", "WAIT", "95 %", "GANG WAIT", "LONGEST WAIT"];
