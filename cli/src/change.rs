@@ -31,6 +31,25 @@ pub(crate) struct Agent {
     pub(crate) tasks: f64,
 }
 
+impl Agent {
+    /// Returns whether the agent has not reregistered since a failover, so that the leader does not know its tasks.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.state == "recovering"
+    }
+
+    pub(crate) fn may_have_tasks(&self) -> bool {
+        self.tasks > 0.0 || self.is_recovering()
+    }
+}
+
+/// Formats the number of tasks on `agents`, such as `31 tasks`.
+pub(crate) fn task_count(agents: &[Agent]) -> String {
+    match agents.iter().any(Agent::is_recovering) {
+        true => "an unknown number of tasks".to_owned(),
+        false => counted(agents.iter().map(|agent| agent.tasks).sum(), "task"),
+    }
+}
+
 /// Flags shared by all mutating commands.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct ChangeFlags {

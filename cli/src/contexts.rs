@@ -222,13 +222,29 @@ fn own_master_keys() -> Option<PathBuf> {
 /// Only the CA of a cluster from `mesos init` proves that. The CA of another context may also have signed other servers.
 pub(crate) fn reuse_login(masters: &Masters) -> anyhow::Result<()> {
     // `--master` must work although the contexts cannot be read.
-    let Some(config) = Config::read().ok().filter(|_| http::tls().is_none()) else { return Ok(()) };
+    let Some(config) = Config::read().ok().filter(|_| http::tls().is_none_or(|it| it.identity.is_none()))
+    else {
+        return Ok(());
+    };
     let cluster = match &config.context {
         Some(name) => config.contexts.get(name).filter(|it| it.keys == login_dir(name).ok()).cloned(),
         None => Some(Cluster { keys: own_master_keys(), ..Cluster::at(String::new()) }),
     };
-    let is_same = |it: &Cluster| it.keys.as_ref().is_some_and(|dir| discovery::is_of_cluster(dir, masters));
+    let is_same = |it: &Cluster| {
+        it.keys.as_ref().is_some_and(|dir| trusts_only_ca_of(dir) && discovery::is_of_cluster(dir, masters))
+    };
     cluster.filter(is_same).map_or(Ok(()), |it| it.install_credentials())
+}
+
+/// Returns false if the `LIBPROCESS_SSL_…` variables would let a server of another CA than that in `dir` see a token.
+fn trusts_only_ca_of(dir: &Path) -> bool {
+    http::tls().is_none_or(|tls| {
+        let ca = tls.ca.as_ref().and_then(|path| std::fs::read(path).ok());
+        tls.verify
+            && !tls.support_downgrade
+            && ca.is_some()
+            && ca == std::fs::read(dir.join("authority.crt")).ok()
+    })
 }
 
 /// Returns the masters of the named context, the current context, the enclosing job, or this host, in that order.

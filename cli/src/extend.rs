@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use libprocess::{Node, Process};
+use libprocess::{Node, Process, RestartPolicy};
 use mesos_agent::{Estimator, Isolator, MakeEstimator};
 use mesos_allocator::{Fairness, Measure};
 use mesos_api::hooks::{Hook, Hooks};
@@ -27,12 +27,16 @@ pub struct Mesos {
 /// Spawns an actor on a daemon's node.
 type SpawnActor<Daemon> = Arc<dyn Fn(&Node, &Daemon) -> anyhow::Result<()> + Send + Sync>;
 
-fn beside<Daemon: 'static, P: Process>(
+fn beside<Daemon: Clone + Send + 'static, P: Process>(
     id: String,
     process: impl Fn(&Daemon) -> P + Send + Sync + 'static,
 ) -> SpawnActor<Daemon> {
+    let process = Arc::new(process);
     Arc::new(move |node, daemon| {
-        let started = node.spawn(id.clone(), process(daemon));
+        // Without a limit, because any client may be able to make a route panic.
+        let policy = RestartPolicy { max_restarts: usize::MAX, ..RestartPolicy::default() };
+        let (process, daemon) = (process.clone(), daemon.clone());
+        let started = node.supervise(id.clone(), policy, move || process(&daemon));
         started.map(drop).with_context(|| format!("could not spawn the extension process `{id}`"))
     })
 }
@@ -85,7 +89,8 @@ impl Mesos {
         self
     }
 
-    /// Spawns an actor with this ID on each master's node. Its HTTP routes are served under `/<id>`.
+    /// Spawns an actor with this ID on each master's node. Its HTTP routes are served under `/<id>`. If it panics or fails,
+    /// `process` creates a replacement.
     pub fn beside_master<P: Process>(
         mut self,
         id: impl Into<String>,
@@ -95,7 +100,7 @@ impl Mesos {
         self
     }
 
-    /// Spawns an actor with this ID on each agent's node. Its HTTP routes are served under `/<id>`.
+    /// Spawns an actor with this ID on each agent's node, as [`beside_master`](Self::beside_master) does.
     pub fn beside_agent<P: Process>(
         mut self,
         id: impl Into<String>,
@@ -135,5 +140,32 @@ impl Mesos {
         let agent = mesos_agent::start(node, flags)?;
         self.beside_agents.iter().try_for_each(|start| start(node, &agent))?;
         Ok(agent)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn an_extension_process_is_replaced_after_it_fails() {
+        struct Failing;
+        impl Process for Failing {
+            fn initialize(&mut self, ctx: &mut libprocess::Context<Self>) {
+                ctx.fail("on purpose");
+            }
+        }
+        let (node, (created, creations)) = (Node::local().unwrap(), channel());
+        let create = move |(): &()| {
+            let _ = created.send(());
+            Failing
+        };
+        beside("failing".to_owned(), create)(&node, &()).unwrap();
+        // More often than the default policy allows.
+        (0..7).for_each(|_| creations.recv_timeout(Duration::from_secs(60)).unwrap());
+        node.shutdown().wait(Duration::from_secs(60)).unwrap();
     }
 }

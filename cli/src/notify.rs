@@ -1,12 +1,15 @@
 //! Reports readiness, status and watchdog keep-alives to systemd. See `sd_notify(3)`.
 //!
-//! Does nothing unless `NOTIFY_SOCKET` is set.
+//! Does nothing unless `NOTIFY_SOCKET` or [`READY_ON_STDOUT`] is set.
 
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 use libprocess::Future;
 use sd_notify::NotifyState;
 
+/// The environment variable that makes a daemon write a line to stdout once it has started, for a parent other than systemd.
+pub(crate) const READY_ON_STDOUT: &str = "READY_ON_STDOUT";
 /// How often the actor is polled, before and after it is ready.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 /// How often an unchanged status is re-sent. With a watchdog, at least three times per watchdog timeout.
@@ -30,6 +33,9 @@ pub(crate) fn is_enabled() -> bool {
 /// Starts a thread that notifies systemd until the process exits. The daemon's actor answers `ask`, so the
 /// watchdog fires if the actor hangs.
 pub(crate) fn start(ask: impl Fn() -> Future<DaemonStatus> + Send + 'static) -> std::io::Result<()> {
+    if std::env::var_os(READY_ON_STDOUT).is_some() {
+        writeln!(std::io::stdout(), "ready")?;
+    }
     if !is_enabled() {
         return Ok(());
     }

@@ -55,12 +55,12 @@ impl ProgressObserver for StderrProgress {
         self.next_line = elapsed + LINE_INTERVAL;
         let rate = state.done as f64 / elapsed.as_secs_f64();
         let left = (state.total - state.done) as f64 / rate;
+        let rate = if rate < 10.0 { format!("{rate:.2}") } else { HumanCount(rate as u64).to_string() };
         eprintln!(
-            "{} of {} {}, {}/s, {left:.0} s left, {tasks}",
+            "{} of {} {}, {rate}/s, {left:.0} s left, {tasks}",
             HumanCount(state.done),
             HumanCount(state.total),
             self.unit,
-            HumanCount(rate as u64),
         );
     }
 

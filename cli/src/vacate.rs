@@ -53,11 +53,14 @@ pub(crate) struct Impact {
     /// No other agent is active.
     stranded: BTreeSet<String>,
     moving: BTreeSet<String>,
+    /// The agents whose tasks the leader does not know.
+    recovering: Vec<Agent>,
 }
 
 impl Impact {
     pub(crate) fn of(client: &Client, agents: &[Agent]) -> anyhow::Result<Impact> {
-        let mut impact = Impact::default();
+        let recovering = agents.iter().filter(|it| it.is_recovering()).cloned().collect();
+        let mut impact = Impact { recovering, ..Impact::default() };
         if agents.iter().all(|it| it.tasks == 0.0) {
             return Ok(impact);
         }
@@ -77,9 +80,13 @@ impl Impact {
     fn outages(&self) -> impl Iterator<Item = String> {
         let causes =
             [(&self.resident, "their volumes cannot move"), (&self.stranded, "no other agent is active")];
-        causes.into_iter().filter_map(|(apps, cause)| {
+        let known = causes.into_iter().filter_map(|(apps, cause)| {
             Some(format!("instances of {} stay down, because {cause}", names(apps)?))
-        })
+        });
+        known.chain((!self.recovering.is_empty()).then(|| {
+            let hosts = hosts(&self.recovering);
+            format!("the leader has not heard from {hosts} yet, and any instances with volumes there will stay down")
+        }))
     }
 
     /// Returns the clauses for a confirmation prompt, each with a leading `; `.
@@ -107,7 +114,7 @@ fn names(apps: &BTreeSet<String>) -> Option<String> {
 /// Tells the operator why the command waits, and how to stop waiting.
 pub(crate) fn announce(agents: &[Agent], n_tasks: usize) {
     eprintln!(
-        "{}: moving {} of services first. `mesos status` shows obstacles; repeat with --grace=0secs to stop waiting",
+        "{}: moving {} of services first. They wait for a replacement and for their scheduler (`mesos apps`, `mesos frameworks`); repeat with --grace=0secs to stop waiting",
         hosts(agents),
         counted(n_tasks as f64, "task")
     );

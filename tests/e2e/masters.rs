@@ -184,6 +184,24 @@ fn watched_lists_resume_after_failover() {
 }
 
 #[test]
+fn the_drain_of_an_agent_whose_tasks_are_unknown_needs_confirmation() {
+    let masters = Masters::start();
+    let mut agent = masters.agent();
+    let first = masters.leader_among(&[0, 1, 2], 1);
+    agent.signal("-KILL");
+    agent.wait(SOON);
+    masters.transfer((first + 1) % 3);
+    let master = format!("--master={}", masters.list());
+    eventually(SOON, "the drain is refused without --yes", || {
+        let mut drain = mesos();
+        drain.args(["agents", "drain", "state:recovering", "--no-wait", &master]).stdin(Stdio::null());
+        let (code, text) = mesos_testkit::capture(&mut drain).into_trimmed();
+        assert_ne!(code, 0, "{text}");
+        text.contains("an unknown number of tasks will be killed") && text.contains("pass --yes")
+    });
+}
+
+#[test]
 fn masters_are_added_removed_and_replaced() {
     let mut masters = Masters::start();
     let first = masters.leader_among(&[0, 1, 2], 0);
@@ -387,6 +405,17 @@ fn masters_that_announce_other_addresses_form_a_group() {
     let _masters: Vec<Daemon> = ports.iter().map(start).collect();
     eventually(SOON, "one of them leads", || {
         ports.iter().any(|port| get(*port, "/state").is_some_and(|(status, _)| status == 200))
+    });
+}
+
+#[test]
+fn status_says_that_the_leader_cannot_reach_zookeeper() {
+    let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
+    let zookeeper = format!("--zk=zk://127.0.0.1:{}/mesos", free_port());
+    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).arg(zookeeper));
+    eventually(SOON, "the problem is reported", || {
+        let status = mesos_testkit::capture(mesos().args(["status", &format!("--master=127.0.0.1:{port}")]));
+        status.into_trimmed().1.contains("The leader is not announced in ZooKeeper")
     });
 }
 

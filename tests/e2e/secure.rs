@@ -178,6 +178,7 @@ fn changing_services_requires_authentication() {
     let text = ask(&app);
     assert!(text.contains("401"), "{text:?}");
     let account = ["--cert", &*certificate, "--key", &key];
+    eventually(SOON, "the scheduler serves", || ask(&account).contains(r#""apps":"#));
     let created = ask(&[&account[..], &app].concat());
     assert!(created.contains(r#""id":"/web""#), "{created}");
     assert!(created.contains(r#""user":"nobody""#), "the master's user could read the keys: {created}");

@@ -13,7 +13,7 @@ use mesos_api::v1::master::call;
 use mesos_client::IntoCall;
 use serde::Deserialize;
 
-use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, volume_id};
+use crate::change::{Agent, ChangeFlags, counted, has_id, hosts, task_count, volume_id};
 use crate::client::{Client, with_query};
 use crate::lists::ListFlags;
 use crate::output::{outln, span};
@@ -81,7 +81,8 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
         AgentsCommand::Drain { agents: named, grace, gone, wait } => {
             let (client, agents) = named.flags.agents(&named.names)?;
             let n_tasks: f64 = agents.iter().map(|agent| agent.tasks).sum();
-            let (has_tasks, get) = (n_tasks > 0.0, if n_tasks == 1.0 { "gets" } else { "get" });
+            let has_tasks = agents.iter().any(Agent::may_have_tasks);
+            let get = if n_tasks == 1.0 { "gets" } else { "get" };
             let how = grace.map_or("will be killed".to_owned(), |it| {
                 format!("{get} {} to exit", span(it.as_secs_f64()))
             });
@@ -153,9 +154,9 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     struct Task {
         framework_id: String,
     }
-    let tasks = counted(agents.iter().map(|agent| agent.tasks).sum(), "task");
+    let tasks = task_count(agents);
     let busy: Vec<_> = agents.iter().filter(|agent| agent.tasks > 0.0).collect();
-    if busy.is_empty() || busy.len() > QUERIED_AGENTS_MAX {
+    if busy.is_empty() || agents.iter().any(Agent::is_recovering) || busy.len() > QUERIED_AGENTS_MAX {
         return Ok(tasks);
     }
     let mut frameworks = BTreeSet::new();

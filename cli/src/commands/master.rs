@@ -1,6 +1,6 @@
 //! `mesos master`.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use clap::Args;
 use libprocess::Tls;
 use mesos_api::flag;
 use mesos_auth::directory::nodes::NodeRole;
+use mesos_detector::HostPort;
 
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, wait_for};
 use crate::flags::{ListenFlags, LogFlags};
@@ -70,6 +71,24 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         }
         None => Tls::from_env()?,
     };
+    if let Some(own) = tls.as_ref().and_then(|it| it.identity.as_ref()).filter(|_| listen.keys.is_none()) {
+        let names = libprocess::tls::subject_alt_names(&own.certificate)?;
+        if names.is_empty() {
+            tracing::warn!(
+                "the certificate has no subjectAltName, so the CLI rejects it, and daemons accept it from any machine"
+            );
+        }
+        if master.hostname.is_none() && !names.is_empty() && !has_address(&names) {
+            let machine = nix::unistd::gethostname()?.to_string_lossy().into_owned();
+            let known = Vec::from_iter(master.masters.iter().map(HostPort::host).chain([&*machine]));
+            master.hostname = certified_hostname(&names, &known, |host| is_own_host(host, &listen));
+            if master.hostname.is_none() && listen.ip.is_none_or(|ip| !ip.is_loopback()) {
+                tracing::warn!(
+                    "no name in the certificate resolves to this machine, so clients may reject it; set --hostname"
+                );
+            }
+        }
+    }
     let access = master.access_policy();
     master.security.http.access.log(master.security.authenticates_all());
     let listen = listen.facing(&master.masters, &access)?;
@@ -85,13 +104,17 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     let has_plain_keys = listen.keys.is_some() && master.security.http.managed.is_none();
     let user = services::default_user(services.services_user, has_plain_keys);
     let queue = services::queue_settings(&master, tls.as_ref())?;
+    let tls_hostname = master.hostname.clone().filter(|host| tls.is_some() && !host.contains(':'));
     let master = mesos.start_master(&own_node, master)?;
     if services.services {
         // `--advertise_port` applies only to the master's own port.
         let listen = ListenFlags { advertise_port: None, ..listen };
         let api = node(&listen, services.services_port, mesos_services::ID, tls.clone(), &access)
             .context("--services_port chooses another port for the services API")?;
-        let url = services::url(&api, &tls);
+        let url = match tls_hostname {
+            Some(host) => format!("https://{host}:{}", api.address().port()),
+            None => services::url(&api, &tls),
+        };
         let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
         let dns_address = services.dns_port.map(|port| SocketAddr::new(ip, port));
         let port = Some(services::ApiPort { node: api, url, master_url: None });
@@ -133,5 +156,49 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     match fatal {
         Some(reason) => Err(anyhow::anyhow!(reason).context("the master failed")),
         None => Ok(ExitCode::SUCCESS),
+    }
+}
+
+/// Returns whether a certificate with these alternative names is valid for an IP address that other machines can reach.
+/// Otherwise clients reject it after a redirect to the master's address.
+fn has_address(names: &[String]) -> bool {
+    names.iter().any(|name| name.parse::<IpAddr>().is_ok_and(|ip| !ip.is_loopback()))
+}
+
+/// Returns this machine's name among a certificate's alternative `names`. A wildcard is tried with each of the `known` hosts.
+fn certified_hostname(names: &[String], known: &[&str], is_own: impl Fn(&str) -> bool) -> Option<String> {
+    let is_host = |name: &&str| *name != "localhost" && name.parse::<IpAddr>().is_err();
+    let labels = known.iter().copied().filter(is_host).filter_map(|host| host.split('.').next());
+    let mut hosts =
+        names.iter().map(String::as_str).filter(is_host).flat_map(|name| match name.strip_prefix("*.") {
+            Some(domain) => labels.clone().map(|label| format!("{label}.{domain}")).collect(),
+            None => vec![name.to_owned()],
+        });
+    hosts.find(|host| is_own(host))
+}
+
+/// Returns whether `host` resolves to the master's address. Blocks on DNS.
+fn is_own_host(host: &str, listen: &ListenFlags) -> bool {
+    let given = listen.advertise_ip.or(listen.ip).filter(|ip| !ip.is_unspecified());
+    let is_own = |ip: IpAddr| given.map_or_else(|| UdpSocket::bind((ip, 0)).is_ok(), |it| it == ip);
+    (host, 0).to_socket_addrs().is_ok_and(|mut all| all.any(|it| is_own(it.ip())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_takes_its_hostname_from_a_certificate_without_addresses() {
+        let masters = ["m1.example.org", "m2"];
+        let hostname = |names: &[&str]| {
+            let names = Vec::from_iter(names.iter().map(ToString::to_string));
+            certified_hostname(&names, &masters, |host| ["localhost", "m2.example.org"].contains(&host))
+        };
+        let own = Some("m2.example.org".to_owned());
+        assert_eq!(hostname(&["localhost", "127.0.0.1", "m1.example.org", "m2.example.org"]), own);
+        assert_eq!(hostname(&["*.example.org"]), own);
+        assert_eq!(["10.0.0.2", "127.0.0.1"].map(|it| has_address(&[it.to_owned()])), [true, false]);
+        assert_eq!(hostname(&["m1.example.org"]), None);
     }
 }

@@ -19,6 +19,7 @@ use super::diagnosis::is_removed;
 use super::layout::Layout;
 use super::settings::Settings;
 use crate::error::CommandError;
+use crate::notify::READY_ON_STDOUT;
 
 /// How long a daemon may take to start, register or stop.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,7 +74,7 @@ impl Daemon {
         self.unit.iter().try_for_each(|unit| systemctl("enable", unit))
     }
 
-    /// Starts the daemon unless it is running, and waits until it listens.
+    /// Starts the daemon unless it is running. Waits until an agent listens, or until a master has started.
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
         if let Some(unit) = &self.unit {
             return systemctl("start", unit);
@@ -90,9 +91,14 @@ impl Daemon {
         let port: u16 = settings.get("port").unwrap_or_default().parse().context("invalid MESOS_PORT")?;
         let listens = || TcpStream::connect((ip, port)).is_ok();
         ensure!(!listens(), "the {} cannot start, because another process listens on port {port}", self.role);
-        self.child =
-            Some(self.spawn(settings).with_context(|| format!("could not start the {}", self.role))?);
-        self.wait_until("start", listens)
+        let (role, stdout) = (self.role, tempfile::tempfile().context("could not create a temporary file")?);
+        let child = self.spawn(settings, stdout.try_clone()?);
+        self.child = Some(child.with_context(|| format!("could not start the {role}"))?);
+        // A master listens before it has checked its flags and opened its registry.
+        self.wait_until("start", || match role {
+            NodeRole::Master => stdout.metadata().is_ok_and(|it| it.len() > 0),
+            NodeRole::Agent => listens(),
+        })
     }
 
     /// Like [`start`](Self::start), but also waits for a new agent process to register, as its systemd unit does.
@@ -132,7 +138,7 @@ impl Daemon {
         Ok(())
     }
 
-    fn spawn(&self, settings: Settings) -> anyhow::Result<Child> {
+    fn spawn(&self, settings: Settings, stdout: File) -> anyhow::Result<Child> {
         let stderr =
             File::options().create(true).write(true).truncate(true).mode(0o600).open(self.stderr_file())?;
         let mut command = Command::new(std::env::current_exe()?);
@@ -143,6 +149,9 @@ impl Daemon {
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             .envs(settings.0);
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
+        if self.role == NodeRole::Master {
+            command.env(READY_ON_STDOUT, "1").stdout(stdout);
+        }
         if let Some(user) = self.user()? {
             command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
         }

@@ -70,7 +70,7 @@ impl AccessFlags {
             (networks, true) if networks.is_empty() => {}
             (networks, true) => tracing::info!("trusting {networks}; clients there must still authenticate"),
             (networks, false) if networks.is_empty() => tracing::warn!(
-                "serving every user of this machine without authentication; `mesos init` sets up a secure cluster that other machines can join"
+                "not all requests need authentication, so any user of this machine may be able to run commands; `mesos init` sets up a secure cluster that other machines can join"
             ),
             (networks, false) => tracing::warn!(
                 "trusting {networks} and this machine without authentication: anybody there can run commands; a cluster from `mesos init` prevents that"

@@ -165,7 +165,7 @@ impl HttpFlags {
             own if own.is_empty() => acls,
             own => Some(acls.unwrap_or(Acls::OPEN).with_authorizers(own.clone())),
         };
-        if acls.is_some() && closed.is_empty() {
+        if self.acls.is_some() && closed.is_empty() {
             tracing::warn!(
                 "--acls is set but principals are not authenticated: set the --authenticate_… flags"
             );

@@ -105,7 +105,7 @@ impl PeerPolicy for Managed {
         if is_master(to.certificate()) || MASTER_PROCESSES.contains(&to.id()) {
             return is_master(peer);
         }
-        // Whoever takes over an agent's address must not get that agent's tasks and secrets.
+        // A process that takes over an agent's address must not get that agent's tasks and secrets.
         to.certificate().is_none_or(|expected| peer == Some(expected))
     }
 

@@ -42,7 +42,13 @@ impl Client {
             Masters::Listed(masters) => masters,
             Masters::Appointed(master) => vec![master.address().into()],
             Masters::ZooKeeper(address) => match address.leader() {
-                Ok(Some(leader)) => vec![leader.pid.address().into()],
+                Ok(Some(leader)) => {
+                    // The master's certificate may have only its hostname.
+                    let address = HostPort::from(leader.pid.address());
+                    let named = format!("{}:{}", leader.hostname, address.port()).parse().ok();
+                    let named = named.filter(|it| *it != address);
+                    std::iter::once(address).chain(named).collect()
+                }
                 Ok(None) => return Err(Error::NoLeaderInZooKeeper { url: address.to_string() }),
                 Err(error) => return Err(Error::ZooKeeper(error.into())),
             },

@@ -13,7 +13,7 @@ pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Separates [`API_LEVEL`] from [`VERSION`]. It starts the build metadata of SemVer, which comparisons ignore.
 const SEPARATOR: &str = "+mesos-rs.";
 
-/// Returns the version that an agent registers with, such as `1.11.0+mesos-rs.0.1.0`.
+/// Returns the version that an agent registers with, such as `1.11.0+mesos-rs.1.0.0`.
 pub fn agent_version() -> String {
     format!("{API_LEVEL}{SEPARATOR}{VERSION}")
 }
@@ -23,7 +23,7 @@ pub fn api_level_of(agent_version: &str) -> &str {
     agent_version.split_once(SEPARATOR).map_or(agent_version, |(level, _)| level)
 }
 
-/// Returns a registered agent's version for display: `0.1.0` for this product, and otherwise `Apache 1.9.0`.
+/// Returns a registered agent's version for display: `1.0.0` for this product, and otherwise `Apache 1.9.0`.
 pub fn product_version_of(agent_version: &str) -> Cow<'_, str> {
     match agent_version.split_once(SEPARATOR) {
         Some((_, version)) => version.into(),

@@ -27,6 +27,18 @@ fn columns(line: &str) -> Vec<&str> {
 }
 
 #[test]
+fn why_explains_the_latest_run_of_a_program() {
+    let cluster = Cluster::start();
+    cluster.execute("backup2", "exit 4").wait(SOON);
+    for (script, answer) in [("exit 3", "Task backup failed"), ("true", "Task backup finished")] {
+        cluster.execute("backup", script).wait(SOON);
+        eventually(SOON, answer, || run(&cluster, &["why", "backup"]).1.starts_with(answer));
+    }
+    let (_, why, _) = run(&cluster, &["why", "backup"]);
+    assert!(why.contains("2 tasks have this ID"), "{why}");
+}
+
+#[test]
 fn lists_show_what_runs_and_what_failed() {
     let cluster = Cluster::start();
     let sleep = unique_sleep();

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::NodeRole;
-use mesos_testkit::{ManagedCluster, SOON, eventually, eventually_is, free_port};
+use mesos_testkit::{ManagedCluster, SOON, capture, eventually, eventually_is, free_port};
 use rcgen::{CertificateParams, KeyPair};
 
 fn read(dir: &Path, file: &str) -> String {
@@ -95,6 +95,23 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
 }
 
 #[test]
+fn a_master_that_fails_after_it_listens_is_not_reported_as_running() {
+    let cluster = ManagedCluster::start();
+    let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
+    admin.ok(&["nodes", "stop", &dir]);
+    // The port of the services is the last thing that a master opens.
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings =
+        format!("MESOS_SERVICES=true\nMESOS_SERVICES_PORT={}\n", taken.local_addr().unwrap().port());
+    fs::write(cluster.dir.path().join("master.env"), settings).unwrap();
+    // An agent would wait for the master.
+    fs::remove_file(cluster.dir.path().join("agent.init.env")).unwrap();
+    let started = admin.run(&["nodes", "start", &dir]);
+    assert!(started.code == Some(1) && started.stderr.contains("--services_port"), "{started:?}");
+    assert_eq!(started.stdout, "");
+}
+
+#[test]
 fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
     let cluster = ManagedCluster::start();
     let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
@@ -132,7 +149,17 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
         // The login also applies to a master that its context does not list.
         admin.ok(&["masters", &ports[0].replace("--port=", "--master=127.0.0.1:")]);
     }
-    let cache = cluster.dir.path().join("people/alice/mesos/login-alice/masters.json");
+    // It applies beside the variables that a framework needs, unless they trust another CA.
+    let login = cluster.dir.path().join("people/alice/mesos/login-alice");
+    let bundle = login.join("bundle.crt");
+    fs::write(&bundle, fs::read_to_string(login.join("authority.crt")).unwrap().repeat(2)).unwrap();
+    for (ca, code) in [(login.join("authority.crt"), 0), (bundle, 4)] {
+        let mut teams = laptop.command();
+        teams.args(["teams", &format!("--master=127.0.0.1:{}", cluster.master_port)]);
+        let output = capture(teams.env("LIBPROCESS_SSL_ENABLED", "true").env("LIBPROCESS_SSL_CA_FILE", ca));
+        assert_eq!(output.code, Some(code), "{output:?}");
+    }
+    let cache = login.join("masters.json");
     eventually_is(SOON, "the laptop has its seed and three members", 4, || {
         laptop.run(&["teams"]);
         fs::read_to_string(&cache).unwrap_or_default().matches("127.0.0.1").count()

@@ -151,6 +151,7 @@ fn an_agent_that_is_killed_at_any_moment_runs_no_task_twice_and_loses_none() {
     let stays = unique_sleep();
     framework.launch("stays", &stays);
     framework.until("stays", "TASK_RUNNING");
+    eventually(SOON, "the shell has forked", || mesos_testkit::sleepers(&stays).len() == 1);
     let running = processes_with(&stays);
     let ran = it.cluster.dir.path().join("ran");
     for n in 0..n_kills {

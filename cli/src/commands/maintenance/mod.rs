@@ -18,7 +18,7 @@ use mesos_api::v1::master::call;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::change::{Agent, ChangeFlags, counted, has_id, hosts};
+use crate::change::{Agent, ChangeFlags, has_id, hosts, task_count};
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::maintenance::downtime::{Downtime, start};
 use crate::error::CommandError;
@@ -103,7 +103,7 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
             let long =
                 long.map(|long| i64::try_from(long.as_nanos()).context("--for is too long")).transpose()?;
             let window = Downtime { from, long };
-            let tasks = counted(agents.iter().map(|agent| agent.tasks).sum(), "task");
+            let tasks = task_count(&agents);
             let plan = format!("{}: {} ({tasks} there now)", window.shown(), hosts(&agents));
             named.flags.confirm(&plan, agents.len() > 1)?;
             let mut windows = without(&client, &machines)?;
@@ -113,10 +113,10 @@ pub(crate) fn run(flags: MaintenanceFlags) -> anyhow::Result<ExitCode> {
         }
         MaintenanceCommand::Start { hosts: named, grace } => {
             let (client, agents, machines) = named.find()?;
-            let (shown, tasks) = (hosts(&agents), agents.iter().map(|agent| agent.tasks).sum());
+            let shown = hosts(&agents);
             let impact = vacate::Impact::of(&client, &agents)?;
-            let plan = format!("{shown}: {} will be killed{}", counted(tasks, "task"), impact.clauses());
-            named.flags.confirm(&plan, tasks > 0.0)?;
+            let plan = format!("{shown}: {} will be killed{}", task_count(&agents), impact.clauses());
+            named.flags.confirm(&plan, agents.iter().any(Agent::may_have_tasks))?;
             impact.warn(&agents);
             take_down(&client, &agents, &machines, grace)?;
             let names: Vec<_> = agents.iter().map(|agent| &*agent.host).collect();

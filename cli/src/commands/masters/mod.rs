@@ -154,6 +154,7 @@ For scheduled backups, start the masters with --backup_dir, which they must be a
         #[arg(long = "credential", value_name = "FILE")]
         credential: Option<PathBuf>,
         /// With --check: credential file for agents that require HTTP authentication. It is sent to every agent.
+        /// Without it, the agents get --credential if TLS verifies their certificates.
         #[arg(long = "agent_credential", value_name = "FILE", requires = "check")]
         agent_credential: Option<PathBuf>,
         /// Address of the first master, as in its own --masters.
@@ -321,6 +322,10 @@ fn import(
             CommandError::Usage("--credential has no effect when --from is a directory".to_owned()).into()
         );
     }
+    if from.starts_with("zk://") {
+        let why = "--from takes the HOST:PORT of the leading master, or a directory, but not a ZooKeeper URL";
+        return Err(CommandError::Usage(why.to_owned()).into());
+    }
     create(work_dir)?;
     let (registry, own_name) = (work_dir.join("registry"), own.to_string());
     if Path::new(from).is_dir() {
@@ -425,8 +430,12 @@ pub(crate) fn explain_no_leader(client: &crate::client::Client, error: anyhow::E
 
 /// Returns the masters that respond, and the others. Asks them in parallel, because each dead machine takes a timeout.
 fn probe(masters: impl Iterator<Item = HostPort>) -> (Vec<HostPort>, Vec<HostPort>) {
-    let ask =
-        |master: HostPort| std::thread::spawn(move || http::send(&master, "GET", "/health", "").is_ok());
+    let responds = |master: &HostPort| match http::client().send(master, "GET", "/health", "") {
+        // A master whose certificate lacks this name is running all the same.
+        Err(mesos_client::Error::Connect { source, .. }) => source.kind() == std::io::ErrorKind::InvalidData,
+        response => response.is_ok(),
+    };
+    let ask = |master: HostPort| std::thread::spawn(move || responds(&master));
     let probes: Vec<_> = masters.map(|master| (ask(master.clone()), master)).collect();
     let (mut up, mut down) = (Vec::new(), Vec::new());
     for (probe, master) in probes {

@@ -31,7 +31,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const NOT_PENDING: &str = "no restore is pending";
 pub(super) const REVOCATIONS_LOST: &str = "Warning: accounts, passwords, tokens, team rights and nodes that were revoked \
     after the backup are valid again as soon as the master runs. Review `mesos accounts`, `mesos accounts tokens`, \
-    `mesos teams`, `mesos nodes` and `mesos nodes tokens`, and revoke them again.";
+    `mesos teams`, `mesos nodes` and `mesos nodes tokens`, and revoke them again. Secrets are also as in the backup: \
+    set those that you have rotated since, and remove those that you have removed (`mesos secrets`).";
 
 /// The consequences of accepting the pending restore now.
 struct Review {
@@ -147,7 +148,7 @@ impl Review {
         let source =
             self.taken_at.map_or("a copy of a registry".to_owned(), |at| format!("the backup of {at}"));
         outln!(
-            "Restored from {source}. Later changes to definitions, quotas, weights and maintenance are lost."
+            "Restored from {source}. Later changes to definitions, quotas, weights, drains and maintenance are lost."
         );
         if self.has_accounts {
             outln!("{REVOCATIONS_LOST}");
@@ -187,6 +188,11 @@ fn compare_agents(registry: &Registry, pending: &PendingRestore, state: &GetStat
             add(
                 Consequence::Keep,
                 "its drain was cancelled, and it is deactivated; reactivate it or drain it again",
+            );
+        } else if agent.deactivated() {
+            add(
+                Consequence::Keep,
+                "it is drained or deactivated, so no task restarts on it; if it should run tasks, `mesos agents reactivate` it first",
             );
         }
         let ip = Upid::parse_ip(agent.pid()).map(|pid| pid.address().ip().to_string());

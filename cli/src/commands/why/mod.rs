@@ -67,8 +67,8 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
         .into());
     }
     let client = flags.cluster.client()?;
-    let asked =
-        with_query("/views/why", &[("of", &flags.of), ("on", flags.on.as_deref().unwrap_or_default())]);
+    let subject = flags.of.strip_prefix("agent:").unwrap_or(&flags.of);
+    let asked = with_query("/views/why", &[("of", subject), ("on", flags.on.as_deref().unwrap_or_default())]);
     let absolute = |name: &str| format!("/{}", name.trim_matches('/'));
     let explain_pod = |name: &str| {
         let id = absolute(name);
@@ -131,6 +131,11 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
             Err(error)
                 if flags.on.is_none() && matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) =>
             {
+                if task::names_a_job(&client, &flags.of)
+                    && let Ok(explained) = explain_queued(&flags.of)
+                {
+                    return Ok(explained);
+                }
                 return task::explain(&client, &flags.of, is_json)
                     .ok()
                     .flatten()

@@ -40,24 +40,45 @@ pub(crate) fn explain(
     if !stderr.is_empty() {
         whole.push_str(&format!("\nIts stderr ends with:\n  {}\n", stderr.join("\n  ")));
     }
+    let namesakes = with_query("/views/tasks", &[("filter", &format!("id:=\"{id}\"")), ("rows", "1")]);
+    if let n @ 2.. = client.get_json::<Page<TaskRow<'static>>>(&namesakes).map_or(0, |page| page.matching) {
+        let (framework, word) = (&task.framework_id, shell_word(&format!("id:={id}")));
+        whole.push_str(&format!("\n{n} tasks have this ID, and `mesos tasks {word}` lists them. This one belongs to framework {framework}.\n"));
+    }
     whole.push_str(&format!("\nFull output: mesos logs {}\n", shell_word(id)));
     Ok(Some((whole, answer + "\n")))
 }
 
+/// Returns whether `name` selects a task of the batch queue by the name of its job. Such a task is only one of the job's workers.
+pub(super) fn names_a_job(client: &Client, name: &str) -> bool {
+    find(client, name)
+        .is_ok_and(|task| task.is_some_and(|it| mesos_batch::queue::is_worker(&it.id) && it.id != name))
+}
+
 /// Finds the latest failed task with this name, or else the latest task. A scheduler may already have
-/// replaced the failed one.
+/// replaced the failed one. A later task of another framework belongs to a later run of the program, and comes first.
 fn find(client: &Client, name: &str) -> anyhow::Result<Option<TaskRow<'static>>> {
     if name.is_empty() {
         return Ok(None);
     }
     for key in TASKS.name_fields {
-        for states in ["state:failed,error,lost,dropped,gone", ""] {
+        let latest = |states: &str| {
             let filter = format!("{key}:\"{name}\" {states}");
             let asked = with_query("/views/tasks", &[("filter", &filter), ("sort", "-since"), ("rows", "1")]);
-            if let Some(task) = client.get_json::<Page<TaskRow<'static>>>(&asked)?.rows.pop() {
-                return Ok(Some(task));
+            anyhow::Ok(client.get_json::<Page<TaskRow<'static>>>(&asked)?.rows.pop())
+        };
+        let Some(failed) = latest("state:failed,error,lost,dropped,gone")? else {
+            match latest("")? {
+                None => continue,
+                task => return Ok(task),
             }
-        }
+        };
+        let others = [latest("state:staging,starting,running")?, latest("")?];
+        // A staging task has no time yet.
+        let is_later = |it: &TaskRow| it.since.is_none() || it.since >= failed.since;
+        let later_run =
+            others.into_iter().flatten().find(|it| it.framework_id != failed.framework_id && is_later(it));
+        return Ok(Some(later_run.unwrap_or(failed)));
     }
     Ok(None)
 }

@@ -79,7 +79,14 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
             body["credential"]["certificate"].as_str().and_then(node_name)
         }
         _ if is_refusal => {
-            account(request).or_else(|| account_in_header(response?)).or_else(|| claimed_account(request))
+            account(request).or_else(|| account_in_header(response?)).or_else(|| {
+                let claimed = claimed_account(request)?;
+                // A realm without authentication ignores the password, so `denied` would blame an unverified name.
+                if response.is_some_and(|it| it.status.as_u16() == 403) {
+                    outcome = Outcome::Unauthenticated;
+                }
+                Some(claimed)
+            })
         }
         _ => account(request).or_else(|| account_in_header(response?)),
     };

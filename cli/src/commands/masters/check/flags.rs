@@ -20,7 +20,7 @@ pub(super) enum Daemon {
 }
 
 /// Flags that decide whether other flags have an effect.
-const CONTEXT: [&str; 3] = ["isolation", "containerizers", "enforce_container_disk_quota"];
+const CONTEXT: [&str; 4] = ["isolation", "containerizers", "enforce_container_disk_quota", "services"];
 
 /// Ignored flags that have no default in Apache Mesos, so an operator has set them for a purpose.
 const IGNORED_WITH_PURPOSE: [&str; 7] = [
@@ -82,7 +82,8 @@ impl FlagChecker {
             ("acls", _) if daemon == Daemon::Master => Some(finding(
                 Severity::Note,
                 "--acls may hide roles, frameworks and tasks from this check".to_owned(),
-                "Pass --credential with a principal that may view all of them. The ACLs themselves carry over.",
+                "Pass --credential with a principal that may view all of them. The ACLs themselves carry over. For the built-in \
+                 schedulers, allow the principals `services` and `jobs` (docs/migration.md, step 1).",
             )),
             _ if IGNORED_WITH_PURPOSE.contains(&name) => Some(finding(
                 Severity::Note,

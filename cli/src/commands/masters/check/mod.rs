@@ -126,7 +126,19 @@ fn flags_of_agents(client: &HttpClient, agents: &[Agent]) -> Vec<Result<Flags, E
     let progress = ProgressBar::with_draw_target(Some(agents.len() as u64), target);
     let ask = |agent: &Agent| {
         let (process, address) = agent.pid.split_once('@').unwrap_or_default();
-        Ok(get::<FlagsResponse>(client, &address.parse()?, &format!("/{process}/flags"))?.flags)
+        let ask_at = |address: &str| {
+            Ok(get::<FlagsResponse>(client, &address.parse()?, &format!("/{process}/flags"))?.flags)
+        };
+        match (ask_at(address), address.rsplit_once(':')) {
+            // The agent's certificate may have only its hostname.
+            (Err(error @ Error::Connect { .. }), Some((_, port))) => {
+                match ask_at(&format!("{}:{port}", agent.hostname)) {
+                    Err(Error::Connect { .. }) => Err(error),
+                    flags => flags,
+                }
+            }
+            (flags, _) => flags,
+        }
     };
     let (sender, receiver) = std::sync::mpsc::channel();
     std::thread::scope(|scope| {

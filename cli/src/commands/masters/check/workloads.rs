@@ -214,8 +214,8 @@ pub(super) fn check_addresses(
     let remote: BTreeSet<IpAddr> = addresses.map(|it| it.ip()).filter(|ip| !ip.is_loopback()).collect();
     if !remote.is_empty() {
         let advice = format!(
-            "Start the masters and agents with --trusted_networks. It must cover the masters, every HTTP client that does not \
-             authenticate, and {}.",
+            "Unless the masters have all five --authenticate_… flags and the daemons have TLS, start the masters and agents with \
+             --trusted_networks. It must cover the masters, every HTTP client that does not authenticate, and {}.",
             listed(remote)
         );
         report.add(
