@@ -27,6 +27,7 @@ function useRecordings(path, isPaused) {
       if (document.hidden) return setTimeout(record, RETRY_DELAY)
       try {
         const response = await fetch(path)
+        if (response.status === 403) return set({ recordings: [], error: 'You are not authorized to view them.' })
         if (!response.ok) throw new Error((await response.text()).trim() || `${response.status} ${response.statusText}`)
         const recording = await response.json()
         record()

@@ -66,7 +66,7 @@ function Sidebar({ summary, path }) {
       <button class="plain icon i-theme" aria-label="Switch theme" onClick=${toggleTheme}></button>
       <button class="plain icon i-menu" aria-label="Pages" popovertarget="pages"></button>
       <small><span class="leader" title=${summary?.leader}><span>${summary?.leader ?? 'connecting'}</span>${summary && html` <span>(leader)</span>`}</span>
-        ${live ? html`<span class="state running">live</span>` : summary && html`<span class="state warning"><${Age} at=${since} /></span>`}</small>
+        ${live ? html`<span class="state running">live</span>` : summary && html`<span class="state warning">offline <${Age} at=${since} /></span>`}</small>
       ${error && html`<small class="bad">${error}</small>`}
       ${summary?.trusted_networks?.length > 0 && html`<small class="trusted" role="note">Trusts ${summary.trusted_networks.join(', ')} (--trusted_networks).
         Unless authentication is required, anyone there can run tasks. Secure the cluster with mesos init.</small>`}

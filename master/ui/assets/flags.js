@@ -10,9 +10,9 @@ export function FlagTable({ flags: { flags, changed } }) {
   const names = Object.keys(flags)
   const own = names.filter(name => !changed || name in changed)
   return html`<div class="scroll"><table class="flags">
-    <thead><tr><th scope="col">Flag</th><th scope="col">Value</th><th scope="col">Default</th></tr></thead>
+    <thead><tr><th scope="col">Flag</th><th scope="col">Value</th><th scope="col" class="wide">Default</th></tr></thead>
     <tbody>${(shows ? names : own).map(name => html`<tr key=${name}><th scope="row"><code>--${name}</code></th>
-      <td class=${own.includes(name) ? 'value' : 'value muted'}>${flags[name]}</td><td class="muted">${changed && name in changed ? changed[name] ?? '–' : ''}</td></tr>`)}</tbody>
+      <td class=${own.includes(name) ? 'value' : 'value muted'}>${flags[name]}</td><td class="muted wide">${changed && name in changed ? changed[name] ?? '–' : ''}</td></tr>`)}</tbody>
   </table></div>
   ${own.length < names.length && html`<div class="actions"><button onClick=${() => show(!shows)}>${shows ? 'Show only changed flags' : `Show ${plural(names.length - own.length, 'default flag')}`}</button></div>`}`
 }

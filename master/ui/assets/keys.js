@@ -5,7 +5,7 @@ import { address, html, press, showShortcuts, useKey, useSetting } from './parts
 
 const help = [
   ['/', 'filter this list'], ['/ /', 'search everything'], ['j k', 'next and previous row'], ['[ ]', 'previous and next page'], ['Enter', 'open the row'],
-  ['l f s', 'log, files and shell of the task'], ['w', 'why a framework gets no offers'], ['.', 'focus the actions'], ['Esc', 'back'], ['t', 'switch the theme'],
+  ['l f s', 'log, files and shell of the task'], ['w', 'why an app or a framework is waiting'], ['.', 'focus the actions'], ['Esc', 'back'], ['t', 'switch the theme'],
 ]
 
 const Setting = ({ name, on, off, children }) => {
@@ -36,11 +36,11 @@ export function Keys({ pages }) {
     return () => removeEventListener('keydown', down)
   }, [])
   return html`<dialog id="all-keys" aria-label="Keyboard shortcuts and settings">
-    <form method="dialog"><h2>Keyboard shortcuts</h2>
-      <dl class="all-keys">${all.map(([key, does]) => html`<dt>${key.split(' ').map(it => html`<kbd>${it}</kbd> `)}</dt><dd>${does}</dd>`)}</dl>
-      <h2>Settings</h2>
+    <form method="dialog"><h2>Settings</h2>
       <${Setting} name="keys" on="" off="off">Single-key shortcuts<//>
       <${Setting} name="pages" on="yes" off="">Paginate lists instead of scrolling<//>
+      <h2>Keyboard shortcuts</h2>
+      <dl class="all-keys">${all.map(([key, does]) => html`<dt>${key.split(' ').map(it => html`<kbd>${it}</kbd> `)}</dt><dd>${does}</dd>`)}</dl>
       <div class="actions"><button class="main">Close</button></div></form>
   </dialog>`
 }

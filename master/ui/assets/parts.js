@@ -199,6 +199,9 @@ export const Tabs = ({ label, of, at }) => html`<nav class="tabs" aria-label=${l
 
 export const Empty = ({ title, children }) => html`<p class="empty"><b>${title}</b> ${children}</p>`
 
+/** The flag that points an example command at this master. With TLS, it would bypass the context that has the keys. */
+export const masterFlag = location.protocol === 'https:' ? '' : ` --master=${location.host}`
+
 export const NoAgents = () => html`<${Empty} title="No agents are registered.">In a cluster from <code>mesos init</code>, add a machine with <code>mesos join</code>. Otherwise, run <code>mesos agent --master=${location.host} --work_dir=/var/lib/mesos</code><//>`
 
 /** Quotes a word for a shell. */

@@ -1,12 +1,14 @@
 // Access to sandbox files. The master proxies these requests to the agent.
 
+import { messageOf, noResponse } from './actions/change.js'
+
 const address = (agent, what, parameters) =>
   `/relay/files/${encodeURIComponent(agent)}/${what}?${Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join('&')}`
 
 /** Throws the error message of the agent or the master. */
 async function request(agent, what, parameters) {
-  const response = await fetch(address(agent, what, parameters))
-  if (!response.ok) throw new Error((await response.text()).trim() || `${response.status} ${response.statusText}`)
+  const response = await fetch(address(agent, what, parameters)).catch(noResponse)
+  if (!response.ok) throw new Error(messageOf(response, await response.text()))
   return response.json()
 }
 

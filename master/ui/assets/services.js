@@ -1,21 +1,22 @@
 // Client for the APIs of the service and job schedulers.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
-import { usePermissions } from './actions/change.js'
-import { poll } from './live.js'
+import { messageOf, noResponse, usePermissions } from './actions/change.js'
+import { poll, useConnection, useDocument } from './live.js'
 
 const prefixOf = path => path.startsWith('/queue/') ? '/jobs' : path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'
 
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
   const headers = { 'Mesos-Extensions': '1', ...body && { 'Content-Type': 'application/json' } }
-  const response = await fetch(`${prefixOf(path)}${path}`, { method, headers, body: body && JSON.stringify(body) })
+  const response = await fetch(`${prefixOf(path)}${path}`, { method, headers, body: body && JSON.stringify(body) }).catch(noResponse)
   const text = await response.text()
   const reply = (() => { try { return JSON.parse(text) } catch { return undefined } })()
   if (response.ok) return reply
   const details = (reply?.details ?? []).map(({ path, errors }) => `${path}: ${errors.join(', ')}`).join('; ')
   const none = !reply && response.status === 404 && 'Services are not enabled. Start the masters with --services.'
-  throw Object.assign(new Error(none || details || reply?.message || text.trim() || response.statusText), { status: response.status })
+  const locked = response.status === 409 && reply?.deployments?.length > 0 && 'Another deployment is in progress. Wait until it completes, or override it.'
+  throw Object.assign(new Error(none || locked || details || reply?.message || messageOf(response, text)), { status: response.status })
 }
 
 /** Polls `path`, and returns `{ reply, error }`. Both are undefined before the first response, or without a path. A `query` is POSTed. */
@@ -33,7 +34,24 @@ export function useService(path, query) {
 /** Whether the user can change any app or job. A viewer cannot. */
 export const useCanDeploy = () => usePermissions()('run_tasks')
 
-export const pathOf = id => `/apps${id.split('/').map(encodeURIComponent).join('/')}`
+/** A team for which the user may deploy, and whose name IDs must start with. Only clusters with TLS have teams. */
+export function useTeam() {
+  const principal = useConnection().account?.principal
+  const teams = useDocument(principal && location.protocol === 'https:' && '/teams')
+  return teams?.find?.(({ members }) => ['member', 'admin'].includes(members?.[principal]))?.name
+}
+
+export const isPod = service => 'containers' in service
+
+/** The path of an app or a pod, or of its `subresource`. */
+export const pathOf = (service, subresource) =>
+  `/${isPod(service) ? 'pods' : 'apps'}${service.id.split('/').map(encodeURIComponent).join('/')}${subresource ? `${isPod(service) ? '::' : '/'}${subresource}` : ''}`
+
+export const scaleOf = service => isPod(service) ? service.scaling?.instances : service.instances
+export const scaled = (service, instances) => isPod(service) ? { ...service, scaling: { ...service.scaling, instances } } : { ...service, instances }
+
+/** The IDs of the apps and pods that a deployment changes. */
+export const affectedBy = ({ affectedApps, affectedPods }) => [...affectedApps, ...affectedPods]
 
 /** Converts a timestamp such as 2015-09-25T15:13:48.343Z to Unix time. */
 export const at = time => time ? Date.parse(time) / 1000 : undefined
@@ -44,7 +62,7 @@ const statusFields = ['tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 't
 export const definition = app => Object.fromEntries(Object.entries(app).filter(([name]) => !statusFields.includes(name)))
 
 /** The persistent volumes of an app or a pod, as `files (10 MB)`. */
-export const volumesOf = service => ((service.containers ? service.volumes : service.container?.volumes) ?? [])
+export const volumesOf = service => ((isPod(service) ? service.volumes : service.container?.volumes) ?? [])
   .filter(it => it.persistent).map(it => `${it.containerPath ?? it.name} (${it.persistent.size} MB)`)
 
 /** The fields that differ, as `[path, old, new]`. */

@@ -27,7 +27,9 @@ function measured(container, before) {
 
 /** Polls an agent's matching containers. `line` is the history of `sum` over the samples. Returns no data if the user is not authorized. */
 export function useContainers(agent, parameters, sum) {
-  const isAuthorized = usePermissions()('view_containers', 'get_endpoints')
+  const may = usePermissions()
+  // Team members may read their own executors, but not list all containers.
+  const isAuthorized = may('view_containers') && (parameters.executor_id || may('get_endpoints'))
   const [state, set] = useState({ line: [] })
   const latest = useRef()
   latest.current = sum
@@ -38,8 +40,9 @@ export function useContainers(agent, parameters, sum) {
     let isDone = false
     let before = new Map()
     const sample = async (next = POLL_INTERVAL) => {
-      const response = document.hidden ? undefined : await fetch(url).then(response => response.ok ? response.json() : undefined).catch(() => undefined)
-      if (isDone) return
+      const reply = document.hidden ? undefined : await fetch(url).catch(() => undefined)
+      const response = reply?.ok && await reply.json().catch(() => undefined)
+      if (isDone || reply?.status === 403) return
       if (response) {
         const containers = response.map(it => measured(it, before.get(it.container_id)))
         before = new Map(response.map(it => [it.container_id, it]))

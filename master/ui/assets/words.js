@@ -2,9 +2,10 @@
 
 const count = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 })
 const short = new Intl.NumberFormat('en-US', { maximumFractionDigits: 1 })
+const small = new Intl.NumberFormat('en-US', { maximumFractionDigits: 2 })
 
-/** 4310 → "4,310", 0.5 → "0.5" */
-export const number = n => n === undefined ? '–' : (Number.isInteger(n) || Math.abs(n) >= 100 ? count : short).format(n)
+/** 4310 → "4,310", 0.05 → "0.05" */
+export const number = n => n === undefined ? '–' : (Number.isInteger(n) || Math.abs(n) >= 100 ? count : Math.abs(n) < 1 ? small : short).format(n)
 
 export const percent = part => `${Math.round(part * 100)} %`
 
@@ -33,5 +34,8 @@ export function unit(resource, largest) {
   if (largest >= 1e6) return { name: 'TB', by: 1e6 }
   return largest >= 1e4 ? { name: 'GB', by: 1e3 } : { name: 'MB', by: 1 }
 }
+
+/** Joins the first `most` names, and counts the rest. */
+export const listed = (names, most = 3) => names.slice(0, most).join(', ') + (names.length > most ? ` and ${number(names.length - most)} more` : '')
 
 export const plural = (n, one, many = `${one}s`) => `${number(n)} ${n === 1 ? one : many}`

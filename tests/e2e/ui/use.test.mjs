@@ -108,7 +108,7 @@ test('with authentication, users sign in and see only what they are authorized t
     assert.deepEqual((await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))).violations.map(({ id }) => id), [])
     const signIn = async (name, secret) => {
       await page.getByLabel('Account').fill(name)
-      await page.getByLabel('Secret').fill(secret)
+      await page.getByLabel('Password').fill(secret)
       await page.getByRole('button', { name: 'Sign in' }).click()
     }
     await signIn('alice', 'guessed')

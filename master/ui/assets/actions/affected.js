@@ -2,12 +2,11 @@
 
 import { useView } from '../live.js'
 import { address, html } from '../parts.js'
-import { number, percent, plural } from '../words.js'
+import { listed, number, percent, plural } from '../words.js'
 
 const ROWS = 1000
 
 const parent = name => name.slice(0, Math.max(0, name.lastIndexOf('/')))
-const list = names => names.length > 3 ? `${names.slice(0, 3).join(', ')} and ${number(names.length - 3)} more` : names.join(', ')
 
 /** The role's fair share among its active sibling roles, in proportion to their weights. */
 function fairShare(roles, name, weight) {
@@ -25,7 +24,7 @@ export function effects({ name, weight, guarantee, limit }, roles, resources) {
   const sentences = []
   if (weight > 0 && row && weight !== row.weight) {
     const { beside, part } = fairShare(roles, name, weight)
-    if (beside.length > 0) sentences.push(`The role's fair share relative to ${list(beside)} becomes ${percent(part)} instead of ${percent(fairShare(roles, name, row.weight).part)}.`)
+    if (beside.length > 0) sentences.push(`The role's fair share relative to ${listed(beside)} becomes ${percent(part)} instead of ${percent(fairShare(roles, name, row.weight).part)}.`)
   }
   for (const [resource, most] of Object.entries(limit ?? {})) {
     const held = row?.consumed[resource] ?? 0
@@ -42,7 +41,7 @@ export function effects({ name, weight, guarantee, limit }, roles, resources) {
       const free = Math.max(0, total - used - offered)
       // Roles above their guarantee get fewer offers.
       const hit = others.filter(role => (role.consumed[resource] ?? 0) > (role.guaranteed?.[resource] ?? 0)).map(role => role.name)
-      sentences.push(`${number(missing)} ${resource} are held back until the role uses them${free < missing ? `; ${number(free)} are free now` : ''}.${hit.length ? ` ${list(hit)} may get fewer offers.` : ''}`)
+      sentences.push(`${number(missing)} ${resource} are held back until the role uses them${free < missing ? `; ${number(free)} are free now` : ''}.${hit.length ? ` ${listed(hit)} may get fewer offers.` : ''}`)
     }
   }
   return sentences

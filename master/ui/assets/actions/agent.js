@@ -58,7 +58,7 @@ export function AgentActions({ row, children }) {
     ${!isDeactivated(row) && may('deactivate_agents') && html`<${Change} button="Deactivate" title="Deactivate ${name}?" run=${deactivate}
       describe=${() => 'No new tasks will start on this agent. Running tasks keep running.'} command=${() => `mesos agents deactivate ${quoted(name)}`} />`}
     ${isDeactivated(row) && may('reactivate_agents') && html`<${Change} button="Reactivate" title="Reactivate ${name}?" run=${reactivate.run}
-      describe=${() => 'Its resources will be offered to frameworks again.'} command=${() => `mesos agents reactivate ${quoted(name)}`} />`}
+      describe=${() => 'New tasks can start on this agent again.'} command=${() => `mesos agents reactivate ${quoted(name)}`} />`}
     ${children}
     ${may('mark_agents_gone') && html`<${Change} isFinal button="Mark gone" title="Mark ${name} as gone?" confirmText=${name} run=${gone}
       describe=${() => html`The agent can never reregister with this ID. <${AffectedTasks} filter="agent_id:=${row.id}" what="will be reported as gone, so that frameworks can relaunch them elsewhere." />`}

@@ -2,7 +2,7 @@
 
 import { useState } from '../vendor/hooks.mjs'
 import { html, quoted } from '../parts.js'
-import { number, plural } from '../words.js'
+import { listed, number, plural } from '../words.js'
 import { isDeactivated, seconds } from './agent.js'
 import { Change, call, usePermissions } from './change.js'
 
@@ -37,15 +37,15 @@ function Buttons({ rows, none }) {
     return `${all} ${rows.length === 1 ? 'is' : 'are'} ${done}.`
   }
   const command = verb => ({ grace } = {}) => `mesos agents ${verb} ${names.map(quoted).join(' ')}${verb === 'drain' && grace ? ` --grace=${quoted(grace)}` : ''}`
-  const shown = names.length > 6 ? `${names.slice(0, 6).join(', ')} and ${number(names.length - 6)} more` : names.join(', ')
+  const shown = listed(names, 6)
   return html`<div class="actions end">
     <span class="muted">${number(rows.length)} selected</span>
     ${deactivatedCount === 0 && may('drain_agents') && html`<${Change} button="Drain" title="Drain ${all}?" confirmText=${tasks > 0 && (rows.length > 3 ? all : names.join(' '))} run=${each('DRAIN_AGENT', 'draining')}
-      fields=${[{ name: 'grace', label: 'Maximum grace period', hint: 'as requested by each task' }]} describe=${() => `${shown}: ${plural(tasks, 'task')} will be killed, and no new tasks will start.`} command=${command('drain')} />`}
+      fields=${[{ name: 'grace', label: 'Maximum grace period', hint: 'as requested by each task' }]} describe=${() => `${shown}: ${plural(tasks, 'task')} will be killed, and no new tasks will start. Services move to other agents first.`} command=${command('drain')} />`}
     ${deactivatedCount === 0 && may('deactivate_agents') && html`<${Change} button="Deactivate" title="Deactivate ${all}?" run=${each('DEACTIVATE_AGENT', 'deactivated')}
       describe=${() => `${shown}: no new tasks will start. Running tasks keep running.`} command=${command('deactivate')} />`}
     ${deactivatedCount === rows.length && may('reactivate_agents') && html`<${Change} button="Reactivate" title="Reactivate ${all}?" run=${each('REACTIVATE_AGENT', 'reactivated')}
-      describe=${() => `${shown}: their resources will be offered to frameworks again.`} command=${command('reactivate')} />`}
+      describe=${() => `${shown}: new tasks can start again.`} command=${command('reactivate')} />`}
     <button class="plain" onClick=${none}>Clear selection</button>
   </div>`
 }

@@ -21,7 +21,7 @@ export function BatchJobActions({ view }) {
     return html`<${Change} key=${action} button=${button} does="${button} job" title="${button} job ${id}?" run=${run} command=${() => `mesos jobs ${action} ${id}`} describe=${() => effect} />`
   }
   return html`<div class="actions end">
-    ${(state === 'pending' || view.indices.pending) && (spec.is_held ? change('Release', 'released', 'It starts in its turn.') : change('Hold', 'held', 'Nothing more starts until you release it.'))}
-    ${isActive(state) ? change('Cancel', 'cancelled', 'Its processes will be terminated.') : state !== 'completed' && change('Retry', 'requeued', 'What has not completed runs again.')}
+    ${(state === 'pending' || view.indices.pending) && (spec.is_held ? change('Release', 'released', 'It returns to the queue, and will start when its turn comes.') : change('Hold', 'held', 'Nothing more starts until you release it.'))}
+    ${isActive(state) ? change('Cancel', 'cancelled', 'Its processes will be terminated.') : state !== 'completed' && change('Retry', 'requeued', spec.array ? 'The tasks that did not complete will run again.' : 'It will run again from the start.')}
   </div>`
 }

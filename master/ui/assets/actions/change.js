@@ -5,15 +5,27 @@ import { useEffect, useLayoutEffect, useRef, useState } from '../vendor/hooks.mj
 import { account } from '../live.js'
 import { Command, html } from '../parts.js'
 
+/** The error that a failed response stands for. A bare status line tells the user nothing. */
+export function messageOf({ status, statusText }, text) {
+  if (status === 401) return 'You are not signed in, or your session has expired. Reload the page to sign in.'
+  if (status === 403 && /^(403 Forbidden\.?)?$/.test(text.trim())) return 'You are not authorized to do this.'
+  return text.trim() || `${status} ${statusText}`
+}
+
+/** Replaces the error of a failed `fetch`, whose text differs between browsers. */
+export function noResponse() {
+  throw new Error('The master did not respond.')
+}
+
 /** Calls the operator API. Throws the master's error message. */
 export async function call(type, part) {
   const response = await fetch('/api/v1', {
     method: 'POST',
     headers: { 'Content-Type': 'application/json', Accept: 'application/json' },
     body: JSON.stringify({ type, ...part && { [type.toLowerCase()]: part } }),
-  })
+  }).catch(noResponse)
   const text = await response.text()
-  if (!response.ok) throw new Error(text.trim() || `${response.status} ${response.statusText}`)
+  if (!response.ok) throw new Error(messageOf(response, text))
   // The body of a 202 response may describe what is still pending.
   return text && response.status !== 202 ? JSON.parse(text) : undefined
 }
@@ -93,6 +105,7 @@ function Dialog({ button, does = button, title, fields = [], describe, warning, 
   const [error, setError] = useState()
   const [isBusy, setBusy] = useState(false)
   useLayoutEffect(() => dialog.current.showModal(), [])
+  useLayoutEffect(() => { if (error) dialog.current.scrollTop = dialog.current.scrollHeight }, [error])
   const submit = async event => {
     event.preventDefault()
     setBusy(true)
@@ -114,14 +127,14 @@ function Dialog({ button, does = button, title, fields = [], describe, warning, 
       ${fields.map(({ name, label, hint, type = 'text', required, options }, n) => html`<label class=${type === 'checkbox' ? 'check' : ''}><span>${label}</span>
         ${options ? html`<select value=${values[name]} onChange=${event => set({ ...values, [name]: event.target.value })}>${options.map(it => html`<option value=${it}>${it}</option>`)}</select>`
           : type === 'area' ? html`<textarea name=${name} rows="16" spellcheck=${false} autofocus=${n === 0} value=${values[name]} onInput=${event => set({ ...values, [name]: event.target.value })} />`
-          : html`<input name=${name} type=${type} placeholder=${hint} required=${required} autocomplete="off" autofocus=${n === 0} value=${type === 'checkbox' ? undefined : values[name]} checked=${values[name] === true}
+          : html`<input name=${name} type=${type} min=${type === 'number' ? 0 : undefined} placeholder=${hint} required=${required} autocomplete="off" autocapitalize="off" autofocus=${n === 0} value=${type === 'checkbox' ? undefined : values[name]} checked=${values[name] === true}
           onInput=${({ target }) => set({ ...values, [name]: type === 'checkbox' ? target.checked : target.value })} />`}</label>`)}
-      ${confirmText && html`<label><span>To confirm, type <b>${confirmText}</b></span> <input name="kills" autocomplete="off" autofocus=${fields.length === 0} value=${typed} onInput=${event => type(event.target.value)} /></label>`}
+      ${confirmText && html`<label><span>To confirm, type <b>${confirmText}</b></span> <input name="kills" autocomplete="off" autocapitalize="off" autofocus=${fields.length === 0} value=${typed} onInput=${event => type(event.target.value)} /></label>`}
       ${preview?.(values)}
       ${command && html`<${Command} text=${command(values)} />`}
       ${error && html`<p class="bad refused" role="alert">${error}</p>`}
       <div class="actions">
-        <button type="button" onClick=${() => dialog.current.close()}>Cancel</button>
+        <button type="button" onClick=${() => dialog.current.close()}>${does.startsWith('Cancel') ? 'Back' : 'Cancel'}</button>
         <button class=${confirmText ? 'danger' : 'main'} disabled=${isBusy || confirmText && typed !== confirmText}>${does}</button>
       </div>
     </form>

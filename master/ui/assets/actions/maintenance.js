@@ -37,7 +37,7 @@ export function Schedule({ host = '' }) {
     await reschedule(machines, [{ machine_ids: machines, unavailability }])
     return `${hostsOf(hosts).join(', ')}: maintenance from ${day(begins / 1000)}.`
   }
-  return may('update_maintenance_schedules') && html`<${Change} button=${host ? 'Maintenance' : 'Schedule'} title="Schedule maintenance" run=${run}
+  return may('update_maintenance_schedules') && html`<${Change} button=${host ? 'Maintenance' : 'Schedule'} does="Schedule" title="Schedule maintenance" run=${run}
     fields=${[{ name: 'hosts', label: 'Hosts', hint: 'a71 a72', value: host, required: true }, { name: 'from', label: 'From', type: 'datetime-local', value: local(new Date()), required: true },
       { name: 'long', label: 'Duration', hint: 'indefinite', value: '2hrs' }]}
     describe=${() => 'Frameworks are asked to vacate these machines by then. Services move 5 minutes earlier. Other tasks keep running until the maintenance is started.'}
@@ -62,9 +62,9 @@ export function MachineActions({ row }) {
     return `Maintenance of ${name} canceled.`
   }
   return row.state === 'down'
-    ? may('stop_maintenances') && html`<${Change} plain button="Stop" title="Bring ${name} back up?" run=${stop} describe=${() => 'The machine will be removed from the schedule, and its agent may register again.'}
+    ? may('stop_maintenances') && html`<${Change} plain button="Stop" does="Bring up" title="Bring ${name} back up?" run=${stop} describe=${() => 'The machine will be removed from the schedule, and its agent may register again.'}
         command=${() => `mesos maintenance stop ${quoted(name)}`} />`
-    : html`${may('start_maintenances') && html`<${Change} plain button="Start" title="Take ${name} down?" confirmText=${name} run=${start}
+    : html`${may('start_maintenances') && html`<${Change} plain button="Start" does="Take down" title="Take ${name} down?" confirmText=${name} run=${start}
         describe=${() => html`Its agent will be shut down. <${AffectedTasks} filter=${`agent:${quoted(name)}`} what="will be killed." />`} command=${() => `mesos maintenance start ${quoted(name)}`} />`}
       ${may('update_maintenance_schedules') && html`<${Change} plain button="Cancel" does="Cancel maintenance" title="Cancel maintenance of ${name}?" run=${cancel} command=${() => `mesos maintenance cancel ${quoted(name)}`} />`}`
 }

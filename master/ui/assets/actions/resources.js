@@ -85,7 +85,7 @@ export function Resources({ id, name, version }) {
       <div class="head-of"><h2>Resources</h2><div class="actions">
         ${may('reserve_resources') && html`<${Change} button="Reserve" title="Reserve resources on ${name}" run=${reserve}
           fields=${[{ name: 'role', label: 'Role', required: true }, { name: 'amounts', label: 'Resources', hint: 'cpus:8;mem:16384', required: true }]}
-          describe=${() => 'These resources will be offered only to frameworks in this role. Conflicting offers are rescinded.'}
+          describe=${() => 'Only tasks of this role can use these resources.'}
           command=${({ role, amounts }) => `mesos reservations add ${at} ${quoted(amounts || 'RESOURCES')} --role ${quoted(role || 'ROLE')}`} />`}
         ${may('create_volumes') && disks.length > 0 && html`<${Change} button="Create volume" title="Create a volume on ${name}" run=${create}
           fields=${[{ name: 'role', label: 'Role of the reserved disk', value: disks[0][0], options: disks.map(([role]) => role) }, { name: 'volume', label: 'Name', required: true },
@@ -96,7 +96,7 @@ export function Resources({ id, name, version }) {
         <thead><tr><th scope="col">Reservation</th>${['CPUs', 'Mem, MB', 'Disk, MB', 'GPUs'].map(name => html`<th scope="col" class="n">${name}</th>`)}<th scope="col" class="rest wide">Ports</th><td></td></tr></thead>
         <tbody>${roles.map(([role, of], n) => html`<tr><th scope="row">${role}</th>${NAMES.map(name => html`<td class="n">${number(of[name] ?? 0)}</td>`)}<td class="rest wide muted">${ports(of)}</td>
           <td class="n">${n > 0 && free(role) && may('unreserve_resources') && html`<${Change} plain button="Unreserve" title="Unreserve resources of ${role}?" run=${unreserve(role)}
-            fields=${[{ name: 'amounts', label: 'Resources', value: free(role), required: true }]} describe=${() => `The resources will be offered to all roles. Running tasks of ${role} keep their resources until they terminate.`}
+            fields=${[{ name: 'amounts', label: 'Resources', value: free(role), required: true }]} describe=${() => `All roles can use the resources again. Running tasks of ${role} keep their resources until they terminate.`}
             command=${({ amounts }) => `mesos reservations remove ${at} ${quoted(amounts)} --role ${quoted(role)}`} />`}</td></tr>`)}</tbody>
       </table></div>
     </section>
@@ -104,8 +104,8 @@ export function Resources({ id, name, version }) {
       <thead><tr><th scope="col">Volume</th><th scope="col">Role</th><th scope="col" class="n">Size, MB</th><th scope="col" class="rest wide">Path</th><td></td></tr></thead>
       <tbody>${volumes.map(([role, volume]) => {
         const id = volumeOf(volume)
-        return html`<tr key=${id}><th scope="row">${id}</th><td>${role}</td><td class="n">${number(volume.scalar.value)}</td><td class="rest wide muted">${volume.disk.volume?.container_path}</td>
-          <td class="n">${may('resize_volumes') && html`<${Change} plain button="Resize" title="Resize volume ${id}" run=${resize(volume)}
+        return html`<tr key=${id}><th scope="row" class="says">${id}</th><td>${role}</td><td class="n">${number(volume.scalar.value)}</td><td class="rest wide muted">${volume.disk.volume?.container_path}</td>
+          <td class="n wraps">${may('resize_volumes') && html`<${Change} plain button="Resize" title="Resize volume ${id}" run=${resize(volume)}
               fields=${[{ name: 'size', label: 'Size, MB', type: 'number', value: volume.scalar.value, required: true }]}
               command=${({ size }) => `mesos volumes ${size >= volume.scalar.value ? 'grow' : 'shrink'} ${at} ${quoted(id)} ${Math.abs(size - volume.scalar.value)}`} />`}
             ${may('destroy_volumes') && html`<${Change} plain button="Destroy" title="Destroy volume ${id}?" confirmText=${id} describe=${() => `The volume's data on ${name} will be deleted.`}

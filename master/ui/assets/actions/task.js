@@ -5,12 +5,12 @@ import { html, quoted } from '../parts.js'
 import { request, useCanDeploy } from '../services.js'
 import { Change } from './change.js'
 
-function KillInstance({ task: { id, name = id, framework_id } }) {
+function KillInstance({ task: { id, name = id, app, framework_id } }) {
   // Compare IDs, because another framework may have the same name.
   if (useDocument('/services/v2/info')?.frameworkId !== framework_id) return
   const kill = ({ scale }) => request(`/tasks/delete?scale=${scale === true}`, 'POST', { ids: [id] }).then(() => `Killing ${name}.`)
-  return html`<${Change} button="Kill" title="Kill this instance of ${name}?" confirmText=${name} run=${kill} fields=${[{ name: 'scale', label: 'Do not replace it', type: 'checkbox' }]}
-    describe=${({ scale }) => scale ? 'The service will be scaled down by one instance.' : 'A new instance will replace it.'} />`
+  return html`<${Change} button="Kill" title="Kill this instance of ${app ?? name}?" confirmText=${name} run=${kill} fields=${[{ name: 'scale', label: 'Do not replace it', type: 'checkbox' }]}
+    describe=${({ scale }) => `${id.includes('._app.') ? '' : 'All containers of the pod instance will be killed. '}${scale ? 'The service will be scaled down by one instance.' : 'A new instance will replace it.'}`} />`
 }
 
 function KillRun({ task }) {

@@ -68,11 +68,11 @@ function Executors({ id, containers }) {
     return it[name] === undefined ? '–' : html`${limit > 0 && html`<${Bar} used=${Math.min(1, it[name] / limit)} />`}${number(it[name])}${limit > 0 && html`<span class="muted">/${number(limit)}</span>`}`
   }
   return html`<div class="scroll"><table>
-    <thead><tr><th scope="col">Executor</th><th scope="col">Framework</th><th scope="col">CPUs</th><th scope="col">Mem, MB</th><th scope="col" class="n wide">Nested containers</th><th scope="col" class="wide">Container</th></tr></thead>
+    <thead><tr><th scope="col">Executor</th><th scope="col" class="wide">Framework</th><th scope="col" class="slim">CPUs</th><th scope="col" class="slim">Mem, MB</th><th scope="col" class="n wide">Nested containers</th><th scope="col" class="wide">Container</th></tr></thead>
     <tbody>${outer.map(it => html`<tr key=${it.id}>
       <th scope="row"><a href=${address('tasks', { filter: `framework_id:=${it.framework_id} executor_id:=${it.executor_id}` })} title=${it.name}>${it.executor_id}</a></th>
-      <td><a href=${address(`frameworks/${it.framework_id}`)}>${names.get(it.framework_id) ?? it.framework_id}</a></td>
-      <td class="use">${use(it, 'cpus')}</td><td class="use">${use(it, 'mem')}</td>
+      <td class="wide"><a href=${address(`frameworks/${it.framework_id}`)}>${names.get(it.framework_id) ?? it.framework_id}</a></td>
+      <td class="use slim">${use(it, 'cpus')}</td><td class="use slim">${use(it, 'mem')}</td>
       <td class="n wide">${number(containers.filter(inner => inner.parent === it.id).length)}</td><td class="rest wide muted">${it.id}</td></tr>`)}</tbody>
   </table></div>`
 }

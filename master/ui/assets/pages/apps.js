@@ -1,13 +1,13 @@
 // The app list. Apps are long-running services.
 
-import { Age, Bar, Empty, LogLink, State, address, html } from '../parts.js'
+import { Age, Bar, Empty, LogLink, State, address, html, masterFlag } from '../parts.js'
 import { ListPage } from '../list.js'
 import { RunApp } from '../actions/app.js'
 import { useConditions } from '../problems.js'
 import { number } from '../words.js'
 
-/** A pod has no page of its own, so it opens its tasks or their log. */
-export const openApp = ({ id, is_pod }, tab) => is_pod ? address(tab === 'logs' ? 'log' : 'tasks', { filter: `app:${id}` }) : address(`apps/${encodeURIComponent(id)}${tab ? `/${tab}` : ''}`)
+/** The page of an app or a pod. */
+export const openApp = ({ id }, tab) => address(`apps/${encodeURIComponent(id)}${tab ? `/${tab}` : ''}`)
 
 function Details({ row, conditions }) {
   const problem = conditions.find(it => it.workload === `${row.is_pod ? 'pod' : 'app'}:${row.id}` && it.state !== 'past')
@@ -31,5 +31,5 @@ const columns = conditions => [
 export default function Apps() {
   return html`<${ListPage} view="apps" title="Apps" one="app" columns=${columns(useConditions(''))} order="id" open=${row => openApp(row)} keys=${[['l', 'logs'], ['w', 'why pending']]}
     keyLinks=${{ l: row => openApp(row, 'logs'), w: row => openApp(row, 'why') }} placeholder="state:waiting shop" actions=${html`<div class="actions end"><${RunApp} /></div>`}
-    empty=${html`<${Empty} title="There are no apps.">Start one: <code>mesos run web --master=${location.host} -- 'exec python3 -m http.server $PORT0'</code><//>`} />`
+    empty=${html`<${Empty} title="There are no apps.">Start one: <code>mesos run web${masterFlag} -- 'exec python3 -m http.server $PORT0'</code><//>`} />`
 }

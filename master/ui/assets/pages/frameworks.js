@@ -1,6 +1,6 @@
 // The framework list.
 
-import { Age, Empty, TimeLeft, State, address, html } from '../parts.js'
+import { Age, Empty, TimeLeft, State, address, html, masterFlag } from '../parts.js'
 import { ListPage } from '../list.js'
 import { number, percent } from '../words.js'
 
@@ -21,5 +21,5 @@ const columns = [
 export default function Frameworks() {
   return html`<${ListPage} view="frameworks" title="Frameworks" one="framework" columns=${columns} order="state" open=${openFramework} keys=${[['w', 'why no offers']]}
     keyLinks=${{ w: row => row.state === 'ended' ? undefined : `${openFramework(row)}/why`, l: row => address('log', { filter: `framework_id:=${row.id} state:running` }) }} placeholder="state:connected user:root"
-    empty=${html`<${Empty} title="No framework has registered.">Try one: <code>mesos pi --master=${location.host}</code><//>`} />`
+    empty=${html`<${Empty} title="No framework has registered.">Try one: <code>mesos pi${masterFlag}</code><//>`} />`
 }

@@ -1,9 +1,9 @@
 // The job list. Jobs run on a schedule, after other jobs, or on demand.
 
 import { useState } from '../vendor/hooks.mjs'
-import { Age, Empty, LogLink, Page, State, address, html } from '../parts.js'
+import { Age, Empty, LogLink, Page, State, address, html, masterFlag } from '../parts.js'
 import { useConditions } from '../problems.js'
-import { at, useService } from '../services.js'
+import { at, useService, useTeam } from '../services.js'
 import { day, number, plural } from '../words.js'
 
 /** How many rows are added at a time. */
@@ -45,10 +45,11 @@ export default function Jobs() {
   const { reply, error } = useService(`/jobs?${embedded}`)
   const conditions = useConditions('kind:agent_absent')
   const [shown, show] = useState(part)
+  const team = useTeam()
   const jobs = reply?.toSorted((one, other) => (stateOf(other) === 'failed') - (stateOf(one) === 'failed'))
   return html`<${Page} title="Scheduled jobs" note=${jobs && plural(jobs.length, 'job')} command="mesos jobs">
     ${!jobs && error && html`<${Empty} title=${error.status === 404 ? 'Scheduled jobs are not available.' : 'The job scheduler is not responding.'}>${error.message}<//>`}
-    ${jobs?.length === 0 && html`<${Empty} title="There are no scheduled jobs.">Add one: <code>mesos jobs add tick --master=${location.host} --cron='* * * * *' -- date</code><//>`}
+    ${jobs?.length === 0 && html`<${Empty} title="There are no scheduled jobs.">Add one: <code>mesos jobs add ${team && `${team}.`}tick${masterFlag} --cron='* * * * *' -- date</code><//>`}
     ${jobs?.length > 0 && html`<div class="scroll"><table>
       <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="n">Last run</th><th scope="col" class="n wide">Succeeded</th><th scope="col" class="n wide">Failed</th>
         <th scope="col" class="wide">Next run</th><th scope="col" class="rest wide">Schedule</th><td></td></tr></thead>

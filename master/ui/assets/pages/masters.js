@@ -3,12 +3,12 @@
 import { useDocument } from '../live.js'
 import { State, html, quoted } from '../parts.js'
 import { ListPage } from '../list.js'
-import { Change } from '../actions/change.js'
+import { Change, messageOf, noResponse } from '../actions/change.js'
 import { number } from '../words.js'
 
 async function transfer(master) {
-  const response = await fetch(`/masters/transfer?master=${encodeURIComponent(master)}`, { method: 'POST', headers: { 'Content-Type': 'application/json' } })
-  if (!response.ok) throw new Error((await response.text()).trim())
+  const response = await fetch(`/masters/transfer?master=${encodeURIComponent(master)}`, { method: 'POST', headers: { 'Content-Type': 'application/json' } }).catch(noResponse)
+  if (!response.ok) throw new Error(messageOf(response, await response.text()))
   return `${master} is now the leader.`
 }
 

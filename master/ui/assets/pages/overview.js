@@ -21,7 +21,7 @@ function Resource({ name, of, line, points }) {
     <td class="n wide">${number(of.used / by)}</td>
     <td class="n">${number(free / by)}</td>
     <td class="n broad">${of.largest ? html`${number(of.largest / piece.by)} ${piece.name} <span class="wide"><span class="muted">on</span> <a class="within" href="#/agents/${of.on_id}">${of.on}</a></span>` : '–'}</td>
-    <td class="over wide"><${Plot} values=${line} points=${points} most=${1} /></td>
+    <td class="over wide">${line.length > 0 && html`<${Plot} values=${line} points=${points} most=${1} />`}</td>
   </tr>`
 }
 
@@ -30,9 +30,8 @@ function Count({ state, filter = state, line, points, now, each = '', tone }) {
   return html`<tr>
     <th scope="row"><a class="plain-state" href="#/tasks?filter=state:${filter}"><${State} of=${state} /></a></th>
     <td class="n">${number(now)}${each}</td>
-    <td class="n wide">${number(least)}${each}</td>
-    <td class="n broad wide">${number(most)}${each}</td>
-    <td class="over"><${Plot} values=${line} points=${points} most=${most * 1.1} tone=${most > 0 ? tone : undefined} /></td>
+    ${line.length > 0 && html`<td class="n wide">${number(least)}${each}</td><td class="n broad wide">${number(most)}${each}</td>`}
+    <td class="over">${line.length > 0 && html`<${Plot} values=${line} points=${points} most=${most * 1.1} tone=${most > 0 ? tone : undefined} />`}</td>
   </tr>`
 }
 
@@ -48,6 +47,9 @@ export function Overview({ summary }) {
   // After startup, the plots grow from 1 to 3 to 15 minutes.
   const points = [12, 36, 180].find(points => history.running.length <= points + 1) ?? 180
   const span = points * history.interval
+  // The history covers all teams, so it is empty for a team member.
+  const hasHistory = history.running.length > 0
+  const ticks = kind => hasHistory ? html`<th scope="col" class=${kind}><${Ticks} until=${until} span=${span} /></th>` : html`<td class=${kind}></td>`
   const { states, resources } = summary
   const shown = ['cpus', 'mem', 'disk', 'gpus'].filter(name => resources[name].total > 0)
   return html`<${Page} title=${rows.length ? plural(problems.matching, 'problem') : 'No problems'} command="mesos status"
@@ -64,7 +66,7 @@ export function Overview({ summary }) {
           <th scope="col" class="n wide"><span class="key used"></span>Used</th>
           <th scope="col" class="n"><span class="key"></span>Free</th>
           <th scope="col" class="n broad">Most on one agent</th>
-          <th scope="col" class="over wide"><${Ticks} until=${until} span=${span} /></th>
+          ${ticks('over wide')}
         </tr></thead>
         <tbody>${shown.map(name => html`<${Resource} name=${name} of=${resources[name]} line=${history[name]} points=${points} />`)}</tbody>
       </table></div>`}
@@ -73,14 +75,14 @@ export function Overview({ summary }) {
       <h2>Tasks</h2>
       <div class="scroll"><table class="aligned">
         <thead><tr>
-          <td></td><th scope="col" class="n">Now</th><th scope="col" class="n wide">Lowest</th><th scope="col" class="n broad wide">Highest</th>
-          <th scope="col" class="over"><${Ticks} until=${until} span=${span} /></th>
+          <td></td><th scope="col" class="n">Now</th>${hasHistory && html`<th scope="col" class="n wide">Lowest</th><th scope="col" class="n broad wide">Highest</th>`}
+          ${ticks('over')}
         </tr></thead>
         <tbody>
           <${Count} state="running" line=${history.running} points=${points} now=${states.running ?? 0} />
           <${Count} state="staging" line=${history.staging} points=${points} now=${(states.staging ?? 0) + (states.starting ?? 0)} />
           <${Count} state="unreachable" filter="unreachable,disconnected" line=${history.unreachable} points=${points} now=${states.unreachable + (states.disconnected ?? 0)} tone="bad" />
-          <${Count} state="failed" line=${history.failed_per_minute} points=${points} now=${history.failed_per_minute.at(-1) ?? 0} each=" / min" tone="bad" />
+          ${hasHistory && html`<${Count} state="failed" line=${history.failed_per_minute} points=${points} now=${history.failed_per_minute.at(-1) ?? 0} each=" / min" tone="bad" />`}
         </tbody>
       </table></div>
     </section>

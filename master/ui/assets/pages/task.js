@@ -60,7 +60,7 @@ function Task({ framework, id, tab = 'log' }) {
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
       keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}${offersTeardown && html`<${Teardown} id=${framework} name=${row.framework ?? framework} />`}</div>`}>
     <${Facts} of=${[
-      ['App', row?.app && id.includes('._app.') && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
+      [id.includes('._app.') ? 'App' : 'Pod', row?.app && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
       ['Job', row?.job && html`<a href=${openJob({ id: row.job })}>${row.job}</a>`],
       ['Job', batchJob && html`<a href=${address(`queue/${batchJob}`)}>Job ${batchJob}, with its output</a>`],
       ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],

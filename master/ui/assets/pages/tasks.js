@@ -1,6 +1,6 @@
 // The task list.
 
-import { Age, Empty, State, address, html, useAddress, useNow } from '../parts.js'
+import { Age, Empty, State, address, html, masterFlag, useAddress, useNow } from '../parts.js'
 import { ListPage } from '../list.js'
 import { usePermissions } from '../actions/change.js'
 import { MAY_READ, MAY_RUN } from '../task/permissions.js'
@@ -43,5 +43,5 @@ export default function Tasks() {
   const filter = useAddress().parameters.get('filter')
   const log = filter && may(MAY_READ) && html`<div class="actions end"><a class="button icon i-log" href=${address('log', { filter })}>Combined log</a></div>`
   return html`<${ListPage} actions=${log} view="tasks" title="Tasks" one="task" columns=${columns} order="-since" ...${taskList} keys=${[['l', 'log'], ['f', 'files']]} placeholder="state:failed role:eng/* since:1h"
-    empty=${html`<${Empty} title="No task has run yet.">Run one: <code>mesos execute --master=${location.host} -- echo hello</code><//>`} />`
+    empty=${html`<${Empty} title="No task has run yet.">Run one: <code>mesos execute${masterFlag} -- echo hello</code><//>`} />`
 }

@@ -1,7 +1,7 @@
 // The table of batch jobs.
 
 import { useState } from '../vendor/hooks.mjs'
-import { Age, Empty, address, html } from '../parts.js'
+import { Age, Empty, address, html, masterFlag } from '../parts.js'
 import { at } from '../services.js'
 import { number } from '../words.js'
 import { EVER, FAILURES, JobState, STATES, hostsOf, isActive, linkTo, ownerOf, requestOf, resultOf, size, stateOf, stateOfRow, toneOf, useJobs, whyPending } from './jobs.js'
@@ -37,7 +37,7 @@ export function JobTable({ tab, user }) {
   const [cursors, turn] = useState([])
   const { reply } = useJobs({ filter: { users: user ? [user] : [], states: tab === 'failed' ? FAILURES : [] }, is_summary: true, limit: PAGE_ROWS, from: cursors.at(-1), ...tab !== 'active' && { ended_since: EVER, is_newest_first: true } })
   if (!reply) return
-  if (reply.jobs.length === 0 && !reply.next && cursors.length === 0) return html`<${Empty} title=${noJobs[tab]}>${tab !== 'failed' && html`Submit one: <code>mesos submit --master=${location.host} -- python3 train.py</code>`}<//>`
+  if (reply.jobs.length === 0 && !reply.next && cursors.length === 0) return html`<${Empty} title=${noJobs[tab]}>${tab !== 'failed' && html`Submit one: <code>mesos submit${masterFlag} -- python3 train.py</code>`}<//>`
   return html`<div class="scroll"><table class="stacked">
     <thead><tr><th scope="col">Job</th><th scope="col">State</th><th scope="col" class="wide">User</th><th scope="col" class="wide">Request</th>
       <th scope="col" class="n wide">Age</th><th scope="col" class="rest">Details</th></tr></thead>

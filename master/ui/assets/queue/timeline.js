@@ -59,5 +59,6 @@ export function Timeline({ nodes }) {
       ${shown.length < nodes.length && html`<span class="muted">${number(shown.length)} of ${plural(nodes.length, 'node')}: only nodes that ran jobs are shown, at most ${NODES_MAX}.</span>`}
       ${small.length < arrays.length && html`<span class="muted">Arrays of more than ${ARRAY_MAX} tasks show only their running tasks.</span>`}</p>
     <div class="scroll"><table><thead><tr><th scope="col">Node</th><th scope="col" class="wide">Size</th><th scope="col" class="rest"><${Ticks} until=${now} span=${now - from} /></th></tr></thead>
-      <tbody>${shown.map(node => html`<${Node} key=${node.agent_id} node=${node} bars=${byAgent.get(node.agent_id)} from=${from} now=${now} />`)}</tbody></table></div>`
+      <tbody>${shown.map(node => html`<${Node} key=${node.agent_id} node=${node} bars=${byAgent.get(node.agent_id)} from=${from} now=${now} />`)}</tbody></table></div>
+    ${bars.length === 0 && html`<p class="muted">No job ran in this period.</p>`}`
 }

@@ -63,7 +63,7 @@ export function Inside({ row, tab, hasTerminal }) {
   const end = isTerminal(row.state) && `${row.state}${row.reason ? `, ${row.reason}` : ''}, ${clock(row.since, true)}`
   return html`<section class="fill inside">
     <${Tabs} label="Task tabs" at=${tabs[tab]} of=${shown.map(([tab, name]) => [name, address(`${at}/${tab}`)])} />
-    ${!tabs[tab] ? html`<${Empty} title="The task is not running.">Its ${tab} is no longer available.<//>`
+    ${!tabs[tab] ? html`<${Empty} title=${runs(row.state) ? `The ${tab} is not available.` : 'The task is not running.'}>${runs(row.state) ? 'The task has none, or you are not authorized to open it.' : `Its ${tab} is not available.`}<//>`
       : tab === 'shell' ? html`<${Terminal} key="shell" agent=${row.agent_id} ask=${asks('run')} label="Shell in ${row.name ?? row.id}" what="the shell" />`
       : tab === 'terminal' ? html`<${Terminal} key="terminal" agent=${row.agent_id} ask=${asks('attach')} label="Terminal of ${row.name ?? row.id}" what="the task" />`
       : row.state === 'staging' ? html`<${Empty} title="The task has not started yet.">The agent is preparing the container.<//>`

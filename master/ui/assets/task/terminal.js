@@ -116,7 +116,7 @@ export function Terminal({ agent, ask, label, what }) {
     return () => { left = true; close?.() }
   }, [n])
   return html`
-    <div class="screen" ref=${box} key=${n}></div>
     <p class="muted screen-says" role="status">${!outcome ? html`Keyboard input goes to ${what}. Press <kbd>Ctrl Alt Esc</kbd> to leave.`
-      : html`<span class=${outcome.refused ? 'bad' : ''}>${outcome.refused ?? `Exited with status ${outcome.exit}.`}</span> <button onClick=${() => reopen(n + 1)}>Reopen</button>`}</p>`
+      : html`<span class=${outcome.refused ? 'bad' : ''}>${outcome.refused ?? `Exited with status ${outcome.exit}.`}</span> <button onClick=${() => reopen(n + 1)}>Reopen</button>`}</p>
+    <div class="screen" ref=${box} key=${n}></div>`
 }
