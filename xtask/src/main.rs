@@ -80,7 +80,7 @@ const TASKS: &[Task] = &[
     suite!("vm", "privileged/vm", "Test cgroup v2, disk quotas and systemd in QEMU (root)"),
     Task {
         name: "book",
-        about: "Check the links of the documentation and run its listings (root)",
+        about: "Check the links of the documentation and run its listings; takes [--long] [PAGE…] (root)",
         script: "cargo test --workspace --no-run; cargo build --workspace
                  tests/privileged/book/run target/debug/mesos \"$@\"",
     },
