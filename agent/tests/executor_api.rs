@@ -197,7 +197,13 @@ fn update(task: &str, n: u8, state: TaskState) -> Call {
 #[test]
 fn an_executor_subscribes_reports_and_is_shut_down_in_json_and_in_protobuf() {
     for form in [Form::Json, Form::Protobuf] {
-        let cluster = with_executor();
+        // The executor relays the events, so the agent must not destroy it before it has passed on `SHUTDOWN`.
+        let cluster = with_executor_and(|flags| flags.executor_shutdown_grace_period = DEADLINE.into());
+        let pid = mesos_testkit::eventually_some(DEADLINE, "the executor's PID", || {
+            let containers = ask(&cluster, "GET /containers HTTP/1.1", b"").body;
+            let containers: serde_json::Value = serde_json::from_slice(&containers).unwrap();
+            containers[0]["status"]["executor_pid"].as_u64()
+        });
         let mut events = Subscription::open(&cluster, form);
         let subscribed = events.next().unwrap().subscribed.unwrap();
         assert_eq!(subscribed.framework_info.id, Some("F".into()));
@@ -215,6 +221,7 @@ fn an_executor_subscribes_reports_and_is_shut_down_in_json_and_in_protobuf() {
         cluster
             .send(ShutdownExecutorMessage { executor_id: Some("e".into()), framework_id: Some("F".into()) });
         assert_eq!(events.kinds(1), [event::Type::Shutdown]);
+        mesos_testkit::signal(pid as u32, "-KILL");
         cluster.until_state("t", TaskState::TaskFailed);
         assert!(events.next().is_none(), "the stream ends with the container");
         cluster.stop();

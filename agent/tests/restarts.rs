@@ -56,6 +56,7 @@ fn the_tasks_of_a_group_live_and_die_together() {
     );
     cluster.until_state("ends", TaskState::TaskFinished);
     cluster.until_state("stays", TaskState::TaskRunning);
+    cluster.until_state("fails", TaskState::TaskRunning);
     std::fs::write(cluster.sandbox("default").join("tasks/fails/go"), "").unwrap();
     cluster.until_state("stays", TaskState::TaskKilled);
     kill(&cluster, "web");
@@ -122,9 +123,9 @@ fn the_tasks_of_a_group_are_checked() {
         consecutive_failures: Some(2),
         ..Default::default()
     };
-    // The check runs in the directory of its task.
-    let well =
-        TaskInfo { health_check: Some(check("test -e well")), ..shell("well", "touch well; sleep 1005") };
+    // The check runs in the directory of its task. Without a grace period, two checks could run before `touch`.
+    let finds_file = HealthCheck { grace_period_seconds: Some(60.0), ..check("test -e well") };
+    let well = TaskInfo { health_check: Some(finds_file), ..shell("well", "touch well; sleep 1005") };
     let sick = TaskInfo { health_check: Some(check("exit 1")), ..shell("sick", "sleep 1006") };
     cluster.send(RunTaskGroupMessage {
         framework: framework(),
@@ -134,6 +135,7 @@ fn the_tasks_of_a_group_are_checked() {
     });
     let healthy = |update: &StatusUpdate| update.status.healthy == Some(true);
     cluster.until("it is healthy", move |master| master.updates.iter().any(healthy));
+    until("it sleeps", || processes("sleep 1005").len() == 1);
     cluster.send(RunTaskGroupMessage {
         framework: framework(),
         executor: executor(),

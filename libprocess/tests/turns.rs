@@ -103,11 +103,15 @@ fn messages_from_other_nodes_and_timers_do_not_wait_for_all_that_is_queued() {
     }
 
     listener.call(|_, ctx| drop(ctx.delay(EVENT * 20, |listener, _| listener.note("timer"))));
+    // Otherwise the work could be over before this thread has spawned the caller.
+    let (open, gate) = mpsc::channel::<()>();
+    busy.call(move |_, _| gate.recv().unwrap());
     for _ in 0..N_EVENTS {
         let served = served.clone();
         busy.call(move |_, _| work(&served));
     }
-    other.spawn("second", caller()).unwrap();
+    other.spawn("second", caller()).unwrap().dispatch(|_, _| ()).wait(SOON).unwrap();
+    open.send(()).unwrap();
     for _ in 0..3 {
         let (what, n) = hears.recv_timeout(SOON).unwrap();
         assert!(n < FEW, "the {what} waited for {n} events of {EVENT:?}");

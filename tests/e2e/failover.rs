@@ -49,11 +49,13 @@ impl Group {
 
     /// Waits for a leader that has `n_agents` agents and whose state satisfies `also`.
     fn leader(&self, n_agents: u64, what: &str, also: impl Fn(&serde_json::Value) -> bool) -> usize {
-        eventually_some(SOON, what, || {
-            (0..self.ports.len()).find(|n| {
-                let state = get_json(self.ports[*n], "/state");
-                state["activated_slaves"] == n_agents as f64 && also(&state)
-            })
+        eventually_some(SOON, what, || self.find_leader(n_agents, &also))
+    }
+
+    fn find_leader(&self, n_agents: u64, also: impl Fn(&serde_json::Value) -> bool) -> Option<usize> {
+        (0..self.ports.len()).find(|n| {
+            let state = get_json(self.ports[*n], "/state");
+            state["activated_slaves"] == n_agents as f64 && also(&state)
         })
     }
 }
@@ -79,15 +81,18 @@ fn the_result_of_pi_is_the_same_when_leaders_are_killed() {
 
     let mut disturbed = pi();
     for n in 0..2 {
-        // On a fast machine π may be complete after one failover.
-        if n > 0 && !disturbed.is_running() {
-            break;
-        }
         let computes = |state: &serde_json::Value| {
             let frameworks = state["frameworks"].as_array();
             frameworks.is_some_and(|all| all.iter().any(|it| it["name"] == "pi" && it["active"] == true))
         };
-        let leader = group.leader(2, "a master serves, with both agents and pi", computes);
+        let leader = eventually_some(SOON, "a master serves, with both agents and pi", || {
+            // After one failover, π may complete before the second agent is back.
+            if n > 0 && !disturbed.is_running() {
+                return Some(None);
+            }
+            group.find_leader(2, computes).map(Some)
+        });
+        let Some(leader) = leader else { break };
         group.masters[leader].signal("-KILL");
         group.masters[leader].wait(SOON);
         group.masters[leader] = group.master(leader);

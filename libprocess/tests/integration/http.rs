@@ -334,6 +334,8 @@ fn a_process_that_panics_or_drops_its_promise_answers_500() {
         let got = client.get(path);
         assert_eq!((got.status, got.text()), (500, "500 Internal Server Error."), "{path}");
     }
+    // The panic drops the promise before the process is unregistered.
+    node.wait(&pid).wait(SOON).unwrap();
     assert!(node.find(pid.upid().id()).is_none());
     assert_eq!(client.get("/echo").status, 503, "only the delegate knows whether it has this route");
     assert_eq!(client.get("/health").status, 200);

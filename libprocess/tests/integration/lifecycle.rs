@@ -10,6 +10,8 @@ use libprocess::{Context, FutureError, Id, Message, Node, Pid, Process, Promise,
 use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
 
+use crate::support::block;
+
 const SOON: Duration = Duration::from_secs(30);
 
 struct Idle;
@@ -255,14 +257,13 @@ fn what_was_queued_may_panic_when_it_is_dropped() {
     let (watcher, exits) = watcher(&node);
     let victim = node.spawn("victim", Idle).unwrap();
     link(&watcher, &victim);
-    let (open, gate) = mpsc::channel::<()>();
-    victim.call(move |_, _| gate.recv().unwrap());
+    let blocked = block(&victim);
     for _ in 0..3 {
         node.send(&victim, Explosive);
     }
     let waits = victim.dispatch(|_, _| ());
     node.terminate(&victim);
-    open.send(()).unwrap();
+    drop(blocked);
     assert_eq!(waits.wait(SOON), Err(FutureError::Abandoned));
     assert_eq!(exits.recv_timeout(SOON).as_ref(), Ok(victim.upid()));
     // Likewise for an event in flight to an exited process.
@@ -297,17 +298,17 @@ fn process_terminated_before_running_is_initialized_and_finalized() {
 
 #[test]
 fn shutdown_of_many_processes_does_not_overflow_the_stack() {
-    let node = Node::local().unwrap();
-    let (open, gate) = mpsc::channel::<()>();
+    // Not the shared runtime, because a worker is blocked for seconds.
+    let node = Node::builder().runtime(Runtime::new(2).unwrap()).start().unwrap();
     // The first by id, so that a chain of waits would depend on it.
     let slow = node.spawn_on(0, "(0)", Idle).unwrap();
-    slow.call(move |_, _| gate.recv().unwrap());
+    let blocked = block(&slow);
     let others: Vec<_> = (0..20_000).map(|_| node.spawn_on(1, Id::prefix(""), Idle).unwrap()).collect();
     let down = node.shutdown();
     for other in &others {
         node.wait(other).wait(SOON).unwrap();
     }
-    open.send(()).unwrap();
+    drop(blocked);
     assert_eq!(down.wait(SOON), Ok(()));
 }
 
@@ -380,7 +381,9 @@ fn concurrent_spawn_and_terminate() {
         .collect();
     let deadline = Instant::now() + Duration::from_millis(1500);
     let mut n_exits = 0;
-    while Instant::now() < deadline {
+    // On a loaded machine, the threads may not have run by the deadline.
+    let has_progress = |n_exits: u64| n_exits > 0 && answered.load(Ordering::Relaxed) > 0;
+    while Instant::now() < deadline || (!has_progress(n_exits) && Instant::now() < deadline + SOON) {
         n_exits += u64::from(exits.recv_timeout(Duration::from_millis(10)).is_ok());
     }
     stop.store(true, Ordering::Relaxed);

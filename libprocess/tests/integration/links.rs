@@ -283,8 +283,8 @@ fn partition_is_detected_quickly_and_loses_no_link_or_message() {
     // A silent process does not break the link.
     assert!(exits.recv_timeout(Duration::from_secs(5)).is_err());
     assert!(!sees_silence(&linker));
-    proxy.cut();
     let start = Instant::now();
+    proxy.cut();
     send(&linker, &to, Echo(2, vec![]));
     eventually(SOON, "the peer is unresponsive", || sees_silence(&linker));
     assert!(start.elapsed() > Duration::from_secs(2), "a short silence is tolerated: {:?}", start.elapsed());

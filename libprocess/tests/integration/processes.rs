@@ -7,6 +7,8 @@ use libprocess::{Context, FutureError, Id, Message, Node, Pid, Process, SpawnErr
 use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
 
+use crate::support::block;
+
 const SOON: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Message)]
@@ -107,11 +109,8 @@ fn terminate_skips_the_queue_and_terminate_after_queued_does_not() {
     for (patient, expected) in [(true, 100), (false, 0)] {
         let (process, _exits, ends) = recorder();
         let to = node.spawn(Id::prefix("recorder"), process).unwrap();
-        let (open, gate) = mpsc::channel::<()>();
         let (tell, told) = mpsc::channel();
-        to.call(move |_, _| {
-            let _ = gate.recv();
-        });
+        let blocked = block(&to);
         for n in 0..100 {
             let tell = tell.clone();
             to.call(move |_, _| tell.send(n).unwrap());
@@ -123,7 +122,7 @@ fn terminate_skips_the_queue_and_terminate_after_queued_does_not() {
             node.terminate(&to)
         }
         let ended = node.wait(&to);
-        open.send(()).unwrap();
+        drop(blocked);
         ended.wait(SOON).unwrap();
         drop(tell);
         assert_eq!(told.iter().count(), expected);

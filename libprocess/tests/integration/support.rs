@@ -5,11 +5,22 @@ use std::net::TcpStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
 use libprocess::sim::{Seed, SimNode, Simulation};
-use libprocess::{Context, Id, Message, Node, Process, Upid};
+use libprocess::{Context, Id, Message, Node, Pid, Process, Upid};
 pub(crate) use mesos_testkit::SOON;
 
 pub(crate) fn listening() -> Node {
     Node::builder().listen("127.0.0.1:0").start().unwrap()
+}
+
+/// Blocks a process until the returned sender is dropped. Returns only when it is blocked, because a
+/// termination would discard a call that is still queued.
+pub(crate) fn block<P: Process>(pid: &Pid<P>) -> Sender<()> {
+    let ((arrive, arrived), (open, gate)) = (channel::<()>(), channel::<()>());
+    pid.call(move |_, _| {
+        let _ = (arrive.send(()), gate.recv());
+    });
+    arrived.recv_timeout(SOON).unwrap();
+    open
 }
 
 /// A simulation with `N` nodes.

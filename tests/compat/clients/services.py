@@ -201,7 +201,7 @@ def main():
     until("it runs", lambda: answers(client, "/shop/web") == ["one"] * 3)
     ports = sorted(task.ports[0] for task in client.list_tasks("/shop/web"))
     until("it is found by its name", lambda: resolved("_web-shop._tcp.marathon.mesos") == ports)
-    assert "deployment_success" in seen and "status_update_event" in seen, seen
+    until("its events arrive", lambda: "deployment_success" in seen and "status_update_event" in seen)
     try:
         client.create_app("/shop/web", MarathonApp(cmd="true"))
         raise SystemExit("an app was created twice")

@@ -351,7 +351,9 @@ class Observer:
     def ping(self):
         if self.master.agents.get(self.agent.id) is not self.agent:
             return
-        self.agent.timeouts += 1
+        # An agent that the test has killed cannot answer.
+        if self.agent.connected:
+            self.agent.timeouts += 1
         if self.agent.timeouts > 5:
             self.master.wrong("the agent %s does not answer pings", self.agent.id)
             return self.master.agents.pop(self.agent.id)

@@ -67,8 +67,8 @@ fn tasks_survive_the_switch_to_auto() {
     }
     cluster.agent.signal("-TERM");
     cluster.agent.wait(SOON);
-    cluster.agent =
-        Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).arg("--isolation=auto"));
+    let flags = ["--isolation=auto", "--executor_reregistration_timeout=15secs"];
+    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually_is(SOON, "the agent is registered", Some(1.0), || {
         get_json(port, "/metrics/snapshot")["slave/registered"].as_f64()
     });

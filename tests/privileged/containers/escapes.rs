@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use mesos_api::v1::CommandInfo;
-use mesos_testkit::{SOON, eventually, mesos, processes_with};
+use mesos_testkit::{SOON, eventually, eventually_some, mesos, processes_with};
 use nix::sys::stat::{major, minor};
 
 use super::{Framework, TestImage, cluster, container, until_end};
@@ -160,7 +160,8 @@ fn another_user_does_not_reach_the_tasks_of_others() {
         std::process::Command::new("find").arg(&directory).args(["-name", "file"]).output().expect("found");
     let file = String::from_utf8(found.stdout).expect("text").lines().next().expect("a sandbox").to_owned();
     assert_eq!(fs::read_to_string(&file).expect("it is there"), "private\n");
-    let victim = processes_with("sleep 1357")[0];
+    // A process has no command line for a moment during execve(2).
+    let victim = eventually_some(SOON, "the victim runs", || processes_with("sleep 1357").first().copied());
     let script = attempts(&[
         ("another sandbox", format!("cat {file}")),
         ("writing there", format!("echo > {file}")),

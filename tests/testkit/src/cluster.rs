@@ -132,7 +132,11 @@ pub fn free_port() -> u16 {
     loop {
         let nth = first.wrapping_add(N_GIVEN.fetch_add(1, Ordering::Relaxed));
         let port = u16::try_from(FIRST + nth % N).expect("a port");
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        if let Ok(probe) = TcpListener::bind(("127.0.0.1", port)) {
+            // A child that another thread has forked keeps a copy of the socket until it execs. Closing would leave that copy
+            // listening, whereas shutdown(2) affects all copies.
+            let _ = std::net::TcpStream::from(std::os::fd::OwnedFd::from(probe))
+                .shutdown(std::net::Shutdown::Both);
             return port;
         }
     }

@@ -31,7 +31,8 @@ fn a_program_cannot_announce_the_address_of_another_node() {
         send(&asker, &remote(&answerer), Echo(n, vec![]));
         eventually(SOON, "an answer", || n_notes(&asker) == n as usize);
     }
-    let nowhere = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    // Not a port that was free a moment ago, because another test may use it now.
+    let nowhere = SocketAddr::from(([127, 0, 0, 1], 1));
     for (announced, why) in [(nowhere, "LIBPROCESS_ADVERTISE_IP"), (a.address(), "the address of this node")]
     {
         let (stream, head) = upgrade(&a, VERSION, announced);

@@ -4,8 +4,12 @@ use mesos_testkit::eventually;
 
 use super::*;
 
+/// Held by the tests that measure this program's memory, so that they do not measure each other.
+static MEASURING: Mutex<()> = Mutex::new(());
+
 #[test]
 fn a_peer_that_never_reads_takes_limited_memory_and_delays_no_other() {
+    let _measuring = MEASURING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let (a, b) = (undisturbed_node(), undisturbed_node());
     let ((from, _), (to, _)) = (peer(&a, "from"), peer(&b, "to"));
     // Sends the greeting of a link and keepalives, but never reads.
@@ -311,6 +315,7 @@ fn a_connection_is_not_read_while_it_has_too_many_unhandled_messages() {
 
 #[test]
 fn the_memory_of_incomplete_frames_is_limited() {
+    let _measuring = MEASURING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let a = node();
     let peer_address = confirmer();
     let before = resident();
