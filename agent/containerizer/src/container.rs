@@ -457,9 +457,13 @@ impl Container {
         if has_succeeded {
             return self.start_program(ctx);
         }
-        let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
-        let why = format!("fetching its URIs failed: the fetcher {ended}; see the sandbox's stderr");
-        self.failure = Some(launch_failed(why));
+        let why = if status.and_then(wait_status::exit_code) == Some(crate::fetcher::EXIT_DISK_FULL.into()) {
+            "the sandbox's disk is full, or its quota is used up".to_owned()
+        } else {
+            let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
+            format!("the fetcher {ended}; see the sandbox's stderr")
+        };
+        self.failure = Some(launch_failed(format!("fetching its URIs failed: {why}")));
         self.kill(ctx);
     }
 

@@ -4,6 +4,7 @@
 //! This crate does not depend on frameworks or tasks.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
+#![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 
 mod compression;
 mod container;

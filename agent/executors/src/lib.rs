@@ -2,6 +2,7 @@
 //! with the agent.
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "a test waits with a deadline"))]
+#![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
 
 mod agent_call;
 mod checks;
@@ -14,6 +15,7 @@ use std::net::IpAddr;
 use std::process::ExitCode;
 
 use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
 use mesos_containerizer::rootless::EXECUTOR_PORT_VARIABLE;
 use mesos_containerizer::tracker::process_tree;
 use mesos_driver::{EnvironmentError, Executor, ExecutorDriver, ExecutorEnvironment, ExecutorError};
@@ -39,7 +41,7 @@ fn run<E: Executor>(executor: impl FnOnce(&ExecutorEnvironment) -> E) -> ExitCod
     match run_to_completion(executor) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{}", with_causes(&error));
+            try_eprintln!("{}", with_causes(&error));
             ExitCode::FAILURE
         }
     }

@@ -1,5 +1,6 @@
 //! Builds and sends the status updates of the built-in executors.
 
+use mesos_api::try_eprintln;
 use mesos_api::v1::framework_info::capability;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{FrameworkInfo, TaskId, TaskState, TaskStatus};
@@ -24,7 +25,7 @@ pub(super) fn status(
 /// Sends a status update. The driver resends it after a reconnection, until the agent has acknowledged it.
 pub(super) fn send<E: Executor>(status: TaskStatus, calls: &mut ExecutorCalls<'_, E>) {
     if let Err(error) = calls.send_status_update(status) {
-        eprintln!("{error}");
+        try_eprintln!("{error}");
     }
 }
 

@@ -84,6 +84,18 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
     text
 }
 
+/// Like [`eprintln!`], but ignores a failed write instead of panicking. The stderr of a program in a sandbox is a file, and a
+/// full disk must not stop that program from killing or reporting its task.
+#[macro_export]
+macro_rules! try_eprintln {
+    ($($argument:tt)*) => {
+        ::std::mem::drop(::std::io::Write::write_fmt(
+            &mut ::std::io::stderr(),
+            ::std::format_args!("{}\n", ::std::format_args!($($argument)*)),
+        ))
+    };
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -70,7 +70,7 @@ test('a filter can be typed while the task list updates', async () => {
 })
 
 test('lists are paginated, and navigable by keyboard', async () => {
-  const page = await open(browser, cluster, '#/tasks?filter=framework:pi')
+  const page = await open(browser, cluster, '#/tasks?filter=state:finished+framework:pi')
   await page.evaluate(() => { localStorage.pages = 'yes' })
   await page.reload()
   await page.getByText('1 to 50 of 300').waitFor()

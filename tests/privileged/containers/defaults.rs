@@ -57,6 +57,40 @@ fn an_agent_in_an_unprivileged_container_says_what_it_left_out() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
+fn a_fetch_that_fills_the_disk_says_so() {
+    let (cluster, _) = cluster_with("full_disk", &|command| {
+        let mut flags = command.get_args().filter_map(|it| it.to_str());
+        let work_dir = flags.find_map(|it| it.strip_prefix("--work_dir=")).expect("a work directory");
+        let mut confined = Command::new("unshare");
+        confined
+            .args([
+                "--mount",
+                "sh",
+                "-c",
+                r#"mkdir -p "$0" && mount -t tmpfs -o size=8m none "$0" && exec "$@""#,
+            ])
+            .args([work_dir.as_ref(), command.get_program()])
+            .args(command.get_args());
+        *command = confined;
+    });
+    let large = tempfile::NamedTempFile::new().expect("a file");
+    fs::write(&large, vec![1; 16 << 20]).expect("its content");
+    let framework = Framework::start(cluster.port);
+    framework.launch_with("large", "true", |task| {
+        let uri = mesos_api::v1::command_info::Uri {
+            value: large.path().display().to_string(),
+            ..Default::default()
+        };
+        task.command.as_mut().expect("a command").uris = vec![uri];
+    });
+    let failed = framework.until("large", "TASK_FAILED");
+    assert!(failed.message().contains("the sandbox's disk is full"), "{failed:?}");
+    framework.launch("next", "true");
+    framework.until("next", "TASK_FINISHED");
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
 fn tasks_survive_the_switch_to_auto() {
     let (mut cluster, port) = cluster("switch_to_auto", &[]);
     let framework = Framework::start(cluster.port);

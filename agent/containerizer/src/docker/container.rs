@@ -11,6 +11,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE};
 use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
 use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{CommandInfo, NetworkInfo};
 use nix::sys::signal::{Signal, kill};
@@ -108,7 +109,7 @@ pub(crate) fn start(
     description: &CreateRequest,
     is_cancelled: &AtomicBool,
 ) -> Result<(Container, impl Read + use<>), RunError> {
-    description.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+    description.warnings.iter().for_each(|warning| try_eprintln!("warning: {warning}"));
     let engine = Engine::connect(&config.socket)?;
     let image: Reference = description.image.parse().map_err(RunError::Image)?;
     let image = image.or_latest();
@@ -169,7 +170,7 @@ fn pull(
     let failed = |why: String| RunError::Pull { image: image.to_string(), why };
     let host = image.registry.as_deref().unwrap_or("docker.io");
     let accounts = read_docker_config(&config.agent_config.sandbox).or_else(|| config.accounts.clone());
-    eprintln!("pulling the image {image}");
+    try_eprintln!("pulling the image {image}");
     let progress = engine.stream(&EngineRequest {
         query: &[("fromImage", &image.to_string()), ("platform", platform)],
         account: accounts.and_then(|accounts| account(&accounts, host)).and_then(|it| credentials(&it)),
@@ -188,7 +189,7 @@ fn pull(
         // Skip the per-chunk download progress.
         if let (Some(status), None) = (news["status"].as_str(), news["progressDetail"]["current"].as_u64()) {
             let layer = news["id"].as_str().map(|id| format!("{id}: ")).unwrap_or_default();
-            eprintln!("{layer}{status}");
+            try_eprintln!("{layer}{status}");
         }
     }
     Ok(())
@@ -325,7 +326,7 @@ impl Container {
                 // Fails only if the check has just exited.
                 _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
             }
-            _ => eprintln!(
+            _ => try_eprintln!(
                 "a check is still running in the container after its timeout: it has no shell, and this agent cannot see its process"
             ),
         }
@@ -344,7 +345,9 @@ impl Container {
                 Ok(exit) => return exit,
                 Err(error) if error.is_missing() => return Exit { code: None, oom_killed: false },
                 // Log only once: the engine may be down for days, and stderr goes to the sandbox.
-                Err(error) if !std::mem::replace(&mut is_told, true) => eprintln!("{}", with_causes(&error)),
+                Err(error) if !std::mem::replace(&mut is_told, true) => {
+                    try_eprintln!("{}", with_causes(&error))
+                }
                 Err(_) => {}
             }
             std::thread::sleep(RETRY);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use libprocess::metrics::Metrics;
+use mesos_api::try_eprintln;
 
 use super::AgentConfig;
 
@@ -18,7 +19,7 @@ pub(super) fn timed<T>(agent_config: &AgentConfig, pull: impl FnOnce() -> T) -> 
     // The duration is in the file name, so the agent never sees a partial write.
     let file = directory.join(format!("{}.{}", agent_config.name, start.elapsed().as_micros()));
     if let Err(error) = fs::create_dir_all(&directory).and_then(|()| fs::write(file, "")) {
-        eprintln!("cannot record the pull duration: {error}");
+        try_eprintln!("cannot record the pull duration: {error}");
     }
     pulled
 }

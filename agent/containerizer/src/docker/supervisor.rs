@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
 use nix::sys::signal::{SigSet, Signal};
 use serde::{Deserialize, Serialize};
 
@@ -84,7 +85,7 @@ impl Supervisor {
     fn stop_with(&self, end: fn(&Container) -> Result<(), EngineError>) {
         self.is_cancelled.store(true, Ordering::Relaxed);
         if let Some(Err(error)) = self.container().map(end) {
-            eprintln!("{}", with_causes(&error));
+            try_eprintln!("{}", with_causes(&error));
         }
     }
 }
@@ -98,7 +99,7 @@ pub fn main() -> ExitCode {
         code.and_then(|it| u8::try_from(it).ok()).map_or(ExitCode::FAILURE, ExitCode::from)
     };
     let not_started = |error: &dyn std::error::Error| {
-        eprintln!("{}", with_causes(error));
+        try_eprintln!("{}", with_causes(error));
         ExitCode::from(NOT_STARTED)
     };
     if let [_, _, _, word, socket, exec, input] = &std::env::args().collect::<Vec<_>>()[..]
@@ -109,7 +110,7 @@ pub fn main() -> ExitCode {
     }
     let config = SupervisorConfig::from_environment();
     let Some((description, config)) = config.and_then(|it| Some((it.executor.clone()?, it))) else {
-        eprintln!("`mesos containerizer docker` must be started by an agent");
+        try_eprintln!("`mesos containerizer docker` must be started by an agent");
         return ExitCode::FAILURE;
     };
     let supervisor = Arc::new(Supervisor::new(config));

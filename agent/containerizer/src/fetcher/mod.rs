@@ -17,6 +17,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
 use mesos_api::v1::command_info::Uri;
 use serde::{Deserialize, Serialize};
 
@@ -153,13 +154,29 @@ pub(crate) enum FetchError {
     Extract { archive: PathBuf, reason: String, source: io::Error },
 }
 
+impl FetchError {
+    fn is_disk_full(&self) -> bool {
+        use DownloadError::File;
+        let (Self::Copy { source, .. }
+        | Self::Extract { source, .. }
+        | Self::Download { reason: File(source), .. }) = self
+        else {
+            return false;
+        };
+        matches!(source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    }
+}
+
+/// The fetcher's exit status if the disk is full. The sandbox's stderr may have no room for the error then.
+pub(crate) const EXIT_DISK_FULL: u8 = 28;
+
 /// Fetches all URIs. Writes errors to stderr, which is a file in the sandbox.
 pub fn main(request: &FetchRequest) -> ExitCode {
     match request.items.iter().try_for_each(|item| fetch(item, request)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{}", with_causes(&error));
-            ExitCode::FAILURE
+            try_eprintln!("{}", with_causes(&error));
+            if error.is_disk_full() { EXIT_DISK_FULL.into() } else { ExitCode::FAILURE }
         }
     }
 }
@@ -187,15 +204,23 @@ fn fetch(item: &Item, request: &FetchRequest) -> Result<(), FetchError> {
     {
         return Ok(());
     }
+    // The agent needs the space of an incomplete file to checkpoint the failure.
+    let discard = || _ = fs::remove_file(&to);
+    // `fs::copy` calls copy_file_range(2), which creates a reflink if the filesystem supports it.
+    let copy =
+        |path: &Path| fs::copy(visible(path), &to).map(drop).inspect_err(|_| discard()).map_err(failed);
     match (&item.cached, source) {
         // The archive itself stays in the cache.
         (Some(cached), _) if extracts && extract(&visible(cached), &name, directory)? => return Ok(()),
-        // `fs::copy` calls copy_file_range(2), which creates a reflink if the filesystem supports it.
-        (Some(path), _) => drop(fs::copy(visible(path), &to).map_err(failed)?),
-        (None, Source::Local(path)) => drop(fs::copy(visible(&path), &to).map_err(failed)?),
+        // A driver starts an executor for each core, and a copy of its program for each would fill the disk. A fetcher that
+        // sees the cache only through a read-only mount must not give its task a way to write there.
+        (Some(cached), _) if is_shipped && item.mounted.is_none() && fs::hard_link(cached, &to).is_ok() => {}
+        (Some(path), _) => copy(path)?,
+        (None, Source::Local(path)) => copy(&path)?,
         (None, Source::Network) => {
             let stall = Duration::from_secs(request.stall_seconds);
-            download(&item.uri, &to, stall, proxies, &|line| eprintln!("{line}"))?;
+            download(&item.uri, &to, stall, proxies, &|line| try_eprintln!("{line}"))
+                .inspect_err(|_| discard())?;
         }
         (None, Source::Hadoop) => {
             let program =
@@ -339,6 +364,18 @@ mod tests {
         }
     }
 
+    fn request(sandbox: &Path, items: Vec<Item>) -> FetchRequest {
+        FetchRequest {
+            items,
+            sandbox: sandbox.into(),
+            frameworks_home: None,
+            hadoop_home: None,
+            stall_seconds: 60,
+            keeps_query: false,
+            linked_volumes: Vec::new(),
+        }
+    }
+
     #[test]
     fn local_paths_and_supported_schemes_are_accepted_and_others_are_refused() {
         let home = Some(Path::new("/home/fw"));
@@ -379,6 +416,24 @@ mod tests {
     }
 
     #[test]
+    fn a_shipped_program_is_linked_unless_the_cache_is_mounted() {
+        use std::os::unix::fs::MetadataExt;
+        let sandbox = tempfile::tempdir().unwrap();
+        let cached = sandbox.path().join("cached");
+        fs::write(&cached, "program").unwrap();
+        let n_links = |uri: &str, mounted: Option<PathBuf>| {
+            let item =
+                Item { cached: Some(cached.clone()), mounted, output_file: Some("run".into()), ..item(uri) };
+            fetch(&item, &request(sandbox.path(), Vec::new())).unwrap();
+            fs::metadata(sandbox.path().join("run")).unwrap().nlink()
+        };
+        let shipped = mesos_api::shipping::uri("host:80", &"0a".repeat(32));
+        assert_eq!(n_links(&shipped, None), 2);
+        assert_eq!(n_links(&shipped, Some(cached.clone())), 1);
+        assert_eq!(n_links("http://host/run", None), 1);
+    }
+
+    #[test]
     fn files_are_copied_made_executable_or_extracted() {
         let from = tempfile::tempdir().unwrap();
         let sandbox = tempfile::tempdir().unwrap();
@@ -395,15 +450,7 @@ mod tests {
             Item { executable: true, output_file: Some("bin/run".into()), ..item(&path("run")) },
             item(&format!("file://{}", path("x.tar.gz"))),
         ];
-        let request = FetchRequest {
-            items,
-            sandbox: sandbox.path().into(),
-            frameworks_home: None,
-            hadoop_home: None,
-            stall_seconds: 60,
-            keeps_query: false,
-            linked_volumes: Vec::new(),
-        };
+        let request = request(sandbox.path(), items);
         request.items.iter().try_for_each(|item| fetch(item, &request)).unwrap();
         let mode = fs::metadata(sandbox.path().join("bin/run")).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o755);

@@ -19,6 +19,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::sync::{Mutex, PoisonError};
 
+use mesos_api::try_eprintln;
 use nix::libc;
 use nix::sys::prctl::set_name;
 use nix::sys::signal::{SigSet, SigmaskHow};
@@ -112,7 +113,7 @@ pub fn main(launch: impl FnOnce() -> ExitCode) -> ExitCode {
         Ok(Role::Logger) => logger::main(),
         Ok(Role::Server) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("the fork server of an agent has failed: {error}");
+            try_eprintln!("the fork server of an agent has failed: {error}");
             ExitCode::FAILURE
         }
     }

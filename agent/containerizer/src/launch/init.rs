@@ -9,6 +9,7 @@ use std::io::{PipeReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::process::{Command, ExitCode};
 
+use mesos_api::try_eprintln;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
 use nix::unistd::{Pid, dup2_stderr, dup2_stdout};
@@ -45,7 +46,7 @@ pub(super) fn follow(
 
 fn record_status(ended: i32, status: &mut impl Write) {
     if let Err(error) = status.write_all(ended.to_string().as_bytes()) {
-        eprintln!("cannot record the program's exit status: {error}");
+        try_eprintln!("cannot record the program's exit status: {error}");
     }
 }
 

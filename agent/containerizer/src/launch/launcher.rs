@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 
 use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
 use nix::sys::prctl::set_name;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{
@@ -42,7 +43,7 @@ pub type BuiltIn = fn() -> ExitCode;
 pub fn main(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
     launch(built_in).unwrap_or_else(|error| {
         let why = with_causes(&error);
-        eprintln!("{why}");
+        try_eprintln!("{why}");
         // Send the error to the agent for the task's status update. This fails once stdin has been replaced
         // with the program's.
         let _ = send(io::stdin(), why.as_bytes(), SendFlags::NOSIGNAL | SendFlags::DONTWAIT);

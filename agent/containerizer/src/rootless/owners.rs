@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use mesos_api::try_eprintln;
 use mesos_checkpoint::for_each_entry;
 use rustix::fs::{
     FileType, Gid, Mode, OFlags, Uid, XattrFlags, fchmod, fchown, fgetxattr, fremovexattr, fsetxattr, fstat,
@@ -90,17 +91,17 @@ fn walk(root: &Path, visit: fn(&OwnedFd) -> rustix::io::Result<()>) -> io::Resul
 pub fn main() -> ExitCode {
     let paths: Vec<PathBuf> = std::env::args_os().skip(3).map(PathBuf::from).collect();
     if paths.is_empty() {
-        eprintln!("usage: mesos containerizer reclaim DIRECTORY…");
+        try_eprintln!("usage: mesos containerizer reclaim DIRECTORY…");
         return ExitCode::from(2);
     }
     if let Err(error) = id_map::enter(RECLAIMER, RECLAIMER, SubordinateIds::find().ok()) {
-        eprintln!("could not create a user namespace: {error}");
+        try_eprintln!("could not create a user namespace: {error}");
         return ExitCode::FAILURE;
     }
     let mut code = ExitCode::SUCCESS;
     for path in paths {
         if let Err(error) = path.read_dir().and_then(|_| reclaim(&path)) {
-            eprintln!("could not reclaim `{}`: {error}", path.display());
+            try_eprintln!("could not reclaim `{}`: {error}", path.display());
             code = ExitCode::FAILURE;
         }
     }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::thread::{self, Builder};
 use std::time::Duration;
 
+use mesos_api::try_eprintln;
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl::{set_name, set_pdeathsig};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -42,7 +43,7 @@ pub(super) fn unshare_network(
     if let ForkResult::Child = unsafe { fork() }? {
         drop(relay);
         let Err(error) = run(&launcher, inbound, outbound, stack);
-        eprintln!("the port relay has failed: {error}");
+        try_eprintln!("the port relay has failed: {error}");
         std::process::exit(1);
     }
     drop(launcher);

@@ -1,6 +1,7 @@
 //! Tracks the results of one task's check and health check, and decides what to report to its framework.
 
 use libprocess::{Context, Deferred, Id, Pid, Process, Time};
+use mesos_api::try_eprintln;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CheckStatusInfo, TaskInfo, TaskStatus};
 use mesos_containerizer::environment::variables;
@@ -57,7 +58,7 @@ impl TaskChecks {
         for (plan, found) in plans.into_iter().flatten() {
             match ctx.spawn(Id::prefix("checker"), Checker::new(plan, found, location.clone())) {
                 Ok(checker) => self.checkers.push(checker),
-                Err(error) => eprintln!("cannot start the task's checker: {error}"),
+                Err(error) => try_eprintln!("cannot start the task's checker: {error}"),
             }
         }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::{Context, Deferred, Process, Promise, Stalls, Timer};
+use mesos_api::try_eprintln;
 use mesos_api::v1::CommandInfo;
 use mesos_containerizer::docker::Supervisor;
 use mesos_containerizer::output_tail::OutputTail;
@@ -142,14 +143,14 @@ impl Checker {
         let previous = self.last_reason.take();
         if let ProbeResult::Inconclusive(reason) = &result {
             if previous.as_ref() != Some(reason) {
-                eprintln!("a check of the task had no result: {reason}");
+                try_eprintln!("a check of the task had no result: {reason}");
             }
             self.last_reason = Some(reason.clone());
         }
         if result.is_healthy(&[]) || ctx.stalls() == self.stalls {
             self.found.call(result);
         } else {
-            eprintln!("a failed check of the task does not count, because the executor was stalled");
+            try_eprintln!("a failed check of the task does not count, because the executor was stalled");
         }
         ctx.delay(self.plan.interval, Self::probe);
     }

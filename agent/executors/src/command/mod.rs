@@ -9,6 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use libprocess::{Time, Timer};
+use mesos_api::try_eprintln;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
     AgentInfo, ExecutorInfo, FrameworkInfo, KillPolicy, NetworkInfo, TaskId, TaskInfo, TaskState, TaskStatus,
@@ -264,7 +265,7 @@ impl Executor for CommandExecutor {
     }
 
     fn agent_lost(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
-        eprintln!("the agent at {} is gone; killing the task", calls.environment().agent);
+        try_eprintln!("the agent at {} is gone; killing the task", calls.environment().agent);
         let grace = calls.environment().shutdown_grace_period;
         calls.timeout(grace, |_, calls| calls.stop());
     }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use indexmap::IndexMap;
 use libprocess::{Promise, Time, Timer};
 use mesos_api::resources::Resources;
+use mesos_api::try_eprintln;
 use mesos_api::v1::agent::{Call, Response, call, response};
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{
@@ -217,7 +218,7 @@ impl DefaultExecutor {
         });
         calls.then(linked, move |executor, linked, calls| {
             if let Ok(Err(error)) = linked {
-                eprintln!("cannot link the sandbox of task {task_id}: {error}");
+                try_eprintln!("cannot link the sandbox of task {task_id}: {error}");
             }
             executor.launched(&task_id, calls);
         });
@@ -485,7 +486,7 @@ impl Executor for DefaultExecutor {
     }
 
     fn launch_task(&mut self, _: &mut ExecutorCalls<'_, Self>, task: TaskInfo) {
-        eprintln!("ignoring task {}: the default executor runs only task groups", task.task_id);
+        try_eprintln!("ignoring task {}: the default executor runs only task groups", task.task_id);
     }
 
     fn launch_task_group(&mut self, calls: &mut ExecutorCalls<'_, Self>, tasks: Vec<TaskInfo>) {
@@ -529,7 +530,7 @@ impl Executor for DefaultExecutor {
     }
 
     fn agent_lost(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
-        eprintln!("the agent at {} is gone; killing the tasks", calls.environment().agent);
+        try_eprintln!("the agent at {} is gone; killing the tasks", calls.environment().agent);
         self.is_agent_lost = true;
         let containers = self.sandbox.join("containers");
         let killed = calls.context().blocking(move || orphans::kill_below(&containers));

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
+use mesos_api::try_eprintln;
 use mesos_api::v1::{AgentInfo, KillPolicy, TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_batch_api::protocol::{Launch, Outcome, Report, ToWorker};
 use mesos_batch_shipping::protocol::{Frame, Reply};
@@ -90,7 +91,7 @@ impl Executor for Worker {
         match (serde_json::from_slice(data), &mut self.task) {
             (Ok(message), Some(task)) => task.receive(calls, message),
             (Ok(_), None) => {}
-            (Err(error), _) => eprintln!("ignoring an invalid message from the queue: {error}"),
+            (Err(error), _) => try_eprintln!("ignoring an invalid message from the queue: {error}"),
         }
     }
 
@@ -276,10 +277,10 @@ impl Task {
         }
         self.watchdog.reset(attempts.lease_expiry().and_then(|at| at.checked_sub(now)));
         if self.is_suspended && !was_suspended {
-            eprintln!("the lease has expired: the job is suspended until the queue responds");
+            try_eprintln!("the lease has expired: the job is suspended until the queue responds");
         } else if was_suspended && !self.is_suspended && !attempts.is_being_killed(now) {
             processes::continue_all();
-            eprintln!("the lease was renewed: the job continues");
+            try_eprintln!("the lease was renewed: the job continues");
         }
     }
 
@@ -315,7 +316,7 @@ impl Task {
     fn report(&self, calls: &mut Calls<'_>, repeats: bool) {
         match serde_json::to_vec(&self.take_report(repeats)) {
             Ok(data) => calls.send_framework_message(data),
-            Err(error) => eprintln!("cannot encode a report: {error}"),
+            Err(error) => try_eprintln!("cannot encode a report: {error}"),
         }
     }
 
@@ -340,6 +341,6 @@ fn send_status(
     let message = (!message.is_empty()).then(|| message.to_owned());
     let status = TaskStatus { task_id, state: state as i32, message, data, ..TaskStatus::default() };
     if let Err(error) = calls.send_status_update(status) {
-        eprintln!("cannot send a status update: {error}");
+        try_eprintln!("cannot send a status update: {error}");
     }
 }

@@ -9,6 +9,8 @@
 //!
 //! The executor and the runner share the state machine in `attempts`, which does no I/O.
 
+#![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
+
 #[doc(hidden)] // For simulated clusters.
 pub mod attempts;
 mod environment;
@@ -31,6 +33,7 @@ use std::error::Error;
 use std::process::ExitCode;
 
 use mesos_api::error::with_causes;
+use mesos_api::try_eprintln;
 use mesos_driver::ExecutorDriver;
 
 /// Runs a worker until its task has ended. Call it in a process that an agent has launched, before starting any thread.
@@ -39,7 +42,7 @@ pub fn main() -> ExitCode {
     processes::kill_all();
     result.map_or_else(
         |error| {
-            eprintln!("{}", with_causes(&*error));
+            try_eprintln!("{}", with_causes(&*error));
             ExitCode::FAILURE
         },
         |()| ExitCode::SUCCESS,

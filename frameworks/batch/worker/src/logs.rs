@@ -94,7 +94,7 @@ impl Log {
             && let Err(error) = self.write(bytes)
         {
             self.has_failed = true;
-            eprintln!("cannot write `{}`: {error}", self.path.display());
+            mesos_api::try_eprintln!("cannot write `{}`: {error}", self.path.display());
         }
     }
 

@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch};
 use mesos_batch_api::{FilenameContext, Output, Shipment};
 use nix::libc::{O_NOCTTY, O_TRUNC};
@@ -99,7 +100,7 @@ impl Streams {
     pub(crate) fn copy(&mut self) -> Result<(), WorkerError> {
         // The job's own file is complete, whatever happens to the log.
         self.files.retain_mut(|file| {
-            file.copy().inspect_err(|error| eprintln!("cannot read the job's output: {error}")).is_ok()
+            file.copy().inspect_err(|error| try_eprintln!("cannot read the job's output: {error}")).is_ok()
         });
         self.pipes.iter_mut().try_for_each(Piped::copy)
     }

@@ -9,6 +9,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, symlink};
 use std::path::{Path, PathBuf};
 
+use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::Launch;
 use mesos_batch_api::{Origin, Shipment};
 use mesos_batch_shipping::protocol::worker_id;
@@ -85,7 +86,7 @@ impl Drop for Scratch {
             && self.lock.try_lock().is_ok()
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
-            eprintln!("cannot remove {}: {error}", self.path.display());
+            try_eprintln!("cannot remove {}: {error}", self.path.display());
         }
     }
 }

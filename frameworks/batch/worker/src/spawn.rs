@@ -10,6 +10,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicI32, Ordering};
 
+use mesos_api::try_eprintln;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CloneFlags, clone};
@@ -45,7 +46,7 @@ impl Limits {
             let wanted = requested.get(name)?.unwrap_or(libc::RLIM_INFINITY);
             let (soft, hard) = getrlimit(resource).ok()?;
             if wanted > hard {
-                eprintln!("the submitter's RLIMIT_{name} is reduced to this node's hard limit, {hard}");
+                try_eprintln!("the submitter's RLIMIT_{name} is reduced to this node's hard limit, {hard}");
             }
             (wanted.min(hard) != soft).then_some((resource, wanted.min(hard), hard))
         });

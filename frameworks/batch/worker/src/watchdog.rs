@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use mesos_api::try_eprintln;
 use nix::sys::signal::{SigEvent, SigevNotify, Signal};
 use nix::sys::timer::{Expiration, Timer, TimerSetTimeFlags};
 use nix::time::ClockId;
@@ -67,7 +68,7 @@ impl SignalTimer {
     fn set(&mut self, delay: Option<Duration>) {
         let expiration = Expiration::OneShot(delay.unwrap_or_default().into());
         if let Err(error) = self.0.set(expiration, TimerSetTimeFlags::empty()) {
-            eprintln!("cannot set the watchdog's timer: {error}");
+            try_eprintln!("cannot set the watchdog's timer: {error}");
         }
     }
 }

@@ -9,6 +9,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
+use mesos_api::try_eprintln;
 use mesos_batch_api::protocol::{Attempt, Launch, Outcome};
 use mesos_batch_api::{Output, Program, ShipMode, Shipment};
 use mesos_batch_shipping::protocol::{
@@ -197,7 +198,7 @@ impl Drop for Workspace {
             && !std::thread::panicking()
             && let Err(error) = fs::remove_dir_all(&self.root)
         {
-            eprintln!("cannot remove {}: {error}", self.root.display());
+            try_eprintln!("cannot remove {}: {error}", self.root.display());
         }
     }
 }
@@ -271,7 +272,7 @@ fn needs_copy(
         if shipment.is_uploaded
             && let Err(error) = Remote::new(link, shipment.id).mark(SHARED)
         {
-            eprintln!("cannot record that the job runs in the submitter's directory: {error}");
+            try_eprintln!("cannot record that the job runs in the submitter's directory: {error}");
         }
         Ok(false)
     } else if is_copy_stale || is_original_stale && shipment.mode == ShipMode::Never {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use mesos_api::try_eprintln;
 use nix::libc;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -98,7 +99,7 @@ impl StackPlan {
                 let mut buffer = vec![0; MTU];
                 loop {
                     if let Err(error) = forward(&switch, &mut buffer) {
-                        return eprintln!("the connection to the stack has failed: {error}");
+                        return try_eprintln!("the connection to the stack has failed: {error}");
                     }
                 }
             })?;
