@@ -395,9 +395,49 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
     eventually(SOON, "both are blocked", || apps.run(&["apps"]).1.matches("blocked").count() >= 2);
 
     apps.check(&["apps", "remove", "/s/migrate", "--yes"], 6, "/s/server waits for /s/migrate");
+    let (status, text) =
+        mesos_testkit::request(apps.port, "DELETE", "/services/v2/apps/s/migrate", &[], b"").unwrap();
+    assert!(status == 409 && text.contains("/s/server waits for /s/migrate"), "{status} {text}");
     apps.check(&["apps", "remove", "/s/", "--yes"], 0, "/s/web: removed");
     let tasks = apps.check(&["tasks"], 0, "migrate");
     assert!(!tasks.contains("server") && !tasks.contains("web"), "{tasks}");
+}
+
+#[test]
+fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
+    let cluster = Local::start(&[
+        "--isolation=posix/cpu",
+        "--resources=cpus:2;mem:2048",
+        &format!("--services_port={}", free_port()),
+    ]);
+    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::set_permissions(&directory, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
+    let [file, needed, started] = ["web.json", "needed", "started"].map(|name| directory.path().join(name));
+    let deploy = |cmd: &str, code, expected| {
+        // The old instance stops first, so that the rollback has to start one.
+        let app = json!({"id": "/web", "cmd": cmd, "cpus": 0.1, "mem": 32, "backoffSeconds": 1,
+            "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test -e ok"}, "intervalSeconds": 1}],
+            "upgradeStrategy": {"minimumHealthCapacity": 0, "maximumOverCapacity": 0},
+            "extensions": {"update": {"onFailure": "rollback", "minHealthySeconds": 3}}});
+        std::fs::write(&file, app.to_string()).unwrap();
+        apps.check(&["deploy", file.to_str().unwrap()], code, expected)
+    };
+    let good =
+        format!("test -e {} || exit 7; touch ok {}; exec sleep 1000", needed.display(), started.display());
+    std::fs::write(&needed, "").unwrap();
+    deploy(&good, 0, "/web");
+    std::fs::remove_file(&needed).unwrap();
+    let report = deploy("exit 3", 1, "the rollback to the last healthy version failed too");
+    let restored = report.lines().find(|line| line.contains("the restored version fails"));
+    assert!(restored.is_some_and(|line| line.contains("status 7")), "{report}");
+
+    deploy(&good, 1, "the restored version fails");
+    std::fs::remove_file(&started).unwrap();
+    std::fs::write(&needed, "").unwrap();
+    // An attempt from before the repair could still crash. The failure is stored until the new instance is stable.
+    eventually(SOON, "an instance starts", || started.exists());
+    deploy(&good, 0, "/web");
 }
 
 #[test]

@@ -19,7 +19,7 @@ fn a_plain_master_registers_the_queue_on_first_use_and_ignores_a_claimed_user() 
     let submit = || {
         let (status, text) = eventually_some(SOON, "the queue has started", || {
             let answer = post(cluster.port, "/jobs/queue/submit", &[], body.to_string().as_bytes()).unwrap();
-            (!answer.1.contains("the scheduler is starting")).then_some(answer)
+            (answer.0 != 503).then_some(answer)
         });
         assert_eq!(status, 200, "{text}");
         serde_json::from_str::<Value>(&text).unwrap()

@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use mesos_services::definition::extensions::lifecycle::Restart;
 use mesos_services::responses::{Deployment, DeploymentStarted, PodState, PodStatus, Queue, Task};
-use mesos_services::rollout::{FailureOutcome, RolloutState, RolloutStatus, rollback_id};
+use mesos_services::rollout::{FailureOutcome, FailureReason, RolloutState, RolloutStatus, rollback_id};
 use serde_json::Value;
 
 use super::api::{App, Services, is_missing, path_of, path_of_pod};
 use super::plan::needs_replacing;
 use super::{definition, rollout, why};
+use crate::client::percent_encode;
 use crate::error::CommandError;
 use crate::output::{print, span};
 
@@ -34,6 +35,8 @@ pub(crate) struct StartedChange {
     /// `None` if this command changed nothing.
     version: Option<String>,
     apps: Vec<String>,
+    /// The task whose crash this command has retried. Only a later crash fails the command.
+    retried: Option<String>,
 }
 
 impl StartedChange {
@@ -46,14 +49,14 @@ impl StartedChange {
     pub(crate) fn of(reply: Value, apps: Vec<String>) -> anyhow::Result<StartedChange> {
         let DeploymentStarted { deployment_id, version } = serde_json::from_value(reply)
             .map_err(|error| anyhow::Error::from(error).context(super::api::NOT_A_SCHEDULER))?;
-        Ok(StartedChange { deployment: deployment_id, version: Some(version), apps })
+        Ok(StartedChange { deployment: deployment_id, version: Some(version), apps, retried: None })
     }
 
     /// From the response to `POST /v2/apps`, which is the new app.
     pub(crate) fn of_created(reply: Value) -> anyhow::Result<StartedChange> {
         let App { spec, status, .. } = App::parse(reply)?;
         let deployment = status.deployments.into_iter().next().map(|it| it.id).unwrap_or_default();
-        Ok(StartedChange { deployment, version: Some(spec.version), apps: vec![spec.id] })
+        Ok(StartedChange { deployment, version: Some(spec.version), apps: vec![spec.id], retried: None })
     }
 
     /// Apps and pods that this command leaves unchanged, each with the earlier deployment that still affects it, if any.
@@ -67,7 +70,7 @@ impl StartedChange {
                 .iter()
                 .find(|it| it.affected_apps.iter().chain(&it.affected_pods).any(|it| it == id));
             let deployment = found.map(|it| it.id.clone()).unwrap_or_default();
-            StartedChange { deployment, version: None, apps: vec![id.to_owned()] }
+            StartedChange { deployment, version: None, apps: vec![id.to_owned()], retried: None }
         };
         Ok(ids.map(started).collect())
     }
@@ -83,7 +86,26 @@ impl StartedChange {
                 rollout::status(services, &id)?.map(|it| it.version.to_string()).unwrap_or_default(),
             ),
             apps: vec![id],
+            retried: None,
         })
+    }
+
+    /// Ends the backoff of an unchanged app whose deployment is in a crash loop. The cause, such as a missing secret, may have
+    /// been repaired since the last crash.
+    pub(crate) fn retry(&mut self, services: &Services) -> anyhow::Result<()> {
+        let Some(app) = self.apps.first().filter(|_| !self.deployment.is_empty()) else { return Ok(()) };
+        let status = rollout::status(services, app)?.unwrap_or_default();
+        let is_retried = status.failure.is_some_and(|it| {
+            it.reason != FailureReason::Exited
+                && matches!(it.outcome, FailureOutcome::RollbackFailed | FailureOutcome::Retrying)
+        });
+        let path = format!("/queue/{}/delay", percent_encode(app.trim_matches('/')));
+        // An app that is not in the queue is making an attempt now. After any other error, the earlier failure is reported.
+        let end_backoff = || services.ask("DELETE", &path, None).err().is_none_or(|error| is_missing(&error));
+        if is_retried && status.has_crashed && end_backoff() {
+            self.retried = status.fault.map(|it| it.task_id);
+        }
+        Ok(())
     }
 }
 
@@ -131,7 +153,7 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
             || !(started.deployment.is_empty() || started.deployment == rollback_id(&started.deployment));
         match status.failure.as_ref().filter(|it| is_ours || it.outcome != FailureOutcome::RolledBack) {
             Some(failure) if reports.len() < REPORTS_MAX => {
-                reports.push(rollout::report(services, app, status.state, failure))
+                reports.push(rollout::report(services, app, &status, failure))
             }
             Some(failure) => reports.push(format!("{app}: {failure}")),
             None => others.push((started, app, status)),
@@ -220,8 +242,12 @@ fn poll_progress(
             }
             let status = rollout::status(services, app)?;
             let has_crashed = status.as_ref().is_some_and(|it| it.has_crashed);
+            let fault = status.as_ref().and_then(|it| it.fault.as_ref()).filter(|_| has_crashed);
+            let mut retried =
+                all.iter().filter_map(|it| it.retried.as_ref().filter(|_| it.apps.contains(app)));
+            let awaits_retry = retried.any(|task| fault.is_none_or(|it| it.task_id == *task));
             let state = match status {
-                Some(status) if rollout::needs_decision(&status) || status.is_settled => {
+                Some(status) if (rollout::needs_decision(&status) && !awaits_retry) || status.is_settled => {
                     held.extend((!status.is_settled).then_some(&deployment.id));
                     idle.insert(app.clone());
                     continue;

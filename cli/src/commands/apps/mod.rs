@@ -325,7 +325,8 @@ fn expand_groups(services: &Services, names: &[String]) -> anyhow::Result<Vec<St
 fn remove(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
     let (mut apps, rows) = find_all(&services, &expand_groups(&services, names)?)?;
-    // Removing a failed service, such as a migration, deploys the services that it blocks. So they must be removed before it.
+    // The scheduler refuses to remove a failed service, such as a migration, before the services that it blocks. Check that
+    // here too, before any other app is removed.
     let blocked = list::rows(&services, "state:blocked")?;
     let is_removed = |app: &str| rows.iter().any(|row| row.id == app);
     for row in blocked.iter().filter(|row| !go.force && !is_removed(&row.id)) {

@@ -76,20 +76,29 @@ fn fault_text(fault: &Fault) -> String {
 }
 
 /// Explains a failure, with the last lines of the failed task's stderr.
-pub(super) fn report(services: &Services, id: &str, state: RolloutState, failure: &Failure) -> String {
+pub(super) fn report(services: &Services, id: &str, status: &RolloutStatus, failure: &Failure) -> String {
     let mut lines = vec![format!("{id}: {failure}")];
     if let Some(fault) = &failure.fault {
         lines.push(fault_text(fault));
-        match stderr(services, fault) {
-            Ok(stderr) => lines.extend(stderr.iter().map(|line| format!("stderr: {line}"))),
-            Err(error) => lines.push(format!("cannot read its stderr: {error:#}")),
-        }
-        lines.push(format!("`mesos logs {}` shows its output", fault.task_id));
+        lines.extend(output_of(services, fault));
     } else if (&failure.reason, failure.outcome) == (&FailureReason::Unplaced, FailureOutcome::Retrying) {
         lines.push(format!("run `mesos why app:{id}` for details"));
     }
-    lines.extend(advice(id, state));
+    if let Some(fault) = status.fault.as_ref().filter(|_| failure.outcome == FailureOutcome::RollbackFailed) {
+        lines.push(format!("the restored version fails on {}: {}", fault.host, fault.message));
+        lines.extend(output_of(services, fault));
+    }
+    lines.extend(advice(id, status.state));
     lines.join("\n    ")
+}
+
+fn output_of(services: &Services, fault: &Fault) -> Vec<String> {
+    let mut lines = match stderr(services, fault) {
+        Ok(stderr) => stderr.iter().map(|line| format!("stderr: {line}")).collect(),
+        Err(error) => vec![format!("cannot read its stderr: {error:#}")],
+    };
+    lines.push(format!("`mesos logs {}` shows its output", fault.task_id));
+    lines
 }
 
 fn stderr(services: &Services, fault: &Fault) -> anyhow::Result<Vec<String>> {

@@ -308,7 +308,10 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
         all.push(StartedChange::of(said, vec![id.to_owned()])?);
     }
     // An earlier attempt may have stored a definition that never ran.
-    all.extend(StartedChange::unchanged(services, plan.unchanged())?);
+    for mut unchanged in StartedChange::unchanged(services, plan.unchanged())? {
+        unchanged.retry(services)?;
+        all.push(unchanged);
+    }
     go.wait(services, all)
 }
 

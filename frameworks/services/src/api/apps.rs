@@ -163,6 +163,15 @@ impl Call<'_, '_> {
             needed = Size { entries: needed.entries + 1, bytes: needed.bytes + (length + old) as u64 };
         }
         self.check_isolation(request)?;
+        // Not `request.force`, which Marathon implies for the deletion of an app.
+        if let Some((blocked, failed)) =
+            self.marathon.services.released_by(request).filter(|_| !request.reverts && !self.has("force"))
+        {
+            let why = format!(
+                "{blocked} waits for {failed}, and would be deployed without it. Remove {blocked} first, or force the removal"
+            );
+            return Err(ApiError::new(409, why));
+        }
         if needed.entries > 0 && !self.marathon.pending_writes().has_room_for(needed) {
             return Err(ApiError::new(507, FULL));
         }

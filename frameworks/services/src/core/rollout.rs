@@ -389,6 +389,18 @@ impl Services {
         blocked
     }
 
+    /// Returns a blocked service that `request` would let continue by deleting the failed service, and that failed service.
+    pub(crate) fn released_by(&self, request: &Request) -> Option<(&PathId, &PathId)> {
+        request.services.values().find(|it| it.is_none())?;
+        let later = self.deployments.iter().flat_map(Deployment::later_actions);
+        let stopping: BTreeSet<_> = later.filter(|it| it.kind == ActionKind::Stop).map(|it| &it.id).collect();
+        self.blocked().into_iter().find(|(blocked, failed)| {
+            matches!(request.services.get(*failed), Some(None))
+                && !request.services.contains_key(*blocked)
+                && !stopping.contains(blocked)
+        })
+    }
+
     /// Restarts all deadlines. Call this while no instance can start because there is no master.
     pub(crate) fn postpone_deadlines(&mut self, now: Timestamp) {
         self.all.values_mut().filter_map(|it| it.rollout.progress.as_mut()).for_each(|it| it.at = now);
