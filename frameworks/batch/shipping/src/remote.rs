@@ -64,7 +64,7 @@ impl<'a> Remote<'a> {
     /// # Errors
     /// `Missing` without the record; `File` if an entry cannot be written, after unpacking the other entries.
     pub fn download(self, record: &str, root: &Path, policy: &mut dyn Policy) -> Result<(), ShipError> {
-        let staging_name = format!(".mesos-{:016x}.part", self.shipment);
+        let staging_name = crate::tree::staging_name(self.shipment);
         Unpacker { root, policy, staging_name }.unpack(ChunkReader::new(self, &self.chunks_of(record)?))
     }
 

@@ -89,6 +89,7 @@ fn ignored_files_are_not_listed_or_counted() {
         ("p/big.bin", &[0; 9000]),
         ("p/keep.bin", b""),
         ("p/out/1.out", b""),
+        (&format!("p/{}", crate::tree::staging_name(7)), &[0; 9000]),
     ]);
     let list = |limit| Tree::unignored(&repository.path().join("p"), Path::new("out"), limit);
     assert!(list(8000).unwrap().paths().eq([".mesosignore", "keep.bin"].map(Path::new)));

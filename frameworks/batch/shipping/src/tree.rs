@@ -21,6 +21,16 @@ const PYTHON_CACHE: &str = "__pycache__";
 /// The directory in `NAME.results` with the previous versions of overwritten files. It is not shipped.
 pub const REPLACED: &str = "replaced";
 
+/// Returns the name of a file while it is being downloaded. An interrupted download leaves that file behind.
+pub(crate) fn staging_name(shipment: u64) -> String {
+    format!(".mesos-{shipment:016x}.part")
+}
+
+fn is_staging_file(path: &Path) -> bool {
+    let name = path.file_name().and_then(|it| it.to_str());
+    name.is_some_and(|it| it.starts_with(".mesos-") && it.ends_with(".part"))
+}
+
 /// Returns whether a relative path has the form `NAME.results`.
 pub fn is_results_directory(path: &Path) -> bool {
     path.file_name() == Some(path.as_os_str()) && path.extension().is_some_and(|it| it == "results")
@@ -87,7 +97,7 @@ impl Tree {
                     || path == excluded
                     || path.ends_with(REPLACED) && is_results_directory(&parent)
                     || path.ends_with(PYTHON_CACHE)
-                    || rules.is_some() && path.ends_with(".git")
+                    || rules.is_some() && (path.ends_with(".git") || is_staging_file(&path))
                     || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
                 {
                     continue;
