@@ -398,6 +398,14 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
     let (status, text) =
         mesos_testkit::request(apps.port, "DELETE", "/services/v2/apps/s/migrate", &[], b"").unwrap();
     assert!(status == 409 && text.contains("/s/server waits for /s/migrate"), "{status} {text}");
+    apps.check(&["apps", "scale", "/s/migrate", "0", "--yes"], 6, "/s/server waits for /s/migrate");
+    let pruned = json!({"name": "s", "services": {"server": {"command": "exec sleep 1000"}}});
+    std::fs::write(directory.path().join("compose.yaml"), pruned.to_string()).unwrap();
+    apps.check(
+        &["deploy", directory.path().to_str().unwrap(), "--prune=/s", "--yes"],
+        6,
+        "nothing was changed",
+    );
     apps.check(&["apps", "remove", "/s/", "--yes"], 0, "/s/web: removed");
     let tasks = apps.check(&["tasks"], 0, "migrate");
     assert!(!tasks.contains("server") && !tasks.contains("web"), "{tasks}");

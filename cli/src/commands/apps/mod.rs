@@ -137,7 +137,7 @@ pub(crate) struct DeploymentFlags {
     wait: bool,
     /// Override deployments in progress for the same apps.
     #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
-    force: bool,
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
     #[command(flatten)]

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Args;
-use mesos_services::responses::Info;
+use mesos_services::responses::{Deployment, Info};
 use mesos_services::{apps_in, groups_in};
 use serde_json::{Value, json};
 
@@ -188,6 +188,7 @@ pub(crate) fn run(flags: DeployFlags) -> anyhow::Result<ExitCode> {
     {
         eprintln!("warning: the scheduler would refuse this change: {error:#}");
     }
+    check_removals(&plan, &services, &flags.go)?;
     confirm_plan(&plan, stateful::overwritten(&plan, &exported), &services, &flags.go)?;
     if !flags.go.change.dry_run {
         compose::store_secrets(&stack, &services.client)?;
@@ -255,6 +256,22 @@ fn confirm_plan(
         &if go.change.dry_run { plan.text() } else { plan.short_summary() },
         risk.is_some() || plan.needs_confirmation(),
     )
+}
+
+/// Fails if the scheduler may refuse a removal, which is requested after the plan's other changes have been applied.
+fn check_removals(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<()> {
+    if go.force || go.change.dry_run || plan.removals().next().is_none() || plan.wanted().is_empty() {
+        return Ok(());
+    }
+    let deployments: Vec<Deployment> = services.get_json("/deployments")?;
+    let mut affected = deployments.iter().flat_map(|it| it.affected_apps.iter().chain(&it.affected_pods));
+    let Some(id) = affected.find(|id| plan.removals().any(|(removed, _)| removed == *id)) else {
+        return Ok(());
+    };
+    let why = format!(
+        "nothing was changed: {id} is part of an unfinished deployment; remove it with `mesos apps remove`, or pass --force"
+    );
+    Err(CommandError::Conflict(why).into())
 }
 
 /// Has the scheduler check the plan's definitions without applying them.

@@ -168,7 +168,7 @@ impl Call<'_, '_> {
             self.marathon.services.released_by(request).filter(|_| !request.reverts && !self.has("force"))
         {
             let why = format!(
-                "{blocked} waits for {failed}, and would be deployed without it. Remove {blocked} first, or force the removal"
+                "{blocked} waits for {failed}, and would be deployed without it. Remove {blocked} first, or force this change"
             );
             return Err(ApiError::new(409, why));
         }

@@ -389,13 +389,15 @@ impl Services {
         blocked
     }
 
-    /// Returns a blocked service that `request` would let continue by deleting the failed service, and that failed service.
+    /// Returns a blocked service that `request` would let continue by deleting the failed service or by scaling it to zero,
+    /// and that failed service.
     pub(crate) fn released_by(&self, request: &Request) -> Option<(&PathId, &PathId)> {
-        request.services.values().find(|it| it.is_none())?;
+        let stops = |new: &Option<Service>| new.as_ref().is_none_or(|it| it.instances() == 0);
+        request.services.values().find(|new| stops(new))?;
         let later = self.deployments.iter().flat_map(Deployment::later_actions);
         let stopping: BTreeSet<_> = later.filter(|it| it.kind == ActionKind::Stop).map(|it| &it.id).collect();
         self.blocked().into_iter().find(|(blocked, failed)| {
-            matches!(request.services.get(*failed), Some(None))
+            request.services.get(*failed).is_some_and(stops)
                 && !request.services.contains_key(*blocked)
                 && !stopping.contains(blocked)
         })
