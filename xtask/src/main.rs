@@ -32,7 +32,7 @@ const TASKS: &[Task] = &[
         about: "Check formatting, clippy and rustdoc",
         script: "cargo fmt --all --check
                  cargo clippy --quiet --workspace --all-targets -- -D warnings
-                 RUSTDOCFLAGS='-D warnings' cargo doc --quiet --workspace --no-deps --lib --example hello",
+                 RUSTDOCFLAGS='-D warnings' cargo doc --quiet --workspace --no-deps --exclude mesos-jvm --lib --example hello",
     },
     Task {
         name: "instructions",
