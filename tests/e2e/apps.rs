@@ -409,6 +409,17 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
     apps.check(&["apps", "remove", "/s/", "--yes"], 0, "/s/web: removed");
     let tasks = apps.check(&["tasks"], 0, "migrate");
     assert!(!tasks.contains("server") && !tasks.contains("web"), "{tasks}");
+
+    let deploy = |file: &Value, flags: &[&str], code, expected| {
+        std::fs::write(directory.path().join("compose.yaml"), file.to_string()).unwrap();
+        apps.check(
+            &[&["deploy", directory.path().to_str().unwrap(), "--yes"], flags].concat(),
+            code,
+            expected,
+        );
+    };
+    deploy(&file, &[], 1, "`mesos apps restart /s/migrate` runs it again");
+    deploy(&pruned, &["--prune=/s", "--force"], 0, "/s/server: 1 running");
 }
 
 #[test]
@@ -425,7 +436,7 @@ fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
     let deploy = |cmd: &str, code, expected| {
         // The old instance stops first, so that the rollback has to start one.
         let app = json!({"id": "/web", "cmd": cmd, "cpus": 0.1, "mem": 32, "backoffSeconds": 1,
-            "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test -e ok"}, "intervalSeconds": 1}],
+            "healthChecks": [{"protocol": "COMMAND", "command": {"value": "test -e ok"}, "intervalSeconds": 1, "delaySeconds": 0}],
             "upgradeStrategy": {"minimumHealthCapacity": 0, "maximumOverCapacity": 0},
             "extensions": {"update": {"onFailure": "rollback", "minHealthySeconds": 3}}});
         std::fs::write(&file, app.to_string()).unwrap();

@@ -37,6 +37,8 @@ pub(crate) struct StartedChange {
     apps: Vec<String>,
     /// The task whose crash this command has retried. Only a later crash fails the command.
     retried: Option<String>,
+    /// Whether the app's stored failure had been rolled back before this command.
+    was_rolled_back: bool,
 }
 
 impl StartedChange {
@@ -49,14 +51,26 @@ impl StartedChange {
     pub(crate) fn of(reply: Value, apps: Vec<String>) -> anyhow::Result<StartedChange> {
         let DeploymentStarted { deployment_id, version } = serde_json::from_value(reply)
             .map_err(|error| anyhow::Error::from(error).context(super::api::NOT_A_SCHEDULER))?;
-        Ok(StartedChange { deployment: deployment_id, version: Some(version), apps, retried: None })
+        Ok(StartedChange {
+            deployment: deployment_id,
+            version: Some(version),
+            apps,
+            retried: None,
+            was_rolled_back: false,
+        })
     }
 
     /// From the response to `POST /v2/apps`, which is the new app.
     pub(crate) fn of_created(reply: Value) -> anyhow::Result<StartedChange> {
         let App { spec, status, .. } = App::parse(reply)?;
         let deployment = status.deployments.into_iter().next().map(|it| it.id).unwrap_or_default();
-        Ok(StartedChange { deployment, version: Some(spec.version), apps: vec![spec.id], retried: None })
+        Ok(StartedChange {
+            deployment,
+            version: Some(spec.version),
+            apps: vec![spec.id],
+            retried: None,
+            was_rolled_back: false,
+        })
     }
 
     /// Apps and pods that this command leaves unchanged, each with the earlier deployment that still affects it, if any.
@@ -70,7 +84,13 @@ impl StartedChange {
                 .iter()
                 .find(|it| it.affected_apps.iter().chain(&it.affected_pods).any(|it| it == id));
             let deployment = found.map(|it| it.id.clone()).unwrap_or_default();
-            StartedChange { deployment, version: None, apps: vec![id.to_owned()], retried: None }
+            StartedChange {
+                deployment,
+                version: None,
+                apps: vec![id.to_owned()],
+                retried: None,
+                was_rolled_back: false,
+            }
         };
         Ok(ids.map(started).collect())
     }
@@ -87,6 +107,7 @@ impl StartedChange {
             ),
             apps: vec![id],
             retried: None,
+            was_rolled_back: false,
         })
     }
 
@@ -95,6 +116,8 @@ impl StartedChange {
     pub(crate) fn retry(&mut self, services: &Services) -> anyhow::Result<()> {
         let Some(app) = self.apps.first().filter(|_| !self.deployment.is_empty()) else { return Ok(()) };
         let status = rollout::status(services, app)?.unwrap_or_default();
+        self.was_rolled_back =
+            status.failure.as_ref().is_some_and(|it| it.outcome == FailureOutcome::RolledBack);
         let is_retried = status.failure.is_some_and(|it| {
             it.reason != FailureReason::Exited
                 && matches!(it.outcome, FailureOutcome::RollbackFailed | FailureOutcome::Retrying)
@@ -150,7 +173,9 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
         let status = rollout::status(services, app)?.unwrap_or_default();
         // A rollback that began before this command is history.
         let is_ours = started.version.is_some()
-            || !(started.deployment.is_empty() || started.deployment == rollback_id(&started.deployment));
+            || !(started.was_rolled_back
+                || started.deployment.is_empty()
+                || started.deployment == rollback_id(&started.deployment));
         match status.failure.as_ref().filter(|it| is_ours || it.outcome != FailureOutcome::RolledBack) {
             Some(failure) if reports.len() < REPORTS_MAX => {
                 reports.push(rollout::report(services, app, &status, failure))
@@ -173,8 +198,11 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
     }
     anyhow::ensure!(reports.is_empty(), "{}", reports.join("\n"));
     let has_canaries = others.iter().any(|(.., it)| it.state == RolloutState::AwaitingPromotion);
+    // A forced request takes over the deployment of this command's previous request, with a new version.
+    let latest = all.iter().filter_map(|it| it.version.as_deref()).max().unwrap_or_default();
     for (started, app, status) in others {
-        if started.version.as_ref().is_some_and(|ours| !ours.is_empty() && status.version.to_string() > *ours)
+        if started.version.as_ref().is_some_and(|ours| !ours.is_empty())
+            && *status.version.to_string() > *latest
         {
             return Err(CommandError::Conflict(format!("{app}: superseded by another deployment")).into());
         }

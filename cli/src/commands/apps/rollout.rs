@@ -88,6 +88,9 @@ pub(super) fn report(services: &Services, id: &str, status: &RolloutStatus, fail
         lines.push(format!("the restored version fails on {}: {}", fault.host, fault.message));
         lines.extend(output_of(services, fault));
     }
+    if (&failure.reason, failure.outcome) == (&FailureReason::Exited, FailureOutcome::Retrying) {
+        lines.push(format!("`mesos apps restart {id}` runs it again"));
+    }
     lines.extend(advice(id, status.state));
     lines.join("\n    ")
 }

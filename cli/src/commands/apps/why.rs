@@ -180,7 +180,7 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
         apps.filter(|it| *it != name).collect::<Vec<_>>().join(", ")
     });
     Ok(match ahead.filter(|ahead| !ahead.is_empty()) {
-        Some(ahead) => format!("{name} is waiting for its dependency {ahead} to become ready."),
+        Some(ahead) => format!("{name} is part of a deployment that waits for {ahead} to become ready."),
         None if running >= wanted => {
             format!(
                 "{name} is being deployed: waiting for new instances to become ready, or for old ones to stop."

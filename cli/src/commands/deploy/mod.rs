@@ -268,9 +268,8 @@ fn check_removals(plan: &Plan, services: &Services, go: &DeploymentFlags) -> any
     let Some(id) = affected.find(|id| plan.removals().any(|(removed, _)| removed == *id)) else {
         return Ok(());
     };
-    let why = format!(
-        "nothing was changed: {id} is part of an unfinished deployment; remove it with `mesos apps remove`, or pass --force"
-    );
+    let why =
+        format!("nothing was changed: {id} is part of an unfinished deployment; pass --force to remove it");
     Err(CommandError::Conflict(why).into())
 }
 

@@ -231,7 +231,18 @@ impl Services {
             request.groups.iter().filter(|(_, it)| it.as_ref().is_some_and(|it| !it.dependencies.is_empty()));
         let in_groups = groups.flat_map(|(group, _)| self.within(group)).map(|(id, _)| id);
         let levels = levels(changes.keys().chain(in_groups), starting_with, dependencies_of)?;
-        steps(changes, |id| levels.get(id).copied().unwrap_or(0))
+        let level = |id: &PathId| levels.get(id).copied().unwrap_or(0);
+        // A return to the last healthy version must not wait for another failure, or the failed version would keep running.
+        let kept = changes
+            .iter()
+            .filter(|(_, (change, _))| request.reverts && matches!(change, ServiceChange::Scale));
+        let stuck = kept.filter(|(id, _)| self.all.get(*id).is_some_and(ManagedService::is_stuck));
+        let stuck_level = stuck.map(|(id, _)| level(id)).min();
+        let is_restored = |id: &PathId| match (request.services.get(id), self.all.get(id)) {
+            (Some(Some(new)), Some(managed)) => managed.healthy_config_of(new).is_some(),
+            _ => false,
+        };
+        steps(changes, |id| stuck_level.filter(|_| is_restored(id)).map_or(level(id), |it| it.min(level(id))))
     }
 
     /// Enforces the limits on concurrent deployments. `cancelled` holds the IDs of the deployments that the
@@ -370,7 +381,9 @@ impl Services {
                 managed.add_version(service, version, config);
                 if request.services.contains_key(&id) {
                     managed.forget_failure();
-                    managed.exits.is_retry_requested = managed.has_given_up();
+                    // A rollback that only drops the deletion of a failed migration must not run that migration again.
+                    let is_kept = request.reverts && matches!(change, ServiceChange::Scale);
+                    managed.exits.is_retry_requested = managed.has_given_up() && !is_kept;
                 }
                 managed.is_being_deleted = false;
             }

@@ -132,6 +132,11 @@ impl ManagedService {
         self.failure_outcome().is_some_and(|it| it != FailureOutcome::RolledBack)
     }
 
+    /// Returns whether the later steps of the service's deployment wait until its failure is corrected.
+    pub(super) fn is_stuck(&self) -> bool {
+        self.has_failed() || self.has_given_up()
+    }
+
     /// Forgets the failure of the previous change when a client changes the service. A pause keeps its explanation.
     pub(super) fn forget_failure(&mut self) {
         self.rollout.late_rollback_at = None;
@@ -378,8 +383,7 @@ impl Services {
 
     /// Returns the services whose change waits behind a failed step of their deployment, each with the failed service.
     pub(crate) fn blocked(&self) -> BTreeMap<&PathId, &PathId> {
-        let has_failed =
-            |id: &&PathId| self.all.get(id).is_some_and(|it| it.has_failed() || it.has_given_up());
+        let has_failed = |id: &&PathId| self.all.get(id).is_some_and(ManagedService::is_stuck);
         let mut blocked = BTreeMap::new();
         for deployment in &self.deployments {
             if let Some(failed) = deployment.actions().iter().map(|it| &it.id).find(has_failed) {

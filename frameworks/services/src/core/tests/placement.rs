@@ -250,6 +250,40 @@ fn a_failed_migration_blocks_the_upgrade_of_its_dependent_until_it_is_corrected(
 }
 
 #[test]
+fn a_rollback_neither_waits_for_a_failed_migration_nor_runs_it_again() {
+    let fail = |world: &mut ServicesFixture, command: &str| {
+        batch(world, "abc");
+        let (task, _) = world.tasks.keys().zip(world.commands()).find(|(_, it)| *it == command).unwrap();
+        world.send_status(&task.clone(), TaskState::TaskFailed);
+        world.settle();
+    };
+    for prunes in [false, true] {
+        let mut world = cluster();
+        let (mut init, mut web) = (app("/init", 1, json!({"restart": "no"})), dependent("completed"));
+        world.update(json!([init, web]), false).unwrap();
+        world.settle();
+        exit_newest(&mut world, TaskState::TaskFinished);
+        (world.keep, init["cmd"], web["cmd"]) = (1, json!("v2"), json!("web2"));
+        world.update(json!([init, web]), false).unwrap();
+        fail(&mut world, "v2");
+
+        let mut independent = app("/web", 1, json!({"restart": "no"}));
+        independent["cmd"] = json!("bad");
+        world.update(json!([independent]), true).unwrap();
+        if prunes {
+            let request =
+                Request { services: [(id("/init"), None)].into(), force: true, ..Request::default() };
+            world.services.update(request, "prune".to_owned(), world.now).unwrap();
+        }
+        fail(&mut world, "bad");
+        batch(&mut world, "abc");
+        let web = &world.services.all[&id("/web")];
+        assert_eq!((web.enforced, world.commands()), (web.latest(), vec!["/web"]), "prunes: {prunes}");
+        assert!(world.services.blocked().is_empty());
+    }
+}
+
+#[test]
 fn the_events_of_a_large_service_take_effect_at_the_next_wakeup() {
     let (mut world, n) = (ServicesFixture::new(&["a"]), crate::core::converge::UNBATCHED_INSTANCES_MAX + 1);
     world.update(json!([{"id": "/web", "cmd": "one", "cpus": 0.1, "instances": n}]), false).unwrap();
