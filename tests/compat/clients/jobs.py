@@ -3,6 +3,7 @@
 Usage: jobs.py PATH-OF-MESOS MASTER FOLDER
 """
 
+import http.client
 import os
 import signal
 import subprocess
@@ -31,7 +32,8 @@ def until(what, check):
         try:
             if last := check():
                 return last
-        except OSError as refused:
+        # A server that is being killed may send only a part of its response.
+        except (OSError, http.client.HTTPException) as refused:
             last = refused
         time.sleep(0.02)
     raise SystemExit(f"not within {SOON} s: {what} ({last})")

@@ -4,6 +4,7 @@ Usage: services.py PATH-OF-MESOS MASTER FOLDER
 """
 
 import collections.abc
+import http.client
 import json
 import os
 import signal
@@ -49,7 +50,8 @@ def until(what, check):
         try:
             if last := check():
                 return last
-        except OSError as refused:
+        # A server that is being killed may send only a part of its response.
+        except (OSError, http.client.HTTPException) as refused:
             last = refused
         time.sleep(0.02)
     raise SystemExit(f"not within {SOON} s: {what} ({last})")

@@ -3,6 +3,7 @@
 Usage: zookeeper.py PATH-OF-MESOS FOLDER. Requires Debian's `zookeeper` package.
 """
 
+import http.client
 import json
 import os
 import signal
@@ -39,7 +40,7 @@ def until(what, check):
             if result := check():
                 return result
         # The server is paused and restarted, so the test's own session may expire, too.
-        except (OSError, ConnectionLoss, SessionExpiredError) as refused:
+        except (OSError, http.client.HTTPException, ConnectionLoss, SessionExpiredError) as refused:
             error = refused
         time.sleep(0.02)
     raise SystemExit(f"not within {SOON} s: {what} ({error})")

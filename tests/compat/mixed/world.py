@@ -1,5 +1,6 @@
 """The cluster for one test case: our daemons as subprocesses, and fake Apache Mesos daemons in this process."""
 
+import http.client
 import json
 import os
 import shutil
@@ -167,7 +168,7 @@ def until(what, check):
         try:
             if result := check():
                 return result
-        except (OSError, LookupError, StopIteration) as refused:
+        except (OSError, http.client.HTTPException, LookupError, StopIteration) as refused:
             error = refused
         time.sleep(0.02)
     raise Failed("not within %d s: %s (%s)" % (SOON, what, error))
