@@ -9,6 +9,8 @@
 #![doc = include_str!("../examples/primes.rs")]
 //! ```
 
+#![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
+
 mod cluster;
 mod emulated;
 mod error;

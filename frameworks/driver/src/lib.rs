@@ -13,6 +13,8 @@
 #![doc = include_str!("../examples/hello.rs")]
 //! ```
 
+#![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
+
 mod address;
 mod backoff;
 mod command;

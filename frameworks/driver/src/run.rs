@@ -7,6 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use libprocess::{Future, SpawnError};
+use mesos_api::try_eprintln;
 use mesos_api::v1::FrameworkId;
 
 pub use crate::command::ExecutorCommand;
@@ -175,7 +176,7 @@ impl ProgressObserver for PrintNotes {
     fn changed(&mut self, _: &ProgressCounters) {}
 
     fn note(&mut self, text: &str) {
-        eprintln!("{text}");
+        try_eprintln!("{text}");
     }
 }
 
@@ -183,8 +184,8 @@ impl ProgressObserver for PrintNotes {
 pub fn exit_code(result: Result<Outcome, Box<dyn std::error::Error>>) -> ExitCode {
     match result {
         Ok(Outcome::Stopped) => return ExitCode::SUCCESS,
-        Ok(Outcome::Aborted(reason)) => eprintln!("aborted: {}", reason.unwrap_or_default()),
-        Err(error) => eprintln!("{}", mesos_api::error::with_causes(&*error)),
+        Ok(Outcome::Aborted(reason)) => try_eprintln!("aborted: {}", reason.unwrap_or_default()),
+        Err(error) => try_eprintln!("{}", mesos_api::error::with_causes(&*error)),
     }
     ExitCode::FAILURE
 }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use libprocess::Message;
+use mesos_api::try_eprintln;
 use mesos_api::v1::{TaskId, TaskInfo, TaskState};
 use mesos_driver::{Executor, ExecutorCalls};
 use serde::{Deserialize, Serialize};
@@ -51,7 +52,7 @@ impl Part {
                             (next, (next < self.range.end).then_some(Source::File(input)));
                     }
                     Err(error) => {
-                        eprintln!("cannot read the input here, so the scheduler has to send it: {error}")
+                        try_eprintln!("cannot read the input here, so the scheduler has to send it: {error}")
                     }
                 }
             }

@@ -5,6 +5,8 @@
 //!
 //! Read `scheduler.rs` and `executor.rs` first. `examples/` has the `main` function that makes this crate a program.
 
+#![cfg_attr(not(test), deny(clippy::print_stderr, reason = "panics on a full disk; use `try_eprintln!`"))]
+
 pub mod chunk;
 mod executor;
 pub mod generate;

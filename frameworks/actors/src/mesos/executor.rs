@@ -5,6 +5,7 @@ use std::time::Duration;
 use libprocess::{ExitReason, FutureError, GroupSync, Node, Pid, Promise, Runtime, Upid, codec};
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
+use mesos_api::try_eprintln;
 use mesos_api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, Outcome, bind_node_with};
 use serde::{Deserialize, Serialize};
@@ -42,8 +43,10 @@ pub(crate) fn run_if_executor(types: &ActorTypes) {
     // The calling thread may belong to `#[tokio::main]`, inside which no other runtime can start.
     match std::thread::spawn(run).join() {
         Ok(Ok(Outcome::Stopped)) => std::process::exit(0),
-        Ok(Ok(Outcome::Aborted(why))) => eprintln!("the executor has aborted: {}", why.unwrap_or_default()),
-        Ok(Err(error)) => eprintln!("{}", with_causes(&error)),
+        Ok(Ok(Outcome::Aborted(why))) => {
+            try_eprintln!("the executor has aborted: {}", why.unwrap_or_default())
+        }
+        Ok(Err(error)) => try_eprintln!("{}", with_causes(&error)),
         Err(_already_printed) => {}
     }
     std::process::exit(1);
