@@ -41,6 +41,8 @@ pub struct TaskQueue<T> {
     n_finished: u64,
     n_failed: u64,
     n_failed_in_a_row: u32,
+    /// The calls of `explain_wait` since the last launch that found no task running.
+    n_idle_checks: u32,
 }
 
 struct RunningTask<T> {
@@ -112,6 +114,7 @@ impl<T: Message> TaskQueue<T> {
             n_finished: 0,
             n_failed: 0,
             n_failed_in_a_row: 0,
+            n_idle_checks: 0,
         }
     }
 
@@ -184,6 +187,7 @@ impl<T: Message> TaskQueue<T> {
         let new = PooledExecutor { cpus, n_tasks: 0, has_started: false };
         pool.executors.entry(executor_id.clone()).or_insert(new).n_tasks += 1;
         self.n_launched += 1;
+        self.n_idle_checks = 0;
         let name = format!("{}-{}", self.name, self.n_launched);
         let running = RunningTask { item, agent: offer.agent_id.clone(), executor: executor_id.clone() };
         self.running.insert(name.clone().into(), running);
@@ -314,6 +318,20 @@ impl<T: Message> TaskQueue<T> {
     /// Returns the number of items without a task. The scheduler needs offers unless it is 0.
     pub fn n_waiting(&self) -> usize {
         self.waiting.len()
+    }
+
+    /// Returns a message for the user, once, if items wait and no task has run since the previous call. Call this periodically,
+    /// for example in [`Scheduler::reconcile`](crate::Scheduler::reconcile).
+    pub fn explain_wait(&mut self) -> Option<String> {
+        let is_idle = self.running.is_empty() && !self.waiting.is_empty();
+        self.n_idle_checks = if is_idle { self.n_idle_checks.saturating_add(1) } else { 0 };
+        (self.n_idle_checks == 2).then(|| {
+            format!(
+                "waiting for an agent with {:.3} cpus and {} MB that are free and unreserved; see `mesos agents`",
+                EXECUTOR_CPUS_MIN + TASK_CPUS,
+                self.executor_mem_mb + TASK_MEM_MB
+            )
+        })
     }
 
     /// Returns whether items wait while an agent has no executor, or an executor's queue is at most half full. That is the time
@@ -448,6 +466,18 @@ mod tests {
     fn a_small_agent_gets_a_small_executor_or_none() {
         let offers = [offer("a", 0.5, 100), offer("b", 0.02, 100), offer("c", 2.0, 30)];
         assert_eq!(assigned(&mut queue(3, 2), &offers), [vec![2], vec![], vec![]]);
+    }
+
+    #[test]
+    fn a_wait_for_resources_is_explained_once() {
+        let mut queue = queue(1, 1);
+        assigned(&mut queue, &[offer("a", 2.0, 64)]);
+        let messages = [(); 3].map(|()| queue.explain_wait());
+        assert!(
+            matches!(&messages, [None, Some(it), None] if it.contains("0.051 cpus and 65 MB")),
+            "{messages:?}"
+        );
+        assert_eq!(assigned(&mut queue, &[offer("a", 0.051, 65)]), [[1]]);
     }
 
     #[test]

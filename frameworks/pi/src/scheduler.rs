@@ -75,6 +75,9 @@ impl Scheduler for PiScheduler {
     /// A launch can be lost on its way, for example in a master failover. Only reconciliation reveals that.
     fn reconcile(&mut self, calls: &mut Calls) {
         calls.reconcile_tasks(self.queue.running_tasks());
+        if let Some(why) = self.queue.explain_wait() {
+            self.progress.note(&why);
+        }
     }
 
     fn disconnected(&mut self, _: &mut Calls) {
