@@ -85,6 +85,11 @@ fn parse() -> Result<cli::Command, Failure> {
     };
     let given = match given.get(1).and_then(|name| command.find_subcommand(name)) {
         Some(subcommand) => {
+            if matches!(subcommand.get_name(), "agent" | "master") {
+                for warning in args::misspelt_variables(subcommand, variables().map(|(name, _)| name)) {
+                    mesos_api::try_eprintln!("mesos: warning: {warning}");
+                }
+            }
             let flags = args::normalize(subcommand, &given[2..], variables()).map_err(|error| {
                 Failure::Usage(command.error(clap::error::ErrorKind::InvalidValue, error))
             })?;

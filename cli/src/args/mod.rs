@@ -14,6 +14,7 @@ use apache::ApacheFlags;
 pub(crate) use apache::with_reasons;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use combinations::{IneffectiveFlag, Invocation};
+use mesos_services::definition::nearest_match;
 use verbs::VerbError;
 pub(crate) use verbs::without_list;
 
@@ -182,6 +183,22 @@ pub(crate) fn normalize(
         out.insert(0, ignored);
     }
     Ok(out)
+}
+
+/// Returns a warning for each of the environment's variables that `daemon` ignores although it resembles one of its flags.
+/// Other unknown variables may be meant for other programs.
+pub(crate) fn misspelt_variables(daemon: &Command, names: impl Iterator<Item = String>) -> Vec<String> {
+    let (flags, mut apache) = (flags(daemon), ApacheFlags::of(daemon.get_name()));
+    let warning = |variable: String| {
+        let name = underscored(variable.to_ascii_lowercase().strip_prefix("mesos_")?);
+        // A shell may set MESOS_MASTER for the client commands.
+        if name == "master" || flags.contains_key(&name) || apache.take(&name, None) != Ok(false) {
+            return None;
+        }
+        let flag = nearest_match(&name, flags.keys().map(String::as_str))?.to_ascii_uppercase();
+        Some(format!("{variable} is ignored, because there is no such flag; did you mean MESOS_{flag}?"))
+    };
+    names.filter_map(warning).collect()
 }
 
 /// Returns the index of the first positional argument.
@@ -401,6 +418,23 @@ mod tests {
         let env = [("MESOS_WORK_DIR", "/env"), ("MESOS_UNKNOWN", "1"), ("HOME", "/h"), ("mesos_quiet", "0")];
         assert_eq!(check(&["--port=1"], &env).unwrap(), ["--work_dir=/env", "--quiet=false", "--port=1"]);
         assert_eq!(check(&["--work_dir=/cli"], &env[..1]).unwrap(), ["--work_dir=/cli"]);
+    }
+
+    #[test]
+    fn only_a_variable_that_resembles_a_flag_is_reported() {
+        let mesos = crate::cli::command();
+        let names =
+            ["MESOS_WORKDIR", "MESOS_WORK_DIR", "MESOS_MASTER", "MESOS_CONTEXT", "MESOS_MODULES", "PORT"];
+        for daemon in ["master", "agent"] {
+            let warnings = misspelt_variables(
+                mesos.find_subcommand(daemon).unwrap(),
+                names.into_iter().map(str::to_owned),
+            );
+            assert_eq!(
+                warnings,
+                ["MESOS_WORKDIR is ignored, because there is no such flag; did you mean MESOS_WORK_DIR?"]
+            );
+        }
     }
 
     #[test]
