@@ -181,6 +181,7 @@ impl Services {
         {
             services.entry(id).or_insert(service);
         }
+        self.drop_unawaited_failures(&mut services, request);
         let change = |(id, new): (&PathId, &Option<Service>)| {
             // An action inherited from a cancelled deployment may have started already, but its dependents
             // must still wait for it.
@@ -320,6 +321,34 @@ impl Services {
             Some((action.id.clone(), (action.kind != ActionKind::Stop).then(|| Service::clone(service))))
         });
         left.collect()
+    }
+
+    /// Removes the inherited steps of failed migrations that no service depends on any longer. They would never finish.
+    fn drop_unawaited_failures(&self, services: &mut BTreeMap<PathId, Option<Service>>, request: &Request) {
+        let has_failed = |it: &ManagedService| {
+            it.exits.must_complete
+                && it.has_given_up()
+                && it.enforced == it.latest()
+                && it.instances.is_empty()
+        };
+        let inherited =
+            services.iter().filter(|(id, new)| new.is_some() && !request.services.contains_key(*id));
+        let failed = inherited.map(|(id, _)| id).filter(|id| self.all.get(*id).is_some_and(has_failed));
+        let mut unawaited: Vec<_> = failed.cloned().collect();
+        if unawaited.is_empty() {
+            return;
+        }
+        let changed = services.iter().filter_map(|(id, new)| Some((id, new.as_ref()?)));
+        // The services that depend on a deleted service still wait for that service's dependencies.
+        let only_deletes = changed.clone().all(|(id, _)| unawaited.contains(id));
+        let unchanged = self
+            .all
+            .iter()
+            .filter(|(id, _)| services.get(*id).is_none_or(|new| new.is_none() && !only_deletes));
+        for (id, service) in changed.chain(unchanged.map(|(id, it)| (id, &**it.service()))) {
+            unawaited.retain(|failed| !self.depends_on(id, service, failed, request));
+        }
+        services.retain(|id, _| !unawaited.contains(id));
     }
 
     /// Classifies the change that a new definition causes. Returns `None` if there is nothing to do.

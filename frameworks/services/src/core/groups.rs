@@ -222,4 +222,15 @@ impl Services {
         let of_groups = of_groups.filter(|need| !id.is_within(need));
         own.chain(of_groups.cloned()).collect()
     }
+
+    /// Returns whether the service `id` depends directly on the service `other`, or on one of its groups.
+    pub(super) fn depends_on(
+        &self,
+        id: &PathId,
+        service: &Service,
+        other: &PathId,
+        request: &Request,
+    ) -> bool {
+        id != other && self.effective_dependencies(id, service, request).iter().any(|it| other.is_within(it))
+    }
 }

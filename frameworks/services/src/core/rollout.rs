@@ -401,9 +401,12 @@ impl Services {
         let later = self.deployments.iter().flat_map(Deployment::later_actions);
         let stopping: BTreeSet<_> = later.filter(|it| it.kind == ActionKind::Stop).map(|it| &it.id).collect();
         self.blocked().into_iter().find(|(blocked, failed)| {
-            request.services.get(*failed).is_some_and(stops)
-                && !request.services.contains_key(*blocked)
-                && !stopping.contains(blocked)
+            let still_waits = match request.services.get(*blocked) {
+                Some(Some(new)) => new.instances() > 0 && self.depends_on(blocked, new, failed, request),
+                Some(None) => false,
+                None => !stopping.contains(blocked),
+            };
+            still_waits && request.services.get(*failed).is_some_and(stops)
         })
     }
 

@@ -249,6 +249,59 @@ fn a_failed_migration_blocks_the_upgrade_of_its_dependent_until_it_is_corrected(
     }
 }
 
+/// Returns a cluster in which `/web` waits for `/init`, which has failed.
+fn cluster_with_failed_migration() -> ServicesFixture {
+    let mut world = cluster();
+    world.update(json!([app("/init", 1, json!({"restart": "no"})), dependent("completed")]), false).unwrap();
+    world.settle();
+    exit_newest(&mut world, TaskState::TaskFailed);
+    world.settle();
+    world
+}
+
+#[test]
+fn a_deployment_finishes_beside_a_failed_migration_that_nothing_depends_on() {
+    let mut world = cluster_with_failed_migration();
+    world.update(json!([app("/web", 1, json!({}))]), true).unwrap();
+    batch(&mut world, "abc");
+    world.settle();
+    assert_eq!((world.commands(), world.services.deployments.len()), (vec!["/web"], 0));
+    assert!(world.services.all[&id("/init")].has_given_up());
+    assert!(matches!(world.update(json!([dependent("completed")]), false), Err(ChangeError::Invalid(_))));
+}
+
+#[test]
+fn deleting_a_blocked_service_does_not_release_its_dependents() {
+    let mut world = cluster();
+    let mut proxy = app("/proxy", 1, json!({}));
+    proxy["dependencies"] = json!(["/web"]);
+    world
+        .update(json!([app("/init", 1, json!({"restart": "no"})), dependent("completed"), proxy]), false)
+        .unwrap();
+    world.settle();
+    exit_newest(&mut world, TaskState::TaskFailed);
+    for (name, n_deployments) in [("/web", 1), ("/proxy", 0)] {
+        let request = Request { services: [(id(name), None)].into(), force: true, ..Request::default() };
+        world.services.update(request, name.to_owned(), world.now).unwrap();
+        batch(&mut world, "abc");
+        world.settle();
+        assert_eq!((world.tasks.len(), world.services.deployments.len()), (0, n_deployments), "{name}");
+    }
+}
+
+#[test]
+fn stopping_a_failed_migration_releases_a_dependent_that_the_same_request_changes() {
+    let world = cluster_with_failed_migration();
+    let service = |id_text| Service::clone(world.services.all[&id(id_text)].service());
+    // Unlike the definition of /web, that of /init has no dependencies.
+    for (web, is_released) in [(Some(service("/web")), true), (Some(service("/init")), false), (None, false)]
+    {
+        let request =
+            Request { services: [(id("/init"), None), (id("/web"), web)].into(), ..Request::default() };
+        assert_eq!(world.services.released_by(&request).is_some(), is_released);
+    }
+}
+
 #[test]
 fn a_rollback_neither_waits_for_a_failed_migration_nor_runs_it_again() {
     let fail = |world: &mut ServicesFixture, command: &str| {
