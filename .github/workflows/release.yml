@@ -22,7 +22,8 @@ jobs:
       - uses: actions/checkout@v4
       - name: Check that the tag names the version
         run: test "$GITHUB_REF_NAME" = "v$(cargo pkgid --package mesos | sed 's/.*[#@]//')"
-      - run: apt-get update && apt-get install -y --no-install-recommends rpm
+      - run: apt-get update
+      - run: apt-get install -y build-essential rpm
       - run: cargo xtask release
       - name: Run the static binary and the package
         run: |
