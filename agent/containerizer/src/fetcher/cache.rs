@@ -1,8 +1,8 @@
 //! The fetcher cache, which downloads a URI once for all containers that use it.
 //!
 //! Entries are per user, so no user gets a file that they could not fetch themselves. Containers copy from
-//! the cache, so they cannot modify each other's files. Only a driver's shipped program is hard-linked, and only outside a
-//! managed cluster. The cache is cleared when the agent starts.
+//! the cache, so they cannot modify each other's files. Only a driver's shipped program is hard-linked, and only if the
+//! fetcher has no root filesystem of its own. The cache is cleared when the agent starts.
 //!
 //! An archive that a second container asks for is also extracted into the cache, so that it is not decompressed for each
 //! container. Extracted archives use only the space that downloads leave free.
