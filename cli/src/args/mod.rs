@@ -195,7 +195,9 @@ pub(crate) fn misspelt_variables(daemon: &Command, names: impl Iterator<Item = S
         if name == "master" || flags.contains_key(&name) || apache.take(&name, None) != Ok(false) {
             return None;
         }
-        let flag = nearest_match(&name, flags.keys().map(String::as_str))?.to_ascii_uppercase();
+        // The prefix of a much longer flag, such as MESOS_USER, is no typo.
+        let similar = flags.keys().map(String::as_str).filter(|flag| flag.len().abs_diff(name.len()) <= 2);
+        let flag = nearest_match(&name, similar)?.to_ascii_uppercase();
         Some(format!("{variable} is ignored, because there is no such flag; did you mean MESOS_{flag}?"))
     };
     names.filter_map(warning).collect()
@@ -424,7 +426,7 @@ mod tests {
     fn only_a_variable_that_resembles_a_flag_is_reported() {
         let mesos = crate::cli::command();
         let names =
-            ["MESOS_WORKDIR", "MESOS_WORK_DIR", "MESOS_MASTER", "MESOS_CONTEXT", "MESOS_MODULES", "PORT"];
+            ["MESOS_WORKDIR", "MESOS_WORK_DIR", "MESOS_MASTER", "MESOS_USER", "MESOS_MODULES", "PORT"];
         for daemon in ["master", "agent"] {
             let warnings = misspelt_variables(
                 mesos.find_subcommand(daemon).unwrap(),
