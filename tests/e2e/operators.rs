@@ -106,9 +106,14 @@ fn operator_tears_down_a_framework_and_starts_maintenance() {
     assert_eq!(code, 0, "{said}");
     let output = mesos(&cluster, "maintenance").1;
     assert!(output.contains("planned"), "{output:?}");
-    let (code, said) = mesos(&cluster, "agents drain S0 --yes");
-    assert_eq!(code, 6, "{said}");
-    assert!(said.contains("mesos maintenance start"), "{said}");
+    for command in ["agents drain S0 --dry_run", "agents drain S0 --yes"] {
+        let (code, said) = mesos(&cluster, command);
+        assert_eq!(code, 6, "{said}");
+        assert!(
+            said.contains("mesos maintenance cancel") && said.contains("mesos maintenance start"),
+            "{said}"
+        );
+    }
     let (code, said) = mesos(&cluster, "maintenance start S0 --yes");
     assert_eq!(code, 0, "{said}");
     let output = mesos(&cluster, "maintenance").1;

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args, Subcommand};
-use mesos_api::error::ErrorCode;
 use mesos_api::protobuf;
 use mesos_api::v1::AgentId;
 use mesos_api::v1::master::call;
@@ -80,6 +79,7 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
     match change {
         AgentsCommand::Drain { agents: named, grace, gone, wait } => {
             let (client, agents) = named.flags.agents(&named.names)?;
+            super::maintenance::check_drainable(&client, &agents)?;
             let n_tasks: f64 = agents.iter().map(|agent| agent.tasks).sum();
             let has_tasks = agents.iter().any(Agent::may_have_tasks);
             let get = if n_tasks == 1.0 { "gets" } else { "get" };
@@ -105,18 +105,13 @@ pub(crate) fn run(flags: AgentsFlags) -> anyhow::Result<ExitCode> {
                 seconds: grace.as_secs().try_into().unwrap_or(i64::MAX),
                 nanos: grace.subsec_nanos().cast_signed(),
             });
-            for Agent { id, host, .. } in &agents {
+            for Agent { id, .. } in &agents {
                 let drain = call::DrainAgent {
                     agent_id: id.as_str().into(),
                     max_grace_period,
                     mark_gone: Some(gone),
                 };
-                // Adds a hint to the error for a machine in the maintenance schedule, which cannot be
-                // drained.
-                client.call_with_hint(drain, |code| {
-                    (code == ErrorCode::InMaintenance)
-                        .then(|| format!("`mesos maintenance start {host}` kills its tasks"))
-                })?;
+                client.call(drain)?;
             }
             lost.iter().for_each(|loss| eprintln!("{loss}"));
             impact.warn(&agents);

@@ -214,18 +214,41 @@ fn without(client: &Client, machines: &[MachineId]) -> anyhow::Result<Vec<Window
     Ok(windows)
 }
 
+/// Returns the machine ID of each agent.
+fn machines_of(client: &Client, agents: &[Agent]) -> anyhow::Result<Vec<MachineId>> {
+    let all = client.agents()?;
+    let machine = |agent: &Agent| {
+        let pid = all.iter().find(|it| has_id(it, &agent.id)).map_or("", |it| it.pid());
+        let address = pid.rsplit_once('@').map_or("", |(_, address)| address);
+        let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip);
+        MachineId { hostname: Some(agent.host.clone()), ip: Some(ip.to_owned()) }
+    };
+    Ok(agents.iter().map(machine).collect())
+}
+
+/// Fails if the machine of one of the agents is in the schedule, because the master refuses to drain such an agent.
+pub(super) fn check_drainable(client: &Client, agents: &[Agent]) -> anyhow::Result<()> {
+    let scheduled: Vec<_> = windows(client)?.into_iter().flat_map(|window| window.machine_ids).collect();
+    if scheduled.is_empty() {
+        return Ok(());
+    }
+    let mut machines = agents.iter().zip(machines_of(client, agents)?);
+    let Some((Agent { host, .. }, _)) = machines.find(|(_, it)| scheduled.iter().any(|id| is_same(id, it)))
+    else {
+        return Ok(());
+    };
+    let why = format!(
+        "nothing was changed: {host} cannot be drained while it has a maintenance window. Run `mesos maintenance cancel {host}` first, \
+         or `mesos maintenance start {host}`, which kills its tasks and ends its agent ID"
+    );
+    Err(CommandError::Conflict(why).into())
+}
+
 impl Hosts {
     /// Resolves the hosts to registered agents and their machine IDs.
     fn find(&self) -> anyhow::Result<(Client, Vec<Agent>, Vec<MachineId>)> {
         let (client, agents) = self.flags.agents(&self.hosts)?;
-        let all = client.agents()?;
-        let machine = |agent: &Agent| {
-            let pid = all.iter().find(|it| has_id(it, &agent.id)).map_or("", |it| it.pid());
-            let address = pid.rsplit_once('@').map_or("", |(_, address)| address);
-            let ip = address.rsplit_once(':').map_or("", |(ip, _)| ip);
-            MachineId { hostname: Some(agent.host.clone()), ip: Some(ip.to_owned()) }
-        };
-        let machines = agents.iter().map(machine).collect();
+        let machines = machines_of(&client, &agents)?;
         Ok((client, agents, machines))
     }
 
