@@ -139,6 +139,12 @@ impl From<ChangeError> for ApiError {
             ChangeError::NoServicePort => {
                 ApiError::new(422, "No service port is free between 10000 and 20000")
             }
+            ChangeError::DependencyDown(id) => ApiError::new(
+                409,
+                format!(
+                    "{id} is down, or its agent is disconnected; see `mesos why app:{id}`, and deploy again when it runs"
+                ),
+            ),
             ChangeError::Invalid(invalid) => invalid.into(),
         }
     }

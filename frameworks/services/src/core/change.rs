@@ -28,6 +28,8 @@ pub(crate) enum ChangeError {
     Order(OrderError),
     TooManyDeployments,
     NoServicePort,
+    /// A one-off service depends on this service, which is down and is not part of the change.
+    DependencyDown(PathId),
     Invalid(Invalid),
 }
 
@@ -196,6 +198,7 @@ impl Services {
                 (service, changes.get(id))
             {
                 self.check_conditions(service, &services, &changes).map_err(ChangeError::Invalid)?;
+                self.check_running_dependencies(service, &changes)?;
             }
         }
         let steps = match self.order(&services, &changes, request) {

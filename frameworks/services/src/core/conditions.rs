@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::deployment::{ActionKind, ServiceChange};
-use super::{Action, Deployment, ManagedService, Services};
+use super::{Action, ChangeError, Deployment, ManagedService, Services};
 use crate::definition::extensions::lifecycle::{DependencyCondition, Restart};
 use crate::definition::{Invalid, PathId, Service};
 
@@ -90,16 +90,16 @@ impl Services {
             };
             return Err(Invalid::value("/extensions/lifecycle/conditions", format!("{id} {why}")));
         }
-        self.check_running_dependencies(service, changes)
+        Ok(())
     }
 
     /// Rejects a service that runs to completion, such as a migration, while a dependency outside this change is down. A
     /// deployment waits only for the services that it changes, and nothing would repeat the failed run.
-    fn check_running_dependencies(
+    pub(super) fn check_running_dependencies(
         &self,
         service: &Service,
         changes: &BTreeMap<PathId, (ServiceChange, bool)>,
-    ) -> Result<(), Invalid> {
+    ) -> Result<(), ChangeError> {
         let lifecycle = &service.extensions().lifecycle;
         if lifecycle.restart != Restart::No || lifecycle.schedule.is_some() || service.instances() == 0 {
             return Ok(());
@@ -111,10 +111,7 @@ impl Services {
             *condition == DependencyCondition::Healthy && !changes.contains_key(id)
         });
         match unchanged.find(|(id, _)| self.all.get(id).is_some_and(is_down)) {
-            Some((id, _)) => Err(Invalid::value(
-                "/dependencies",
-                format!("{id} is down; see `mesos why app:{id}`, and deploy again when it runs"),
-            )),
+            Some((id, _)) => Err(ChangeError::DependencyDown(id)),
             None => Ok(()),
         }
     }

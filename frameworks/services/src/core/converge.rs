@@ -7,7 +7,7 @@ use super::managed::OfferStats;
 use super::replace::{self, Counts, Limits};
 use super::rollout::Hold;
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
-use crate::definition::PathId;
+use crate::definition::{PathId, UpgradeStrategy};
 
 /// Seconds that a new version waits for a fixed host port before an old instance frees it. Longer than the offer filter.
 const PORT_WAIT_SECS: u64 = 6;
@@ -122,7 +122,15 @@ impl ManagedService {
     fn limits(&self, wanted: usize) -> Limits {
         let service = self.enforced();
         let parallelism = service.extensions().update.map_or(0, |it| it.parallelism);
-        Limits::new(wanted, service.upgrade_strategy(), parallelism, service.stops_first())
+        Limits::new(wanted, self.strategy(), parallelism, service.stops_first())
+    }
+
+    /// A service whose completion is awaited always stops first, because two runs of a migration must not overlap.
+    fn strategy(&self) -> UpgradeStrategy {
+        match self.exits.must_complete {
+            true => UpgradeStrategy { minimum_health_capacity: 0.0, maximum_over_capacity: 0.0 },
+            false => self.enforced().upgrade_strategy(),
+        }
     }
 
     /// Selects `n` instances that satisfy `may`. The instances that contribute least to the capacity come first.
@@ -161,7 +169,7 @@ impl ManagedService {
     fn maintain(&self, wanted: usize, is_member: impl Fn(&Instance) -> bool) -> Actions {
         let mut limits = self.limits(wanted);
         // Start first, unless the strategy forbids extra instances, as for a program that must not run twice.
-        if self.enforced().upgrade_strategy().maximum_over_capacity > 0.0 {
+        if self.strategy().maximum_over_capacity > 0.0 {
             limits.keep = wanted;
         }
         self.step(limits, 0, &|it| self.classify(it, it.is_evicted).filter(|_| is_member(it)))

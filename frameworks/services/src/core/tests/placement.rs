@@ -187,7 +187,7 @@ fn a_migration_is_refused_while_its_unchanged_database_is_down() {
     let mut migration = app("/migrate", 1, json!({"restart": "no"}));
     migration["dependencies"] = json!(["/db"]);
     world.update(json!([app("/db", 1, json!({}))]), false).unwrap();
-    assert!(matches!(world.update(json!([migration]), false), Err(ChangeError::Invalid(_))));
+    assert!(matches!(world.update(json!([migration]), false), Err(ChangeError::DependencyDown(_))));
     world.settle();
     world.update(json!([migration]), false).unwrap();
 }
@@ -219,6 +219,21 @@ fn a_changed_migration_is_awaited_and_its_old_version_never_runs_again() {
     world.send_status(&task, TaskState::TaskFailed);
     world.settle();
     assert_eq!(world.commands(), ["/web"]);
+}
+
+#[test]
+fn a_changed_migration_starts_only_after_the_running_one_has_terminated() {
+    let mut world = cluster();
+    let mut init = app("/init", 1, json!({"restart": "no"}));
+    world.update(json!([init, dependent("completed")]), false).unwrap();
+    world.settle();
+    let first = world.tasks.keys().next().unwrap().clone();
+    init["cmd"] = json!("v2");
+    world.update(json!([init]), true).unwrap();
+    batch(&mut world, "abc");
+    assert_eq!(Vec::from_iter(world.tasks.keys()), [&first]);
+    world.settle();
+    assert_eq!(world.commands(), ["v2"]);
 }
 
 #[test]
