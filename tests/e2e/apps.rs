@@ -423,6 +423,35 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
 }
 
 #[test]
+fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
+    let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
+    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let directory = tempfile::tempdir().unwrap();
+    let deploy = |migration: &str, server: &str, code| {
+        let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
+        let services =
+            json!({"migrate": {"command": migration}, "server": {"command": server, "depends_on": needs}});
+        std::fs::write(
+            directory.path().join("compose.yaml"),
+            json!({"name": "s", "services": services}).to_string(),
+        )
+        .unwrap();
+        apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], code, "/s/migrate");
+    };
+    let get =
+        |name: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/apps/s/{name}"))["app"].take();
+    deploy("true", "exec sleep 1001", 0);
+    let (version, before) = (get("migrate")["version"].take(), get("server"));
+    deploy("exit 1", "exec sleep 1002", 1);
+    eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
+
+    apps.check(&["apps", "rollback", "/s/migrate", version.as_str().unwrap(), "--yes"], 0, "~ /s/server");
+    let after = get("server");
+    assert!(after.to_string().contains("sleep 1001") && !after.to_string().contains("sleep 1002"), "{after}");
+    assert_eq!(after["tasks"][0]["id"].as_str().unwrap(), before["tasks"][0]["id"]);
+}
+
+#[test]
 fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
     let cluster = Local::start(&[
         "--isolation=posix/cpu",

@@ -27,6 +27,7 @@ pub(crate) mod schedule;
 mod show;
 pub(crate) mod why;
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -298,13 +299,42 @@ fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow
         None => {
             let healthy = rollout::status(&services, id)?.and_then(|it| it.rollback_version);
             let why = format!(
-                "no earlier version of {id} is known to be healthy; name one from `mesos apps show {id}`"
+                "no earlier version of {id} is known to be healthy; name one from `mesos apps show {id}`. An earlier version of a one-off service runs again"
             );
             healthy.ok_or(CommandError::Conflict(why))?.to_string()
         }
     };
-    let earlier = definition(&services.get(&subresource(&app, &format!("versions/{version}")))?)?;
-    let plan = plan(id, definition(&app)?, &earlier)?;
+    let (mut running, mut wanted) = (BTreeMap::new(), BTreeMap::new());
+    let mut restore = |app: &Value, version: &str| -> anyhow::Result<()> {
+        let earlier = definition(&services.get(&subresource(app, &format!("versions/{version}")))?)?;
+        running.insert(self::id(app).to_owned(), definition(app)?);
+        wanted.insert(self::id(app).to_owned(), earlier);
+        Ok(())
+    };
+    restore(&app, &version)?;
+    // The changes that wait for this app may rely on its failed version, so they are dropped, as in an automatic rollback.
+    let blocked = match list::rows(&services, "state:blocked") {
+        // Marathon itself has no views.
+        Err(error) if api::is_missing(&error) => Vec::new(),
+        rows => rows?,
+    };
+    for row in blocked.iter().filter(|row| row.blocked_by.as_deref() == Some(id)) {
+        let waiting = services.find_app_or_pod(&row.id)?;
+        let healthy = rollout::status(&services, &row.id)?.and_then(|it| it.healthy_versions.last().copied());
+        // Pods are changed in separate requests, between which the deployment could continue.
+        match healthy.filter(|_| !is_pod(&waiting) && !is_pod(&app)) {
+            Some(version) => restore(&waiting, &version.to_string())?,
+            None if go.force => {}
+            None => {
+                let why = format!(
+                    "nothing was changed: {0} waits for {id}, and would be deployed with its old version. Remove {0} first, or pass --force",
+                    row.id
+                );
+                return Err(CommandError::Conflict(why).into());
+            }
+        }
+    }
+    let plan = Plan::new(&running, wanted, &Default::default());
     // A rollback usually targets a deployment that is still in progress.
     let go = DeploymentFlags { force: true, ..go.clone() };
     super::deploy::apply_plan(&plan, &services, &go)

@@ -130,6 +130,10 @@ impl Plan {
         self.steps.iter().filter(|step| matches!(step.kind, StepKind::Unchanged)).map(|step| &*step.id)
     }
 
+    pub(crate) fn contains(&self, id: &str) -> bool {
+        self.steps.iter().any(|step| step.id == id)
+    }
+
     pub(crate) fn is_new(&self, id: &str) -> bool {
         self.steps.iter().any(|step| step.id == id && matches!(step.kind, StepKind::New(_)))
     }

@@ -231,15 +231,17 @@ fn confirm_plan(
     services: &Services,
     go: &DeploymentFlags,
 ) -> anyhow::Result<()> {
-    if plan.unchanged().next().is_some() {
-        // Marathon itself has no views.
-        for row in super::apps::list::rows(services, "state:blocked").unwrap_or_default() {
-            if let Some(failed) = row.blocked_by.filter(|_| plan.unchanged().any(|id| id == row.id)) {
-                eprintln!(
-                    "warning: {}: an earlier change is pending, and is applied once {failed} succeeds",
-                    row.id
-                );
-            }
+    // Marathon itself has no views.
+    for row in super::apps::list::rows(services, "state:blocked").unwrap_or_default() {
+        let is_pending = |failed: &String| match plan.contains(&row.id) {
+            true => plan.unchanged().any(|id| id == row.id),
+            false => plan.contains(failed),
+        };
+        if let Some(failed) = row.blocked_by.clone().filter(is_pending) {
+            eprintln!(
+                "warning: {}: an earlier change is pending, and is applied once {failed} succeeds",
+                row.id
+            );
         }
     }
     if plan.unchanged().count() == plan.steps.len() {
