@@ -4,6 +4,7 @@ use std::sync::{LazyLock, OnceLock};
 
 use libprocess::Tls;
 use libprocess::tls::TlsError;
+use mesos_api::error::ErrorCode;
 use mesos_auth::token::unverified_subject;
 use mesos_auth::{Account, AccountToken};
 use mesos_client::HttpClient;
@@ -35,6 +36,11 @@ pub(crate) fn use_tls(tls: Tls) -> Result<(), TlsError> {
 /// Returns the TLS configuration, for this process's libprocess nodes.
 pub(crate) fn tls() -> Option<&'static Tls> {
     TLS.get().map(|(tls, _)| tls)
+}
+
+/// Returns whether a failed request may have changed something, so that it must not be repeated.
+pub(crate) fn may_have_changed(method: &str, response: &Response) -> bool {
+    method != "GET" && response.code() == ErrorCode::Interrupted
 }
 
 /// Returns the URL scheme of the cluster.

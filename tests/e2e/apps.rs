@@ -1,7 +1,7 @@
 //! The app commands end to end: run, upgrade, deploy from files, `why`, and service discovery.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{TcpStream, UdpSocket};
+use std::net::{TcpListener, TcpStream, UdpSocket};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -449,6 +449,30 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     let after = get("server");
     assert!(after.to_string().contains("sleep 1001") && !after.to_string().contains("sleep 1002"), "{after}");
     assert_eq!(after["tasks"][0]["id"].as_str().unwrap(), before["tasks"][0]["id"]);
+}
+
+#[test]
+fn a_change_is_repeated_only_while_it_has_had_no_effect() {
+    let scheduler = TcpListener::bind("127.0.0.1:0").unwrap();
+    let at = scheduler.local_addr().unwrap();
+    let responder = std::thread::spawn(move || {
+        for code in ["Unavailable", "Interrupted"] {
+            let mut stream = scheduler.accept().unwrap().0;
+            let n_lines =
+                BufReader::new(&stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).count();
+            assert!(n_lines > 0);
+            let headers =
+                format!("Mesos-Error-Code: {code}\r\nConnection: close\r\nContent-Length: {}", code.len());
+            write!(stream, "HTTP/1.1 503 Service Unavailable\r\n{headers}\r\n\r\n{code}").unwrap();
+            // Closing with an unread body would reset the connection.
+            let _ = std::io::copy(&mut stream, &mut std::io::sink());
+        }
+    });
+    let flags = [format!("--master={at}"), format!("--service={at}")];
+    let mut run = mesos_testkit::mesos();
+    let (code, said) = capture(run.args(["run", "/web"]).args(flags).args(["--", "true"])).into_trimmed();
+    assert!(code == 5 && said.ends_with("Interrupted"), "{code}: {said}");
+    responder.join().unwrap();
 }
 
 #[test]

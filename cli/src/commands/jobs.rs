@@ -407,7 +407,7 @@ impl JobsClient {
         let end = Instant::now() + STARTUP_TIMEOUT;
         let Response { status, body, .. } = loop {
             let answer = http::send(&self.0, method, &format!("{}{path}", self.1), body)?;
-            if answer.status != 503 || Instant::now() > end {
+            if answer.status != 503 || http::may_have_changed(method, &answer) || Instant::now() > end {
                 break crate::client::known(answer)?;
             }
             std::thread::sleep(RETRY_INTERVAL);

@@ -34,6 +34,8 @@ pub enum ErrorCode {
     NoLeader,
     /// The leader is still recovering the registry (503). The request had no effect.
     Recovering,
+    /// The scheduler stopped before it responded (503). A change may have been applied, so it is not safe to repeat.
+    Interrupted,
     /// Any other 503. The request may have had an effect.
     Unavailable,
     /// Any other status.

@@ -129,6 +129,9 @@ impl Services {
             409 => CommandError::Conflict(why).into(),
             403 => crate::client::forbidden(why).into(),
             404 => CommandError::NotFound(why).into(),
+            503 if http::may_have_changed(method, &response) => {
+                CommandError::SchedulerUnreachable(why).into()
+            }
             503 => CommandError::Starting(why).into(),
             _ => anyhow::anyhow!("{why}"),
         })

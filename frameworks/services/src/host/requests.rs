@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Future, Pid, Process, Promise, Time};
+use mesos_api::error::ErrorCode;
 use mesos_auth::Permissions;
 use mesos_driver::{SchedulerCalls, SchedulerProcess};
 
@@ -77,7 +78,8 @@ impl<S: Hosted> Host<S> {
         match &self.scheduler {
             Some(scheduler) => {
                 let answer = dispatch_request(scheduler, path, request, permissions).outcome();
-                promise.follow(answer.map(|answer| answer.unwrap_or_else(|_| unavailable(LOST))));
+                let lost = |_| unavailable(LOST).header(ErrorCode::HEADER, &ErrorCode::Interrupted.name());
+                promise.follow(answer.map(move |answer| answer.unwrap_or_else(lost)));
             }
             None if self.cluster().is_some() && ctx.now() < until => {
                 ctx.delay(START_WAIT / 100, move |host, ctx| {
