@@ -28,8 +28,9 @@ impl Authenticator for ProxyAuthenticator {
 struct TeamAuthorizer;
 
 impl Authorizer for TeamAuthorizer {
-    fn allows(&self, client: Option<&str>, action: Action, role: Option<&str>) -> Option<bool> {
-        (action == Action::UpdateWeight).then(|| role.is_some() && client == role)
+    fn allows(&self, client: Option<&str>, action: Action, object: Option<&str>) -> Option<bool> {
+        // The object of this action is a role.
+        (action == Action::UpdateWeight).then(|| object.is_some() && client == object)
     }
 }
 

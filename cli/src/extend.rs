@@ -1,5 +1,6 @@
 //! Builder for a custom `mesos` binary with hooks, extra actors and pluggable policies.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
@@ -10,6 +11,11 @@ use mesos_api::hooks::{Hook, Hooks};
 use mesos_api::parts::Extensions;
 use mesos_auth::extend::{Authenticator, Authorizer};
 use mesos_auth::flags::HttpFlags;
+
+use crate::output_file::write_durably;
+
+/// The file that marks the work directory of a daemon with a custom authorizer.
+const AUTHORIZER_MARKER: &str = "custom-authorizer";
 
 /// The `mesos` command, extensible with custom components. See the [guide](crate).
 #[derive(Clone, Default)]
@@ -115,6 +121,32 @@ impl Mesos {
         flags.own_authorizers = self.authorizers.clone();
     }
 
+    /// Fails if the daemon had a custom authorizer, and this binary has none. It would allow what that authorizer denied.
+    fn check_authorizer(&self, work_dir: &Path) -> anyhow::Result<()> {
+        let marker = work_dir.join(AUTHORIZER_MARKER);
+        anyhow::ensure!(
+            !self.authorizers.is_empty() || !marker.exists(),
+            "this daemon ran with a custom authorizer, which this binary lacks. Start the custom binary, or delete `{}` to do without \
+             the authorizer",
+            marker.display()
+        );
+        Ok(())
+    }
+
+    fn record_authorizer(&self, work_dir: &Path) -> anyhow::Result<()> {
+        let marker = work_dir.join(AUTHORIZER_MARKER);
+        if self.authorizers.is_empty() || marker.exists() {
+            return Ok(());
+        }
+        std::fs::create_dir_all(work_dir)
+            .with_context(|| format!("could not create `{}`", work_dir.display()))?;
+        write_durably(
+            &marker,
+            0o644,
+            "A binary without a custom authorizer does not start in this directory.\n",
+        )
+    }
+
     pub(crate) fn start_master(
         &self,
         node: &Node,
@@ -123,7 +155,10 @@ impl Mesos {
         flags.hooks = self.hooks.clone();
         flags.measure = self.measure.clone();
         self.add_security(&mut flags.security.http);
+        let work_dir = flags.work_dir.clone();
+        work_dir.iter().try_for_each(|it| self.check_authorizer(it))?;
         let master = mesos_master::start(node, flags)?;
+        work_dir.iter().try_for_each(|it| self.record_authorizer(it))?;
         self.beside_masters.iter().try_for_each(|start| start(node, &master))?;
         Ok(master)
     }
@@ -137,7 +172,10 @@ impl Mesos {
         flags.own_isolators = self.isolators.clone();
         flags.own_estimators = self.estimators.clone();
         self.add_security(&mut flags.security.http);
+        let work_dir = flags.work_dir.clone();
+        self.check_authorizer(&work_dir)?;
         let agent = mesos_agent::start(node, flags)?;
+        self.record_authorizer(&work_dir)?;
         self.beside_agents.iter().try_for_each(|start| start(node, &agent))?;
         Ok(agent)
     }

@@ -47,6 +47,13 @@ fn custom_policies_replace_the_built_in_ones() {
     drop(framework);
     agent.signal("-USR1");
     agent.wait(SOON);
+
+    for mut plain in [agent_command(port, dir.path()), master_command(free_port(), dir.path())] {
+        let log = dir.path().join("errors");
+        let status = Daemon::start(plain.stderr(File::create(&log).expect("a log"))).wait(SOON);
+        let errors = fs::read_to_string(&log).expect("a log");
+        assert!(!status.success() && errors.contains("ran with a custom authorizer"), "{errors}");
+    }
 }
 
 #[test]
