@@ -28,11 +28,16 @@ struct Rule {
 }
 
 impl Rules {
-    /// Reads the rules of the ancestors of `directory` within its Git repository.
-    pub(crate) fn above(directory: &Path) -> Result<Rules, ShipError> {
+    /// Reads the rules of the ancestors of `directory` within its Git repository. Before them comes a rule that ignores the
+    /// hidden entries of the directory `home`, where programs keep their tokens.
+    pub(crate) fn above(directory: &Path, home: Option<&Path>) -> Result<Rules, ShipError> {
+        let mut rules = Rules::default();
+        if let Some(home) = home {
+            rules.add(home, "/.*").map_err(ShipError::file("read", home))?;
+        }
         let ancestors: Vec<_> = directory.ancestors().collect();
         let depth = ancestors.iter().position(|it| it.join(".git").exists()).unwrap_or(0);
-        ancestors.iter().skip(1).take(depth).rev().try_fold(Rules::default(), |rules, it| rules.enter(it))
+        ancestors.iter().skip(1).take(depth).rev().try_fold(rules, |rules, it| rules.enter(it))
     }
 
     /// Adds the rules of `directory`.
@@ -97,6 +102,13 @@ fn translate(component: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_hidden_entries_directly_in_the_home_directory_are_ignored() {
+        let rules = Rules::above(Path::new("/no-home"), Some(Path::new("/no-home"))).unwrap();
+        let paths = ["/no-home/.npmrc", "/no-home/a.py", "/no-home/p/.env", "/no-home/.work/a.py"];
+        assert_eq!(paths.map(|it| rules.ignores(Path::new(it), false)), [true, false, false, false]);
+    }
 
     #[test]
     fn patterns_match_as_in_git() {

@@ -97,6 +97,19 @@ fn ignored_files_are_not_listed_or_counted() {
 }
 
 #[test]
+fn credentials_are_never_shipped() {
+    let home = directory(&[
+        (".config/mesos/config.toml", b""),
+        (".mesosignore", b"!.ssh"),
+        (".ssh/id_rsa", b""),
+        ("mesos/login-a/token", b""),
+        ("p/.netrc", b""),
+    ]);
+    let tree = Tree::unignored(home.path(), Path::new("out"), u64::MAX).unwrap();
+    assert!(tree.paths().eq([".config", ".mesosignore", "mesos", "p"].map(Path::new)), "{tree:?}");
+}
+
+#[test]
 fn a_renamed_file_is_deleted_and_an_edited_file_is_not() {
     let root = directory(&[("edited", b"1"), ("old", b"1")]);
     let earlier = Tree::all(root.path()).unwrap();

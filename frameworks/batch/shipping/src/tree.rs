@@ -18,6 +18,18 @@ use crate::{ARCHIVE_BYTES_MAX, ShipError, Versions};
 const TAR_BLOCK_BYTES: u64 = 512;
 /// Not shipped in either direction, because Python rebuilds it.
 const PYTHON_CACHE: &str = "__pycache__";
+/// Never uploaded, because the viewers of a team can read a job's copy.
+const CREDENTIALS: [&str; 9] = [
+    ".config/mesos",
+    ".ssh",
+    ".gnupg",
+    ".aws",
+    ".kube",
+    ".docker/config.json",
+    ".netrc",
+    ".git-credentials",
+    ".pgpass",
+];
 /// The directory in `NAME.results` with the previous versions of overwritten files. It is not shipped.
 pub const REPLACED: &str = "replaced";
 
@@ -79,7 +91,8 @@ impl Tree {
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
     pub fn unignored(root: &Path, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
-        Tree::scan(root, Some(Rules::above(root)?), excluded, limit)
+        let home = std::env::home_dir().and_then(|it| it.canonicalize().ok());
+        Tree::scan(root, Some(Rules::above(root, home.as_deref())?), excluded, limit)
     }
 
     fn scan(root: &Path, rules: Option<Rules>, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
@@ -97,7 +110,8 @@ impl Tree {
                     || path == excluded
                     || path.ends_with(REPLACED) && is_results_directory(&parent)
                     || path.ends_with(PYTHON_CACHE)
-                    || rules.is_some() && (path.ends_with(".git") || is_staging_file(&path))
+                    || rules.is_some()
+                        && (path.ends_with(".git") || is_staging_file(&path) || is_credential(&entry.path()))
                     || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
                 {
                     continue;
@@ -182,6 +196,12 @@ fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
         }
         Err(_) => target,
     }
+}
+
+fn is_credential(path: &Path) -> bool {
+    // `XDG_CONFIG_HOME` can move the directories of `mesos login`.
+    let is_login = path.parent().is_some_and(|it| it.ends_with("mesos")) && path.join("token").is_file();
+    is_login || CREDENTIALS.iter().any(|it| path.ends_with(it))
 }
 
 fn is_unreadable(path: &Path) -> bool {
