@@ -18,6 +18,7 @@ mod error;
 mod executor;
 mod logs;
 mod output;
+mod output_file;
 mod processes;
 mod program;
 mod runner;
@@ -27,6 +28,7 @@ pub mod steps;
 mod watchdog;
 mod workspace;
 
+pub use self::output_file::open_output;
 pub use self::spawn::RLIMITS;
 
 use std::error::Error;

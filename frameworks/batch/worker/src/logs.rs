@@ -21,7 +21,10 @@ pub(crate) fn get_or_create<'a>(
     appends: bool,
 ) -> io::Result<&'a mut File> {
     let create = || {
-        OpenOptions::new().read(true).write(true).create(true).append(appends).truncate(!appends).open(path)
+        crate::open_output(
+            OpenOptions::new().read(true).write(true).create(true).append(appends).truncate(!appends),
+            path,
+        )
     };
     let file = slot.take().map_or_else(create, Ok).or_else(|error| match path.parent() {
         Some(parent) if error.kind() == io::ErrorKind::NotFound => {

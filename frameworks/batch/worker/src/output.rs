@@ -13,6 +13,7 @@ use nix::libc::{O_NOCTTY, O_TRUNC};
 
 use crate::error::WorkerError;
 use crate::logs::{Log, Logs, TAIL_BYTES};
+use crate::open_output;
 
 /// The streams of one attempt. Empty for an attempt without a main process.
 #[derive(Default)]
@@ -80,7 +81,8 @@ impl Streams {
     /// Always uses `O_APPEND`, because stderr, steps and other array tasks may write to the same file.
     fn open_file(&mut self, path: &str, appends: bool, log: Log) -> Result<File, WorkerError> {
         let flags = if appends { O_NOCTTY } else { O_NOCTTY | O_TRUNC };
-        let writer = OpenOptions::new().append(true).create(true).custom_flags(flags).open(path);
+        let writer =
+            open_output(OpenOptions::new().append(true).create(true).custom_flags(flags), Path::new(path));
         let writer = writer.map_err(WorkerError::file("open the output file", path))?;
         let identity = |file: &File| file.metadata().ok().map(|it| (it.dev(), it.ino()));
         if let Some(metadata) = writer.metadata().ok().filter(fs::Metadata::is_file)

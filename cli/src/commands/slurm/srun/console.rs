@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use mesos_batch_api::Exit;
+use mesos_batch_worker::open_output;
 use mesos_batch_worker::steps::{StepEvent, Stream, WindowSize};
 use nix::libc::{EIO, O_TRUNC, SIGPIPE};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -48,10 +49,10 @@ impl Console {
         let [stdin, stdout, stderr] = launcher.redirects.map(|it| launcher.shared_file(it));
         let mut writing = File::options();
         writing.create(true).append(true).custom_flags(if launcher.appends() { 0 } else { O_TRUNC });
-        let stdin = open(stdin, File::options().read(true), io::stdin())?;
+        let stdin = open(stdin, |path| File::open(path), io::stdin())?;
         let printer = Printer {
-            stdout: open(stdout, &writing, io::stdout())?,
-            stderr: open(stderr, &writing, io::stderr())?,
+            stdout: open(stdout, |path| open_output(&writing, path), io::stdout())?,
+            stderr: open(stderr, |path| open_output(&writing, path), io::stderr())?,
             hosts: launcher.hosts(),
             step: launcher.grant.id,
             notices,
@@ -86,9 +87,13 @@ pub(super) fn window_size() -> WindowSize {
     crossterm::terminal::window_size().map_or((80, 24), |size| (size.columns, size.rows))
 }
 
-fn open(path: Option<PathBuf>, options: &std::fs::OpenOptions, inherited: impl AsFd) -> anyhow::Result<File> {
+fn open(
+    path: Option<PathBuf>,
+    opener: impl Fn(&Path) -> io::Result<File>,
+    inherited: impl AsFd,
+) -> anyhow::Result<File> {
     let Some(path) = path else { return Ok(inherited.as_fd().try_clone_to_owned()?.into()) };
-    options.open(&path).with_context(|| format!("cannot open {}", path.display()))
+    opener(&path).with_context(|| format!("cannot open {}", path.display()))
 }
 
 #[allow(clippy::disallowed_methods)] // This thread is not an actor.

@@ -60,7 +60,8 @@ impl Files {
                 if let Sink::File(path) = sink
                     && !files.outputs.contains_key(path)
                 {
-                    let file = options.open(directory.join(path)).map_err(|error| failed(path, error))?;
+                    let file = crate::open_output(&options, &directory.join(path))
+                        .map_err(|error| failed(path, error))?;
                     files.outputs.insert(path.clone(), file);
                 }
             }
