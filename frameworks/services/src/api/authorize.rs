@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use libprocess::http::Method;
 use libprocess::quoted;
 use mesos_auth::Action;
+use mesos_auth::directory::teams::Level;
 
 use super::{ApiError, Call};
 use crate::access::{self, Denied};
@@ -74,6 +75,13 @@ impl Call<'_, '_> {
     /// Checks that the client may change the service or group `id`, which need not exist yet.
     pub(super) fn check_change(&self, id: &PathId) -> Result<(), ApiError> {
         if !self.permissions.allow(Action::DeployService, Some(id.as_str())) {
+            let team = id.first(1).map(|it| it.joined("/")).unwrap_or_default();
+            if self.permissions.directory().is_some() && self.permissions.has_level(&team, Level::Member) {
+                let why = format!(
+                    "not authorized to change {id}: an ACL or a custom authorizer denies `deploy_services`"
+                );
+                return Err(ApiError::new(403, why));
+            }
             return self.refuse(&format!(
                 "not authorized to change {}; see `deploy_services` in --acls",
                 quoted(id)
