@@ -97,7 +97,7 @@ fn add_master(setup: &Setup, masters: &mut Vec<HostPort>) -> anyhow::Result<()> 
     // An interrupted join may have added the master already.
     let path = format!("/master/masters/add?master={}&if_missing=true", percent_encode(&own.to_string()));
     send_to_any(&keys.client()?, masters, "POST", &path, "").with_context(|| {
-        format!("could not add {own} to the masters, which must be able to connect to it")
+        format!("could not add {own} to the masters, which must be able to connect to it, and add one master at a time")
     })?;
     keys.mark_joined()?;
     outln!("master {} has joined, at https://{own}", setup.names.hostname);

@@ -258,7 +258,10 @@ fn help(
             Kind::Refused => add_for(
                 None,
                 format!("{name} revives its offers"),
-                format!("Clears its {n} offer filters. Only its scheduler can do that."),
+                format!(
+                    "Clears its {n} offer filters. Only its scheduler can do that. If it declined because the offers are too small for \
+                     its tasks, it needs larger agents or smaller tasks instead; `mesos agents` shows what each agent has."
+                ),
             ),
             Kind::HeldBack | Kind::OverLimit => {
                 let Some(Detail::Quota { missing, limits, .. }) = quota else { continue };
