@@ -114,6 +114,14 @@ fn a_pipeline_ends_with_its_last_version_and_never_misses_a_file() {
 }
 
 #[test]
+fn a_job_neither_reads_nor_replaces_the_hidden_files_of_the_home_directory() {
+    let output = run("mkdir -p p/.ssh; echo mine | tee .profile p/.ssh/id > /dev/null
+        HOME=$PWD mesos submit --ship=always --name=a -- 'set -e; mkdir p/.ssh; for f in .profile .zshrc p/.ssh/id p/.x; do echo job >> $f; done'
+        test ! -e .zshrc; cat .profile p/.ssh/id .profile.job-* .zshrc.job-* p/.ssh.job-*/id p/.x");
+    assert_eq!(output, "mine\nmine\njob\njob\njob\njob\n");
+}
+
+#[test]
 fn every_file_comes_back_under_some_name() {
     let output = run("printf 'log\nlink' > .gitignore; echo mine | tee log file > /dev/null; ln -s .. link
         mesos submit --ship=always --name=a -- 'rm file; for d in .git file link; do mkdir $d; echo $d > $d/x; done; echo 1 > log'

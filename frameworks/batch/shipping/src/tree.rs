@@ -198,7 +198,8 @@ fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
     }
 }
 
-fn is_credential(path: &Path) -> bool {
+/// Returns whether `path` is a well-known file or directory of credentials, which is not shipped in either direction.
+pub fn is_credential(path: &Path) -> bool {
     // `XDG_CONFIG_HOME` can move the directories of `mesos login`.
     let is_login = path.parent().is_some_and(|it| it.ends_with("mesos")) && path.join("token").is_file();
     is_login || CREDENTIALS.iter().any(|it| path.ends_with(it))

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{JobId, Output, Shipment};
 use mesos_batch_shipping::protocol::{Hash, ResultName};
-use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp};
+use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp, is_credential};
 
 use super::Marker;
 use crate::commands::submit::results::{JOURNAL, RECEIPT};
@@ -47,6 +47,25 @@ impl Merge<'_> {
                 || [JOURNAL, RECEIPT].iter().any(|it| name == Path::new(it))
                 || Shipment::id_of_marker(name).is_some()
         })
+    }
+
+    /// Returns why the job must not write to `path`, which is not shipped and controls what runs on this machine.
+    fn danger(&self, path: &Path) -> Option<&'static str> {
+        let (name, local) = (path.file_name()?, self.root.join(path));
+        let is_in_home = || {
+            let home = std::env::home_dir().and_then(|it| it.canonicalize().ok());
+            home.is_some()
+                && home == Path::new(".").join(&local).parent().and_then(|it| it.canonicalize().ok())
+        };
+        if name.eq_ignore_ascii_case(".git") {
+            Some("could make Git run the job's hooks")
+        } else if is_credential(&local) {
+            Some("is a place for your credentials")
+        } else if name.as_bytes().starts_with(b".") && !self.output.starts_with(path) && is_in_home() {
+            Some("is a hidden file of your home directory")
+        } else {
+            None
+        }
     }
 
     /// Returns another name for the job's version of a path, and warns once for each attempt.
@@ -122,9 +141,12 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
 
 impl Policy for Merge<'_> {
     fn rename(&mut self, path: PathBuf) -> PathBuf {
-        path.iter().fold(PathBuf::new(), |parent, name| match name.eq_ignore_ascii_case(".git") {
-            true => self.set_aside(&parent.join(name), "could make Git run the job's hooks"),
-            false => parent.join(name),
+        path.iter().fold(PathBuf::new(), |parent, name| {
+            let path = parent.join(name);
+            match self.danger(&path) {
+                Some(reason) => self.set_aside(&path, reason),
+                None => path,
+            }
         })
     }
 
