@@ -176,7 +176,7 @@ impl Services {
         Err(match &named[..] {
             [one] => return Ok((*one).clone()),
             [] if apps.is_empty() => {
-                CommandError::NotFound(format!("no app `{name}`; the cluster has no apps"))
+                CommandError::NotFound(format!("no app `{name}`; the cluster has no apps that you may view"))
             }
             [] => {
                 let all: Vec<_> = apps.iter().collect();
