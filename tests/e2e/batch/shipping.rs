@@ -122,6 +122,13 @@ fn a_job_neither_reads_nor_replaces_the_hidden_files_of_the_home_directory() {
 }
 
 #[test]
+fn a_results_directory_that_the_user_has_filled_is_refused() {
+    let output = run("mkdir a.results; echo mine > a.results/1.out
+        mesos submit --name=a -- echo job 2>&1 | grep -c 'not from `mesos submit`' || true; cat a.results/1.out");
+    assert_eq!(output, "1\nmine\n");
+}
+
+#[test]
 fn every_file_comes_back_under_some_name() {
     let output = run("printf 'log\nlink' > .gitignore; echo mine | tee log file > /dev/null; ln -s .. link
         mesos submit --ship=always --name=a -- 'rm file; for d in .git file link; do mkdir $d; echo $d > $d/x; done; echo 1 > log'

@@ -217,7 +217,7 @@ impl Results {
         Ok(Some(Results { directory: directory.to_owned(), journal, file }))
     }
 
-    /// Fails if the directory belongs to another command, or has successes from other inputs.
+    /// Fails if the directory belongs to another command, has successes from other inputs, or has the user's own files where the output goes.
     pub(super) fn check(&self, inputs: &Inputs) -> anyhow::Result<()> {
         if let Some(old) = self.journal.inputs()
             && (old.command != inputs.command || old != inputs && !self.journal.succeeded.is_empty())
@@ -225,6 +225,17 @@ impl Results {
             let directory = self.directory.display();
             let lines = if old.to_string() == inputs.to_string() { ", with other lines" } else { "" };
             bail!("`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it");
+        }
+        if self.journal.inputs().is_none() && Receipt::read(&self.directory)?.is_none() {
+            let directory = self.directory.display();
+            for entry in fs::read_dir(&self.directory).with_context(|| format!("cannot list {directory}"))? {
+                let name = entry?.file_name();
+                if name.to_str().and_then(index_of_output).is_some() {
+                    bail!(
+                        "`{directory}` has {name:?}, which is not from `mesos submit`; choose another --name, or move it away"
+                    );
+                }
+            }
         }
         Ok(())
     }
