@@ -20,6 +20,8 @@ class Agent:
         self.capabilities = [it.get("type") for it in message.get("agent_capabilities", [])]
         self.tasks, self.executors, self.operations, self.updated, self.timeouts = {}, {}, {}, None, 0
         self.killed = set()
+        # The executors that a later reregistration has omitted. The agent cannot know that it need not report their exits.
+        self.dropped_executors = set()
         self.resource_version = message.get("resource_version_uuid")
         self.checkpointed = message.get("checkpointed_resources", [])
         self.free = Pool(self.info["resources"])
@@ -39,6 +41,7 @@ class Master(Schedulers):
         self.ended = set()
         self.forwarded = set()
         self.draining, self.gone, self.slow, self.reregistering = set(draining), set(gone), slow, {}
+        self.latest_retry = None
         # The registrations that wait for each client's authentication.
         self.authenticating = {}
         self.node.documents["/slaves"] = lambda: {
@@ -168,7 +171,10 @@ class Master(Schedulers):
 
     def on_ReregisterSlaveMessage(self, sender, message):
         id = message["slave"].get("id")
-        if not self.may(sender) or id in self.reregistering:
+        if not self.may(sender):
+            return
+        if id in self.reregistering:
+            self.latest_retry = sender, message
             return
         if id in self.gone:
             return self.send(sender, "ShutdownMessage", {"message": "Agent has been marked gone"})
@@ -199,6 +205,8 @@ class Master(Schedulers):
         for it in message.get("executor_infos", []):
             agent.executors[it["framework_id"], it["executor_id"]] = it
             agent.free.take(it.get("resources", []))
+        if before:
+            agent.dropped_executors = (before.dropped_executors | set(before.executors)) - set(agent.executors)
         lost = {}
         for (framework, task_id), task in (before.tasks if before else {}).items():
             if (framework, task_id) not in agent.tasks:
@@ -303,7 +311,10 @@ class Master(Schedulers):
 
     def on_ExitedExecutorMessage(self, _, message):
         agent = self.agents[message["slave_id"]]
-        executor = agent.executors.pop((message["framework_id"], message["executor_id"]), None)
+        key = message["framework_id"], message["executor_id"]
+        if key in agent.dropped_executors:
+            return agent.dropped_executors.remove(key)
+        executor = agent.executors.pop(key, None)
         if not executor:
             return self.wrong("the unknown executor %s has exited", message["executor_id"])
         agent.free.add(executor.get("resources", []))
