@@ -91,6 +91,7 @@ struct HttpState {
     routes: RwLock<BTreeMap<Box<str>, BTreeMap<String, http::Route>>>,
     serving: Mutex<Option<http::ServerHandle>>,
     guard: OnceLock<http::Guard>,
+    response_filter: OnceLock<http::ResponseFilter>,
     observer: OnceLock<http::Observer>,
     /// True while requests must wait. See `NodeBuilder::hold_requests`.
     is_held: tokio::sync::watch::Sender<bool>,
@@ -302,6 +303,16 @@ impl NodeInner {
 
     pub(crate) fn observer(&self) -> Option<http::Observer> {
         self.http.observer.get().cloned()
+    }
+
+    /// Returns the function through which the handler's response to `request` must pass.
+    pub(crate) fn response_filter(
+        &self,
+        request: &http::RequestInfo<'_>,
+        client: Option<&http::Principal>,
+    ) -> http::FilterResponse {
+        let filter = self.http.response_filter.get().and_then(|filter| filter(request, client));
+        filter.unwrap_or_else(|| Box::new(std::convert::identity))
     }
 
     pub(crate) fn has_guard(&self) -> bool {

@@ -137,7 +137,13 @@ impl<P: Process> Context<P> {
     ) -> Result<Supervised, SpawnError> {
         let pid = self.pid();
         let escalate = Box::new(move |why: String| pid.call(move |_, ctx| ctx.fail(why)));
-        self.node().supervise(Some(Owner { upid: self.upid().clone(), escalate }), id.into(), policy, create)
+        self.node().supervise(
+            Some(Owner { upid: self.upid().clone(), escalate }),
+            None,
+            id.into(),
+            policy,
+            create,
+        )
     }
 }
 
@@ -154,19 +160,25 @@ impl NodeInner {
     pub(crate) fn supervise<P: Process>(
         self: &Arc<Self>,
         owner: Option<Owner>,
+        thread: Option<String>,
         id: Id,
         policy: RestartPolicy,
         mut create: impl FnMut() -> P + Send + 'static,
     ) -> Result<Supervised, SpawnError> {
-        let child_of = |supervisor: &Upid| Some(Parent { upid: supervisor.clone(), is_notified: true });
-        let (id, first) = (id.checked()?, create());
-        let respawn: Respawn = Box::new(move |node, supervisor, id| {
-            Ok(node.spawn_child(child_of(supervisor), id, create())?.upid().clone())
-        });
+        let spawn = move |node: &Arc<NodeInner>, supervisor: &Upid, id, process: P| {
+            let parent = Some(Parent { upid: supervisor.clone(), is_notified: true });
+            match &thread {
+                Some(thread) => node.spawn_dedicated(thread, parent, id, process),
+                None => node.spawn_child(parent, id, process),
+            }
+        };
+        let (id, first, spawn_first) = (id.checked()?, create(), spawn.clone());
+        let respawn: Respawn =
+            Box::new(move |node, supervisor, id| Ok(spawn(node, supervisor, id, create())?.upid().clone()));
         let parent = owner.as_ref().map(|owner| Parent { upid: owner.upid.clone(), is_notified: false });
         let supervisor = Supervisor { owner, respawn, history: RestartHistory::new(policy) };
         let supervisor = self.spawn_child(parent, Id::prefix("__supervisor__"), supervisor)?.upid().clone();
-        let spawned = self.spawn_child(child_of(&supervisor), id, first);
+        let spawned = spawn_first(self, &supervisor, id, first);
         let spawned = spawned.inspect_err(|_| self.terminate(&supervisor, true))?;
         // Without its instance, so that `terminate` also finds a restarted process.
         Ok(Supervised { process: spawned.upid().sibling(spawned.upid().id()), supervisor })

@@ -340,8 +340,9 @@ impl Upid {
         }
     }
 
-    /// If a handler of this local process is running, returns its name and the age of its time slice.
-    pub(crate) fn running_handler(&self) -> Option<(&'static str, Duration)> {
+    /// If a handler of this local process is running, returns its name and how long its worker has been in this process.
+    /// Does not wait for the process, so it can detect one that is blocked.
+    pub fn running_handler(&self) -> Option<(&'static str, Duration)> {
         let local = self.local().filter(|_| !self.has_exited())?;
         let elapsed = local.arena.running_for(local.key)?;
         Some((HandlerId(local.handler.load(Ordering::Relaxed)).name(), elapsed))

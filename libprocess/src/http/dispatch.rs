@@ -206,6 +206,7 @@ async fn answer_with_body(
     observation.update(|it| it.route = Some(info.path.to_owned()));
     let principal = node.identify(&info)?;
     observation.update(|it| it.principal.clone_from(&principal));
+    let filter = node.response_filter(&info, principal.as_ref());
     state.admitted.replace(principal.clone().map(|principal| AdmittedRequest::new(&node, &info, principal)));
     check_method(&target.route, &head.method)?;
     if !access.jsonp && head.uri.query().is_some_and(|it| query(it).contains_key("jsonp")) {
@@ -224,10 +225,10 @@ async fn answer_with_body(
             ..request(head, target.path, target.rest, Bytes::new())
         };
         let mut response = std::pin::pin!(call(target.upid, target.name, target.route, request));
-        return Ok(tokio::select! {
+        return Ok(filter(tokio::select! {
             response = &mut response => response,
             () = asked.forward(payload) => response.await,
-        });
+        }));
     }
     let body = match length {
         None | Some(0) if !head.headers.contains_key(header::TRANSFER_ENCODING) => Bytes::new(),
@@ -236,7 +237,7 @@ async fn answer_with_body(
     observation.update(|it| it.body = body.clone());
     let request =
         Request { principal, peer_uid: state.peer_uid, ..request(head, target.path, target.rest, body) };
-    Ok(call(target.upid, target.name, target.route, request).await)
+    Ok(filter(call(target.upid, target.name, target.route, request).await))
 }
 
 /// Serves a request to a simulated node. The request is fully buffered and has no connection.
@@ -251,7 +252,7 @@ pub(crate) async fn answer_simulated(
     let answered = async {
         check_path(raw)?;
         let target = find(node, raw).await?;
-        let principal = node.identify(&RequestInfo {
+        let info = RequestInfo {
             realm: target.route.options.realm,
             method: &method,
             path: &target.endpoint(),
@@ -262,7 +263,9 @@ pub(crate) async fn answer_simulated(
             certificate: None,
             untrusted: None,
             recheck: false,
-        })?;
+        };
+        let principal = node.identify(&info)?;
+        let filter = node.response_filter(&info, principal.as_ref());
         check_method(&target.route, &method)?;
         let Target { upid, name, route, path, rest } = target;
         check_size(body.len(), route.options.max_body)?;
@@ -281,7 +284,7 @@ pub(crate) async fn answer_simulated(
             peer: None,
             principal,
         };
-        Ok(call(upid, name, route, request).await)
+        Ok(filter(call(upid, name, route, request).await))
     };
     answered.await.unwrap_or_else(|response| response)
 }

@@ -43,6 +43,14 @@ pub struct RequestInfo<'a> {
 /// principal, so revoking a credential also closes its streams.
 pub type Guard = Arc<dyn Fn(&RequestInfo<'_>) -> Result<Option<Principal>, Response> + Send + Sync>;
 
+/// Called with each request that the guard has admitted, and its client, before the route's handler runs. The function that it
+/// returns may replace the handler's response. Both run on an HTTP thread, and must not block.
+pub type ResponseFilter =
+    Arc<dyn Fn(&RequestInfo<'_>, Option<&Principal>) -> Option<FilterResponse> + Send + Sync>;
+
+/// The part of a [`ResponseFilter`] that gets the response.
+pub type FilterResponse = Box<dyn FnOnce(Response) -> Response + Send>;
+
 /// A request that the guard has authenticated, kept for rechecks.
 pub(crate) struct AdmittedRequest {
     /// Weak, because a connection must not keep its node alive.

@@ -24,7 +24,7 @@ pub use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use actix_web::http::{Method, StatusCode};
 #[cfg(feature = "sim")]
 pub(crate) use dispatch::answer_simulated;
-pub use guard::{Guard, RequestInfo};
+pub use guard::{FilterResponse, Guard, RequestInfo, ResponseFilter};
 pub use incoming::IncomingBody;
 pub use observer::{ObservedRequest, Observer};
 pub use outgoing::Outgoing;

@@ -76,6 +76,12 @@ impl Node {
         self.inner.set_guard(guard);
     }
 
+    /// Installs the filter that may replace the response to each HTTP request. Only the first call has an effect.
+    #[cfg(feature = "http")]
+    pub fn set_response_filter(&self, filter: http::ResponseFilter) {
+        let _ = self.inner.http.response_filter.set(filter);
+    }
+
     /// Installs the observer that sees each HTTP request with its outcome. Only the first call has an effect.
     #[cfg(feature = "http")]
     pub fn set_observer(&self, observer: http::Observer) {
@@ -121,7 +127,22 @@ impl Node {
         policy: RestartPolicy,
         create: impl FnMut() -> P + Send + 'static,
     ) -> Result<Supervised, SpawnError> {
-        self.running()?.supervise(None, id.into(), policy, create)
+        self.running()?.supervise(None, None, id.into(), policy, create)
+    }
+
+    /// Like [`supervise`](Self::supervise), on a [dedicated thread](crate::Context::spawn_dedicated).
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `spawn`, or if the thread cannot be started.
+    pub fn supervise_dedicated<P: Process>(
+        &self,
+        thread: &str,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl FnMut() -> P + Send + 'static,
+    ) -> Result<Supervised, SpawnError> {
+        self.running()?.supervise(None, Some(thread.to_owned()), id.into(), policy, create)
     }
 
     /// Spawns the processes with the reserved IDs `profiler` and `memory-profiler`. The program supplies

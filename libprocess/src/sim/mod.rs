@@ -193,7 +193,13 @@ impl Simulation {
         policy: RestartPolicy,
         create: impl FnMut() -> P + Send + 'static,
     ) -> Result<Supervised, SpawnError> {
-        self.world.inner(node.0).ok_or(SpawnError::ShuttingDown)?.supervise(None, id.into(), policy, create)
+        self.world.inner(node.0).ok_or(SpawnError::ShuttingDown)?.supervise(
+            None,
+            None,
+            id.into(),
+            policy,
+            create,
+        )
     }
 
     /// Sends a request from `node`, and runs the simulation until its reply arrives.
