@@ -300,6 +300,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     if let Some(guard) = agent.security.gate.clone().guard() {
         node.set_guard(guard);
     }
+    agent.security.gate.report_authorizer_panics(node);
     // Fails if an earlier agent on this node has started the log.
     let _ = agent.security.gate.start_audit_log(node, Some(&work_dir));
     let has_shut_down = agent.has_shut_down.clone();

@@ -135,6 +135,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     if let Some(guard) = guard.clone() {
         node.set_guard(guard);
     }
+    security.report_authorizer_panics(node);
     security.start_audit_log(node, work_dir.as_deref())?;
     node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
     let contender = node.spawn(mesos_detector::CONTENDER, contender)?;

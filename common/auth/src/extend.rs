@@ -20,7 +20,7 @@ pub trait Authenticator: Send + Sync + 'static {
 pub trait Authorizer: Send + Sync + 'static {
     /// Decides whether `client` may perform `action` on `object`: a role, user or principal, as in the
     /// action's ACL. A `None` object means all objects. Returning `None` defers to the next authorizer, and
-    /// finally to the ACLs. A panic denies the request.
+    /// finally to the ACLs. A panic is a denial. If it would leave objects out of a list, the request fails with status 500.
     ///
     /// Decisions may be cached per client for 10 seconds.
     fn allows(&self, client: Option<&str>, action: Action, object: Option<&str>) -> Option<bool>;

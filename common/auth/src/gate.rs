@@ -9,7 +9,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use libprocess::http::{Guard, HeaderMap, Principal, Realm, RequestInfo, Response, StatusCode, header};
-use libprocess::quoted;
+use libprocess::{Node, quoted};
 use mesos_api::error::ErrorCode;
 use mesos_api::parts::Extensions;
 use serde_json::Value;
@@ -25,6 +25,10 @@ use crate::{AccountToken, Accounts, Acls, Action, Managed, Permissions, extend};
 /// The response header that names the account that the guard refused, or that a route has authenticated itself. The audit
 /// log gets no principal for such a request.
 pub const ACCOUNT_HEADER: &str = "mesos-account";
+
+/// A panic is attributed to all concurrent requests of the client, which may include changes.
+const AUTHORIZER_PANICKED: &str = "A custom authorizer panicked while it decided what you may view; the daemon's log has the \
+                                   message. If this request was a change, check whether it was applied.";
 
 /// A daemon's HTTP authentication and authorization policy.
 #[derive(Clone, Debug, Default)]
@@ -63,6 +67,22 @@ impl AuthPolicy {
             return None;
         }
         Some(Arc::new(move |request| self.check(request)))
+    }
+
+    /// Makes `node` respond with 500 if a custom authorizer panics while it decides what the client may view. The client could
+    /// not tell the filtered response from a complete one.
+    pub fn report_authorizer_panics(&self, node: &Node) {
+        let Some(acls) = self.acls.clone().filter(|acls| acls.custom.is_some()) else { return };
+        node.set_response_filter(Arc::new(move |request, client| {
+            // Schedulers and executors get no views.
+            request.realm.filter(|realm| matches!(realm, Realm::ReadOnly | Realm::ReadWrite))?;
+            let permissions = Permissions::new(Some(acls.clone()), client.cloned());
+            let before = permissions.view_panics();
+            Some(Box::new(move |response| match permissions.view_panics() == before {
+                true => response,
+                false => Response::text(StatusCode::INTERNAL_SERVER_ERROR, AUTHORIZER_PANICKED),
+            }))
+        }));
     }
 
     /// Returns the permissions of `client`.

@@ -19,12 +19,13 @@ pub struct Permissions {
     principal: Option<Principal>,
     /// See [`pinned`](Self::pinned).
     pinned: Option<Arc<Acls>>,
+    pinned_view_panics: Option<u64>,
 }
 
 impl Permissions {
     /// Creates the permissions of `principal`, which is `None` for an anonymous client.
     pub fn new(acls: Option<Arc<Acls>>, principal: Option<Principal>) -> Permissions {
-        Permissions { acls, principal, pinned: None }
+        Permissions { acls, principal, pinned: None, pinned_view_panics: None }
     }
 
     /// Creates the permissions of the principal `name`, with no claims.
@@ -59,7 +60,13 @@ impl Permissions {
     /// under its [`scope`](Self::scope), so that the key and the result cannot disagree.
     pub fn pinned(&self) -> Permissions {
         let pinned = self.pinned.clone().or_else(|| self.acls.as_ref()?.compiled_for(self.name()));
-        Permissions { pinned, ..self.clone() }
+        Permissions { pinned, pinned_view_panics: Some(self.view_panics()), ..self.clone() }
+    }
+
+    /// Returns how often a custom authorizer has panicked while it decided what the client may view.
+    pub(crate) fn view_panics(&self) -> u64 {
+        let current = || Some(self.acls.as_ref()?.custom.as_ref()?.view_panics(self.name()));
+        self.pinned_view_panics.or_else(current).unwrap_or_default()
     }
 
     /// Evaluates the ACLs that apply to the client.
@@ -90,9 +97,10 @@ impl Permissions {
         if self.executor().is_some() {
             return Scope::nothing();
         }
-        self.evaluate(
-            |acls| if acls.allow_all(self.name()) { Scope::default() } else { acls.scope(self.name()) },
-        )
+        self.evaluate(|acls| match acls.allow_all(self.name()) {
+            true => Scope::default(),
+            false => acls.scope(self.name()).with_view_panics(self.view_panics()),
+        })
     }
 
     /// Returns the ACL names of the actions that the client may perform on at least one object.

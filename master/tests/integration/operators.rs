@@ -184,3 +184,33 @@ fn a_new_subscriber_replaces_the_oldest_when_there_are_too_many() {
     let metrics = get(node.address(), "/metrics/snapshot").json();
     assert_eq!(metrics["master/operator_event_stream_subscribers"], 2.0);
 }
+
+#[test]
+fn a_list_fails_if_an_authorizer_panics_while_filtering_it() {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use mesos_auth::Action;
+
+    struct Faulty(AtomicBool);
+    impl mesos_auth::extend::Authorizer for Faulty {
+        fn allows(&self, _: Option<&str>, action: Action, _: Option<&str>) -> Option<bool> {
+            assert!(action != Action::ViewRole || !self.0.load(Ordering::SeqCst), "on purpose");
+            None
+        }
+    }
+    let (node, authorizer, mut flags) = (node(), Arc::new(Faulty(AtomicBool::new(false))), in_memory());
+    flags.security.http.own_authorizers.add(authorizer.clone());
+    let _master = mesos_master::start(&node, flags).unwrap();
+    let put = || request(node.address(), "PUT", "/weights", &[], br#"[{"role":"eng","weight":2}]"#).status;
+    eventually_is(TIMEOUT, "the master serves", 200, put);
+
+    authorizer.0.store(true, Ordering::SeqCst);
+    // The second request must not get the first one's rendering from the cache.
+    for path in ["/roles", "/roles", "/weights", "/views/roles", "/views/roles"] {
+        let response = get(node.address(), path);
+        assert!(response.status == 500 && response.text().contains("authorizer panicked"), "{path}");
+    }
+    authorizer.0.store(false, Ordering::SeqCst);
+    assert!(get(node.address(), "/roles").text().contains("eng"));
+}

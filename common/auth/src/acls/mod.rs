@@ -5,6 +5,7 @@
 //! matches, `permissive` decides.
 
 mod action;
+mod custom;
 mod teams;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,9 @@ use serde_json::{Map, Value};
 
 pub use self::action::Action;
 use self::action::{LISTS, ObjectKind};
+use self::custom::CustomAuthorizers;
 use self::teams::TeamAcls;
+use crate::directory::teams::is_allocated_uid;
 use crate::directory::{Directory, SharedDirectory};
 use crate::extend::Authorizer;
 
@@ -37,9 +40,11 @@ enum Entity {
     Some(Vec<String>),
     Any,
     None,
-    /// Every object in one of the team's roles. Files cannot express this or the next variant.
+    /// Every object in one of the team's roles, unless its user is a UID that was allocated to another team, such as a removed team
+    /// of the same name. Files cannot express this or the next variant.
     OwnedBy {
         team: String,
+        allocated_uids: Vec<String>,
     },
     /// The team's Unix users, unless the request names a role outside the team.
     UsersOf {
@@ -54,7 +59,12 @@ impl Entity {
     fn applies(&self, to: Option<&str>, role: Option<&str>, kind: ObjectKind) -> bool {
         let owner = || role?.split('/').next();
         match (self, to) {
-            (Entity::OwnedBy { team }, _) => owner() == Some(team.as_str()),
+            (Entity::OwnedBy { team, allocated_uids }, _) => {
+                owner() == Some(team.as_str())
+                    && to.is_none_or(|user| {
+                        !is_allocated_uid(user) || allocated_uids.iter().any(|it| it == user)
+                    })
+            }
             (Entity::UsersOf { team, users }, _) => {
                 owner().is_none_or(|owner| owner == team)
                     && users.iter().any(|user| Some(user.as_str()) == to)
@@ -104,10 +114,16 @@ pub struct Scope {
     restrictive: bool,
     /// The client's principal, set only if custom authorizers are installed.
     client: Option<String>,
+    /// Changes with each panic of a custom authorizer, so that the incomplete view is not served from a cache.
+    view_panics: u64,
     lists: Vec<(Action, Vec<(Entity, bool)>)>,
 }
 
 impl Scope {
+    pub(crate) fn with_view_panics(self, view_panics: u64) -> Scope {
+        Scope { view_panics, ..self }
+    }
+
     /// The scope of a client with no permissions.
     pub(crate) fn nothing() -> Scope {
         Scope { nothing: true, ..Scope::default() }
@@ -118,7 +134,7 @@ impl Scope {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Acls {
     /// Custom authorizers, consulted before the ACLs.
-    own: Extensions<dyn Authorizer>,
+    pub(crate) custom: Option<Arc<CustomAuthorizers>>,
     permissive: bool,
     /// The `(principals, objects)` entries of each action, in evaluation order.
     lists: BTreeMap<Action, Vec<(Entity, Entity)>>,
@@ -129,7 +145,7 @@ pub struct Acls {
 impl Acls {
     /// Allows every request.
     pub(crate) const OPEN: Acls =
-        Acls { own: Extensions::NONE, permissive: true, lists: BTreeMap::new(), teams: None };
+        Acls { custom: None, permissive: true, lists: BTreeMap::new(), teams: None };
 
     /// Adds the entries that the teams in `directory` grant, and denies whatever matches no entry.
     pub fn with_teams(self, directory: SharedDirectory) -> Acls {
@@ -148,7 +164,7 @@ impl Acls {
 
     /// Installs custom authorizers, which are consulted before the ACLs.
     pub(crate) fn with_authorizers(self, own: Extensions<dyn Authorizer>) -> Acls {
-        Acls { own, ..self }
+        Acls { custom: Some(Arc::new(CustomAuthorizers::new(own))), ..self }
     }
 
     /// Returns the ACL names of the actions that `principal` may perform on at least one object.
@@ -160,7 +176,7 @@ impl Acls {
     /// Returns true if `principal` may perform `action` on at least one object. Always true with custom
     /// authorizers, whose decisions cannot be enumerated.
     pub(crate) fn allow_some(&self, action: Action, principal: Option<&str>) -> bool {
-        if !self.own.is_empty() {
+        if self.custom.is_some() {
             return true;
         }
         // An entry that denies specific objects leaves the other objects to later entries.
@@ -197,12 +213,8 @@ impl Acls {
         object: Option<&str>,
         role: Option<&str>,
     ) -> bool {
-        for answer in self.own.ask(|own| own.allows(principal, action, object)) {
-            match answer {
-                Some(None) => {}
-                Some(Some(allowed)) => return allowed,
-                None => return false,
-            }
+        if let Some(allowed) = self.custom.as_ref().and_then(|it| it.decide(principal, action, object)) {
+            return allowed;
         }
         let kind = action.kind();
         let applying =
@@ -262,7 +274,7 @@ impl Acls {
 
     /// Returns true if `principal` may perform every action on every object.
     pub(crate) fn allow_all(&self, principal: Option<&str>) -> bool {
-        if !self.own.is_empty() {
+        if self.custom.is_some() {
             return false;
         }
         let allows = |action: &Action| {
@@ -279,11 +291,12 @@ impl Acls {
             let entries = self.entries_for(*action, principal);
             (*action, entries.map(|(objects, allowed)| (objects.clone(), allowed)).collect())
         };
-        let client = principal.filter(|_| !self.own.is_empty()).map(str::to_owned);
+        let client = principal.filter(|_| self.custom.is_some()).map(str::to_owned);
         Scope {
             nothing: false,
             restrictive: !self.permissive,
             client,
+            view_panics: 0,
             lists: self.lists.keys().map(about).collect(),
         }
     }

@@ -8,7 +8,7 @@ use parking_lot::RwLock;
 use super::Action::{self, *};
 use super::{Acls, Entity, ObjectKind};
 use crate::directory::nodes::NodeRole;
-use crate::directory::teams::{Level, SCHEDULERS, Team};
+use crate::directory::teams::{Level, SCHEDULERS, Team, is_allocated_uid};
 use crate::directory::{Directory, SharedDirectory};
 
 /// The maximum number of principals whose compiled ACLs are cached.
@@ -104,7 +104,7 @@ fn compile(directory: &Directory, principal: &str, file: &Acls) -> Acls {
                 Some(Level::Member | Level::Admin) => [VIEWER, SCHEDULING, MEMBER].concat(),
             };
             let users = users_of(principal, team, directory);
-            actions.into_iter().for_each(|action| grant(action, objects(action, name, &users)));
+            actions.into_iter().for_each(|action| grant(action, objects(action, name, team, &users)));
         }
     }
     acls
@@ -117,10 +117,13 @@ fn users_of(principal: &str, team: &Team, directory: &Directory) -> Vec<String> 
 }
 
 /// The objects of `action` that belong to a team.
-fn objects(action: Action, name: &str, users: &[String]) -> Entity {
+fn objects(action: Action, name: &str, team: &Team, users: &[String]) -> Entity {
     match action.kind() {
         _ if action == RunTask => Entity::UsersOf { team: name.to_owned(), users: users.to_vec() },
-        ObjectKind::Names => Entity::OwnedBy { team: name.to_owned() },
+        ObjectKind::Names => Entity::OwnedBy {
+            team: name.to_owned(),
+            allocated_uids: team.users.iter().filter(|it| is_allocated_uid(it)).cloned().collect(),
+        },
         ObjectKind::Roles => Entity::Some(vec![name.to_owned(), format!("{name}/%")]),
         ObjectKind::Groups => Entity::Some(vec![format!("/{name}")]),
         ObjectKind::Whole => Entity::Any,
@@ -190,6 +193,18 @@ mod tests {
             [false, false, true]
         );
         assert!(!of("bob").is_barred_from_user("eng-user"));
+    }
+
+    #[test]
+    fn a_team_does_not_see_the_tasks_of_a_removed_team_of_the_same_name() {
+        let (shared, of) = cluster("{}");
+        let mut directory = Directory::clone(&shared.get());
+        directory.teams.get_mut("eng").unwrap().users = vec!["1900000029".to_owned()];
+        shared.set(Arc::new(directory));
+        for action in [ViewTask, AccessSandbox] {
+            let sees = |user| of("alice").allow_owned(action, Some(user), Some("eng"));
+            assert_eq!(["1900000012", "1900000029", "1000"].map(sees), [false, true, true]);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::change::is_allocated_uid;
 pub use self::change::{TeamChange, TeamError, check_name};
 use super::Directory;
 use super::nodes::NodeRole;

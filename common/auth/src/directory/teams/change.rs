@@ -181,6 +181,11 @@ impl Directory {
     }
 }
 
+/// Returns whether `user` is a UID from the range that is allocated to teams.
+pub(crate) fn is_allocated_uid(user: &str) -> bool {
+    user.parse().is_ok_and(|uid| (FIRST_UID..1 << 31).contains(&uid))
+}
+
 /// Validates a team's name, which is also a role, a DNS label, and the first part of app IDs and job names.
 ///
 /// # Errors
