@@ -333,7 +333,9 @@ impl Process for Master {
         ctx.route_with("/masters/backup", backup, Self::download_backup);
         let accept = changed("Accepts a restore. Use `mesos masters accept`.");
         ctx.route_with("/masters/accept", accept, Self::accept_restore);
-        ctx.route_shared("/health", help("Health check."), crate::http::health);
+        let (health, master) =
+            (help("200, or 503 once one of the master's handlers has blocked for 10 s."), ctx.upid().clone());
+        ctx.route_shared("/health", health, move |_| crate::http::health(master.running_handler()).into());
         ctx.route_shared("/version", help("Version information."), crate::http::version);
         crate::http::page::install(self.setup.webui_dir.clone(), ctx);
         crate::metrics::install(ctx);
