@@ -42,7 +42,9 @@ fn beside<Daemon: Clone + Send + 'static, P: Process>(
         // Without a limit, because any client may be able to make a route panic.
         let policy = RestartPolicy { max_restarts: usize::MAX, ..RestartPolicy::default() };
         let (process, daemon) = (process.clone(), daemon.clone());
-        let started = node.supervise(id.clone(), policy, move || process(&daemon));
+        // A handler that blocks must not stall the daemon's own actors.
+        let started = node
+            .supervise_dedicated(&format!("extension-{id}"), id.clone(), policy, move || process(&daemon));
         started.map(drop).with_context(|| format!("could not spawn the extension process `{id}`"))
     })
 }
@@ -116,7 +118,7 @@ impl Mesos {
         self
     }
 
-    fn add_security(&self, flags: &mut HttpFlags) {
+    pub(crate) fn add_security(&self, flags: &mut HttpFlags) {
         flags.own_authenticators = self.authenticators.clone();
         flags.own_authorizers = self.authorizers.clone();
     }
@@ -204,6 +206,20 @@ mod tests {
         beside("failing".to_owned(), create)(&node, &()).unwrap();
         // More often than the default policy allows.
         (0..7).for_each(|_| creations.recv_timeout(Duration::from_secs(60)).unwrap());
+        node.shutdown().wait(Duration::from_secs(60)).unwrap();
+    }
+
+    #[test]
+    fn an_extension_process_has_its_own_thread() {
+        struct Reporter(std::sync::mpsc::Sender<Option<String>>);
+        impl Process for Reporter {
+            fn initialize(&mut self, _: &mut libprocess::Context<Self>) {
+                let _ = self.0.send(std::thread::current().name().map(str::to_owned));
+            }
+        }
+        let (node, (name, names)) = (Node::local().unwrap(), channel());
+        beside("slow".to_owned(), move |(): &()| Reporter(name.clone()))(&node, &()).unwrap();
+        assert_eq!(names.recv_timeout(Duration::from_secs(60)).unwrap().as_deref(), Some("extension-slow"));
         node.shutdown().wait(Duration::from_secs(60)).unwrap();
     }
 }

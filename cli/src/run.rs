@@ -119,7 +119,7 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Master(flags) => commands::master::run(flags, mesos),
         Command::Agent(flags) => commands::agent::run(flags, mesos),
         Command::Local(flags) => commands::local::run(flags, mesos),
-        Command::Service(flags) => commands::service::run(flags),
+        Command::Service(flags) => commands::service::run(flags, mesos),
         Command::Run(flags) => commands::run::run(*flags),
         Command::Apps(flags) => commands::apps::run(*flags),
         Command::Deploy(flags) => commands::deploy::run(*flags),

@@ -102,7 +102,8 @@ impl ServiceFlags {
     }
 }
 
-pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(mut flags: ServiceFlags, mesos: &crate::Mesos) -> anyhow::Result<ExitCode> {
+    mesos.add_security(&mut flags.http);
     flags.log.start("service")?;
     let interrupted = interrupted()?;
     let masters = flags.cluster.masters()?;
@@ -138,6 +139,7 @@ pub(crate) fn run(flags: ServiceFlags) -> anyhow::Result<ExitCode> {
         if let Some(guard) = gate.clone().guard() {
             node.set_guard(guard);
         }
+        gate.report_authorizer_panics(&node);
         gate.audit.observe(&node);
         anyhow::Ok(node)
     };
