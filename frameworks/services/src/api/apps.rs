@@ -24,6 +24,14 @@ impl<I: Iterator<Item = Value> + Clone> Serialize for LazySeq<I> {
     }
 }
 
+/// Returns the version if the definition names nothing else, which is Marathon's request for a rollback.
+pub(super) fn requested_version(definition: &Map<String, Value>) -> Option<&str> {
+    definition
+        .get("version")?
+        .as_str()
+        .filter(|_| definition.keys().all(|key| key == "version" || key == "id"))
+}
+
 impl Call<'_, '_> {
     /// Routes by the trailing path segments, because an app ID can have any number of segments.
     pub(super) fn apps(&mut self, path: &[&str]) -> ApiResult {
@@ -201,7 +209,20 @@ impl Call<'_, '_> {
 
     /// Starts a deployment that applies `request`.
     pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
+        self.deploy(request, self.has("rollback"))
+    }
+
+    fn deploy(&mut self, request: Request, is_rollback: bool) -> Result<StartedDeployment, ApiError> {
         let mut request = Request { force: request.force || self.has("force"), ..request };
+        if is_rollback {
+            request.services.keys().try_for_each(|id| self.check_change(id))?;
+            self.marathon.services.drop_blocked_changes(&mut request).map_err(|(new, failed)| {
+                let why = format!(
+                    "{new} waits for {failed}, and would start beside its old version. Remove {new} first"
+                );
+                ApiError::new(409, why)
+            })?;
+        }
         self.check(&mut request)?;
         let id = self.calls.uuid().to_string();
         let event = match &request.services.values().collect::<Vec<_>>()[..] {
@@ -292,10 +313,11 @@ impl Call<'_, '_> {
             return self.create(definition, &PathId::root());
         }
         let mut budget = RequestBudget::default();
+        let is_rollback = self.has("rollback") || requested_version(&definition).is_some();
         let app = self.changed(id, definition, &mut budget)?;
         self.check_ignored(budget)?;
-        let started = self.update_services([(id.clone(), Some(app))].into())?;
-        deployed(&started)
+        let request = Request { services: [(id.clone(), Some(app))].into(), ..Request::default() };
+        deployed(&self.deploy(request, is_rollback)?)
     }
 
     /// Returns the definition that results from an update.
@@ -305,9 +327,7 @@ impl Call<'_, '_> {
         mut definition: Map<String, Value>,
         budget: &mut RequestBudget,
     ) -> Result<Service, ApiError> {
-        if let Some(version) = definition.get("version").and_then(Value::as_str)
-            && definition.keys().all(|key| key == "version" || key == "id")
-        {
+        if let Some(version) = requested_version(&definition) {
             let service = self.version(id, version)?;
             budget.charge(&service)?;
             return Ok(service);

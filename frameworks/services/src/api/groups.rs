@@ -142,9 +142,7 @@ impl Call<'_, '_> {
             let request = self.scaled(group, factor)?;
             return self.put(group, request, false);
         }
-        if let Some(version) = definition.get("version").and_then(Value::as_str)
-            && definition.keys().all(|key| key == "version" || key == "id")
-        {
+        if let Some(version) = super::apps::requested_version(&definition) {
             self.check_group(group)?;
             let at = Timestamp::parse(version)
                 .ok_or_else(|| Invalid::value("/version", "is not a valid timestamp"))?;

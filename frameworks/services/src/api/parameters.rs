@@ -23,6 +23,8 @@ const EMBED: Parameter = Word(
     ],
 );
 const STATES: &[&str] = &["running", "staging"];
+/// An extension to Marathon's API: the definition is an earlier one, so the changes that it blocks are dropped.
+const ROLLBACK: Parameter = Flag("rollback");
 const NETWORKS: Parameter = Text("containerNetworks");
 
 /// Returns the parameters that `path`, relative to `/v2`, supports.
@@ -34,7 +36,8 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
             &[Text("host"), Flag("scale"), Flag("wipe"), FORCE]
         }
         (["apps" | "groups", ..], &Method::GET) => &[EMBED],
-        (["apps", ..], &Method::PUT | &Method::PATCH) => &[Flag("partialUpdate"), FORCE],
+        (["apps", ..], &Method::PUT | &Method::PATCH) => &[Flag("partialUpdate"), FORCE, ROLLBACK],
+        (["pods", _, ..], &Method::PUT) => &[FORCE, ROLLBACK],
         (["groups", ..], &Method::PUT | &Method::POST) => &[Flag("partialUpdate"), Flag("dryRun"), FORCE],
         (["tasks"], _) => &[Word("status", STATES), Word("status[]", STATES), NETWORKS],
         (["tasks", "delete"], _) => &[Flag("scale"), Flag("wipe"), FORCE],

@@ -44,6 +44,15 @@ impl ManagedService {
         self.wanted == 0 && !self.exits.completed.is_empty() && !self.has_given_up()
     }
 
+    /// Returns whether the service should have instances, but no deployment has asked for any yet.
+    pub(super) fn awaits_start(&self) -> bool {
+        self.wanted == 0
+            && self.requested.is_none_or(|it| it == 0)
+            && self.schedule.is_none()
+            && self.instances.is_empty()
+            && self.enforced().instances() > 0
+    }
+
     /// Returns whether an instance has failed, and is not restarted until the next deployment.
     pub(crate) fn has_given_up(&self) -> bool {
         !self.exits.failed.is_empty()

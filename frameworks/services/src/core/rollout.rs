@@ -450,6 +450,43 @@ impl Services {
         }
     }
 
+    /// The changes that a rollback drops. Dropping the deletion of a service that has never started would start it.
+    fn later_upgrades_and_deletions<'a>(
+        &'a self,
+        deployment: &'a Deployment,
+    ) -> impl Iterator<Item = (&'a PathId, &'a ManagedService)> {
+        deployment.later_actions().filter_map(|action| {
+            let managed = self.all.get(&action.id).filter(|it| !it.is_being_deleted)?;
+            let is_dropped = action.kind == ActionKind::Restart
+                || action.kind == ActionKind::Stop && !managed.awaits_start();
+            is_dropped.then_some((&action.id, managed))
+        })
+    }
+
+    /// Extends a client's rollback of failed services, so that it drops the upgrades and deletions that they block.
+    ///
+    /// # Errors
+    ///
+    /// Returns a blocked service that is new, and so has no version to keep, with the service that it waits for.
+    pub(crate) fn drop_blocked_changes(&self, request: &mut Request) -> Result<(), (&PathId, &PathId)> {
+        let mut blocked = self.blocked();
+        blocked
+            .retain(|id, failed| request.services.contains_key(failed) && !request.services.contains_key(id));
+        let mut later = self.deployments.iter().flat_map(Deployment::later_actions);
+        let is_new = |id| self.all.get(id).is_some_and(ManagedService::awaits_start);
+        if let Some(new) =
+            later.find(|it| it.kind != ActionKind::Stop && blocked.contains_key(&it.id) && is_new(&it.id))
+        {
+            return Err((&new.id, blocked[&new.id]));
+        }
+        for (id, managed) in self.deployments.iter().flat_map(|it| self.later_upgrades_and_deletions(it)) {
+            if blocked.contains_key(id) {
+                request.services.insert(id.clone(), Some(Service::clone(managed.enforced())));
+            }
+        }
+        Ok(())
+    }
+
     /// Replaces a deployment with one that restores `services`. Returns false if that change is refused.
     ///
     /// The upgrades and deletions in later steps are dropped, because they may rely on the failed version. Finished
@@ -462,13 +499,9 @@ impl Services {
     ) -> bool {
         let found = self.deployments.iter().filter(|it| it.id == deployment);
         let mut dropped = Vec::new();
-        for action in found.flat_map(Deployment::later_actions) {
-            if let Some(managed) = self.all.get(&action.id).filter(|it| !it.is_being_deleted)
-                && matches!(action.kind, ActionKind::Restart | ActionKind::Stop)
-            {
-                services.insert(action.id.clone(), Some(Service::clone(managed.enforced())));
-                dropped.push((action.id.clone(), managed.latest()));
-            }
+        for (id, managed) in found.flat_map(|it| self.later_upgrades_and_deletions(it)) {
+            services.insert(id.clone(), Some(Service::clone(managed.enforced())));
+            dropped.push((id.clone(), managed.latest()));
         }
         let request = Request { services, force: true, reverts: true, ..Request::default() };
         if let Err(error) = self.update(request, rollback_id(deployment), now) {

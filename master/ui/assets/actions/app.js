@@ -51,11 +51,11 @@ function read(text) {
 }
 
 /** Replaces the definition of an app or a pod, and offers a rollback. */
-async function replace(id, old, now, force = false) {
+async function replace(id, old, now, force = false, isRollback = false) {
   const path = `${pathOf(old)}?${isPod(old) ? '' : 'partialUpdate=false&'}`
-  await request(`${path}force=${force}`, 'PUT', now)
+  await request(`${path}force=${force}&rollback=${isRollback}`, 'PUT', now)
   const run = async () => {
-    await request(`${path}force=true`, 'PUT', old)
+    await request(`${path}force=true&rollback=true`, 'PUT', old)
     return `Rolling back ${id}.`
   }
   return [`Deploying ${id}.`, { name: 'Roll back', run }]
@@ -101,7 +101,7 @@ export function AppActions({ app, row, rollout, isDeploying }) {
 export const Rollback = ({ app, version }) => {
   const old = definition(app)
   const now = definition(version)
-  return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${app.id}?" run=${() => replace(app.id, old, now, true)}
+  return useCanDeploy() && html`<${Change} plain button="Roll back" title="Roll back ${app.id}?" run=${() => replace(app.id, old, now, true, true)}
     command=${() => `mesos apps rollback ${quoted(app.id)} ${version.version}`} preview=${() => html`<${Differences} old=${old} now=${now} />`} />`
 }
 
