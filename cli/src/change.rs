@@ -29,6 +29,9 @@ pub(crate) struct Agent {
     pub(crate) state: String,
     #[serde(default)]
     pub(crate) tasks: f64,
+    /// Whether `tasks` may leave out tasks that the client is not allowed to view.
+    #[serde(skip)]
+    pub(crate) may_hide_tasks: bool,
 }
 
 impl Agent {
@@ -38,7 +41,7 @@ impl Agent {
     }
 
     pub(crate) fn may_have_tasks(&self) -> bool {
-        self.tasks > 0.0 || self.is_recovering()
+        self.tasks > 0.0 || self.is_recovering() || self.may_hide_tasks
     }
 }
 
@@ -46,8 +49,24 @@ impl Agent {
 pub(crate) fn task_count(agents: &[Agent]) -> String {
     match agents.iter().any(Agent::is_recovering) {
         true => "an unknown number of tasks".to_owned(),
-        false => counted(agents.iter().map(|agent| agent.tasks).sum(), "task"),
+        false => {
+            visible_tasks(agents.iter().map(|it| it.tasks).sum(), agents.iter().any(|it| it.may_hide_tasks))
+        }
     }
+}
+
+/// Formats a number of tasks from a list, which has only the tasks that the client may view.
+pub(crate) fn visible_tasks(n: f64, may_hide_tasks: bool) -> String {
+    counted(n, "task") + if may_hide_tasks { " and any that you may not view" } else { "" }
+}
+
+/// Returns whether the master's lists may leave out tasks. A client may be allowed to kill tasks that it may not view.
+pub(crate) fn may_hide_tasks(client: &Client) -> anyhow::Result<bool> {
+    #[derive(Deserialize)]
+    struct Decision {
+        authorized: bool,
+    }
+    Ok(!client.get_json::<Decision>("/authorized?action=view_tasks")?.authorized)
 }
 
 /// Flags shared by all mutating commands.
@@ -71,7 +90,9 @@ impl ChangeFlags {
     /// Resolves agent names or a filter to agents.
     pub(crate) fn agents(&self, words: &[String]) -> anyhow::Result<(Client, Vec<Agent>)> {
         let client = self.client()?;
-        let agents = find_all(&AGENTS, &client, words, "")?;
+        let mut agents: Vec<Agent> = find_all(&AGENTS, &client, words, "")?;
+        let may_hide_tasks = may_hide_tasks(&client)?;
+        agents.iter_mut().for_each(|agent| agent.may_hide_tasks = may_hide_tasks);
         Ok((client, agents))
     }
 

@@ -442,13 +442,76 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
         |name: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/apps/s/{name}"))["app"].take();
     deploy("true", "exec sleep 1001", 0);
     let (version, before) = (get("migrate")["version"].take(), get("server"));
-    deploy("exit 1", "exec sleep 1002", 1);
-    eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
+    let version = version.as_str().unwrap();
+    let put = |query: &str, body: Value| {
+        let (path, json) =
+            (format!("/services/v2/apps/s/migrate?{query}"), [("Content-Type", "application/json")]);
+        let (status, said) =
+            mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap();
+        assert_eq!(status, 200, "{said}");
+    };
+    let by_command =
+        || _ = apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 0, "~ /s/server");
+    let by_version = || put("", json!({ "version": version }));
+    let by_definition = || {
+        let path = format!("/services/v2/apps/s/migrate/versions/{version}");
+        put("force=true&rollback=true", mesos_testkit::get_json(apps.port, &path));
+    };
+    for roll_back in [&by_command as &dyn Fn(), &by_version, &by_definition] {
+        deploy("exit 1", "exec sleep 1002", 1);
+        eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
+        roll_back();
+        eventually(SOON, "the rollback ends", || {
+            mesos_testkit::get_json(apps.port, "/services/v2/deployments") == json!([])
+        });
+        let after = get("server");
+        assert!(
+            after.to_string().contains("sleep 1001") && !after.to_string().contains("sleep 1002"),
+            "{after}"
+        );
+        assert_eq!(after["tasks"][0]["id"].as_str().unwrap(), before["tasks"][0]["id"]);
+    }
 
-    apps.check(&["apps", "rollback", "/s/migrate", version.as_str().unwrap(), "--yes"], 0, "~ /s/server");
-    let after = get("server");
-    assert!(after.to_string().contains("sleep 1001") && !after.to_string().contains("sleep 1002"), "{after}");
-    assert_eq!(after["tasks"][0]["id"].as_str().unwrap(), before["tasks"][0]["id"]);
+    // A new service has no version to keep. Its removal waits too, and must survive the rollback.
+    let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
+    let services =
+        json!({"migrate": {"command": "exit 1"}, "new": {"command": "exec sleep 1003", "depends_on": needs}});
+    std::fs::write(
+        directory.path().join("compose.yaml"),
+        json!({"name": "s", "services": services}).to_string(),
+    )
+    .unwrap();
+    apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], 1, "/s/migrate");
+    let send = |method, app: &str, body: &str| {
+        let (path, json) = (format!("/services/v2/apps/s/{app}"), [("Content-Type", "application/json")]);
+        mesos_testkit::request(apps.port, method, &path, &json, body.as_bytes()).unwrap().0
+    };
+    assert_eq!(
+        [send("PUT", "migrate", &json!({ "version": version }).to_string()), send("DELETE", "new", "")],
+        [409, 200]
+    );
+    by_version();
+    eventually(SOON, "the new service is removed", || send("GET", "new", "") == 404);
+}
+
+#[test]
+fn commands_do_not_take_hidden_tasks_for_absent_ones() {
+    let acls = r#"--acls={"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).args(["--services", acls]));
+    eventually(SOON, "the scheduler serves", || {
+        mesos_testkit::get_json(port, "/services/v2/apps")["apps"] == json!([])
+    });
+    let mut run = mesos_testkit::mesos();
+    let (code, said) =
+        capture(run.args(["run", "/web", &format!("--master=127.0.0.1:{port}"), "--", "false"]))
+            .into_trimmed();
+    assert!(code == 6 && said.contains("you may not view it"), "{code}: {said}");
+
+    let mut teardown = mesos_testkit::mesos();
+    teardown.args(["frameworks", "teardown", "marathon", "--dry_run", &format!("--master=127.0.0.1:{port}")]);
+    let (_, said) = capture(&mut teardown).into_trimmed();
+    assert!(said.contains("0 tasks and any that you may not view will be killed"), "{said}");
 }
 
 #[test]

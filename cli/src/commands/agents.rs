@@ -151,7 +151,10 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     }
     let tasks = task_count(agents);
     let busy: Vec<_> = agents.iter().filter(|agent| agent.tasks > 0.0).collect();
-    if busy.is_empty() || agents.iter().any(Agent::is_recovering) || busy.len() > QUERIED_AGENTS_MAX {
+    if busy.is_empty()
+        || agents.iter().any(|it| it.is_recovering() || it.may_hide_tasks)
+        || busy.len() > QUERIED_AGENTS_MAX
+    {
         return Ok(tasks);
     }
     let mut frameworks = BTreeSet::new();

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use mesos_api::v1::master::call;
 use serde::Deserialize;
 
-use crate::change::{ChangeFlags, counted};
+use crate::change::{ChangeFlags, may_hide_tasks, visible_tasks};
 use crate::lists;
 use crate::lists::{ListFlags, find_all};
 
@@ -52,11 +52,16 @@ pub(crate) fn run(flags: FrameworksFlags) -> anyhow::Result<ExitCode> {
     let client = flags.client()?;
     let frameworks: Vec<Framework> = find_all(&lists::FRAMEWORKS, &client, &names, "not:state:ended")?;
     let named: Vec<_> = frameworks.iter().map(|it| &*it.name).collect();
-    let tasks = counted(frameworks.iter().map(|it| it.tasks).sum(), "task");
+    let may_hide_tasks = may_hide_tasks(&client)?;
+    let tasks = visible_tasks(frameworks.iter().map(|it| it.tasks).sum(), may_hide_tasks);
     flags.confirm(&format!("{}: {tasks} will be killed", named.join(", ")), true)?;
     for framework in frameworks {
         client.call(call::Teardown { framework_id: framework.id.into() })?;
-        let ended = format!("{}: torn down, with {}\n", framework.name, counted(framework.tasks, "task"));
+        let ended = format!(
+            "{}: torn down, with {}\n",
+            framework.name,
+            visible_tasks(framework.tasks, may_hide_tasks)
+        );
         crate::output::print(&ended);
     }
     Ok(ExitCode::SUCCESS)

@@ -39,6 +39,7 @@ pub(crate) struct StartedChange {
     retried: Option<String>,
     /// Whether the app's stored failure had been rolled back before this command.
     was_rolled_back: bool,
+    is_removal: bool,
 }
 
 impl StartedChange {
@@ -57,7 +58,13 @@ impl StartedChange {
             apps,
             retried: None,
             was_rolled_back: false,
+            is_removal: false,
         })
+    }
+
+    /// Marks the change as a removal. After any other change, a missing app is an error.
+    pub(crate) fn removal(self) -> StartedChange {
+        StartedChange { is_removal: true, ..self }
     }
 
     /// From the response to `POST /v2/apps`, which is the new app.
@@ -70,6 +77,7 @@ impl StartedChange {
             apps: vec![spec.id],
             retried: None,
             was_rolled_back: false,
+            is_removal: false,
         })
     }
 
@@ -90,6 +98,7 @@ impl StartedChange {
                 apps: vec![id.to_owned()],
                 retried: None,
                 was_rolled_back: false,
+                is_removal: false,
             }
         };
         Ok(ids.map(started).collect())
@@ -108,6 +117,7 @@ impl StartedChange {
             apps: vec![id],
             retried: None,
             was_rolled_back: false,
+            is_removal: false,
         })
     }
 
@@ -346,7 +356,11 @@ fn outcome(
             return match pod(services, name)? {
                 Some(pod) if !pod.is_stable => Err(anyhow::anyhow!("{name}: {}", pod.text)),
                 Some(pod) => Ok(_ = print(&format!("{name}: {}\n", pod.text))),
-                None => Ok(_ = print(&format!("{name}: removed\n"))),
+                None if started.is_removal => Ok(_ = print(&format!("{name}: removed\n"))),
+                None => Err(CommandError::Conflict(format!(
+                    "{name}: the change was accepted, but its outcome is unknown: the app has been removed since, or you may not view it"
+                ))
+                .into()),
             };
         }
         Err(error) => return Err(error),

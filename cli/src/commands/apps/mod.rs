@@ -327,7 +327,7 @@ fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow
             None if go.force => {}
             None => {
                 let why = format!(
-                    "nothing was changed: {0} waits for {id}, and would be deployed with its old version. Remove {0} first, or pass --force",
+                    "nothing was changed: {0} waits for {id}, and would be deployed with its old version. Pass --force to accept that, or after `mesos apps remove {0}`",
                     row.id
                 );
                 return Err(CommandError::Conflict(why).into());
@@ -377,10 +377,10 @@ fn remove(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let all = start_each(&apps, "removed", |app| {
         if is_pod(app) {
             services.ask("DELETE", &go.path(&path_of_pod(id(app))), None)?;
-            return StartedChange::of_pod(&services, id(app).to_owned());
+            return StartedChange::of_pod(&services, id(app).to_owned()).map(StartedChange::removal);
         }
         let said = services.ask("DELETE", &go.path(&path_of(id(app))), None)?;
-        StartedChange::of(said, vec![id(app).to_owned()])
+        StartedChange::of(said, vec![id(app).to_owned()]).map(StartedChange::removal)
     })?;
     go.wait(&services, all)
 }

@@ -319,11 +319,11 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
     for (id, old) in plan.removals() {
         if is_pod(old) {
             services.ask("DELETE", &go.path(&path_of_pod(id)), None)?;
-            all.push(StartedChange::of_pod(services, id.to_owned())?);
+            all.push(StartedChange::of_pod(services, id.to_owned())?.removal());
             continue;
         }
         let said = services.ask("DELETE", &go.path(&path_of(id)), None)?;
-        all.push(StartedChange::of(said, vec![id.to_owned()])?);
+        all.push(StartedChange::of(said, vec![id.to_owned()])?.removal());
     }
     // An earlier attempt may have stored a definition that never ran.
     for mut unchanged in StartedChange::unchanged(services, plan.unchanged())? {
