@@ -76,7 +76,13 @@ pub(crate) static TASKS: List<TaskRow<'static>> = List {
         wide(column("FRAMEWORK", |row| or_empty(&row.framework))),
         wide(column("ROLE", |row| or_empty(&row.role))),
         column("ID", |row| row.id.to_string()),
-        column("", |row| or_empty(&row.reason)),
+        column("", |row| {
+            match row.state == "finished" && row.id.starts_with(mesos_batch::queue::WORKER_PREFIX) {
+                // A worker exits with 0 whether or not the job succeeds.
+                true => "the job's worker; `mesos jobs` has the job's outcome".to_owned(),
+                false => or_empty(&row.reason),
+            }
+        }),
     ],
 };
 

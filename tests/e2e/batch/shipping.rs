@@ -134,8 +134,9 @@ fn every_file_comes_back_under_some_name() {
         mesos submit --ship=always --name=a -- 'rm file; for d in .git file link; do mkdir $d; echo $d > $d/x; done; echo 1 > log'
         cat .git.job-*/x file/x link.job-*/x; test ! -e .git -a ! -e ../x
         for n in 2 3; do N=$n mesos submit --ship=always --name=b -- 'echo $N > log'; done
-        cat *.results/replaced/*/log log");
-    assert_eq!(output, ".git\nfile\nlink\nmine\n1\n2\n3\n");
+        cat *.results/replaced/*/log log
+        mesos submit --name=a -- other 2>&1 | grep -o 'check a.results/replaced'");
+    assert_eq!(output, ".git\nfile\nlink\nmine\n1\n2\n3\ncheck a.results/replaced\n");
 }
 
 #[test]

@@ -71,6 +71,13 @@ fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
     shell.write("fixed", "");
     shell.expect(flaky, 0, "3 succeeded, 0 failed; 2 array tasks");
 
+    let scripted = "submit --name=s --array=1-2 -- sh run.sh {}";
+    shell.write("run.sh", "[ $1 = 1 ]");
+    shell.expect(scripted, 1, "1 failed");
+    shell.write("run.sh", "true");
+    // The result of the first task stays that of the old script.
+    (0..2).for_each(|_| shell.expect(scripted, 0, "run.sh has changed since the first results in s.results"));
+
     // The success of a part is not the success of the whole.
     shell.expect("submit --name=c --array=1-3 -- [ -e repaired ]", 1, "3 failed");
     shell.write("repaired", "");

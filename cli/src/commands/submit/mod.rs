@@ -19,7 +19,7 @@ pub(crate) use self::flags::SubmitFlags;
 use self::follow::Follower;
 pub(crate) use self::follow::wait;
 pub(crate) use self::output::print_output;
-use self::results::{Inputs, Journal, RECEIPT, Receipt, Results};
+use self::results::{Inputs, Journal, RECEIPT, Receipt, Results, Script, backups_note};
 pub(crate) use self::shipping::{FetchFlags, check_retry, fetch, repair_shipments};
 use super::jobs::describe::{overall_state, state_name};
 use super::jobs::session::{MASTER_TIMEOUT, QueueSession};
@@ -50,8 +50,22 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     if rest != indices && earlier.is_none() {
         warn_of_newer_dependencies(&queue, &flags, &directory)?;
     }
+    if rest != indices
+        && let Some(script) = Receipt::read(&directory)?.and_then(|it| it.script).filter(Script::has_changed)
+    {
+        eprintln!(
+            "warning: {} has changed since the first results in {}; remove that directory to run all tasks with the new version{}",
+            script.path.display(),
+            directory.display(),
+            backups_note(&directory)
+        );
+    }
     if rest.is_empty() && earlier.is_none() {
-        let text = format!("{all} had succeeded before; remove {} to run them again", directory.display());
+        let text = format!(
+            "{all} had succeeded before; remove {} to run them again{}",
+            directory.display(),
+            backups_note(&directory)
+        );
         if flags.detach {
             // A script expects an ID.
             let view = submitted_here(&queue, &submission.spec.name)?
@@ -97,8 +111,9 @@ fn warn_of_newer_dependencies(
             && view.job.submitted_at > receipt.submitted_at
         {
             eprintln!(
-                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again",
-                directory.display()
+                "warning: the results in {} are older than job {word}, and do not have its output; remove them to run those tasks again{}",
+                directory.display(),
+                backups_note(directory)
             );
         }
     }
@@ -230,9 +245,11 @@ fn submit(
     // The files of the tasks that are not run again are not among the new job's files.
     let resumed = previous.as_ref().filter(|_| !results.journal.succeeded.is_empty());
     let fetched = resumed.map(|it| it.fetched.clone()).unwrap_or_default();
+    let script =
+        resumed.map_or_else(|| results.journal.inputs().and_then(Script::of), |it| it.script.clone());
     let unanswered = previous.filter(|it| it.id.is_none());
     let is_first_try = unanswered.is_none();
-    let receipt = unanswered.unwrap_or_else(|| Receipt { fetched, ..Receipt::new() });
+    let receipt = unanswered.unwrap_or_else(|| Receipt { fetched, script, ..Receipt::new() });
     receipt.write(&results.directory)?;
     submission.key.clone_from(&receipt.key);
     if !flags.detach {

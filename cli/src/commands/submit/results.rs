@@ -13,6 +13,7 @@ use anyhow::{Context, bail};
 use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, Output, Parameter, State, Sweep};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::commands::jobs::describe::{elapsed_secs, failure};
 use crate::output_file::write_durably;
@@ -91,6 +92,41 @@ pub(super) struct Receipt {
     /// A sample of the paths that came back from copies, for this job and the jobs that it resumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(super) fetched: Vec<PathBuf>,
+    /// The script as it was for the oldest of the results.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) script: Option<Script>,
+}
+
+/// The first file that a command names, which is usually its script.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Script {
+    pub(super) path: PathBuf,
+    sha256: String,
+}
+
+impl Script {
+    /// A larger file is not hashed, so that a submission stays fast.
+    const BYTES_MAX: u64 = 4 << 20;
+
+    pub(super) fn of(inputs: &Inputs) -> Option<Script> {
+        let directory = Path::new(inputs.chdir.as_deref().unwrap_or_default());
+        // The job itself changes the target of a redirection.
+        let words =
+            inputs.command.iter().flat_map(|it| it.split_whitespace()).take_while(|it| !it.contains('>'));
+        // An absolute path is more likely the interpreter.
+        words.filter(|it| !it.starts_with('/')).find_map(|word| Script::read(directory.join(word)))
+    }
+
+    fn read(path: PathBuf) -> Option<Script> {
+        path.metadata().ok().filter(|it| it.is_file() && it.len() <= Script::BYTES_MAX)?;
+        let sha256 =
+            Sha256::digest(std::fs::read(&path).ok()?).iter().map(|it| format!("{it:02x}")).collect();
+        Some(Script { path, sha256 })
+    }
+
+    pub(super) fn has_changed(&self) -> bool {
+        Script::read(self.path.clone()).is_some_and(|now| now != *self)
+    }
 }
 
 impl Receipt {
@@ -121,6 +157,18 @@ pub(super) fn local_directory(job: &Job) -> Option<PathBuf> {
     let has_receipt =
         |it: &PathBuf| Receipt::read(it).ok().flatten().is_some_and(|receipt| receipt.is_of(job));
     [PathBuf::from(name), Path::new(&job.directory).join(name)].into_iter().find(has_receipt)
+}
+
+/// Returns the sentence that must follow any advice to remove a results directory, or nothing if the directory has no backups.
+pub(super) fn backups_note(directory: &Path) -> String {
+    let backups = directory.join(mesos_batch_shipping::REPLACED);
+    match backups.exists() {
+        true => format!(
+            ". Before that, check {}: it has the only copies of your files that jobs have replaced",
+            backups.display()
+        ),
+        false => String::new(),
+    }
 }
 
 pub(super) fn open_if_present(path: &Path) -> anyhow::Result<Option<File>> {
@@ -224,7 +272,10 @@ impl Results {
         {
             let directory = self.directory.display();
             let lines = if old.to_string() == inputs.to_string() { ", with other lines" } else { "" };
-            bail!("`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it");
+            let note = backups_note(&self.directory);
+            bail!(
+                "`{directory}` has the results of `{old}`{lines}; choose another --name, or remove it{note}"
+            );
         }
         if self.journal.inputs().is_none() && Receipt::read(&self.directory)?.is_none() {
             let directory = self.directory.display();

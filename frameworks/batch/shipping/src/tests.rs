@@ -103,10 +103,12 @@ fn credentials_are_never_shipped() {
         (".mesosignore", b"!.ssh"),
         (".ssh/id_rsa", b""),
         ("mesos/login-a/token", b""),
+        ("mesos/parser/token", b""),
         ("p/.netrc", b""),
     ]);
     let tree = Tree::unignored(home.path(), Path::new("out"), u64::MAX).unwrap();
-    assert!(tree.paths().eq([".config", ".mesosignore", "mesos", "p"].map(Path::new)), "{tree:?}");
+    let shipped = [".config", ".mesosignore", "mesos", "mesos/parser", "mesos/parser/token", "p"];
+    assert!(tree.paths().eq(shipped.map(Path::new)), "{tree:?}");
 }
 
 #[test]

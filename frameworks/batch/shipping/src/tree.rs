@@ -201,7 +201,9 @@ fn portable_target(target: PathBuf, root: &Path, name: &Path) -> PathBuf {
 /// Returns whether `path` is a well-known file or directory of credentials, which is not shipped in either direction.
 pub fn is_credential(path: &Path) -> bool {
     // `XDG_CONFIG_HOME` can move the directories of `mesos login`.
-    let is_login = path.parent().is_some_and(|it| it.ends_with("mesos")) && path.join("token").is_file();
+    let is_login = path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"login-"))
+        && path.parent().is_some_and(|it| it.ends_with("mesos"))
+        && path.join("token").is_file();
     is_login || CREDENTIALS.iter().any(|it| path.ends_with(it))
 }
 

@@ -49,7 +49,7 @@ use crate::history::History;
 use crate::plan::{Placement, Planner};
 
 /// The task ID of a worker is `batch.JOB.SLOT.NODE`.
-const WORKER_PREFIX: &str = "batch.";
+pub const WORKER_PREFIX: &str = "batch.";
 
 /// Who sent a request.
 #[derive(Clone, Copy)]
