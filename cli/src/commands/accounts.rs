@@ -173,6 +173,7 @@ pub(crate) fn run(AccountsFlags { command, form, cluster }: AccountsFlags) -> an
             flags.confirm(&format!("would remove the account {name} and disconnect its frameworks"), true)?;
             client.request("DELETE", &path_of(&name), &())?;
             outln!("removed the account {name}");
+            super::teams::mention_workloads(&name);
         }
         AccountsCommand::Password { name, password_file, current_password_file, cluster } => {
             let client = cluster.client()?;

@@ -108,6 +108,13 @@ enum TeamsCommand {
     },
 }
 
+/// Reminds an admin who has taken away an account's access that its workloads belong to the team.
+pub(super) fn mention_workloads(account: &str) {
+    eprintln!(
+        "note: any apps and jobs that {account} has submitted still run, also those that have not started, and get the team's current secrets"
+    );
+}
+
 pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
     match flags.command.unwrap_or(TeamsCommand::List(flags.read)) {
         TeamsCommand::List(read) => print_all(&TEAMS, &teams(&read.cluster.client()?)?, &read.form),
@@ -130,6 +137,7 @@ pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
             let change = TeamChange::RemoveMember { account: account.clone() };
             apply(&team, &change, &flags, &format!("will lose {account}"))?;
             outln!("Removed {account} from team {team}.");
+            mention_workloads(&account);
         }
         TeamsCommand::Allow { team, privilege, flags } => {
             let change = TeamChange::Allow { privilege: privilege.clone() };
