@@ -10,6 +10,8 @@ use super::Outcome;
 const CHART: (u32, u32) = (640, 250);
 const HEAD: u32 = 90;
 const MARGIN: u32 = 20;
+/// The length of one color where curves coincide, in pixels.
+const DASH: u32 = 10;
 /// The most steps in a CDF curve.
 const N_POINTS: usize = 300;
 /// Maximum number of legend entries that fit below the title.
@@ -143,13 +145,28 @@ fn chart(area: &Area<'_>, panel: &Panel, outcome: &Outcome, (most_x, most_y): (f
         true => mesh.x_desc(name).draw()?,
         false => mesh.disable_x_mesh().x_labels(0).draw()?,
     }
-    for (points, stroke) in (panel.curves)(outcome) {
-        let points = points.into_iter().map(|(x, y)| (x / unit, y));
-        if is_time {
-            chart.draw_series(LineSeries::new(points, stroke))?;
-        } else {
-            bars(&mut chart, points.collect(), stroke.color)?;
-        }
+    let mut curves = (panel.curves)(outcome);
+    curves.iter_mut().flat_map(|(points, _)| points).for_each(|(x, _)| *x /= unit);
+    match is_time {
+        true => lines(&mut chart, &curves),
+        false => curves.into_iter().try_for_each(|(points, stroke)| bars(&mut chart, points, stroke.color)),
+    }
+}
+
+/// Draws the curves, and then dashes over the earlier ones, so that curves that coincide show all their colors.
+fn lines(chart: &mut Chart<'_, '_>, curves: &[Curve]) -> Result {
+    for (points, stroke) in curves {
+        chart.draw_series(LineSeries::new(points.iter().copied(), *stroke))?;
+    }
+    let n_curves = curves.len().min(LEGEND_ENTRIES_MAX) as u32;
+    for n in (1..n_curves).rev() {
+        let (points, stroke) = &curves[n as usize - 1];
+        chart.draw_series(DashedLineSeries::new(
+            points.iter().copied(),
+            DASH * n,
+            DASH * (n_curves - n),
+            *stroke,
+        ))?;
     }
     Ok(())
 }
@@ -169,9 +186,8 @@ fn framework_stroke(n: usize) -> ShapeStyle {
     COLORS[n % COLORS.len()].stroke_width(2)
 }
 
-/// The first resource has a wide stroke, so that it stays visible below an equal curve.
 fn resource_stroke(n: usize) -> ShapeStyle {
-    RESOURCE_COLORS[n % RESOURCE_COLORS.len()].stroke_width(if n == 0 { 5 } else { 1 })
+    RESOURCE_COLORS[n % RESOURCE_COLORS.len()].stroke_width(2)
 }
 
 /// A suitable time unit for an axis of this length, as seconds per unit and name.
