@@ -57,6 +57,12 @@ const TASKS: &[Task] = &[
         script: "NEMESIS_SEEDS=${1:-1-20} NEMESIS_SECONDS=${2:-120} \
                  cargo test --workspace --test nemesis -- --ignored --nocapture",
     },
+    Task {
+        name: "simulations",
+        about: "Simulate more clusters, upgrades and groups of masters than the tests do; takes [SEEDS], by default 200",
+        script: "CLUSTER_SEEDS=${1:-200} cargo test --workspace --test simulated -- --nocapture clusters_heal an_upgrade
+                 REGISTRY_SEEDS=${1:-200} cargo test --workspace --lib groups_keep -- --nocapture",
+    },
     suite!("clients", "compat/clients", "Test with third-party clients of Mesos and Marathon"),
     suite!("mixed", "compat/mixed", "Test with peers that speak Apache Mesos's wire protocol"),
     suite!("slurm", "compat/slurm", "Test Slurm's commands with submitit, Open MPI and MPICH (root)"),

@@ -3,11 +3,9 @@
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
-import { createRequire } from 'node:module'
 import { after, before, test } from 'node:test'
-import { Cluster, open, startBrowser, until } from './cluster.mjs'
+import { Cluster, open, startBrowser, until, violationsOf } from './cluster.mjs'
 
-const axe = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 const shots = process.env.SHOTS
 
 let browser, cluster
@@ -264,8 +262,7 @@ test('task pages are accessible in both themes, and fit on a phone', async () =>
       await shown().waitFor()
       await page.screenshot({ path: `${shots}/task-${tab}-${scheme}-${width}.png` })
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth) <= width, `${tab} at ${width}`)
-      await page.evaluate(axe)
-      const { violations } = await page.evaluate(() => window.axe.run({ exclude: ['.xterm'] }, { resultTypes: ['violations'] }))
+      const violations = await violationsOf(page, { exclude: ['.xterm'] })
       findings.push(...violations.map(({ id, nodes }) => `${tab}: ${id}: ${nodes.map(node => node.html.slice(0, 120)).join(' | ')}`))
     }
     await page.evaluate(hash => { location.hash = hash }, `#/agents/${row.agent_id}`)

@@ -1,12 +1,10 @@
 // Apps in the web UI: run, scale, change, roll back and remove, and why instances are pending.
 
 import assert from 'node:assert/strict'
-import { mkdir, readFile } from 'node:fs/promises'
-import { createRequire } from 'node:module'
+import { mkdir } from 'node:fs/promises'
 import { after, before, test } from 'node:test'
-import { Cluster, open, startBrowser, until } from './cluster.mjs'
+import { Cluster, open, startBrowser, until, violationsOf } from './cluster.mjs'
 
-const axe = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 const shots = process.env.SHOTS
 
 let browser, cluster
@@ -66,8 +64,7 @@ for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], 
       await page.screenshot({ path: `${shots}/${name}-${scheme}-${width}.png` })
       const wide = await page.evaluate(() => document.documentElement.scrollWidth)
       if (wide > width) findings.push(`${name} is ${wide} px wide`)
-      await page.evaluate(axe)
-      const { violations } = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))
+      const violations = await violationsOf(page)
       findings.push(...violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes.map(node => node.html.slice(0, 120)).join(' | ')}`))
     }
     assert.deepEqual(findings, [])

@@ -2,7 +2,8 @@
 
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { createRequire } from 'node:module'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -139,4 +140,13 @@ export async function open(browser, cluster, hash = '', { scheme = 'dark', width
   await page.goto(`http://${cluster.masters[0]}/${hash}`)
   if (!isAnonymous) await page.getByText('live', { exact: true }).waitFor()
   return page
+}
+
+/** Returns the accessibility rules that the page violates. `context` is axe-core's selection of elements. */
+export async function violationsOf(page, context) {
+  if (!await page.evaluate(() => 'axe' in window)) {
+    await page.evaluate(await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
+  }
+  // The passed rules stay in the browser, because transferring them takes long.
+  return page.evaluate(async context => (await window.axe.run(context ?? document, { resultTypes: ['violations'] })).violations, context)
 }

@@ -1,10 +1,8 @@
 import assert from 'node:assert/strict'
-import { mkdir, readFile } from 'node:fs/promises'
-import { createRequire } from 'node:module'
+import { mkdir } from 'node:fs/promises'
 import { after, before, test } from 'node:test'
-import { Cluster, open, startBrowser, until } from './cluster.mjs'
+import { Cluster, open, startBrowser, until, violationsOf } from './cluster.mjs'
 
-const axe = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 const shots = process.env.SHOTS
 
 let browser, cluster, framework, agent
@@ -47,8 +45,7 @@ for (const scheme of ['light', 'dark']) {
       await heading(page, title)
       await page.waitForFunction(() => !document.querySelector('main table') || document.querySelector('main tbody tr:not(.space)'))
       await page.screenshot({ path: `${shots}/${name}-${scheme}.png` })
-      await page.evaluate(axe)
-      const { violations } = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))
+      const violations = await violationsOf(page)
       findings.push(...violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes.map(node => node.html.slice(0, 120)).join(' | ')}`))
     }
     assert.deepEqual(findings, [])
@@ -239,8 +236,7 @@ test('the actors pages show how an offer and a task travel', async () => {
         return hops.every(hop => arrows.some(arrow => hop.test(arrow)))
       })
       await page.screenshot({ path: `${shots}/${n === 0 ? 'pictures/actors' : 'agent-actors'}-light.png` })
-      await page.evaluate(axe)
-      const { violations } = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))
+      const violations = await violationsOf(page)
       assert.deepEqual(violations.map(({ id }) => id), [])
       assert.deepEqual(page.complaints, [])
       await page.context().close()

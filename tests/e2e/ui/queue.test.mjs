@@ -1,12 +1,10 @@
 // The batch queue in the web UI: reasons, the grid of a sweep, the timeline, and usage.
 
 import assert from 'node:assert/strict'
-import { mkdir, readFile } from 'node:fs/promises'
-import { createRequire } from 'node:module'
+import { mkdir } from 'node:fs/promises'
 import { after, before, test } from 'node:test'
-import { Cluster, open, startBrowser } from './cluster.mjs'
+import { Cluster, open, startBrowser, violationsOf } from './cluster.mjs'
 
-const axe = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 
 let browser, cluster
 
@@ -36,12 +34,11 @@ const pages = {
 for (const [scheme, width] of [['light', 1280], ['dark', 390]]) {
   test(`the pages of the queue are accessible in the ${scheme} theme with ${width} px`, async () => {
     const page = await open(browser, cluster, '', { scheme, width, height: 660 })
-    await page.evaluate(axe)
     for (const [name, [hash, content]] of Object.entries(pages)) {
       await page.evaluate(hash => { location.hash = hash }, hash)
       await content(page).waitFor()
       await page.screenshot({ path: `${process.env.SHOTS}/${name}-${scheme}.png` })
-      const { violations } = await page.evaluate(() => axe.run())
+      const violations = await violationsOf(page)
       assert.deepEqual(violations.map(it => `${name}: ${it.id} ${it.nodes[0].html}`), [])
       assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name} fits`)
     }

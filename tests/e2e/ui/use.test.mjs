@@ -1,12 +1,10 @@
 // The map, live lists, task resource usage, and signing in.
 
 import assert from 'node:assert/strict'
-import { mkdir, readFile } from 'node:fs/promises'
-import { createRequire } from 'node:module'
+import { mkdir } from 'node:fs/promises'
 import { after, before, test } from 'node:test'
-import { Cluster, open, startBrowser, until } from './cluster.mjs'
+import { Cluster, open, startBrowser, until, violationsOf } from './cluster.mjs'
 
-const axe = await readFile(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8')
 const shots = process.env.SHOTS
 
 let browser, cluster
@@ -104,8 +102,7 @@ test('with authentication, users sign in and see only what they are authorized t
     const page = await open(browser, closed, '#/agents', { isAnonymous: true })
     await heading(page, 'Sign in')
     await page.screenshot({ path: `${shots}/login-dark.png` })
-    await page.evaluate(axe)
-    assert.deepEqual((await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))).violations.map(({ id }) => id), [])
+    assert.deepEqual((await violationsOf(page)).map(({ id }) => id), [])
     const signIn = async (name, secret) => {
       await page.getByLabel('Account').fill(name)
       await page.getByLabel('Password').fill(secret)
