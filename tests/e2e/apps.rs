@@ -510,8 +510,12 @@ fn commands_do_not_take_hidden_tasks_for_absent_ones() {
 
     let mut teardown = mesos_testkit::mesos();
     teardown.args(["frameworks", "teardown", "marathon", "--dry_run", &format!("--master=127.0.0.1:{port}")]);
-    let (_, said) = capture(&mut teardown).into_trimmed();
-    assert!(said.contains("0 tasks and any that you may not view will be killed"), "{said}");
+    eventually(SOON, "the plan admits hidden tasks", || {
+        capture(&mut teardown)
+            .into_trimmed()
+            .1
+            .contains("0 tasks and any that you may not view will be killed")
+    });
 }
 
 #[test]

@@ -36,7 +36,8 @@ the job writes come back. Each task adds a line to NAME.results/results.jsonl. T
 The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $SLURM_ARRAY_TASK_ID too. The job's stdin is empty.
 
 Ctrl-C cancels the job. If anything else ends this program, the job keeps running, and the same command follows it again. Once an array
-has ended, the same command runs the tasks that have not succeeded. The others keep their results, whatever you have edited since. There is a warning only for the script that the command names.
+has ended, the same command runs the tasks that have not succeeded. The others keep their results, whatever you have edited since.
+There is a warning only for the script that the command names.
 
 Exit codes: a single job's own status; for an array, 0 if all tasks succeed and 1 otherwise; 4 if TLS or authentication is required, 5 if
 no master answers within a minute.")]
