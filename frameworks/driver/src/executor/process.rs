@@ -25,6 +25,8 @@ pub struct ExecutorProcess<E: Executor> {
     executor: E,
     pub(super) link: AgentLink,
     has_registered: bool,
+    /// Whether the agent has confirmed a reregistration since the latest disconnection.
+    has_reregistered: bool,
     is_agent_lost: bool,
     retry: Option<Timer>,
     ended: Option<Promise<Outcome>>,
@@ -129,6 +131,7 @@ impl<E: Executor> ExecutorProcess<E> {
                 executor,
                 link,
                 has_registered: false,
+                has_reregistered: false,
                 is_agent_lost: false,
                 retry: None,
                 ended: Some(promise),
@@ -187,7 +190,7 @@ impl<E: Executor> ExecutorProcess<E> {
 
     /// Notifies the executor and starts the recovery timeout, unless it is already running.
     fn disconnected(&mut self, ctx: &mut Context<Self>) {
-        (self.link.connected, self.link.is_unresponsive) = (false, false);
+        (self.link.connected, self.link.is_unresponsive, self.has_reregistered) = (false, false, false);
         self.link.n_interruptions += 1;
         if self.link.recovery_timer.is_some() {
             return;
@@ -246,7 +249,9 @@ impl<E: Executor> ExecutorProcess<E> {
         }
         self.connected();
         self.link.environment.agent_id = message.slave_id;
-        if self.link.is_open() {
+        // If this driver's request to reconnect crosses that of a restarted agent, the agent confirms twice.
+        let is_repeated = std::mem::replace(&mut self.has_reregistered, true);
+        if self.link.is_open() && !is_repeated {
             self.with(ctx, |executor, calls| executor.reregistered(calls, &message.slave_info));
         }
     }

@@ -190,9 +190,17 @@ fn a_restarted_agent_gets_unacknowledged_updates_and_tasks() {
         ["unknown"]
     );
     ask(&agent, |it, ctx| {
-        it.send(ExecutorReregisteredMessage { slave_id: "a".into(), slave_info: Default::default() }, ctx);
+        // Two requests to reconnect have crossed.
+        for _ in 0..2 {
+            it.send(
+                ExecutorReregisteredMessage { slave_id: "a".into(), slave_info: Default::default() },
+                ctx,
+            );
+        }
+        it.send(FrameworkToExecutorMessage { data: b"x".to_vec(), ..Default::default() }, ctx);
     });
-    setup.waits_for("reregistered");
+    eventually_some(DEADLINE, "an answer", || ask(&agent, |it, _| it.messages.pop()));
+    assert_eq!(setup.events().iter().filter(|it| *it == "reregistered").count(), 1);
 }
 
 #[test]
