@@ -443,21 +443,21 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     deploy("true", "exec sleep 1001", 0);
     let (version, before) = (get("migrate")["version"].take(), get("server"));
     let version = version.as_str().unwrap();
-    let put = |query: &str, body: Value| {
-        let (path, json) =
-            (format!("/services/v2/apps/s/migrate?{query}"), [("Content-Type", "application/json")]);
+    let put = |path: &str, body: Value| {
+        let (path, json) = (format!("/services/v2/{path}"), [("Content-Type", "application/json")]);
         let (status, said) =
             mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap();
         assert_eq!(status, 200, "{said}");
     };
     let by_command =
         || _ = apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 0, "~ /s/server");
-    let by_version = || put("", json!({ "version": version }));
+    let by_version = || put("apps/s/migrate", json!({ "version": version }));
+    let by_list = || put("apps", json!([{ "id": "/s/migrate", "version": version }]));
     let by_definition = || {
         let path = format!("/services/v2/apps/s/migrate/versions/{version}");
-        put("force=true&rollback=true", mesos_testkit::get_json(apps.port, &path));
+        put("apps/s/migrate?force=true&rollback=true", mesos_testkit::get_json(apps.port, &path));
     };
-    for roll_back in [&by_command as &dyn Fn(), &by_version, &by_definition] {
+    for roll_back in [&by_command as &dyn Fn(), &by_version, &by_list, &by_definition] {
         deploy("exit 1", "exec sleep 1002", 1);
         eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
         roll_back();
@@ -492,6 +492,39 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     );
     by_version();
     eventually(SOON, "the new service is removed", || send("GET", "new", "") == 404);
+}
+
+#[test]
+fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
+    let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
+    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let get = |path: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/{path}"));
+    let put = |path: &str, body: Value| {
+        let (path, json) = (format!("/services/v2/{path}"), [("Content-Type", "application/json")]);
+        let (status, said) =
+            mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap();
+        assert_eq!(status, 200, "{said}");
+    };
+    let deploy = |migration: &str, server: &str| {
+        let once = json!({"lifecycle": {"restart": "no"}, "update": {}});
+        let waits = json!({"lifecycle": {"conditions": {"/db/migrate": "completed"}}, "update": {}});
+        let migration = json!({"id": "/db/migrate", "cmd": migration, "cpus": 0.1, "extensions": once});
+        let server = json!({
+            "id": "/web/server", "cmd": server, "cpus": 0.1, "dependencies": ["/db/migrate"], "extensions": waits,
+        });
+        put("apps", json!([migration, server]));
+    };
+    let settle = || eventually(SOON, "the deployments end", || get("deployments") == json!([]));
+    eventually(SOON, "the scheduler serves", || get("apps")["apps"] == json!([]));
+    deploy("true", "exec sleep 1001");
+    settle();
+    let version = get("groups/db")["version"].take();
+    deploy("exit 1", "exec sleep 1002");
+    eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
+
+    put("groups/db", json!({ "version": version }));
+    settle();
+    assert_eq!(get("apps/web/server")["app"]["cmd"], "exec sleep 1001");
 }
 
 #[test]

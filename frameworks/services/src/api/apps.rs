@@ -207,21 +207,22 @@ impl Call<'_, '_> {
         Err(ApiError::new(409, why))
     }
 
-    /// Starts a deployment that applies `request`.
-    pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
-        self.deploy(request, self.has("rollback"))
+    /// Extends a rollback, so that it drops the upgrades and deletions that wait for its failed services.
+    pub(super) fn drop_blocked_changes(&self, rollback: &mut Request) -> Result<(), ApiError> {
+        rollback.services.keys().try_for_each(|id| self.check_change(id))?;
+        self.marathon.services.drop_blocked_changes(rollback).map_err(|(new, failed)| {
+            let why = format!(
+                "{new} waits for {failed}, and would start beside its old version. Remove {new} first"
+            );
+            ApiError::new(409, why)
+        })
     }
 
-    fn deploy(&mut self, request: Request, is_rollback: bool) -> Result<StartedDeployment, ApiError> {
+    /// Starts a deployment that applies `request`.
+    pub(super) fn update(&mut self, request: Request) -> Result<StartedDeployment, ApiError> {
         let mut request = Request { force: request.force || self.has("force"), ..request };
-        if is_rollback {
-            request.services.keys().try_for_each(|id| self.check_change(id))?;
-            self.marathon.services.drop_blocked_changes(&mut request).map_err(|(new, failed)| {
-                let why = format!(
-                    "{new} waits for {failed}, and would start beside its old version. Remove {new} first"
-                );
-                ApiError::new(409, why)
-            })?;
+        if self.has("rollback") {
+            self.drop_blocked_changes(&mut request)?;
         }
         self.check(&mut request)?;
         let id = self.calls.uuid().to_string();
@@ -313,11 +314,14 @@ impl Call<'_, '_> {
             return self.create(definition, &PathId::root());
         }
         let mut budget = RequestBudget::default();
-        let is_rollback = self.has("rollback") || requested_version(&definition).is_some();
+        let is_rollback = requested_version(&definition).is_some();
         let app = self.changed(id, definition, &mut budget)?;
         self.check_ignored(budget)?;
-        let request = Request { services: [(id.clone(), Some(app))].into(), ..Request::default() };
-        deployed(&self.deploy(request, is_rollback)?)
+        let mut request = Request { services: [(id.clone(), Some(app))].into(), ..Request::default() };
+        if is_rollback {
+            self.drop_blocked_changes(&mut request)?;
+        }
+        deployed(&self.update(request)?)
     }
 
     /// Returns the definition that results from an update.
@@ -342,25 +346,32 @@ impl Call<'_, '_> {
     }
 
     fn change_several(&mut self) -> ApiResult {
-        let (mut changes, mut budget) = (BTreeMap::new(), RequestBudget::default());
+        let (mut request, mut budget) = (Request::default(), RequestBudget::default());
+        // The entries that are no rollbacks.
+        let mut updates = BTreeMap::new();
         for (n, definition) in self.list()?.into_iter().enumerate() {
             let within = |invalid: Invalid| invalid.within(&format!("/{n}"));
             let id = id_in(&definition, &PathId::root()).map_err(within)?;
             self.check_change(&id)?;
-            if changes.contains_key(&id) {
+            if request.services.contains_key(&id) || updates.contains_key(&id) {
                 return Err(within(Invalid::value("/id", format!("`{id}` is listed twice"))).into());
             }
             if self.request.method == Method::PATCH {
                 self.app(&id)?;
             }
+            let changes =
+                if requested_version(&definition).is_some() { &mut request.services } else { &mut updates };
             let app = self
                 .changed(&id, definition, &mut budget)
                 .map_err(|failure| failure.within(&format!("/{n}")))?;
             changes.insert(id, Some(app));
         }
         self.check_ignored(budget)?;
-        let started = self.update_services(changes)?;
-        deployed(&started)
+        if !request.services.is_empty() {
+            self.drop_blocked_changes(&mut request)?;
+        }
+        request.services.extend(updates);
+        deployed(&self.update(request)?)
     }
 
     fn restart(&mut self, id: &PathId) -> ApiResult {

@@ -151,7 +151,8 @@ impl Call<'_, '_> {
             }
             let changes = services.rollback_to(group, at).map_err(|app| not_kept(&app, at))?;
             self.check_rollback(&changes)?;
-            let request = Request { services: changes, ..Request::default() };
+            let mut request = Request { services: changes, ..Request::default() };
+            self.drop_blocked_changes(&mut request)?;
             return self.put(group, request, false);
         }
         let has_id = definition.get("id").is_some_and(|it| !it.is_null());

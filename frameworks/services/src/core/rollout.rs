@@ -544,9 +544,9 @@ impl Services {
     pub(crate) fn corrects_failure(&self, request: &Request) -> bool {
         let conflicts = self.deployments.iter().filter(|it| request.services.keys().any(|id| it.affects(id)));
         let mut conflicts = conflicts.peekable();
-        let has_failed = |id| self.all.get(id).is_some_and(ManagedService::has_failed);
+        let is_stuck = |id| self.all.get(id).is_some_and(ManagedService::is_stuck);
         conflicts.peek().is_some()
-            && conflicts.all(|it| it.actions().iter().any(|action| has_failed(&action.id)))
+            && conflicts.all(|it| it.actions().iter().any(|action| is_stuck(&action.id)))
     }
 
     fn set_failure(&mut self, id: &PathId, failure: Option<Failure>) {

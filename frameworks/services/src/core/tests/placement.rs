@@ -286,6 +286,18 @@ fn a_deployment_finishes_beside_a_failed_migration_that_nothing_depends_on() {
 }
 
 #[test]
+fn a_correction_needs_no_force_as_soon_as_a_service_is_blocked() {
+    let mut world = cluster();
+    world.update(json!([app("/init", 1, json!({"restart": "no"})), dependent("completed")]), false).unwrap();
+    world.settle();
+    let removal = Request { services: [(id("/web"), None)].into(), ..Request::default() };
+    assert!(!world.services.corrects_failure(&removal));
+    let task = world.tasks.keys().next().unwrap().clone();
+    world.send_status(&task, TaskState::TaskFailed);
+    assert!(world.services.blocked().contains_key(&id("/web")) && world.services.corrects_failure(&removal));
+}
+
+#[test]
 fn deleting_a_blocked_service_does_not_release_its_dependents() {
     let mut world = cluster();
     let mut proxy = app("/proxy", 1, json!({}));
