@@ -61,3 +61,36 @@ fn a_token_opens_one_object_of_one_agent() {
         assert_eq!([master(&path, &admin.token).0, master(&path, &outsider.token).0], [200, 403], "{path}");
     }
 }
+
+#[test]
+fn a_new_team_does_not_reach_the_tasks_of_a_removed_team_with_its_name() {
+    let cluster = ManagedCluster::start();
+    let admin = cluster.admin();
+    let master = |path: &str, token: &str| cluster.request(cluster.master_port, "GET", path, Some(token), "");
+    let first_task =
+        || serde_json::from_str::<Value>(&master("/tasks", &admin.token).1).unwrap()["tasks"][0].clone();
+    cluster.add_team("eng");
+    let alice = cluster.add_person("alice", "eng", "member");
+    // Whether the task starts does not matter. Without root, the agent cannot switch to the team's user.
+    let app = json!({ "id": "/eng/web", "cmd": "sleep 1000", "cpus": 0.1 }).to_string();
+    eventually(SOON, "the app is created", || {
+        cluster.request(cluster.master_port, "POST", "/services/v2/apps", Some(&alice.token), &app).0 == 201
+    });
+    eventually(SOON, "a task is launched", || first_task().is_object());
+    let task = first_task();
+    let [agent, framework, task] = ["slave_id", "framework_id", "id"].map(|it| task[it].as_str().unwrap());
+    let paths = [
+        format!(
+            "/relay/files/{agent}/token?path=/frameworks/{framework}/executors/{task}/runs/latest/stdout"
+        ),
+        format!("/relay/agents/{agent}/containers?framework_id={framework}&executor_id={task}"),
+    ];
+    let statuses = |token: &str| paths.each_ref().map(|path| master(path, token).0);
+    assert_eq!(statuses(&alice.token), [200, 200]);
+
+    admin.ok(&["apps", "remove", "/eng/web", "--yes"]);
+    admin.ok(&["accounts", "remove", "alice", "--yes"]);
+    admin.ok(&["teams", "remove", "eng", "--yes"]);
+    cluster.add_team("eng");
+    assert_eq!(statuses(&cluster.add_person("bob", "eng", "member").token), [403, 403]);
+}

@@ -127,12 +127,17 @@ impl Master {
                 let executor = request.query.get("framework_id").zip(request.query.get("executor_id"));
                 let role = executor
                     .and_then(|(framework, executor)| self.role_of_executor(&id, framework, executor));
+                let user = executor
+                    .and_then(|(framework, executor)| self.owner_of_executor(&id, framework, executor));
                 let is_in_team = role.is_some_and(|role| {
                     permissions.has_level(role.split('/').next().unwrap_or(role), Level::Viewer)
                 });
                 let may_list = permissions.allow(Action::GetEndpoint, Some("/containers"))
                     || is_in_team && self.setup.security.managed.is_some();
-                ("/containers", may_list && permissions.allow_owned(Action::ViewContainer, None, role))
+                (
+                    "/containers",
+                    may_list && permissions.allow_owned(Action::ViewContainer, user.as_deref(), role),
+                )
             }
             "standalone/token" => return self.standalone_token(&id, &request, ctx).into(),
             "flags" => ("/flags", may_inspect),
