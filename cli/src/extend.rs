@@ -124,7 +124,7 @@ impl Mesos {
     }
 
     /// Fails if the daemon had a custom authorizer, and this binary has none. It would allow what that authorizer denied.
-    fn check_authorizer(&self, work_dir: &Path) -> anyhow::Result<()> {
+    pub(crate) fn check_authorizer(&self, work_dir: &Path) -> anyhow::Result<()> {
         let marker = work_dir.join(AUTHORIZER_MARKER);
         anyhow::ensure!(
             !self.authorizers.is_empty() || !marker.exists(),
@@ -135,7 +135,7 @@ impl Mesos {
         Ok(())
     }
 
-    fn record_authorizer(&self, work_dir: &Path) -> anyhow::Result<()> {
+    pub(crate) fn record_authorizer(&self, work_dir: &Path) -> anyhow::Result<()> {
         let marker = work_dir.join(AUTHORIZER_MARKER);
         if self.authorizers.is_empty() || marker.exists() {
             return Ok(());

@@ -105,6 +105,7 @@ impl ServiceFlags {
 pub(crate) fn run(mut flags: ServiceFlags, mesos: &crate::Mesos) -> anyhow::Result<ExitCode> {
     mesos.add_security(&mut flags.http);
     flags.log.start("service")?;
+    flags.work_dir.iter().try_for_each(|it| mesos.check_authorizer(it))?;
     let interrupted = interrupted()?;
     let masters = flags.cluster.masters()?;
     // The schedulers accept messages only from the leading master, which they contact first.
@@ -154,6 +155,7 @@ pub(crate) fn run(mut flags: ServiceFlags, mesos: &crate::Mesos) -> anyhow::Resu
         Some(directory) => Arc::new(Journal::open(directory)?),
         None => MastersStore::connect(&node, masters.clone(), account.clone())?,
     };
+    flags.work_dir.iter().try_for_each(|it| mesos.record_authorizer(it))?;
     let options = |told: Box<dyn Fn(LeadershipEvent) + Send>| {
         let gate = gate.clone();
         Options {
