@@ -75,7 +75,7 @@ fn an_array_outlives_its_terminal_and_the_same_command_continues_it() {
     shell.write("run.sh", "[ $1 = 1 ]");
     shell.expect(scripted, 1, "1 failed");
     shell.write("run.sh", "true");
-    // The result of the first task stays that of the old script.
+    // The first task keeps the result that the old script gave.
     (0..2).for_each(|_| shell.expect(scripted, 0, "run.sh has changed since the first results in s.results"));
 
     // The success of a part is not the success of the whole.
@@ -117,6 +117,9 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     shell.expect("jobs release train", 0, "1: released");
     shell.expect("jobs wait 1 2", 42, "job 2 was cancelled");
     shell.expect("why 2", 0, "job 1 did not end as required");
+    eventually(SOON, "the worker's success is not shown as the job's", || {
+        capture(&mut shell.command("tasks")).into_trimmed().1.contains("`mesos jobs` has the job's outcome")
+    });
     shell.expect("jobs retry 2", 6, "it depends on job 1, which has not succeeded");
     shell.expect("jobs logs 1", 0, "small");
     shell.write("fixed", "");

@@ -37,7 +37,7 @@ The index replaces {#}, and also {} without --lines. It is in $MESOS_STEP and $S
 
 Ctrl-C cancels the job. If anything else ends this program, the job keeps running, and the same command follows it again. Once an array
 has ended, the same command runs the tasks that have not succeeded. The others keep their results, whatever you have edited since.
-There is a warning only for the script that the command names.
+There is a warning only for the first file of at most 4 MiB that the command names by a relative path.
 
 Exit codes: a single job's own status; for an array, 0 if all tasks succeed and 1 otherwise; 4 if TLS or authentication is required, 5 if
 no master answers within a minute.")]

@@ -249,7 +249,7 @@ impl<E: Executor> ExecutorProcess<E> {
         }
         self.connected();
         self.link.environment.agent_id = message.slave_id;
-        // If this driver's request to reconnect crosses that of a restarted agent, the agent confirms twice.
+        // If this driver and a restarted agent ask to reconnect at the same time, the agent confirms twice.
         let is_repeated = std::mem::replace(&mut self.has_reregistered, true);
         if self.link.is_open() && !is_repeated {
             self.with(ctx, |executor, calls| executor.reregistered(calls, &message.slave_info));
