@@ -522,6 +522,9 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
     deploy("exit 1", "exec sleep 1002");
     eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
 
+    let (path, json) = ("/services/v2/groups/db", [("Content-Type", "application/json")]);
+    let future = json!({"version": "2999-01-01T00:00:00.000Z"}).to_string();
+    assert_eq!(mesos_testkit::request(apps.port, "PUT", path, &json, future.as_bytes()).unwrap().0, 404);
     put("groups/db", json!({ "version": version }));
     settle();
     assert_eq!(get("apps/web/server")["app"]["cmd"], "exec sleep 1001");

@@ -27,11 +27,14 @@ impl Services {
         self.last_version
     }
 
-    /// Returns whether `time` identifies a state of the group. The former name of a renamed version does not.
+    /// Returns whether `time` identifies a state of the group. The former name of a renamed version does not. Neither
+    /// does a time after the latest change of any service: a rollback to that time would restore nothing.
     pub(crate) fn has_group_version(&self, group: &PathId, time: Timestamp) -> bool {
         let versions = self.versions_of_group(group, &mesos_auth::Permissions::default());
         let is_renamed = self.renamed_versions.iter().any(|range| range.contains(&time));
-        versions.contains(&time) || (!is_renamed && versions.first().is_some_and(|first| *first < time))
+        let is_in_history =
+            versions.first().is_some_and(|first| (*first..=self.last_version).contains(&time));
+        versions.contains(&time) || (!is_renamed && is_in_history)
     }
 
     /// Moves the versions that are in the future to the milliseconds before `now`, in the same order.
