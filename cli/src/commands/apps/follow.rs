@@ -222,7 +222,9 @@ fn summarize(services: &Services, all: &[StartedChange], held: &[Deployment]) ->
             print(&format!("{text}\n"));
         } else if status.state == RolloutState::Pending && held.iter().any(|it| started.is_part_of(it)) {
             let text = format!("{app}: {PENDING}");
-            anyhow::ensure!(has_canaries, CommandError::Conflict(text));
+            let advice =
+                "`mesos apps` shows the service of that step: promote, correct or roll back that service";
+            anyhow::ensure!(has_canaries, CommandError::Conflict(format!("{text}. {advice}")));
             print(&format!("{text}\n"));
         } else {
             rollout::warn_of_ephemeral_volumes(app, &status);

@@ -62,7 +62,7 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
     }
     if rest.is_empty() && earlier.is_none() {
         let text = format!(
-            "{all} had succeeded before; remove {} to run them again{}",
+            "{all} had succeeded before; remove {} to run them with the current code and environment{}",
             directory.display(),
             backups_note(&directory)
         );
@@ -78,7 +78,10 @@ pub(crate) fn run(flags: SubmitFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if rest != indices {
-        eprintln!("{} of {all} had succeeded before", number((indices.len() - rest.len()) as f64));
+        eprintln!(
+            "{} of {all} had succeeded before, and keep the results of the code and environment of that time",
+            number((indices.len() - rest.len()) as f64)
+        );
     }
     let view = match earlier {
         Some(view) => view,
