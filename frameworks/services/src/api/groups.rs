@@ -149,6 +149,12 @@ impl Call<'_, '_> {
             if !services.has_group_version(group, at) {
                 return Err(ApiError::new(404, format!("Group '{group}' has no version {version}")));
             }
+            if !services.knows_deletions_after(at) {
+                let why = format!(
+                    "Too many services have been deleted since {version} to tell which apps {group} had. PUT the group's definition instead"
+                );
+                return Err(ApiError::new(404, why));
+            }
             let changes = services.rollback_to(group, at).map_err(|app| not_kept(&app, at))?;
             self.check_rollback(&changes)?;
             let mut request = Request { services: changes, ..Request::default() };
@@ -330,7 +336,12 @@ impl Serialize for PastGroupView<'_> {
 }
 
 fn not_kept(app: &PathId, version: Timestamp) -> ApiError {
-    ApiError::new(404, format!("App '{app}' has changed too often since {version}: that version is not kept"))
+    ApiError::new(
+        404,
+        format!(
+            "App '{app}' has changed too often since {version}, or was changed and deleted: that version is not kept"
+        ),
+    )
 }
 
 fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {

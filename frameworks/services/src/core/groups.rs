@@ -33,6 +33,16 @@ pub(super) struct DeletedService {
     /// When this definition was created, and when it was deleted.
     pub(super) since: Timestamp,
     pub(super) until: Timestamp,
+    /// When the service was created. Its definitions from before `since` are not kept.
+    #[serde(default)]
+    pub(super) created: Option<Timestamp>,
+}
+
+impl DeletedService {
+    /// Returns whether the service had an earlier definition at `time`.
+    fn had_other_definition(&self, time: Timestamp) -> bool {
+        self.created.is_some_and(|created| (created..self.since).contains(&time))
+    }
 }
 
 impl Services {
@@ -120,6 +130,13 @@ impl Services {
                 None => return Err(id.clone()),
             }
         }
+        let mut lost =
+            self.removed.iter().filter(|it| it.id.parent().is_within(group) && it.had_other_definition(time));
+        if let Some(lost) =
+            lost.find(|it| may_view_service(client, &it.service) && !definitions.contains_key(&it.id))
+        {
+            return Err(lost.id.clone());
+        }
         definitions.retain(|_, service| may_view_service(client, service));
         Ok(definitions)
     }
@@ -172,10 +189,8 @@ impl Services {
         group: &PathId,
         time: Timestamp,
     ) -> Result<BTreeMap<PathId, Option<Service>>, PathId> {
-        let was_there = |it: &&DeletedService| {
-            it.id.is_within(group) && !it.service.is_pod() && it.since <= time && time < it.until
-        };
-        let removed = self.removed.iter().filter(was_there);
+        let deleted = || self.removed.iter().filter(|it| it.id.is_within(group) && !it.service.is_pod());
+        let removed = deleted().filter(|it| (it.since..it.until).contains(&time));
         let mut changes: BTreeMap<_, _> =
             removed.map(|it| (it.id.clone(), Some(it.service.clone()))).collect();
         for (id, managed) in self.within(group).filter(|(_, it)| !it.service().is_pod()) {
@@ -186,13 +201,23 @@ impl Services {
                 None => return Err(id.clone()),
             }
         }
-        Ok(changes)
+        let is_restored = |id| matches!(changes.get(id), Some(Some(_)));
+        match deleted().find(|it| it.had_other_definition(time) && !is_restored(&it.id)) {
+            Some(lost) => Err(lost.id.clone()),
+            None => Ok(changes),
+        }
+    }
+
+    /// Returns whether all services that were deleted after `time` are still known.
+    pub(crate) fn knows_deletions_after(&self, time: Timestamp) -> bool {
+        self.last_evicted_deletion.is_none_or(|deletion| deletion <= time)
     }
 
     pub(super) fn record_deletion(&mut self, id: &PathId, until: Timestamp) {
         let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else { return };
         let (since, service) = (managed.latest(), Service::clone(managed.service()));
-        self.removed.push(DeletedService { id: id.clone(), service, since, until });
+        let created = managed.created.or_else(|| managed.versions.keys().next().copied());
+        self.removed.push(DeletedService { id: id.clone(), service, since, until, created });
         self.dirty.groups = true;
     }
 
@@ -204,7 +229,8 @@ impl Services {
             n_bytes <= REMOVED_BYTES_MAX
         };
         let n_kept = self.removed.iter().rev().take(REMOVED_MAX).take_while(fits).count();
-        self.removed.drain(..self.removed.len() - n_kept);
+        let evicted = self.removed.drain(..self.removed.len() - n_kept);
+        self.last_evicted_deletion = evicted.map(|it| it.until).max().or(self.last_evicted_deletion);
     }
 
     /// Returns a service's dependencies, including those inherited from its groups.

@@ -107,6 +107,8 @@ pub(super) struct Services {
     wakeups: BTreeMap<PathId, Timestamp>,
     /// Deleted definitions, retained for group rollbacks.
     removed: Vec<groups::DeletedService>,
+    /// When the latest service that was evicted from `removed` had been deleted.
+    last_evicted_deletion: Option<Timestamp>,
     /// Maps each instance ID to its service.
     owners: HashMap<String, PathId>,
     /// A superset of the services that have instances to launch.

@@ -43,6 +43,8 @@ struct StoredDeployments<'a> {
 struct StoredGroups {
     groups: BTreeMap<PathId, Group>,
     removed: Vec<groups::DeletedService>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_evicted_deletion: Option<Timestamp>,
     #[serde(default)]
     named_volumes: NamedVolumes,
 }
@@ -67,6 +69,7 @@ impl Services {
             } else if key == GROUPS {
                 let stored: StoredGroups = serde_json::from_str(&value).map_err(wrong)?;
                 (services.groups, services.removed) = (stored.groups, stored.removed);
+                services.last_evicted_deletion = stored.last_evicted_deletion;
                 services.named_volumes = stored.named_volumes;
                 services.drop_overlong_groups();
             } else if !key.starts_with('/') {
@@ -138,6 +141,7 @@ impl Services {
             let stored = StoredGroups {
                 groups: self.groups.clone(),
                 removed: self.removed.clone(),
+                last_evicted_deletion: self.last_evicted_deletion,
                 named_volumes: self.named_volumes.clone(),
             };
             entries.push((GROUPS.to_owned(), serde_json::to_string(&stored).ok()));

@@ -70,7 +70,11 @@ impl Services {
             visit(&mut deployment.version);
             deployment.shown_plan.take();
         }
-        self.removed.iter_mut().flat_map(|it| [&mut it.since, &mut it.until]).for_each(visit);
+        let removed = self
+            .removed
+            .iter_mut()
+            .flat_map(|it| [&mut it.since, &mut it.until].into_iter().chain(&mut it.created));
+        removed.chain(&mut self.last_evicted_deletion).for_each(visit);
     }
 }
 

@@ -211,6 +211,37 @@ fn a_group_rollback_restores_deleted_apps() {
 }
 
 #[test]
+fn a_group_rollback_is_refused_if_it_cannot_restore_a_deleted_app() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let (shop, db) = (id("/shop"), id("/shop/db"));
+    let put = |world: &mut ServicesFixture, name: &str, command: &str| {
+        world.update(json!([{"id": name, "cmd": command}]), false).unwrap();
+        world.settle();
+        world.services.all[&id(name)].latest()
+    };
+    let remove = |world: &mut ServicesFixture, name: &str| {
+        world.remove(name);
+        world.settle();
+    };
+    let without_db = put(&mut world, "/shop/web", "a");
+    let [first, second] = ["b", "c"].map(|command| put(&mut world, "/shop/db", command));
+    remove(&mut world, "/shop/db");
+    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db);
+    let recreated = put(&mut world, "/shop/db", "d");
+    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db);
+    assert_eq!(world.services.definitions_at(&shop, first, &Default::default()).unwrap_err(), db);
+    let has_db = |time| world.services.rollback_to(&shop, time).unwrap()[&db].is_some();
+    assert_eq!([without_db, second].map(has_db), [false, true]);
+
+    for _ in 0..100 {
+        assert!(world.services.knows_deletions_after(second));
+        put(&mut world, "/other", "e");
+        remove(&mut world, "/other");
+    }
+    assert_eq!([second, recreated].map(|time| world.services.knows_deletions_after(time)), [false, true]);
+}
+
+#[test]
 fn a_service_has_the_role_of_its_group_or_of_the_scheduler() {
     let mut world = ServicesFixture::new(&["a"]);
     let group = Group { enforce_role: true, ..Group::default() };
