@@ -499,10 +499,12 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
     let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
     let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
     let get = |path: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/{path}"));
-    let put = |path: &str, body: Value| {
+    let send = |path: &str, body: &Value| {
         let (path, json) = (format!("/services/v2/{path}"), [("Content-Type", "application/json")]);
-        let (status, said) =
-            mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap();
+        mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap()
+    };
+    let put = |path: &str, body: Value| {
+        let (status, said) = send(path, &body);
         assert_eq!(status, 200, "{said}");
     };
     let deploy = |migration: &str, server: &str| {
@@ -522,9 +524,14 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
     deploy("exit 1", "exec sleep 1002");
     eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
 
-    let (path, json) = ("/services/v2/groups/db", [("Content-Type", "application/json")]);
-    let future = json!({"version": "2999-01-01T00:00:00.000Z"}).to_string();
-    assert_eq!(mesos_testkit::request(apps.port, "PUT", path, &json, future.as_bytes()).unwrap().0, 404);
+    for (path, no_rollback, status) in [
+        ("groups/db", json!({"version": "2999-01-01T00:00:00.000Z"}), 404),
+        ("groups/db", json!({"version": version, "dependencies": []}), 422),
+        ("apps/db/migrate", json!({"version": version, "instances": 1}), 422),
+        ("apps", json!([{"id": "/db/migrate", "version": version, "instances": 1}]), 422),
+    ] {
+        assert_eq!(send(path, &no_rollback).0, status, "{path} {no_rollback}");
+    }
     put("groups/db", json!({ "version": version }));
     settle();
     assert_eq!(get("apps/web/server")["app"]["cmd"], "exec sleep 1001");

@@ -32,6 +32,21 @@ pub(super) fn requested_version(definition: &Map<String, Value>) -> Option<&str>
         .filter(|_| definition.keys().all(|key| key == "version" || key == "id"))
 }
 
+/// Rejects a `version` that would have no effect. It is allowed beside any field of `content`, because clients send back
+/// the definitions that they have read.
+pub(super) fn check_version_is_used(
+    definition: &Map<String, Value>,
+    content: [&str; 3],
+) -> Result<(), Invalid> {
+    let has = |field: &str| definition.get(field).is_some_and(|it| !definition::is_blank(it));
+    if has("version") && !content.iter().any(|field| definition.contains_key(*field)) {
+        let why =
+            "may only be combined with `id`. Roll back first, and send the other fields in a second request";
+        return Err(Invalid::value("/version", why));
+    }
+    Ok(())
+}
+
 impl Call<'_, '_> {
     /// Routes by the trailing path segments, because an app ID can have any number of segments.
     pub(super) fn apps(&mut self, path: &[&str]) -> ApiResult {
@@ -335,6 +350,10 @@ impl Call<'_, '_> {
             let service = self.version(id, version)?;
             budget.charge(&service)?;
             return Ok(service);
+        }
+        let current = self.app(id).ok().map(|(managed, _)| managed.latest());
+        if definition.get("version").and_then(Value::as_str).and_then(Timestamp::parse) != current {
+            check_version_is_used(&definition, ["cmd", "args", "container"])?;
         }
         let is_partial =
             self.request.query.get("partialUpdate").is_none_or(|value| !value.eq_ignore_ascii_case("false"));

@@ -9,7 +9,7 @@ use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
-use super::apps::{LazySeq, path_id};
+use super::apps::{LazySeq, check_version_is_used, path_id};
 use super::render::{self, Embedded};
 use super::{ApiError, ApiResult, Call, Dialect, deployed, id_in, ok, response};
 use crate::access::{Audience, may_view_group};
@@ -160,6 +160,9 @@ impl Call<'_, '_> {
             let mut request = Request { services: changes, ..Request::default() };
             self.drop_blocked_changes(&mut request)?;
             return self.put(group, request, false);
+        }
+        if !is_new {
+            check_version_is_used(&definition, ["apps", "pods", "groups"])?;
         }
         let has_id = definition.get("id").is_some_and(|it| !it.is_null());
         let named = if has_id { id_in(&definition, group)? } else { group.clone() };

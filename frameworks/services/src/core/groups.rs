@@ -106,7 +106,8 @@ impl Services {
             self.visible_within(group, client).flat_map(|(_, managed)| managed.versions.keys().copied());
         let groups = self.visible_settings(group, client).map(|(_, it)| it.version);
         let removed = self.removed.iter().filter(|it| it.id.is_within(group));
-        let removed = removed.filter(|it| may_view_service(client, &it.service)).map(|it| it.until);
+        let removed =
+            removed.filter(|it| may_view_service(client, &it.service)).flat_map(|it| [it.since, it.until]);
         services.chain(groups).chain(removed).filter(|it| *it > Timestamp::default()).collect()
     }
 

@@ -227,6 +227,7 @@ fn a_group_rollback_is_refused_if_it_cannot_restore_a_deleted_app() {
     let [first, second] = ["b", "c"].map(|command| put(&mut world, "/shop/db", command));
     remove(&mut world, "/shop/db");
     assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db);
+    assert!(world.services.versions_of_group(&shop, &Default::default()).contains(&second));
     let recreated = put(&mut world, "/shop/db", "d");
     assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db);
     assert_eq!(world.services.definitions_at(&shop, first, &Default::default()).unwrap_err(), db);
