@@ -58,7 +58,7 @@ fn draw_flights(area: &Area<'_>, tally: &Tally, xs: Range<f64>) -> Result {
     let shown = tally.sample.iter().count();
     let caption = match is_sample_complete(tally) {
         true => "all trajectories that land".to_owned(),
-        false => format!("{shown} trajectories, chosen at random"),
+        false => format!("{shown} of the trajectories that land, chosen at random"),
     };
     let mut chart = chart(area, xs.clone(), vertical_extent(tally, &xs), &caption, "height")?;
     for (_, parabola) in tally.sample.iter() {

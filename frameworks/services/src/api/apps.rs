@@ -366,7 +366,7 @@ impl Call<'_, '_> {
 
     fn change_several(&mut self) -> ApiResult {
         let (mut request, mut budget) = (Request::default(), RequestBudget::default());
-        // The entries that are no rollbacks.
+        // The entries that are not rollbacks.
         let mut updates = BTreeMap::new();
         for (n, definition) in self.list()?.into_iter().enumerate() {
             let within = |invalid: Invalid| invalid.within(&format!("/{n}"));
