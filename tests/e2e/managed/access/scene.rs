@@ -130,6 +130,7 @@ impl Scene {
         self.variables = vec![
             ("$SANDBOX", format!("/frameworks/{framework}/executors/{task}/runs/latest")),
             ("$MASTER", text(&self.ok(Client::Admin, "GET", "/masters", "")["leader"])),
+            ("$VERSION", text(&self.ok(Client::Member, "GET", "/services/v2/groups/alpha", "")["version"])),
             ("$AGENT", agent),
             ("$FRAMEWORK", framework),
             ("$TASK", task),
