@@ -1,43 +1,26 @@
 //! The rules of gitignore(5), from `.gitignore` and `.mesosignore` files.
 
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::rc::Rc;
 
-use glob::{MatchOptions, Pattern};
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use crate::ShipError;
 
 /// In order of increasing precedence.
 const FILES: [&str; 3] = [".git/info/exclude", ".gitignore", ".mesosignore"];
-const OPTIONS: MatchOptions = MatchOptions {
-    case_sensitive: true,
-    require_literal_separator: true,
-    require_literal_leading_dot: false,
-};
 
-/// The rules that apply in a directory. The last rule that matches decides.
+/// The rules that apply in a directory, by file. The last rule that matches decides.
 #[derive(Clone, Default)]
-pub(crate) struct Rules(Vec<Rc<Rule>>);
-
-struct Rule {
-    base: PathBuf,
-    pattern: Pattern,
-    is_negated: bool,
-    needs_directory: bool,
-}
+pub(crate) struct Rules(Vec<Rc<Gitignore>>);
 
 impl Rules {
-    /// Reads the rules of the ancestors of `directory` within its Git repository. Before them comes a rule that ignores the
-    /// hidden entries of the directory `home`, where programs keep their tokens.
-    pub(crate) fn above(directory: &Path, home: Option<&Path>) -> Result<Rules, ShipError> {
-        let mut rules = Rules::default();
-        if let Some(home) = home {
-            rules.add(home, "/.*").map_err(ShipError::file("read", home))?;
-        }
+    /// Reads the rules of the ancestors of `directory` within its Git repository.
+    pub(crate) fn above(directory: &Path) -> Result<Rules, ShipError> {
         let ancestors: Vec<_> = directory.ancestors().collect();
         let depth = ancestors.iter().position(|it| it.join(".git").exists()).unwrap_or(0);
-        ancestors.iter().skip(1).take(depth).rev().try_fold(rules, |rules, it| rules.enter(it))
+        ancestors.iter().skip(1).take(depth).rev().try_fold(Rules::default(), |rules, it| rules.enter(it))
     }
 
     /// Adds the rules of `directory`.
@@ -55,60 +38,41 @@ impl Rules {
 
     /// An unsupported pattern is an error, because it may be what keeps a secret from being shipped.
     fn add(&mut self, base: &Path, text: &str) -> io::Result<()> {
-        let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.trim_end_matches(' '));
-        for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
-            let glob = line.strip_prefix('!').unwrap_or(line).trim_end_matches('/');
-            let depth = if glob.contains('/') { "" } else { "**/" };
-            let parts: Vec<_> = glob.trim_start_matches('/').split('/').map(translate).collect();
-            let pattern =
-                Pattern::new(&format!("{depth}{}", parts.join("/"))).ok().filter(|_| !glob.contains("[[:"));
-            self.0.push(Rc::new(Rule {
-                base: base.to_owned(),
-                pattern: pattern
-                    .ok_or_else(|| io::Error::other(format!("the pattern `{line}` is not supported")))?,
-                is_negated: line.starts_with('!'),
-                needs_directory: line.ends_with('/'),
-            }));
+        let mut builder = GitignoreBuilder::new(base);
+        for line in text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#')) {
+            // The crate would read a class such as `[[:digit:]]` as a set of letters.
+            if line.contains("[[:") || builder.add_line(None, &escape(line)).is_err() {
+                return Err(io::Error::other(format!("the pattern `{line}` is not supported")));
+            }
         }
+        self.0.push(Rc::new(builder.build().map_err(io::Error::other)?));
         Ok(())
     }
 
-    pub(crate) fn ignores(&self, path: &Path, is_directory: bool) -> bool {
-        let matches = |rule: &Rule| {
-            (is_directory || !rule.needs_directory)
-                && path
-                    .strip_prefix(&rule.base)
-                    .is_ok_and(|it| rule.pattern.matches_with(&it.to_string_lossy(), OPTIONS))
-        };
-        self.0.iter().rfind(|rule| matches(rule)).is_some_and(|rule| !rule.is_negated)
+    /// Returns whether the rules ignore `path`, or `None` if no rule matches.
+    pub(crate) fn ignores(&self, path: &Path, is_directory: bool) -> Option<bool> {
+        let mut matches = self.0.iter().rev().map(|file| file.matched(path, is_directory));
+        matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
     }
 }
 
-/// Translates one component of a pattern to the syntax of [`Pattern`].
-fn translate(component: &str) -> String {
-    let (mut glob, mut characters) = (String::new(), component.chars());
-    while let Some(character) = characters.next() {
-        match character {
-            // An escaped space at the end of the line has been trimmed.
-            '\\' => glob += &Pattern::escape(&characters.next().unwrap_or(' ').to_string()),
-            '*' if glob.ends_with('*') && component != "**" => {}
-            '^' if glob.ends_with('[') => glob.push('!'),
-            _ => glob.push(character),
+/// Escapes what Git accepts as plain text: the crate reads braces as alternatives, and rejects a trailing backslash.
+fn escape(line: &str) -> String {
+    let (mut escaped, mut follows_backslash) = (String::new(), false);
+    for character in line.chars() {
+        if matches!(character, '{' | '}') && !follows_backslash {
+            escaped.push('\\');
         }
+        follows_backslash = character == '\\' && !follows_backslash;
+        escaped.push(character);
     }
-    glob
+    escaped.extend(follows_backslash.then_some('\\'));
+    escaped
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_hidden_entries_directly_in_the_home_directory_are_ignored() {
-        let rules = Rules::above(Path::new("/no-home"), Some(Path::new("/no-home"))).unwrap();
-        let paths = ["/no-home/.npmrc", "/no-home/a.py", "/no-home/p/.env", "/no-home/.work/a.py"];
-        assert_eq!(paths.map(|it| rules.ignores(Path::new(it), false)), [true, false, false, false]);
-    }
 
     #[test]
     fn patterns_match_as_in_git() {
@@ -122,14 +86,20 @@ mod tests {
             ("**.log\r\n!keep.log  ", "a.log", "a/keep.log"),
             ("#a\n\\#b\\*\\ ", "#b* ", "#a"),
             ("[^a]", "b", "a"),
+            ("a\\\nb", "b", "a"),
+            ("{{name}}/\\{a,b}", "{{name}}/{a,b}", "name/a"),
         ] {
             let (mut rules, base) = (Rules::default(), Path::new("/r"));
             rules.add(base, text).unwrap();
-            assert_eq!(
-                [ignored, kept].map(|it| rules.ignores(&base.join(it), it.ends_with('/'))),
-                [true, false],
-                "{text}"
-            );
+            let ignores = |it: &str| rules.ignores(&base.join(it.trim_end_matches('/')), it.ends_with('/'));
+            assert_eq!([ignored, kept].map(|it| ignores(it) == Some(true)), [true, false], "{text}");
         }
+    }
+
+    #[test]
+    fn a_named_character_class_is_an_error_except_in_a_comment() {
+        let add = |text| Rules::default().add(Path::new("/r"), text).map_err(|it| it.to_string());
+        assert_eq!(add("key[[:digit:]]"), Err("the pattern `key[[:digit:]]` is not supported".to_owned()));
+        assert_eq!(add("# key[[:digit:]]"), Ok(()));
     }
 }

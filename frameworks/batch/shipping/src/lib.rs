@@ -20,6 +20,6 @@ mod versions;
 
 pub use error::ShipError;
 pub use remote::{ARCHIVE_BYTES_MAX, Remote, Transport};
-pub use tree::{REPLACED, Stamp, Tree, is_credential, is_results_directory};
+pub use tree::{REPLACED, Stamp, Tree, is_credential, is_hidden_in_home, is_results_directory};
 pub use unpack::{Incoming, Placement, Policy};
 pub use versions::Versions;

@@ -91,8 +91,7 @@ impl Tree {
     /// # Errors
     /// `TooLarge` as soon as the archive would exceed `limit` bytes; `File` if `root` or a file of rules is unreadable.
     pub fn unignored(root: &Path, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
-        let home = std::env::home_dir().and_then(|it| it.canonicalize().ok());
-        Tree::scan(root, Some(Rules::above(root, home.as_deref())?), excluded, limit)
+        Tree::scan(root, Some(Rules::above(root)?), excluded, limit)
     }
 
     fn scan(root: &Path, rules: Option<Rules>, excluded: &Path, limit: u64) -> Result<Tree, ShipError> {
@@ -106,13 +105,17 @@ impl Tree {
                 let Some(file) = if_present(entry.metadata()).map_err(ShipError::file("read", &path))? else {
                     continue;
                 };
+                let is_ignored = |rules: &Rules| {
+                    let path = entry.path();
+                    rules.ignores(&path, file.is_dir()).unwrap_or_else(|| is_hidden_in_home(&path))
+                };
                 if !(file.is_file() || file.is_dir() || file.is_symlink())
                     || path == excluded
                     || path.ends_with(REPLACED) && is_results_directory(&parent)
                     || path.ends_with(PYTHON_CACHE)
                     || rules.is_some()
                         && (path.ends_with(".git") || is_staging_file(&path) || is_credential(&entry.path()))
-                    || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
+                    || rules.as_ref().is_some_and(is_ignored)
                 {
                     continue;
                 }
@@ -205,6 +208,14 @@ pub fn is_credential(path: &Path) -> bool {
         && path.parent().is_some_and(|it| it.ends_with("mesos"))
         && path.join("token").is_file();
     is_login || CREDENTIALS.iter().any(|it| path.ends_with(it))
+}
+
+/// Returns whether `path` is a hidden entry directly in the user's home directory, where programs keep tokens and startup files.
+pub fn is_hidden_in_home(path: &Path) -> bool {
+    path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
+        && std::env::home_dir().and_then(|it| it.canonicalize().ok()).is_some_and(|home| {
+            Path::new(".").join(path).parent().and_then(|it| it.canonicalize().ok()) == Some(home)
+        })
 }
 
 fn is_unreadable(path: &Path) -> bool {

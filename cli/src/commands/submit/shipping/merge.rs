@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{JobId, Output, Shipment};
 use mesos_batch_shipping::protocol::{Hash, ResultName};
-use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp, is_credential};
+use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp, is_credential, is_hidden_in_home};
 
 use super::Marker;
 use crate::commands::submit::results::{JOURNAL, RECEIPT};
@@ -52,16 +52,11 @@ impl Merge<'_> {
     /// Returns why the job must not write to `path`, which is not shipped and controls what runs on this machine.
     fn danger(&self, path: &Path) -> Option<&'static str> {
         let (name, local) = (path.file_name()?, self.root.join(path));
-        let is_in_home = || {
-            let home = std::env::home_dir().and_then(|it| it.canonicalize().ok());
-            home.is_some()
-                && home == Path::new(".").join(&local).parent().and_then(|it| it.canonicalize().ok())
-        };
         if name.eq_ignore_ascii_case(".git") {
             Some("could make Git run the job's hooks")
         } else if is_credential(&local) {
             Some("is a place for your credentials")
-        } else if name.as_bytes().starts_with(b".") && !self.output.starts_with(path) && is_in_home() {
+        } else if !self.output.starts_with(path) && is_hidden_in_home(&local) {
             Some("is a hidden file of your home directory")
         } else {
             None
