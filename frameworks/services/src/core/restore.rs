@@ -10,7 +10,7 @@ use mesos_api::v1::{self, Offer, Resource, TaskState};
 
 use super::deployment::ActionKind;
 use super::instance::{LocalVolume, instance_of};
-use super::named_volumes::NamedVolume;
+use super::named_volumes::{NamedVolume, NamedVolumes};
 use super::pool::owner_of;
 use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
@@ -88,7 +88,7 @@ impl Services {
                 managed.rollout.healthy.clear();
                 self.dirty.services.insert(id.clone());
             }
-            differences.extend(compare_tasks(id, managed, &running, inventory));
+            differences.extend(compare_tasks(id, managed, &running, &self.named_volumes, inventory));
         }
         for (instance, tasks) in by_service.into_values().flatten() {
             let detail = format!("{} is not defined; deploy it to have the task replaced", name_of(instance));
@@ -282,6 +282,7 @@ fn compare_tasks(
     id: &PathId,
     managed: &ManagedService,
     running: &RunningTasks<'_>,
+    volumes: &NamedVolumes,
     inventory: &Inventory<'_>,
 ) -> Vec<Difference> {
     let stays = |it: &Instance| {
@@ -311,7 +312,16 @@ fn compare_tasks(
             ),
             false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
         };
-        differences.extend(tasks.iter().map(|task| consequence.of(inventory.describe(task), &detail)));
+        for task in tasks {
+            let lost = lost_volumes(id, managed, task, volumes).join(", ");
+            let detail = match consequence == Consequence::Replace && !lost.is_empty() {
+                true => {
+                    format!("{detail}; it then runs without the data in the volume {lost}, which is kept")
+                }
+                false => detail.clone(),
+            };
+            differences.push(consequence.of(inventory.describe(task), detail));
+        }
     }
     let object = format!("{} {id}", if managed.service().is_pod() { "pod" } else { "app" });
     if kept.len() > wanted {
@@ -324,6 +334,19 @@ fn compare_tasks(
         differences.push(Consequence::Start.of(object, detail));
     }
     differences
+}
+
+/// Returns the IDs of the named volumes that `task` mounts, and that its replacement would not.
+fn lost_volumes<'a>(
+    id: &PathId,
+    managed: &ManagedService,
+    task: &'a v1::Task,
+    volumes: &NamedVolumes,
+) -> Vec<&'a str> {
+    let mounted = [managed.enforced(), managed.service()].map(|it| volumes.of(id, it));
+    let named =
+        task.resources.iter().filter_map(persistence_id).filter(|it| parse_persistence_id(it).is_some());
+    named.filter(|used| !mounted.iter().all(|all| all.iter().any(|it| it.id == *used))).collect()
 }
 
 /// Returns the scheduler's reservations, by instance ID.

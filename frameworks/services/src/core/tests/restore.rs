@@ -5,14 +5,18 @@ use mesos_api::v1::{self, AgentInfo};
 
 use super::*;
 use crate::host::Consequence::{self, *};
-use crate::host::Inventory;
+use crate::host::{Difference, Inventory};
 
-/// Compares the stored entries with agent `a`, and commits the writes. Returns the sorted consequences.
-fn compare(world: &mut ServicesFixture) -> Vec<Consequence> {
+/// Compares the stored entries with agent `a`, and commits the writes. Returns the sorted differences.
+fn differences(world: &mut ServicesFixture) -> Vec<Difference> {
     let agent_info = AgentInfo { id: Some("a".into()), ..AgentInfo::default() };
     let agent = Agent { agent_info, total_resources: world.agents["a"].clone(), ..Agent::default() };
-    let task = |id: &String| v1::Task { task_id: id.as_str().into(), ..v1::Task::default() };
-    let tasks: Vec<_> = world.tasks.keys().map(task).collect();
+    let task = |Running { info, .. }: &Running| v1::Task {
+        task_id: info.task_id.clone(),
+        resources: info.resources.clone(),
+        ..v1::Task::default()
+    };
+    let tasks: Vec<_> = world.tasks.values().map(task).collect();
     let tasks = tasks.iter().map(|it| (it.task_id.as_str(), it)).collect();
     let inventory = Inventory {
         terminated: Vec::new(),
@@ -22,11 +26,14 @@ fn compare(world: &mut ServicesFixture) -> Vec<Consequence> {
         now: world.now,
     };
     world.services = Services::load(world.stored.clone()).unwrap();
-    let mut consequences: Vec<_> =
-        world.services.compare(&inventory).iter().map(|it| it.consequence).collect();
+    let mut differences = world.services.compare(&inventory);
     world.act();
-    consequences.sort();
-    consequences
+    differences.sort();
+    differences
+}
+
+fn compare(world: &mut ServicesFixture) -> Vec<Consequence> {
+    differences(world).iter().map(|it| it.consequence).collect()
 }
 
 fn deploy(world: &mut ServicesFixture, definitions: Value) {
@@ -151,4 +158,25 @@ fn a_named_volume_that_is_newer_than_the_backup_is_adopted() {
     world.restart();
     deploy(&mut world, json!([app("db", "2", &["x"])]));
     assert_eq!((world.commands(), volume_ids(&world)), (vec!["2"], before));
+}
+
+#[test]
+fn a_return_to_an_older_named_volume_is_listed() {
+    use super::named_volumes::app;
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([app("db", "1", &["old", "logs"])]));
+    let backup = world.stored.clone();
+    deploy(&mut world, json!([app("db", "2", &["new", "logs"])]));
+    world.stored = backup;
+    let replacement = |world: &mut ServicesFixture| {
+        differences(world).into_iter().find(|it| it.consequence == Replace).unwrap().detail
+    };
+    let detail = replacement(&mut world);
+    assert!(
+        detail.contains("without the data in the volume shop#new#") && !detail.contains("logs"),
+        "{detail}"
+    );
+
+    world.update(json!([app("db", "2", &["new", "logs"])]), false).unwrap();
+    assert!(!replacement(&mut world).contains("volume"));
 }
