@@ -1,4 +1,7 @@
 //! Cron expressions in wall-clock time: crontab(5), with Metronome's `L`, `W`, `#` and year.
+//!
+//! A stored schedule must keep its meaning, so a crate's dialect cannot replace this one. For example, a range may wrap
+//! around, and a bare `L` is Sunday.
 
 use std::collections::BTreeSet;
 

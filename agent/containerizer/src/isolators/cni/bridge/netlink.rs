@@ -1,4 +1,6 @@
 //! Encodes netlink requests and reads their replies. See netlink(7).
+//!
+//! The `netlink-packet-*` crates model every message of a family. The bridge sends a few fixed requests, of two families.
 
 use std::io;
 use std::os::fd::OwnedFd;
