@@ -45,6 +45,19 @@ impl AppsFixture {
         text
     }
 
+    /// Sends JSON to a path below `/v2/`. Returns the status and the body.
+    fn send(&self, method: &str, path: &str, body: &Value) -> (u16, String) {
+        let (path, json) = (format!("{}/v2/{path}", self.base), [("Content-Type", "application/json")]);
+        let body = if body.is_null() { String::new() } else { body.to_string() };
+        mesos_testkit::request(self.port, method, &path, &json, body.as_bytes()).unwrap()
+    }
+
+    /// Like `send`, but asserts that the `PUT` succeeds.
+    fn put(&self, path: &str, body: Value) {
+        let (status, said) = self.send("PUT", path, &body);
+        assert!(matches!(status, 200 | 201), "{status} {said}");
+    }
+
     /// Returns the ports of an app's instances.
     fn ports(&self, app: &str) -> Vec<u16> {
         let tasks = get_json(self.port, &format!("{}/v2/apps/{app}/tasks", self.base));
@@ -443,19 +456,13 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     deploy("true", "exec sleep 1001", 0);
     let (version, before) = (get("migrate")["version"].take(), get("server"));
     let version = version.as_str().unwrap();
-    let put = |path: &str, body: Value| {
-        let (path, json) = (format!("/services/v2/{path}"), [("Content-Type", "application/json")]);
-        let (status, said) =
-            mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap();
-        assert_eq!(status, 200, "{said}");
-    };
-    let by_command =
-        || _ = apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 0, "~ /s/server");
-    let by_version = || put("apps/s/migrate", json!({ "version": version }));
-    let by_list = || put("apps", json!([{ "id": "/s/migrate", "version": version }]));
+    let dropped = "/s/server: a change waits for /s/migrate, and is dropped";
+    let by_command = || _ = apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 0, dropped);
+    let by_version = || apps.put("apps/s/migrate", json!({ "version": version }));
+    let by_list = || apps.put("apps", json!([{ "id": "/s/migrate", "version": version }]));
     let by_definition = || {
         let path = format!("/services/v2/apps/s/migrate/versions/{version}");
-        put("apps/s/migrate?force=true&rollback=true", mesos_testkit::get_json(apps.port, &path));
+        apps.put("apps/s/migrate?force=true&rollback=true", mesos_testkit::get_json(apps.port, &path));
     };
     for roll_back in [&by_command as &dyn Fn(), &by_version, &by_list, &by_definition] {
         deploy("exit 1", "exec sleep 1002", 1);
@@ -482,16 +489,11 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     )
     .unwrap();
     apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], 1, "/s/migrate");
-    let send = |method, app: &str, body: &str| {
-        let (path, json) = (format!("/services/v2/apps/s/{app}"), [("Content-Type", "application/json")]);
-        mesos_testkit::request(apps.port, method, &path, &json, body.as_bytes()).unwrap().0
-    };
-    assert_eq!(
-        [send("PUT", "migrate", &json!({ "version": version }).to_string()), send("DELETE", "new", "")],
-        [409, 200]
-    );
+    apps.check(&["apps", "rollback", "/s/migrate", version, "--yes"], 6, "Remove /s/new first");
+    assert_eq!(apps.send("PUT", "apps/s/migrate", &json!({ "version": version })).0, 409);
+    assert_eq!(apps.send("DELETE", "apps/s/new", &Value::Null).0, 200);
     by_version();
-    eventually(SOON, "the new service is removed", || send("GET", "new", "") == 404);
+    eventually(SOON, "the new service is removed", || apps.send("GET", "apps/s/new", &Value::Null).0 == 404);
 }
 
 #[test]
@@ -499,14 +501,6 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
     let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
     let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
     let get = |path: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/{path}"));
-    let send = |path: &str, body: &Value| {
-        let (path, json) = (format!("/services/v2/{path}"), [("Content-Type", "application/json")]);
-        mesos_testkit::request(apps.port, "PUT", &path, &json, body.to_string().as_bytes()).unwrap()
-    };
-    let put = |path: &str, body: Value| {
-        let (status, said) = send(path, &body);
-        assert_eq!(status, 200, "{said}");
-    };
     let deploy = |migration: &str, server: &str| {
         let once = json!({"lifecycle": {"restart": "no"}, "update": {}});
         let waits = json!({"lifecycle": {"conditions": {"/db/migrate": "completed"}}, "update": {}});
@@ -514,7 +508,7 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
         let server = json!({
             "id": "/web/server", "cmd": server, "cpus": 0.1, "dependencies": ["/db/migrate"], "extensions": waits,
         });
-        put("apps", json!([migration, server]));
+        apps.put("apps", json!([migration, server]));
     };
     let settle = || eventually(SOON, "the deployments end", || get("deployments") == json!([]));
     eventually(SOON, "the scheduler serves", || get("apps")["apps"] == json!([]));
@@ -524,17 +518,32 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
     deploy("exit 1", "exec sleep 1002");
     eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
 
+    let current = get("apps/db/migrate")["app"]["version"].take();
+    let to_current = ["apps", "rollback", "/db/migrate", current.as_str().unwrap(), "--yes"];
+    apps.check(&to_current, 6, "/db/migrate already has that definition");
     for (path, no_rollback, status) in [
         ("groups/db", json!({"version": "2999-01-01T00:00:00.000Z"}), 404),
         ("groups/db", json!({"version": version, "dependencies": []}), 422),
         ("apps/db/migrate", json!({"version": version, "instances": 1}), 422),
+        ("apps/db/migrate", json!({"version": version, "cmd": "true"}), 422),
         ("apps", json!([{"id": "/db/migrate", "version": version, "instances": 1}]), 422),
     ] {
-        assert_eq!(send(path, &no_rollback).0, status, "{path} {no_rollback}");
+        assert_eq!(apps.send("PUT", path, &no_rollback).0, status, "{path} {no_rollback}");
     }
-    put("groups/db", json!({ "version": version }));
+    apps.put("groups/db", json!({ "version": version }));
     settle();
     assert_eq!(get("apps/web/server")["app"]["cmd"], "exec sleep 1001");
+
+    // One request deletes more services than the scheduler remembers.
+    let many = (0..101).map(|n| json!({"id": format!("/many/a{n}"), "cmd": "true", "instances": 0}));
+    apps.put("apps", many.collect());
+    settle();
+    assert_eq!(apps.send("DELETE", "groups/many", &Value::Null).0, 200);
+    settle();
+    let read = apps.send("GET", &format!("groups/db/versions/{}", version.as_str().unwrap()), &Value::Null);
+    for (status, said) in [read, apps.send("PUT", "groups/db", &json!({ "version": version }))] {
+        assert!(status == 404 && said.contains("Too many services have been deleted"), "{status} {said}");
+    }
 }
 
 #[test]

@@ -139,6 +139,9 @@ pub(crate) struct DeploymentFlags {
     /// Override deployments in progress for the same apps.
     #[arg(long = "force", default_value_t = false, action = ArgAction::Set)]
     pub(crate) force: bool,
+    /// Whether the definitions are earlier ones. The scheduler then drops the changes that wait for them.
+    #[arg(skip)]
+    pub(crate) is_rollback: bool,
     #[command(flatten)]
     pub(crate) change: ChangeFlags,
     #[command(flatten)]
@@ -304,39 +307,11 @@ fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow
             healthy.ok_or(CommandError::Conflict(why))?.to_string()
         }
     };
-    let (mut running, mut wanted) = (BTreeMap::new(), BTreeMap::new());
-    let mut restore = |app: &Value, version: &str| -> anyhow::Result<()> {
-        let earlier = definition(&services.get(&subresource(app, &format!("versions/{version}")))?)?;
-        running.insert(self::id(app).to_owned(), definition(app)?);
-        wanted.insert(self::id(app).to_owned(), earlier);
-        Ok(())
-    };
-    restore(&app, &version)?;
-    // The changes that wait for this app may rely on its failed version, so they are dropped, as in an automatic rollback.
-    let blocked = match list::rows(&services, "state:blocked") {
-        // Marathon itself has no views.
-        Err(error) if api::is_missing(&error) => Vec::new(),
-        rows => rows?,
-    };
-    for row in blocked.iter().filter(|row| row.blocked_by.as_deref() == Some(id)) {
-        let waiting = services.find_app_or_pod(&row.id)?;
-        let healthy = rollout::status(&services, &row.id)?.and_then(|it| it.healthy_versions.last().copied());
-        // Pods are changed in separate requests, between which the deployment could continue.
-        match healthy.filter(|_| !is_pod(&waiting) && !is_pod(&app)) {
-            Some(version) => restore(&waiting, &version.to_string())?,
-            None if go.force => {}
-            None => {
-                let why = format!(
-                    "nothing was changed: {0} waits for {id}, and would be deployed with its old version. Pass --force to accept that, or after `mesos apps remove {0}`",
-                    row.id
-                );
-                return Err(CommandError::Conflict(why).into());
-            }
-        }
-    }
-    let plan = Plan::new(&running, wanted, &Default::default());
+    let earlier = definition(&services.get(&subresource(&app, &format!("versions/{version}")))?)?;
+    let running = BTreeMap::from([(id.to_owned(), definition(&app)?)]);
+    let plan = Plan::new(&running, [(id.to_owned(), earlier)].into(), &Default::default());
     // A rollback usually targets a deployment that is still in progress.
-    let go = DeploymentFlags { force: true, ..go.clone() };
+    let go = DeploymentFlags { force: true, is_rollback: true, ..go.clone() };
     super::deploy::apply_plan(&plan, &services, &go)
 }
 

@@ -237,11 +237,17 @@ fn confirm_plan(
             true => plan.unchanged().any(|id| id == row.id),
             false => plan.contains(failed),
         };
-        if let Some(failed) = row.blocked_by.clone().filter(is_pending) {
-            eprintln!(
-                "warning: {}: an earlier change is pending, and is applied once {failed} succeeds",
-                row.id
+        let Some(failed) = row.blocked_by.clone().filter(is_pending) else { continue };
+        let id = &row.id;
+        if !go.is_rollback || plan.contains(id) {
+            eprintln!("warning: {id}: an earlier change is pending, and is applied once {failed} succeeds");
+        } else if plan.wanted().is_empty() {
+            let why = format!(
+                "nothing was changed: {failed} already has that definition, and a change of {id} waits for it. Deploy the previous definition of {id} to drop that change"
             );
+            return Err(CommandError::Conflict(why).into());
+        } else {
+            eprintln!("warning: {id}: a change waits for {failed}, and is dropped by the rollback");
         }
     }
     if plan.unchanged().count() == plan.steps.len() {
@@ -302,10 +308,11 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
     for (id, settings) in plan.groups() {
         services.ask("PUT", &format!("/groups/{}", percent_encode(id.trim_matches('/'))), Some(settings))?;
     }
+    let path_of_change = |path: &str| go.path(path) + if go.is_rollback { "&rollback=true" } else { "" };
     let mut all = Vec::new();
     if !apps.is_empty() {
         let ids = apps.iter().map(|app| id(app).to_owned()).collect();
-        let path = go.path("/apps?partialUpdate=false");
+        let path = path_of_change("/apps?partialUpdate=false");
         all.push(StartedChange::of(services.ask("PUT", &path, Some(&apps.into()))?, ids)?);
     }
     // Each pod is a separate deployment.
@@ -313,7 +320,7 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
         let id = id(&pod).to_owned();
         let (method, path) =
             if plan.is_new(&id) { ("POST", "/pods".to_owned()) } else { ("PUT", path_of_pod(&id)) };
-        services.ask(method, &go.path(&path), Some(&pod))?;
+        services.ask(method, &path_of_change(&path), Some(&pod))?;
         all.push(StartedChange::of_pod(services, id)?);
     }
     for (id, old) in plan.removals() {

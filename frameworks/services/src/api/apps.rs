@@ -32,16 +32,14 @@ pub(super) fn requested_version(definition: &Map<String, Value>) -> Option<&str>
         .filter(|_| definition.keys().all(|key| key == "version" || key == "id"))
 }
 
-/// Rejects a `version` that would have no effect. It is allowed beside any field of `content`, because clients send back
-/// the definitions that they have read.
+/// Rejects a `version` that would have no effect. It is allowed in a complete definition, because clients send back the
+/// definitions that they have read.
 pub(super) fn check_version_is_used(
     definition: &Map<String, Value>,
-    content: [&str; 3],
+    is_complete: bool,
 ) -> Result<(), Invalid> {
-    let has = |field: &str| definition.get(field).is_some_and(|it| !definition::is_blank(it));
-    if has("version") && !content.iter().any(|field| definition.contains_key(*field)) {
-        let why =
-            "may only be combined with `id`. Roll back first, and send the other fields in a second request";
+    if !is_complete && definition.get("version").is_some_and(|it| !definition::is_blank(it)) {
+        let why = "may only be combined with `id`. Roll back first, and send the other fields in a second request, or omit `version`";
         return Err(Invalid::value("/version", why));
     }
     Ok(())
@@ -351,12 +349,15 @@ impl Call<'_, '_> {
             budget.charge(&service)?;
             return Ok(service);
         }
-        let current = self.app(id).ok().map(|(managed, _)| managed.latest());
-        if definition.get("version").and_then(Value::as_str).and_then(Timestamp::parse) != current {
-            check_version_is_used(&definition, ["cmd", "args", "container"])?;
-        }
         let is_partial =
             self.request.query.get("partialUpdate").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
+        let current = self.app(id).ok().map(|(managed, _)| managed.latest());
+        if definition.get("version").and_then(Value::as_str).and_then(Timestamp::parse) != current {
+            let has = |field: &str| definition.contains_key(field);
+            let is_complete = ["cmd", "args", "container"].into_iter().any(has)
+                && (!is_partial || current.is_none() || has("cpus") && has("mem"));
+            check_version_is_used(&definition, is_complete)?;
+        }
         if is_partial && let Ok((_, app)) = self.app(id) {
             definition = definition::merged(app, definition);
         }

@@ -13,7 +13,7 @@ use super::apps::{LazySeq, check_version_is_used, path_id};
 use super::render::{self, Embedded};
 use super::{ApiError, ApiResult, Call, Dialect, deployed, id_in, ok, response};
 use crate::access::{Audience, may_view_group};
-use crate::core::{Group, Request, Services, StartedDeployment, Timestamp};
+use crate::core::{Group, HistoryError, Request, Services, StartedDeployment, Timestamp};
 use crate::definition;
 use crate::definition::{
     INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, Service, check_count, refuse_other_fields,
@@ -66,8 +66,8 @@ impl Call<'_, '_> {
         if !is_visible || !services.has_group_version(group, at) {
             return Err(ApiError::new(404, format!("Group '{group}' has no version {at}")));
         }
-        let members =
-            services.definitions_at(group, at, &self.permissions).map_err(|app| not_kept(&app, at))?;
+        let members = services.definitions_at(group, at, |service| self.may_view(service));
+        let members = members.map_err(|error| not_kept(error, at))?;
         ok(&PastGroupView {
             tree: &self.tree(),
             id: group.clone(),
@@ -149,20 +149,15 @@ impl Call<'_, '_> {
             if !services.has_group_version(group, at) {
                 return Err(ApiError::new(404, format!("Group '{group}' has no version {version}")));
             }
-            if !services.knows_deletions_after(at) {
-                let why = format!(
-                    "Too many services have been deleted since {version} to tell which apps {group} had. PUT the group's definition instead"
-                );
-                return Err(ApiError::new(404, why));
-            }
-            let changes = services.rollback_to(group, at).map_err(|app| not_kept(&app, at))?;
+            let changes = services.rollback_to(group, at).map_err(|error| not_kept(error, at))?;
             self.check_rollback(&changes)?;
             let mut request = Request { services: changes, ..Request::default() };
             self.drop_blocked_changes(&mut request)?;
             return self.put(group, request, false);
         }
         if !is_new {
-            check_version_is_used(&definition, ["apps", "pods", "groups"])?;
+            let has_members = ["apps", "pods", "groups"].iter().any(|it| definition.contains_key(*it));
+            check_version_is_used(&definition, has_members)?;
         }
         let has_id = definition.get("id").is_some_and(|it| !it.is_null());
         let named = if has_id { id_in(&definition, group)? } else { group.clone() };
@@ -338,13 +333,16 @@ impl Serialize for PastGroupView<'_> {
     }
 }
 
-fn not_kept(app: &PathId, version: Timestamp) -> ApiError {
-    ApiError::new(
-        404,
-        format!(
+fn not_kept(error: HistoryError, version: Timestamp) -> ApiError {
+    let why = match error {
+        HistoryError::DefinitionEvicted(app) => format!(
             "App '{app}' has changed too often since {version}, or was changed and deleted: that version is not kept"
         ),
-    )
+        HistoryError::DeletionsEvicted => format!(
+            "Too many services have been deleted since {version} to tell which apps the group had: that version is not kept"
+        ),
+    };
+    ApiError::new(404, why)
 }
 
 fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {

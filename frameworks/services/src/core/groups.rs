@@ -25,6 +25,15 @@ pub(crate) struct Group {
     pub(crate) version: Timestamp,
 }
 
+/// Why an earlier version of a group cannot be reconstructed.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum HistoryError {
+    /// The definition that this service had then is no longer retained.
+    DefinitionEvicted(PathId),
+    /// Some services that were deleted since then, from any group, are no longer known.
+    DeletionsEvicted,
+}
+
 /// The last definition of a deleted service.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct DeletedService {
@@ -111,34 +120,38 @@ impl Services {
         services.chain(groups).chain(removed).filter(|it| *it > Timestamp::default()).collect()
     }
 
-    /// Returns the definitions in a group at `time` that `client` may see. Fails like
-    /// [`rollback_to`](Self::rollback_to).
+    /// Returns the definitions that a group had at `time`, of the services for which `selects` is true.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the result could be incomplete.
     pub(crate) fn definitions_at<'a>(
         &'a self,
         group: &'a PathId,
         time: Timestamp,
-        client: &'a Permissions,
-    ) -> Result<BTreeMap<&'a PathId, &'a Service>, PathId> {
-        let removed = self
-            .removed
-            .iter()
-            .filter(|it| it.id.parent().is_within(group) && (it.since..it.until).contains(&time));
-        let mut definitions: BTreeMap<_, _> = removed.map(|it| (&it.id, &it.service)).collect();
-        for (id, managed) in self.visible_within(group, client) {
+        selects: impl Fn(&Service) -> bool,
+    ) -> Result<BTreeMap<&'a PathId, &'a Service>, HistoryError> {
+        if self.last_evicted_deletion.is_some_and(|deletion| deletion > time) {
+            return Err(HistoryError::DeletionsEvicted);
+        }
+        let deleted =
+            || self.removed.iter().filter(|it| it.id.parent().is_within(group) && selects(&it.service));
+        let deleted_since = deleted().filter(|it| (it.since..it.until).contains(&time));
+        let mut definitions: BTreeMap<_, _> = deleted_since.map(|it| (&it.id, &it.service)).collect();
+        for (id, managed) in self.within(group).filter(|(_, it)| selects(it.service())) {
             match managed.at(time) {
                 Some(service) => _ = definitions.insert(id, service),
+                // A service that was deleted and recreated since then keeps its deleted definition.
                 None if managed.is_younger_than(time) => {}
-                None => return Err(id.clone()),
+                None => return Err(HistoryError::DefinitionEvicted(id.clone())),
             }
         }
-        let mut lost =
-            self.removed.iter().filter(|it| it.id.parent().is_within(group) && it.had_other_definition(time));
         if let Some(lost) =
-            lost.find(|it| may_view_service(client, &it.service) && !definitions.contains_key(&it.id))
+            deleted().find(|it| it.had_other_definition(time) && !definitions.contains_key(&it.id))
         {
-            return Err(lost.id.clone());
+            return Err(HistoryError::DefinitionEvicted(lost.id.clone()));
         }
-        definitions.retain(|_, service| may_view_service(client, service));
+        definitions.retain(|_, service| selects(service));
         Ok(definitions)
     }
 
@@ -183,35 +196,17 @@ impl Services {
     ///
     /// # Errors
     ///
-    /// Returns the ID of an app that may have existed at `time` but whose definition from then is no longer
-    /// retained.
+    /// See [`definitions_at`](Self::definitions_at).
     pub(crate) fn rollback_to(
         &self,
         group: &PathId,
         time: Timestamp,
-    ) -> Result<BTreeMap<PathId, Option<Service>>, PathId> {
-        let deleted = || self.removed.iter().filter(|it| it.id.is_within(group) && !it.service.is_pod());
-        let removed = deleted().filter(|it| (it.since..it.until).contains(&time));
-        let mut changes: BTreeMap<_, _> =
-            removed.map(|it| (it.id.clone(), Some(it.service.clone()))).collect();
-        for (id, managed) in self.within(group).filter(|(_, it)| !it.service().is_pod()) {
-            match managed.at(time) {
-                Some(service) => _ = changes.insert(id.clone(), Some(Service::clone(service))),
-                // An app that was deleted and recreated since then gets its deleted definition back.
-                None if managed.is_younger_than(time) => _ = changes.entry(id.clone()).or_insert(None),
-                None => return Err(id.clone()),
-            }
-        }
-        let is_restored = |id| matches!(changes.get(id), Some(Some(_)));
-        match deleted().find(|it| it.had_other_definition(time) && !is_restored(&it.id)) {
-            Some(lost) => Err(lost.id.clone()),
-            None => Ok(changes),
-        }
-    }
-
-    /// Returns whether all services that were deleted after `time` are still known.
-    pub(crate) fn knows_deletions_after(&self, time: Timestamp) -> bool {
-        self.last_evicted_deletion.is_none_or(|deletion| deletion <= time)
+    ) -> Result<BTreeMap<PathId, Option<Service>>, HistoryError> {
+        let apps = self.within(group).filter(|(_, it)| !it.service().is_pod());
+        let mut changes: BTreeMap<_, _> = apps.map(|(id, _)| (id.clone(), None)).collect();
+        let earlier = self.definitions_at(group, time, |service| !service.is_pod())?;
+        changes.extend(earlier.into_iter().map(|(id, app)| (id.clone(), Some(app.clone()))));
+        Ok(changes)
     }
 
     pub(super) fn record_deletion(&mut self, id: &PathId, until: Timestamp) {

@@ -76,7 +76,7 @@ pub(super) use addresses::has_overlay;
 pub(super) use agents::SEARCH_ROUND;
 pub(super) use change::{ChangeError, Request, StartedDeployment};
 pub(super) use deployment::{Action, Deployment, Step};
-pub(super) use groups::Group;
+pub(super) use groups::{Group, HistoryError};
 pub(super) use health::CheckFailure;
 pub(super) use instance::{Instance, Phase, Task};
 pub(super) use launch::needs_of;

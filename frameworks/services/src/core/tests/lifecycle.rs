@@ -223,23 +223,25 @@ fn a_group_rollback_is_refused_if_it_cannot_restore_a_deleted_app() {
         world.remove(name);
         world.settle();
     };
+    let db_evicted = HistoryError::DefinitionEvicted(db.clone());
     let without_db = put(&mut world, "/shop/web", "a");
     let [first, second] = ["b", "c"].map(|command| put(&mut world, "/shop/db", command));
     remove(&mut world, "/shop/db");
-    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db);
+    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db_evicted);
     assert!(world.services.versions_of_group(&shop, &Default::default()).contains(&second));
     let recreated = put(&mut world, "/shop/db", "d");
-    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db);
-    assert_eq!(world.services.definitions_at(&shop, first, &Default::default()).unwrap_err(), db);
+    assert_eq!(world.services.rollback_to(&shop, first).unwrap_err(), db_evicted);
+    assert_eq!(world.services.definitions_at(&shop, first, |_| true).unwrap_err(), db_evicted);
     let has_db = |time| world.services.rollback_to(&shop, time).unwrap()[&db].is_some();
     assert_eq!([without_db, second].map(has_db), [false, true]);
 
     for _ in 0..100 {
-        assert!(world.services.knows_deletions_after(second));
+        assert!(world.services.rollback_to(&shop, second).is_ok());
         put(&mut world, "/other", "e");
         remove(&mut world, "/other");
     }
-    assert_eq!([second, recreated].map(|time| world.services.knows_deletions_after(time)), [false, true]);
+    let error_at = |time| world.services.definitions_at(&shop, time, |_| true).err();
+    assert_eq!([second, recreated].map(error_at), [Some(HistoryError::DeletionsEvicted), None]);
 }
 
 #[test]
