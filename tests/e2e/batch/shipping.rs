@@ -122,6 +122,16 @@ fn a_job_neither_reads_nor_replaces_the_hidden_files_of_the_home_directory() {
 }
 
 #[test]
+fn secrets_stay_behind_in_a_worktree_behind_symlinks_and_despite_nested_rules() {
+    let output = run("mkdir -p main/.git/info main/.git/worktrees/w w/d w/ssh w/aws .aws; export HOME=$PWD
+        echo ../.. > main/.git/worktrees/w/commondir; echo .env > main/.git/info/exclude
+        ln -s w/ssh .ssh; ln -s ../w/aws/key .aws/key; cd w; echo 'gitdir: ../main/.git/worktrees/w' > .git
+        echo '*.pem' > .mesosignore; echo '!a.pem' > d/.gitignore; touch .env d/a.pem d/a.py ssh/id aws/key
+        mesos submit --ship=always --name=a -- 'find . -type f -not -name \"*ignore\" -not -path \"*.results/*\"'");
+    assert_eq!(output, "./d/a.py\n");
+}
+
+#[test]
 fn a_results_directory_that_the_user_has_filled_is_refused() {
     let output = run("mkdir a.results; echo mine > a.results/1.out
         mesos submit --name=a -- echo job 2>&1 | grep -c 'not from `mesos submit`' || true; cat a.results/1.out");

@@ -1,19 +1,21 @@
 //! The rules of gitignore(5), from `.gitignore` and `.mesosignore` files.
 
+use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
-use crate::ShipError;
+use crate::{ShipError, is_hidden_in_home};
 
-/// In order of increasing precedence.
-const FILES: [&str; 3] = [".git/info/exclude", ".gitignore", ".mesosignore"];
-
-/// The rules that apply in a directory, by file. The last rule that matches decides.
+/// The rules that apply in a directory, by file. Within each list, the last rule that matches decides.
 #[derive(Clone, Default)]
-pub(crate) struct Rules(Vec<Rc<Gitignore>>);
+pub(crate) struct Rules {
+    git: Vec<Rc<Gitignore>>,
+    mesos: Vec<Rc<Gitignore>>,
+}
 
 impl Rules {
     /// Reads the rules of the ancestors of `directory` within its Git repository.
@@ -25,35 +27,61 @@ impl Rules {
 
     /// Adds the rules of `directory`.
     pub(crate) fn enter(mut self, directory: &Path) -> Result<Rules, ShipError> {
-        for path in FILES.map(|name| directory.join(name)) {
-            match std::fs::read(&path) {
-                Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
-                read => read
-                    .and_then(|bytes| self.add(directory, &String::from_utf8_lossy(&bytes)))
-                    .map_err(ShipError::file("read", &path))?,
-            }
-        }
+        self.git.extend(load(directory, &git_directory(directory)?.join("info/exclude"))?);
+        self.git.extend(load(directory, &directory.join(".gitignore"))?);
+        self.mesos.extend(load(directory, &directory.join(".mesosignore"))?);
         Ok(self)
     }
 
-    /// An unsupported pattern is an error, because it may be what keeps a secret from being shipped.
-    fn add(&mut self, base: &Path, text: &str) -> io::Result<()> {
-        let mut builder = GitignoreBuilder::new(base);
-        for line in text.trim_start_matches('\u{feff}').lines().filter(|line| !line.starts_with('#')) {
-            // The crate would read a class such as `[[:digit:]]` as a set of letters.
-            if line.contains("[[:") || builder.add_line(None, &escape(line)).is_err() {
-                return Err(io::Error::other(format!("the pattern `{line}` is not supported")));
-            }
-        }
-        self.0.push(Rc::new(builder.build().map_err(io::Error::other)?));
-        Ok(())
+    /// Only a `.mesosignore` can include a hidden entry of the home directory.
+    pub(crate) fn ignores(&self, path: &Path, is_directory: bool) -> bool {
+        let verdict = |files: &[Rc<Gitignore>]| {
+            let mut matches = files.iter().rev().map(|file| file.matched(path, is_directory));
+            matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
+        };
+        verdict(&self.mesos).unwrap_or_else(|| is_hidden_in_home(path) || verdict(&self.git) == Some(true))
     }
+}
 
-    /// Returns whether the rules ignore `path`, or `None` if no rule matches.
-    pub(crate) fn ignores(&self, path: &Path, is_directory: bool) -> Option<bool> {
-        let mut matches = self.0.iter().rev().map(|file| file.matched(path, is_directory));
-        matches.find(|it| !it.is_none()).map(|it| it.is_ignore())
+/// Returns `None` if there is no such file.
+fn read(path: &Path) -> Result<Option<Vec<u8>>, ShipError> {
+    use ErrorKind::{IsADirectory, NotADirectory, NotFound};
+    match std::fs::read(path) {
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory | IsADirectory) => Ok(None),
+        read => read.map(Some).map_err(ShipError::file("read", path)),
     }
+}
+
+/// Follows the `.git` file of a worktree or a submodule. See gitrepository-layout(5).
+fn git_directory(directory: &Path) -> Result<PathBuf, ShipError> {
+    let path_in = |text: &[u8]| PathBuf::from(OsStr::from_bytes(text.trim_ascii()));
+    let git = directory.join(".git");
+    let link = if git.is_file() { read(&git)? } else { None };
+    let Some(own) = link.as_ref().and_then(|it| it.strip_prefix(b"gitdir:")) else { return Ok(git) };
+    let own = directory.join(path_in(own));
+    Ok(own.join(path_in(&read(&own.join("commondir"))?.unwrap_or_default())))
+}
+
+fn load(base: &Path, path: &Path) -> Result<Option<Rc<Gitignore>>, ShipError> {
+    let rules = read(path)?.map(|bytes| parse(base, &String::from_utf8_lossy(&bytes)).map(Rc::new));
+    rules.transpose().map_err(ShipError::file("read", path))
+}
+
+/// An unsupported pattern is an error, because it may be what keeps a secret from being shipped.
+fn parse(base: &Path, text: &str) -> io::Result<Gitignore> {
+    let mut builder = GitignoreBuilder::new(base);
+    let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.trim_end_matches('\r'));
+    for line in lines.filter(|line| !line.starts_with('#')) {
+        // The crate would read a class such as `[[:digit:]]` as a set of letters.
+        let is_supported =
+            !(line.contains("[:") && line.contains(":]")) && !line.contains(char::REPLACEMENT_CHARACTER);
+        if !is_supported || builder.add_line(None, &escape(line)).is_err() {
+            return Err(io::Error::other(format!(
+                "the pattern `{line}` is not supported; use UTF-8, and write classes as ranges such as `[0-9]`"
+            )));
+        }
+    }
+    builder.build().map_err(io::Error::other)
 }
 
 /// Escapes what Git accepts as plain text: the crate reads braces as alternatives, and rejects a trailing backslash.
@@ -86,20 +114,20 @@ mod tests {
             ("**.log\r\n!keep.log  ", "a.log", "a/keep.log"),
             ("#a\n\\#b\\*\\ ", "#b* ", "#a"),
             ("[^a]", "b", "a"),
+            ("a\r", "a", "b"),
             ("a\\\nb", "b", "a"),
             ("{{name}}/\\{a,b}", "{{name}}/{a,b}", "name/a"),
         ] {
-            let (mut rules, base) = (Rules::default(), Path::new("/r"));
-            rules.add(base, text).unwrap();
+            let base = Path::new("/r");
+            let rules = Rules { git: vec![Rc::new(parse(base, text).unwrap())], ..Rules::default() };
             let ignores = |it: &str| rules.ignores(&base.join(it.trim_end_matches('/')), it.ends_with('/'));
-            assert_eq!([ignored, kept].map(|it| ignores(it) == Some(true)), [true, false], "{text}");
+            assert_eq!([ignored, kept].map(ignores), [true, false], "{text}");
         }
     }
 
     #[test]
-    fn a_named_character_class_is_an_error_except_in_a_comment() {
-        let add = |text| Rules::default().add(Path::new("/r"), text).map_err(|it| it.to_string());
-        assert_eq!(add("key[[:digit:]]"), Err("the pattern `key[[:digit:]]` is not supported".to_owned()));
-        assert_eq!(add("# key[[:digit:]]"), Ok(()));
+    fn an_unsupported_pattern_is_an_error_except_in_a_comment() {
+        let is_ok = |text| parse(Path::new("/r"), text).is_ok();
+        assert_eq!(["key[a[:digit:]]", "caf\u{fffd}*", "# key[[:digit:]]"].map(is_ok), [false, false, true]);
     }
 }

@@ -1,10 +1,11 @@
 //! Lists the files of a directory, finds changes, and writes archives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
@@ -105,17 +106,13 @@ impl Tree {
                 let Some(file) = if_present(entry.metadata()).map_err(ShipError::file("read", &path))? else {
                     continue;
                 };
-                let is_ignored = |rules: &Rules| {
-                    let path = entry.path();
-                    rules.ignores(&path, file.is_dir()).unwrap_or_else(|| is_hidden_in_home(&path))
-                };
                 if !(file.is_file() || file.is_dir() || file.is_symlink())
                     || path == excluded
                     || path.ends_with(REPLACED) && is_results_directory(&parent)
                     || path.ends_with(PYTHON_CACHE)
                     || rules.is_some()
                         && (path.ends_with(".git") || is_staging_file(&path) || is_credential(&entry.path()))
-                    || rules.as_ref().is_some_and(is_ignored)
+                    || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
                 {
                     continue;
                 }
@@ -207,8 +204,20 @@ pub fn is_credential(path: &Path) -> bool {
     let is_login = path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"login-"))
         && path.parent().is_some_and(|it| it.ends_with("mesos"))
         && path.join("token").is_file();
-    is_login || CREDENTIALS.iter().any(|it| path.ends_with(it))
+    is_login
+        || CREDENTIALS.iter().any(|it| path.ends_with(it))
+        || std::path::absolute(path)
+            .is_ok_and(|path| path.ancestors().any(|it| RESOLVED_CREDENTIALS.contains(it)))
 }
+
+/// The real paths of the home directory's credentials and their entries. Dotfile managers replace both with symlinks.
+static RESOLVED_CREDENTIALS: LazyLock<BTreeSet<PathBuf>> = LazyLock::new(|| {
+    let places = std::env::home_dir().into_iter().flat_map(|home| CREDENTIALS.map(|it| home.join(it)));
+    let with_entries = |place: PathBuf| {
+        fs::read_dir(&place).into_iter().flatten().flatten().map(|it| it.path()).chain([place])
+    };
+    places.flat_map(with_entries).filter_map(|it| it.canonicalize().ok()).collect()
+});
 
 /// Returns whether `path` is a hidden entry directly in the user's home directory, where programs keep tokens and startup files.
 pub fn is_hidden_in_home(path: &Path) -> bool {
