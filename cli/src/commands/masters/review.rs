@@ -158,6 +158,7 @@ impl Review {
         }
         for Difference { consequence, object, detail } in &self.differences {
             let verb = match consequence {
+                Consequence::Lost => "lost",
                 Consequence::Delete => "delete",
                 Consequence::Kill => "kill",
                 Consequence::Replace => "replace",

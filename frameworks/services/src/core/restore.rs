@@ -69,6 +69,7 @@ impl Services {
             let objects = volumes.chain([format!("reservation of {instance}")]);
             differences.extend(objects.map(|object| consequence.of(format!("{object} on {host}"), &detail)));
         }
+        differences.extend(self.destroyed_volumes(&defined, &reservations, inventory));
         self.update_instances(&running, &reservations, inventory);
         differences.extend(self.spare_replaced_instances(&running, inventory));
 
@@ -107,6 +108,34 @@ impl Services {
         remaining.map(|(id, _)| id.clone()).collect()
     }
 
+    /// Lists the volumes that the services need, and that their agents no longer have.
+    fn destroyed_volumes(
+        &self,
+        defined: &BTreeSet<PathId>,
+        reservations: &BTreeMap<&str, Reservation<'_>>,
+        inventory: &Inventory<'_>,
+    ) -> Vec<Difference> {
+        let is_gone = |owner: &str, agent: &str| {
+            inventory.agents.contains_key(agent) && !reservations.contains_key(owner)
+        };
+        let mut differences = Vec::new();
+        for (id, managed) in self.all.iter().filter(|(id, _)| defined.contains(id)) {
+            let named = self.named_volumes.of(id, managed.service()).into_iter();
+            let named = named.filter(|it| is_gone(&it.id, &it.agent_id)).map(|it| (&it.id, &it.host));
+            let instances =
+                managed.instances.values().filter(|it| !it.is_wiped && is_gone(&it.id, &it.agent_id));
+            let own =
+                instances.flat_map(|it| it.volumes.iter().map(|volume| (&volume.persistence_id, &it.host)));
+            let detail = format!("it no longer exists, so {id} runs without its data");
+            differences.extend(
+                named.chain(own).map(|(volume, host)| {
+                    Consequence::Lost.of(format!("volume {volume} on {host}"), &detail)
+                }),
+            );
+        }
+        differences
+    }
+
     /// Adopts a named volume. Returns `None` if it is known.
     fn compare_named_volume(
         &mut self,
@@ -132,7 +161,18 @@ impl Services {
         };
         let (object, is_known) = (format!("volume {id} on {}", found.host), self.named_volume(id).is_some());
         match self.adopt_named_volume(found, |other| reservations.contains_key(other)) {
-            true => (!is_known).then(|| Consequence::Adopt.of(object, "the named volume keeps its data")),
+            true if is_known => None,
+            true => {
+                let mut mounted =
+                    self.all.iter().flat_map(|(app, it)| self.named_volumes.of(app, it.service()));
+                let detail = match mounted.any(|it| it.id == id) {
+                    true => "the named volume keeps its data",
+                    false => {
+                        "the named volume keeps its data, but no app mounts it; to use it, deploy the newer definition before you accept"
+                    }
+                };
+                Some(Consequence::Adopt.of(object, detail))
+            }
             false => Some(Consequence::Keep.of(object, "unused; another volume has its name")),
         }
     }
@@ -313,10 +353,12 @@ fn compare_tasks(
             false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
         };
         for task in tasks {
-            let lost = lost_volumes(id, managed, task, volumes).join(", ");
-            let detail = match consequence == Consequence::Replace && !lost.is_empty() {
+            let unmounted = unmounted_volumes(id, managed, task, volumes).join(", ");
+            let detail = match consequence == Consequence::Replace && !unmounted.is_empty() {
                 true => {
-                    format!("{detail}; it then runs without the data in the volume {lost}, which is kept")
+                    format!(
+                        "{detail}; it then runs without the data in the volume {unmounted}, which is kept"
+                    )
                 }
                 false => detail.clone(),
             };
@@ -337,7 +379,7 @@ fn compare_tasks(
 }
 
 /// Returns the IDs of the named volumes that `task` mounts, and that its replacement would not.
-fn lost_volumes<'a>(
+fn unmounted_volumes<'a>(
     id: &PathId,
     managed: &ManagedService,
     task: &'a v1::Task,

@@ -24,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// What accepting a restore does to one object, most destructive first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Consequence {
+    /// A volume of the backup no longer exists, and its service gets an empty one.
+    Lost,
     /// A volume is destroyed with its data, or a reservation is removed.
     Delete,
     /// Tasks are killed and not replaced.

@@ -171,6 +171,9 @@ fn a_return_to_an_older_named_volume_is_listed() {
     let replacement = |world: &mut ServicesFixture| {
         differences(world).into_iter().find(|it| it.consequence == Replace).unwrap().detail
     };
+    let is_unused =
+        |it: &Difference| it.object.contains("shop#new#") && it.detail.contains("no app mounts it");
+    assert!(differences(&mut world).iter().any(is_unused));
     let detail = replacement(&mut world);
     assert!(
         detail.contains("without the data in the volume shop#new#") && !detail.contains("logs"),
@@ -179,4 +182,14 @@ fn a_return_to_an_older_named_volume_is_listed() {
 
     world.update(json!([app("db", "2", &["new", "logs"])]), false).unwrap();
     assert!(!replacement(&mut world).contains("volume"));
+}
+
+#[test]
+fn volumes_that_were_destroyed_after_the_backup_are_listed() {
+    let mut world = ServicesFixture::new(&["a"]);
+    let without_volumes = world.agents.clone();
+    deploy(&mut world, json!([super::named_volumes::app("db", "1", &["x"]), database("a", 1)]));
+    world.agents = without_volumes;
+    world.tasks.clear();
+    assert_eq!(compare(&mut world), [Lost, Lost, Start, Start]);
 }
