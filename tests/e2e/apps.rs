@@ -461,8 +461,22 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     let by_version = || apps.put("apps/s/migrate", json!({ "version": version }));
     let by_list = || apps.put("apps", json!([{ "id": "/s/migrate", "version": version }]));
     let by_definition = || {
-        let path = format!("/services/v2/apps/s/migrate/versions/{version}");
-        apps.put("apps/s/migrate?force=true&rollback=true", mesos_testkit::get_json(apps.port, &path));
+        let headers = [("Content-Type", "application/json"), ("Mesos-Extensions", "1")];
+        let ask = |method, path: &str, body: &str| {
+            mesos_testkit::request(
+                apps.port,
+                method,
+                &format!("/services/v2/{path}"),
+                &headers,
+                body.as_bytes(),
+            )
+            .unwrap()
+        };
+        let (_, earlier) = ask("GET", &format!("apps/s/migrate/versions/{version}"), "");
+        let path = "apps/s/migrate?force=true&rollback=true";
+        assert_eq!(apps.send("PUT", path, &earlier.parse().unwrap()).0, 422);
+        let (status, said) = ask("PUT", path, &earlier);
+        assert_eq!(status, 200, "{said}");
     };
     for roll_back in [&by_command as &dyn Fn(), &by_version, &by_list, &by_definition] {
         deploy("exit 1", "exec sleep 1002", 1);
@@ -526,6 +540,11 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
         ("groups/db", json!({"version": version, "dependencies": []}), 422),
         ("apps/db/migrate", json!({"version": version, "instances": 1}), 422),
         ("apps/db/migrate", json!({"version": version, "cmd": "true"}), 422),
+        (
+            "apps",
+            json!([{"id": "/db/migrate", "version": version}, {"id": "/web/server", "instances": 2}]),
+            409,
+        ),
         ("apps", json!([{"id": "/db/migrate", "version": version, "instances": 1}]), 422),
     ] {
         assert_eq!(apps.send("PUT", path, &no_rollback).0, status, "{path} {no_rollback}");

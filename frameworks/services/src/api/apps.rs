@@ -349,8 +349,13 @@ impl Call<'_, '_> {
             budget.charge(&service)?;
             return Ok(service);
         }
-        let is_partial =
-            self.request.query.get("partialUpdate").is_none_or(|value| !value.eq_ignore_ascii_case("false"));
+        self.check_rollback_dialect()?;
+        let is_partial = !self.has("rollback")
+            && self
+                .request
+                .query
+                .get("partialUpdate")
+                .is_none_or(|value| !value.eq_ignore_ascii_case("false"));
         let current = self.app(id).ok().map(|(managed, _)| managed.latest());
         if definition.get("version").and_then(Value::as_str).and_then(Timestamp::parse) != current {
             let has = |field: &str| definition.contains_key(field);
@@ -389,6 +394,13 @@ impl Call<'_, '_> {
         self.check_ignored(budget)?;
         if !request.services.is_empty() {
             self.drop_blocked_changes(&mut request)?;
+        }
+        // An update builds on the latest definition, so it would bring back the change that the rollback drops.
+        if let Some(blocked) = updates.keys().find(|id| request.services.contains_key(*id)) {
+            let why = format!(
+                "The rollback drops the pending change of {blocked}. Roll back first, and change {blocked} in a second request"
+            );
+            return Err(ApiError::new(409, why));
         }
         request.services.extend(updates);
         deployed(&self.update(request)?)

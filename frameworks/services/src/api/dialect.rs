@@ -53,6 +53,15 @@ impl Dialect {
 }
 
 impl Call<'_, '_> {
+    /// Rejects a rollback by definition from a client that cannot see the extensions, which would keep their current values.
+    pub(super) fn check_rollback_dialect(&self) -> Result<(), Invalid> {
+        if self.has("rollback") && self.dialect() == Dialect::Marathon {
+            let why = "would not be rolled back. Read and send the definition with the header `Mesos-Extensions: 1`";
+            return Err(Invalid::value("/extensions", why));
+        }
+        Ok(())
+    }
+
     /// Accepts the ignored fields of a request from Marathon's clients, and rejects them from ours.
     pub(super) fn check_ignored(&mut self, budget: RequestBudget) -> Result<(), Invalid> {
         if self.dialect() == Dialect::Extended {

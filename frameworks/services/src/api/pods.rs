@@ -112,6 +112,7 @@ impl Call<'_, '_> {
     fn change_pod(&mut self, id: &PathId) -> ApiResult {
         self.check_change(id)?;
         self.pod(id)?;
+        self.check_rollback_dialect()?;
         let mut definition = self.object()?;
         definition.entry("id").or_insert_with(|| id.as_str().into());
         self.dialect().keep_extensions(&self.marathon.services, id, &mut definition);
