@@ -123,12 +123,21 @@ fn a_job_neither_reads_nor_replaces_the_hidden_files_of_the_home_directory() {
 
 #[test]
 fn secrets_stay_behind_in_a_worktree_behind_symlinks_and_despite_nested_rules() {
-    let output = run("mkdir -p main/.git/info main/.git/worktrees/w w/d w/ssh w/aws .aws; export HOME=$PWD
+    let output = run("mkdir -p main/.git/info main/.git/worktrees/w w/d w/ssh w/aws .aws/sso; export HOME=$PWD
         echo ../.. > main/.git/worktrees/w/commondir; echo .env > main/.git/info/exclude
-        ln -s w/ssh .ssh; ln -s ../w/aws/key .aws/key; cd w; echo 'gitdir: ../main/.git/worktrees/w' > .git
+        ln -s w/ssh .ssh; ln -s ../../w/aws/key .aws/sso/key; cd w; echo 'gitdir: ../main/.git/worktrees/w' > .git
         echo '*.pem' > .mesosignore; echo '!a.pem' > d/.gitignore; touch .env d/a.pem d/a.py ssh/id aws/key
         mesos submit --ship=always --name=a -- 'find . -type f -not -name \"*ignore\" -not -path \"*.results/*\"'");
     assert_eq!(output, "./d/a.py\n");
+}
+
+#[test]
+fn a_git_directory_with_another_name_is_neither_read_nor_written() {
+    let output = run("mkdir -p .bare/hooks; touch .bare/HEAD; echo 'gitdir: ./.bare' > .git
+        mesos submit --ship=always --name=a -- 'set -e; mkdir .bare .bare/hooks; echo job > .bare/hooks/pre-commit'
+        ls .bare/hooks; cat .bare.job-*/hooks/pre-commit
+        ln -s missing .mesosignore; mesos submit --ship=always -- true 2>&1 | grep -c mesosignore || true");
+    assert_eq!(output, "job\n1\n");
 }
 
 #[test]

@@ -43,11 +43,25 @@ impl Rules {
     }
 }
 
-/// Returns `None` if there is no such file.
+/// Returns whether `path` is named `.git`, or is the repository that a `.git` file beside it refers to.
+pub fn is_git_directory(path: &Path) -> bool {
+    let is_linked = || {
+        let linked = git_directory(path.parent()?).ok()?.canonicalize().ok()?;
+        Some(linked == path.canonicalize().ok()?)
+    };
+    path.file_name().is_some_and(|it| it.eq_ignore_ascii_case(".git"))
+        || path.join("HEAD").is_file() && is_linked() == Some(true)
+}
+
+/// Returns `None` if there is no such file. A dangling symlink is an error.
 fn read(path: &Path) -> Result<Option<Vec<u8>>, ShipError> {
     use ErrorKind::{IsADirectory, NotADirectory, NotFound};
     match std::fs::read(path) {
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory | IsADirectory) => Ok(None),
+        Err(error)
+            if matches!(error.kind(), NotFound | NotADirectory | IsADirectory) && !path.is_symlink() =>
+        {
+            Ok(None)
+        }
         read => read.map(Some).map_err(ShipError::file("read", path)),
     }
 }

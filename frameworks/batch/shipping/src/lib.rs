@@ -19,6 +19,7 @@ mod unpack;
 mod versions;
 
 pub use error::ShipError;
+pub use gitignore::is_git_directory;
 pub use remote::{ARCHIVE_BYTES_MAX, Remote, Transport};
 pub use tree::{REPLACED, Stamp, Tree, is_credential, is_hidden_in_home, is_results_directory};
 pub use unpack::{Incoming, Placement, Policy};

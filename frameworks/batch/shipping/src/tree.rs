@@ -10,8 +10,9 @@ use std::sync::LazyLock;
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};
 use tar::{Builder, Header};
+use walkdir::WalkDir;
 
-use crate::gitignore::Rules;
+use crate::gitignore::{Rules, is_git_directory};
 use crate::protocol::{Hash, hex};
 use crate::versions::ANCESTORS;
 use crate::{ARCHIVE_BYTES_MAX, ShipError, Versions};
@@ -111,7 +112,9 @@ impl Tree {
                     || path.ends_with(REPLACED) && is_results_directory(&parent)
                     || path.ends_with(PYTHON_CACHE)
                     || rules.is_some()
-                        && (path.ends_with(".git") || is_staging_file(&path) || is_credential(&entry.path()))
+                        && (is_git_directory(&entry.path())
+                            || is_staging_file(&path)
+                            || is_credential(&entry.path()))
                     || rules.as_ref().is_some_and(|rules| rules.ignores(&entry.path(), file.is_dir()))
                 {
                     continue;
@@ -210,13 +213,12 @@ pub fn is_credential(path: &Path) -> bool {
             .is_ok_and(|path| path.ancestors().any(|it| RESOLVED_CREDENTIALS.contains(it)))
 }
 
-/// The real paths of the home directory's credentials and their entries. Dotfile managers replace both with symlinks.
+/// The real paths of the home directory's credentials, and of the symlinks among them, which dotfile managers create.
 static RESOLVED_CREDENTIALS: LazyLock<BTreeSet<PathBuf>> = LazyLock::new(|| {
     let places = std::env::home_dir().into_iter().flat_map(|home| CREDENTIALS.map(|it| home.join(it)));
-    let with_entries = |place: PathBuf| {
-        fs::read_dir(&place).into_iter().flatten().flatten().map(|it| it.path()).chain([place])
-    };
-    places.flat_map(with_entries).filter_map(|it| it.canonicalize().ok()).collect()
+    let entries =
+        places.flat_map(WalkDir::new).flatten().filter(|it| it.depth() == 0 || it.path_is_symlink());
+    entries.filter_map(|it| it.path().canonicalize().ok()).collect()
 });
 
 /// Returns whether `path` is a hidden entry directly in the user's home directory, where programs keep tokens and startup files.

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use mesos_batch_api::{JobId, Output, Shipment};
 use mesos_batch_shipping::protocol::{Hash, ResultName};
-use mesos_batch_shipping::{Incoming, Placement, Policy, REPLACED, Stamp, is_credential, is_hidden_in_home};
+use mesos_batch_shipping::{
+    Incoming, Placement, Policy, REPLACED, Stamp, is_credential, is_git_directory, is_hidden_in_home,
+};
 
 use super::Marker;
 use crate::commands::submit::results::{JOURNAL, RECEIPT};
@@ -51,8 +53,8 @@ impl Merge<'_> {
 
     /// Returns why the job must not write to `path`, which is not shipped and controls what runs on this machine.
     fn danger(&self, path: &Path) -> Option<&'static str> {
-        let (name, local) = (path.file_name()?, self.root.join(path));
-        if name.eq_ignore_ascii_case(".git") {
+        let local = self.root.join(path);
+        if is_git_directory(&local) {
             Some("could make Git run the job's hooks")
         } else if is_credential(&local) {
             Some("is a place for your credentials")
