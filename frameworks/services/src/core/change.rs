@@ -137,6 +137,27 @@ impl Services {
         Ok(StartedDeployment { id, version })
     }
 
+    /// Makes the definition that each service runs its latest version again. No instance is affected.
+    pub(super) fn drop_pending_definitions<'a>(
+        &mut self,
+        ids: impl Iterator<Item = &'a PathId>,
+        now: Timestamp,
+    ) {
+        let version = self.next_version(now);
+        for id in ids {
+            let Some(managed) = self.all.get(id).filter(|it| !it.is_being_deleted && !it.awaits_start())
+            else {
+                continue;
+            };
+            let (service, config) = (Service::clone(managed.enforced()), managed.config);
+            self.define(id.clone(), service, ServiceChange::Scale, &Request::default(), version);
+            self.all.entry(id.clone()).and_modify(|managed| {
+                managed.configs.insert(version, config);
+                (managed.enforced, managed.changed_at) = (version, Some(now));
+            });
+        }
+    }
+
     /// Returns the deployment steps for a request without applying it.
     pub(crate) fn dry_run(&self, request: &Request) -> Result<Vec<Step>, ChangeError> {
         self.plan(request).map(|plan| plan.steps)

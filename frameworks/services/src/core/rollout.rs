@@ -538,6 +538,9 @@ impl Services {
             self.set_failure(&action.id, None);
             self.set_gate(&action.id, keeps_old.then_some(Gate::Cancelled), now);
         }
+        // The next change of such a service would deploy its upgrade, which may rely on the cancelled step.
+        let upgrades = deployment.later_actions().filter(|it| it.kind == ActionKind::Restart);
+        self.drop_pending_definitions(upgrades.map(|it| &it.id), now);
     }
 
     /// Returns whether the request conflicts with deployments that have all failed. A correction needs no `force`.

@@ -276,6 +276,28 @@ fn scaling_does_not_resume_a_cancelled_upgrade() {
 }
 
 #[test]
+fn cancelling_a_deployment_drops_the_upgrades_that_have_not_begun() {
+    let stack = |db: &str, cmd: &str| {
+        let mut apps = [json!({"id": "/db", "cmd": db}), web(cmd, json!({}))];
+        apps[1]["dependencies"] = json!(["/db"]);
+        apps
+    };
+    let mut world = running(&stack("db", "v1"));
+    let old = task_ids(&world);
+    let started = world.update(json!(stack("hang", "v2")), false).unwrap();
+    world.services.stop_deployment(&started.id, world.now);
+    world.act();
+    world.restart();
+    run(&mut world, 10);
+    let stored = world.services.all[&id("/web")].app().unwrap();
+    assert_eq!(stored.cmd.as_deref(), Some("v1"));
+    assert!(old.iter().all(|it| world.tasks.contains_key(it)));
+
+    deploy(&mut world, &stack("db2", "v2"));
+    assert_eq!(world.commands(), ["db2", "v2", "v2"]);
+}
+
+#[test]
 fn the_ephemeral_volumes_of_an_image_are_known_after_a_failover() {
     let mut world = running(&[web("v1", json!({}))]);
     let label =
