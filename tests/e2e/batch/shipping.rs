@@ -141,6 +141,16 @@ fn a_git_directory_with_another_name_is_neither_read_nor_written() {
 }
 
 #[test]
+fn a_replaced_secret_stays_private_and_its_backup_is_not_shipped() {
+    let output =
+        run("mkdir -p .git exp; echo /exp/key > .gitignore; echo secret > exp/key; chmod 600 exp/key
+        (cd exp; mesos submit --ship=always --name=a -- 'echo job > key; chmod 644 key')
+        stat -c %a exp/key; cat exp/a.results/replaced/*/key
+        mesos submit --ship=always --name=b -- 'find . -name key | wc -l'");
+    assert_eq!(output, "600\nsecret\n0\n");
+}
+
+#[test]
 fn a_results_directory_that_the_user_has_filled_is_refused() {
     let output = run("mkdir a.results; echo mine > a.results/1.out
         mesos submit --name=a -- echo job 2>&1 | grep -c 'not from `mesos submit`' || true; cat a.results/1.out");

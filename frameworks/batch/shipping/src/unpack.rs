@@ -1,8 +1,8 @@
 //! Unpacks an archive that may be hostile: a job's results are written on the submitter's machine.
 
-use std::fs::{self, DirBuilder, Metadata, OpenOptions};
+use std::fs::{self, DirBuilder, Metadata, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, symlink};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use tempfile::TempPath;
 use crate::protocol::{Hash, hex};
 use crate::tree::if_present;
 use crate::versions::{ANCESTORS, version_of};
-use crate::{ARCHIVE_BYTES_MAX, ShipError, Stamp};
+use crate::{ARCHIVE_BYTES_MAX, REPLACED, ShipError, Stamp};
 
 const DIRECTORY_MODE: u32 = 0o777;
 
@@ -116,6 +116,12 @@ impl Unpacker<'_> {
             path.symlink_metadata().ok().map(|it| (it.file_type(), it.len(), it.mode() & 0o100))
         };
         if summary(&staged) != summary(&target) || version_of(&target).ok() != Some(version) {
+            // A private file stays private.
+            if kind.is_file()
+                && target.symlink_metadata().is_ok_and(|it| it.is_file() && it.mode() & 0o077 == 0)
+            {
+                fs::set_permissions(&staged, Permissions::from_mode(staged.metadata()?.mode() & 0o700))?;
+            }
             let Some(destination) = self.make_room(path, kind, ancestors)? else { return Ok(()) };
             staged.persist(self.root.join(&destination))?;
             if destination != path {
@@ -147,8 +153,8 @@ impl Unpacker<'_> {
 
     /// Appends `~` to the names that earlier backups have taken for another type of file.
     fn back_up(&self, file: &Path, backup: &Path) -> io::Result<()> {
-        let (mut path, mut parts) = (self.root.to_owned(), backup.iter().peekable());
-        while let Some(part) = parts.next() {
+        let (mut path, mut parts) = (self.root.to_owned(), backup.iter().enumerate().peekable());
+        while let Some((depth, part)) = parts.next() {
             let is_parent = parts.peek().is_some();
             path.push(part);
             while path.symlink_metadata().is_ok_and(|it| it.is_dir() != is_parent) {
@@ -157,6 +163,11 @@ impl Unpacker<'_> {
             if is_parent {
                 // The file may have been protected only by its own directory.
                 create_directory(&path, 0o700)?;
+                // A backup may be a secret whose new path no rule matches. This keeps it out of Git and of later jobs.
+                let rules = path.join(".gitignore");
+                if depth == 1 && part == REPLACED && rules.symlink_metadata().is_err() {
+                    fs::write(rules, "*\n")?;
+                }
             }
         }
         fs::rename(file, path)
