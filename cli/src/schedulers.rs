@@ -197,6 +197,7 @@ pub(crate) fn start(
         master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;
         serve_versions(&jobs, &port)?;
+        port.release_requests();
         node.wait(&services).settled(move |_| drop(port.shutdown()));
     }
     Ok(jobs)

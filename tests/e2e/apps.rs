@@ -566,6 +566,18 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
 }
 
 #[test]
+fn a_starting_master_does_not_deny_that_it_has_schedulers() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).arg("--services"));
+    // No pause between the attempts, because the first response matters.
+    let started = std::time::Instant::now();
+    let mut attempts =
+        std::iter::repeat_with(|| get(port, "/services/v2/apps")).take_while(|_| started.elapsed() < SOON);
+    let (status, body) = attempts.find_map(|response| response).expect("the master listens");
+    assert!(matches!(status, 200 | 503), "{status} {body}");
+}
+
+#[test]
 fn commands_do_not_take_hidden_tasks_for_absent_ones() {
     let acls = r#"--acls={"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());

@@ -12,7 +12,9 @@ use mesos_auth::directory::nodes::NodeRole;
 use mesos_detector::Masters;
 use tokio::signal::unix::SignalKind;
 
-use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, signalled, wait_for, when_port_is_free};
+use super::{
+    SHUTDOWN_TIMEOUT, first, interrupted, node_builder, signalled, start_node, wait_for, when_port_is_free,
+};
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::{Keys, NodeKeys, renewal};
 use crate::{Mesos, advertise, logging, notify};
@@ -93,7 +95,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let detected = listen.advertise_ip.filter(|ip| !is_configured && !ip.is_loopback());
     let replaced = detected.zip(masters).map(|(ip, masters)| advertise::replaced(ip, masters)).transpose()?;
     let node = when_port_is_free(mesos_agent::RELEASE_TIMEOUT, || {
-        node(&listen, port, "slave(1)", tls.clone(), &access)
+        start_node(node_builder(&listen, port, "slave(1)", tls.clone()), &access)
     })?;
     // A master that rejects the certificate answers only that it cannot connect to the agent.
     if let Some(dir) = &listen.keys

@@ -11,7 +11,7 @@ use mesos_api::flag;
 use mesos_auth::directory::nodes::NodeRole;
 use mesos_detector::HostPort;
 
-use super::{SHUTDOWN_TIMEOUT, first, interrupted, node, wait_for};
+use super::{SHUTDOWN_TIMEOUT, first, interrupted, node_builder, start_node, wait_for};
 use crate::flags::{ListenFlags, LogFlags};
 use crate::keys::{Keys, NodeKeys, renewal};
 use crate::schedulers::ServicesFlags;
@@ -99,7 +99,11 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
             "--certificate_lifetime has no effect without the --keys of `mesos init` or `mesos join`"
         ),
     }
-    let own_node = node(&listen, port, mesos_master::PROCESS_ID, tls.clone(), &access)?;
+    // Requests wait until all actors exist. Clients take a 404 to mean that a feature or an object is absent.
+    let held_node = |listen: &ListenFlags, port, delegate: &str| {
+        start_node(node_builder(listen, port, delegate, tls.clone()).hold_requests(true), &access)
+    };
+    let own_node = held_node(&listen, port, mesos_master::PROCESS_ID)?;
     // A managed master assigns the default users itself, at launch.
     let has_plain_keys = listen.keys.is_some() && master.security.http.managed.is_none();
     let user = services::default_user(services.services_user, has_plain_keys);
@@ -109,7 +113,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     if services.services {
         // `--advertise_port` applies only to the master's own port.
         let listen = ListenFlags { advertise_port: None, ..listen };
-        let api = node(&listen, services.services_port, mesos_services::ID, tls.clone(), &access)
+        let api = held_node(&listen, services.services_port, mesos_services::ID)
             .context("--services_port chooses another port for the services API")?;
         let url = match tls_hostname {
             Some(host) => format!("https://{host}:{}", api.address().port()),
@@ -127,16 +131,18 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         let jobs =
             services::start(&own_node, &master, queue, services.max_shipping_size, Some(config), user)?;
         let guarded = |port| {
-            let node = node(&listen, port, mesos_batch::jobs::ID, tls.clone(), &access)?;
+            let node = held_node(&listen, port, mesos_batch::jobs::ID)?;
             master.protect(&node);
             Ok(node)
         };
         for node in services.jobs.serve(&jobs, guarded)? {
+            node.release_requests();
             own_node.wait(&jobs).settled(move |_| drop(node.shutdown()));
         }
     } else {
         services::start(&own_node, &master, queue, services.max_shipping_size, None, user)?;
     }
+    own_node.release_requests();
     crate::name_services::warn_if_ignored();
     let version = mesos_http::VERSION;
     tracing::info!(version, address = %own_node.address(), id = master.info.id, masters, "master started");

@@ -66,14 +66,8 @@ use crate::{logging, profiler};
 /// How long to wait for a node's actors to terminate.
 pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Starts the node of a daemon.
-pub(crate) fn node(
-    listen: &ListenFlags,
-    port: u16,
-    delegate: &str,
-    tls: Option<Tls>,
-    access: &AccessPolicy,
-) -> anyhow::Result<Node> {
+/// Configures the node of a daemon.
+pub(crate) fn node_builder(listen: &ListenFlags, port: u16, delegate: &str, tls: Option<Tls>) -> NodeBuilder {
     let ip = listen.ip.unwrap_or(IpAddr::from([0, 0, 0, 0]));
     let listen_on = SocketAddr::new(ip, port).to_string();
     let mut builder = Node::builder().listen(listen_on).delegate(delegate).tls(tls);
@@ -83,7 +77,7 @@ pub(crate) fn node(
             None => builder.advertise_ip(ip),
         };
     }
-    start_node(builder, access)
+    builder
 }
 
 /// Starts a node that serves `/version` and the profiler endpoints.

@@ -135,8 +135,8 @@ pub(crate) fn run(mut flags: ServiceFlags, mesos: &crate::Mesos) -> anyhow::Resu
     flags.http.access.log(!gate.closed.is_empty());
     let listen = |port: u16, delegate: &str| {
         let at = SocketAddr::new(ip, port).to_string();
-        let node =
-            start_node(libprocess::Node::builder().listen(at).delegate(delegate).tls(tls.clone()), &access)?;
+        let builder = libprocess::Node::builder().listen(at).delegate(delegate).tls(tls.clone());
+        let node = start_node(builder.hold_requests(true), &access)?;
         if let Some(guard) = gate.clone().guard() {
             node.set_guard(guard);
         }
@@ -192,6 +192,7 @@ pub(crate) fn run(mut flags: ServiceFlags, mesos: &crate::Mesos) -> anyhow::Resu
     termination(&node, true).settled(move |why| _ = tell.send(why.ok().map(LeadershipEvent::Failed)));
     serve_versions(&jobs, &node)?;
     let ports = flags.jobs.serve(&jobs, |port| listen(port, jobs::ID))?;
+    ports.iter().chain([&node]).for_each(libprocess::Node::release_requests);
     let failed = loop {
         match told.recv() {
             Ok(Some(LeadershipEvent::Active)) => outln!("services at {url}"),
