@@ -54,7 +54,8 @@ impl Services {
         }
         let reservations = reservations(inventory);
         let defined = self.defined();
-        let mut differences = Vec::new();
+        // Before a newer volume with the same name is adopted.
+        let mut differences = self.destroyed_volumes(&defined, &reservations, inventory);
         for (instance, reservation) in &reservations {
             if parse_persistence_id(instance).is_some() && !self.unneeded.contains_key(*instance) {
                 differences.extend(self.compare_named_volume(instance, &reservations, inventory));
@@ -69,7 +70,6 @@ impl Services {
             let objects = volumes.chain([format!("reservation of {instance}")]);
             differences.extend(objects.map(|object| consequence.of(format!("{object} on {host}"), &detail)));
         }
-        differences.extend(self.destroyed_volumes(&defined, &reservations, inventory));
         self.update_instances(&running, &reservations, inventory);
         differences.extend(self.spare_replaced_instances(&running, inventory));
 
@@ -332,8 +332,9 @@ fn compare_tasks(
         running.iter().partition(|(instance, _)| managed.instances.get(**instance).is_some_and(stays));
     let wanted = match managed.requested {
         Some(1..) if managed.is_global() => running.len(),
-        Some(_) => managed.wanted,
-        None => managed.service().instances(),
+        // A completed service runs again with a new configuration.
+        Some(_) if managed.latest_config() == managed.config => managed.wanted,
+        _ => managed.service().instances(),
     };
     let version = managed.latest();
     let mut differences = Vec::new();
@@ -344,6 +345,13 @@ fn compare_tasks(
                 format!(
                     "runs {id} as defined at {}, and as defined at {version} only after its dependencies have been deployed",
                     managed.enforced
+                ),
+            ),
+            true if managed.hold().is_some() => (
+                Consequence::Replace,
+                format!(
+                    "runs {id} as defined at {}, except as a canary, because its upgrade to {version} was unfinished",
+                    managed.last_healthy().unwrap_or(version)
                 ),
             ),
             true => (

@@ -193,3 +193,18 @@ fn volumes_that_were_destroyed_after_the_backup_are_listed() {
     world.tasks.clear();
     assert_eq!(compare(&mut world), [Lost, Lost, Start, Start]);
 }
+
+#[test]
+fn a_migration_that_waits_for_its_database_is_listed() {
+    let stack = |version: &str| {
+        let once = json!({"lifecycle": {"restart": "no"}});
+        json!([{"id": "/db", "cmd": version}, {"id": "/migrate", "cmd": "m", "env": {"V": version}, "dependencies": ["/db"], "extensions": once}])
+    };
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, stack("v1"));
+    let migration = world.tasks.keys().find(|it| it.starts_with("migrate")).unwrap().clone();
+    world.send_status(&migration, TaskState::TaskFinished);
+    assert_eq!(compare(&mut world), []);
+    world.update(stack("v2"), false).unwrap();
+    assert!(differences(&mut world).iter().any(|it| it.consequence == Start && it.object == "app /migrate"));
+}
