@@ -229,9 +229,14 @@ impl ManagedService {
                         && it.volumes.is_empty()
                         && !self.enforced().stops_first()
                 };
-                let kept = self.maintain(self.wanted, |it| !has_failed(it));
+                // If there are too many instances, as after canaries, those of the unfinished version stop first.
+                let serves = |it: &Instance| !has_failed(it) && it.is_staying() && it.is_healthy();
+                let n_surplus = self.n_instances(serves).saturating_sub(self.wanted);
+                let surplus =
+                    self.select(n_surplus, |it| serves(it) && is_current(it) && it.volumes.is_empty());
+                let kept = self.maintain(self.wanted, |it| !has_failed(it) && !surplus.contains(&it.id));
                 let failed = self.select(usize::MAX, has_failed);
-                Actions { restore: n_restores(&kept), stop: [kept.stop, failed].concat(), launch: 0 }
+                Actions { restore: n_restores(&kept), stop: [kept.stop, failed, surplus].concat(), launch: 0 }
             }
             None if self.fallback_version().is_none() && self.instances.values().all(is_current) => {
                 self.maintain(self.wanted, |_| true)

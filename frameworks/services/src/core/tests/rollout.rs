@@ -276,6 +276,20 @@ fn scaling_does_not_resume_a_cancelled_upgrade() {
 }
 
 #[test]
+fn cancelling_stops_the_canary_even_if_an_old_instance_is_younger() {
+    let mut world = running(&[web("v1", json!({}))]);
+    let old = task_ids(&world).remove(0);
+    let started = world.update(json!([web("v2", json!({"canaries": 1}))]), false).unwrap();
+    run(&mut world, 30);
+    world.send_status(&old, TaskState::TaskFailed);
+    run(&mut world, 30);
+    assert_eq!(world.commands(), ["v1", "v2", "v1"]);
+    world.services.stop_deployment(&started.id, world.now);
+    run(&mut world, 30);
+    assert_eq!(world.commands(), ["v1", "v1"]);
+}
+
+#[test]
 fn cancelling_a_deployment_drops_the_upgrades_that_have_not_begun() {
     let stack = |db: &str, cmd: &str| {
         let mut apps = [json!({"id": "/db", "cmd": db}), web(cmd, json!({}))];
