@@ -12,6 +12,7 @@ use super::deployment::ActionKind;
 use super::instance::{LocalVolume, instance_of};
 use super::named_volumes::{NamedVolume, NamedVolumes};
 use super::pool::owner_of;
+use super::rollout::Hold;
 use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
 use crate::definition::extensions::lifecycle::Restart;
@@ -325,8 +326,11 @@ fn compare_tasks(
     volumes: &NamedVolumes,
     inventory: &Inventory<'_>,
 ) -> Vec<Difference> {
+    let hold = managed.hold().filter(|_| managed.latest_config() == managed.config);
     let stays = |it: &Instance| {
-        is_current(it, inventory) && !it.is_being_killed() && it.config == managed.latest_config()
+        is_current(it, inventory)
+            && !it.is_being_killed()
+            && (hold.is_some() || it.config == managed.latest_config())
     };
     let (kept, others): (Vec<_>, Vec<_>) =
         running.iter().partition(|(instance, _)| managed.instances.get(**instance).is_some_and(stays));
@@ -336,7 +340,15 @@ fn compare_tasks(
         Some(_) if managed.latest_config() == managed.config => managed.wanted,
         _ => managed.service().instances(),
     };
-    let version = managed.latest();
+    let n_canaries = if let Some(Hold::Canaries(n)) = hold { n } else { 0 };
+    let (wanted, version) = (wanted + n_canaries, managed.latest());
+    let definition = match (hold, managed.last_healthy()) {
+        (Some(Hold::Canaries(_)), Some(old)) => {
+            format!("as defined at {old}, with its unpromoted canaries as defined at {version}")
+        }
+        (Some(Hold::Paused), Some(old)) => format!("as defined at {old}, because its upgrade is paused"),
+        _ => format!("as defined at {version}"),
+    };
     let mut differences = Vec::new();
     for (n, (_, tasks)) in others.into_iter().enumerate() {
         let (consequence, detail) = match kept.len() + n < wanted {
@@ -347,17 +359,7 @@ fn compare_tasks(
                     managed.enforced
                 ),
             ),
-            true if managed.hold().is_some() => (
-                Consequence::Replace,
-                format!(
-                    "runs {id} as defined at {}, except as a canary, because its upgrade to {version} was unfinished",
-                    managed.last_healthy().unwrap_or(version)
-                ),
-            ),
-            true => (
-                Consequence::Replace,
-                format!("restarts with, or rolls back to, {id} as defined at {version}"),
-            ),
+            true => (Consequence::Replace, format!("restarts with, or rolls back to, {id} {definition}")),
             false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
         };
         for task in tasks {
@@ -377,7 +379,7 @@ fn compare_tasks(
     if kept.len() > wanted {
         differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
     } else if running.len() < wanted {
-        let mut detail = format!("scales from {} to {wanted}, as defined at {version}", running.len());
+        let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
         if managed.service().extensions().lifecycle.restart != Restart::Always {
             detail += "; it runs once more even if it has completed since the backup";
         }

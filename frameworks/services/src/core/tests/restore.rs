@@ -208,3 +208,19 @@ fn a_migration_that_waits_for_its_database_is_listed() {
     world.update(stack("v2"), false).unwrap();
     assert!(differences(&mut world).iter().any(|it| it.consequence == Start && it.object == "app /migrate"));
 }
+
+#[test]
+fn a_canary_that_was_rolled_back_after_the_backup_is_listed() {
+    let web = |cmd: &str| json!([{"id": "/web", "cmd": cmd, "instances": 2, "extensions": {"update": {"canaries": 1, "minHealthySeconds": 0}}}]);
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, web("v1"));
+    deploy(&mut world, web("v2"));
+    assert_eq!(world.commands(), ["v1", "v1", "v2"]);
+    assert_eq!(compare(&mut world), []);
+    world.tasks.retain(|_, it| it.info.command.as_ref().unwrap().value() == "v1");
+    let listed = differences(&mut world);
+    assert!(
+        matches!(&listed[..], [it] if it.consequence == Start && it.detail.contains("canaries")),
+        "{listed:?}"
+    );
+}
