@@ -335,7 +335,7 @@ fn compare_tasks(
     let (kept, others): (Vec<_>, Vec<_>) =
         running.iter().partition(|(instance, _)| managed.instances.get(**instance).is_some_and(stays));
     let wanted = match managed.requested {
-        Some(1..) if managed.is_global() => running.len(),
+        Some(1..) if managed.is_global() => running.len().max(managed.wanted),
         // A completed service runs again with a new configuration.
         Some(_) if managed.latest_config() == managed.config => managed.wanted,
         _ => managed.service().instances(),

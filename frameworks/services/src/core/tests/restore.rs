@@ -224,3 +224,12 @@ fn a_canary_that_was_rolled_back_after_the_backup_is_listed() {
         "{listed:?}"
     );
 }
+
+#[test]
+fn a_global_app_that_was_removed_after_the_backup_is_listed() {
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([{"id": "/g", "cmd": "g", "extensions": {"lifecycle": {"global": true}}}]));
+    assert_eq!(compare(&mut world), []);
+    world.tasks.clear();
+    assert_eq!(compare(&mut world), [Start]);
+}
