@@ -49,7 +49,7 @@ impl AppsFixture {
     fn send(&self, method: &str, path: &str, body: &Value) -> (u16, String) {
         let (path, json) = (format!("{}/v2/{path}", self.base), [("Content-Type", "application/json")]);
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        mesos_testkit::request(self.port, method, &path, &json, body.as_bytes()).unwrap()
+        mesos_testkit::request(self.port, method, &path, &json, body.as_bytes()).expect("a response")
     }
 
     /// Like `send`, but asserts that the `PUT` succeeds.
@@ -566,6 +566,7 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "not an actor")]
 fn a_starting_master_does_not_deny_that_it_has_schedulers() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
     let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).arg("--services"));

@@ -87,9 +87,11 @@ fn parse(base: &Path, text: &str) -> io::Result<Gitignore> {
     let lines = text.trim_start_matches('\u{feff}').lines().map(|line| line.trim_end_matches('\r'));
     for line in lines.filter(|line| !line.starts_with('#')) {
         // The crate would read a class such as `[[:digit:]]` as a set of letters.
-        let is_supported =
-            !(line.contains("[:") && line.contains(":]")) && !line.contains(char::REPLACEMENT_CHARACTER);
-        if !is_supported || builder.add_line(None, &escape(line)).is_err() {
+        let has_class = line.contains("[:") && line.contains(":]");
+        if has_class
+            || line.contains(char::REPLACEMENT_CHARACTER)
+            || builder.add_line(None, &escape(line)).is_err()
+        {
             return Err(io::Error::other(format!(
                 "the pattern `{line}` is not supported; use UTF-8, and write classes as ranges such as `[0-9]`"
             )));
