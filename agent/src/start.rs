@@ -18,6 +18,7 @@ use mesos_api::v1::{AgentInfo, DomainInfo};
 use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
 use mesos_containerizer::docker::{self, Docker, EngineError};
 use mesos_containerizer::fetcher::{FetcherSettings, cache};
+use mesos_containerizer::isolators::cni::agent_port;
 use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Isolators};
 use mesos_containerizer::tracker::{ProcessTrees, orphans};
 use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators, launch};
@@ -219,10 +220,11 @@ impl Handle {
     pub fn release_host(&self) {
         if let Ok(_lock) = lock(&self.work_dir) {
             self.isolators.iter().for_each(|isolator| isolator.shut_down());
-            if self.has_left_cluster.load(Ordering::Acquire)
-                && let Some(mut backend) = self.isolators.iter().find_map(|it| it.service_backend())
-            {
-                backend.apply(&Default::default(), "");
+            if self.has_left_cluster.load(Ordering::Acquire) {
+                agent_port::release(&self.work_dir);
+                if let Some(mut backend) = self.isolators.iter().find_map(|it| it.service_backend()) {
+                    backend.apply(&Default::default(), "");
+                }
             }
         }
     }
@@ -254,6 +256,7 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
     isolators::cni::clean_up(&flags.isolators().cni);
+    agent_port::release(&flags.work_dir);
     Write::Remove { path: layout.latest_agent() }.durable().perform()?;
     Ok(n_ended)
 }
@@ -409,6 +412,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     }
     let in_image = flags.sandbox_directory.clone();
     let port_holder = flags.port_holder.clone();
+    let guarded_port = flags.security.http.managed.is_some().then_some(address.port());
     let features = mesos_containerizer::isolators::features::of(&flags.isolation);
     let mut prepared = prepare(address, flags, host)?;
     prepared.agent.fingerprint = recovery::Fingerprint::detect(&layout);
@@ -418,8 +422,10 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     prepared.agent.routes = Routes::new(
         Router::open(layout.meta().join("service-table.json"), kernel, address.ip())
             .with_stacks(stacks)
-            .with_port_holder(port_holder),
+            .with_port_holder(port_holder)
+            .guarding(guarded_port),
     );
+    guarded_port.into_iter().for_each(|port| agent_port::reserve(layout.work_dir(), port));
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
     let (running, sandboxes) = prepared.agent.running();

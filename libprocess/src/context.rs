@@ -300,6 +300,14 @@ impl<P: Process> Context<P> {
         self.node.is_same_process(from, linked)
     }
 
+    /// Returns how messages to `to` travel now, for [`Upid::pinned_to`]. Starts to connect if there is no connection.
+    pub fn path_to(&self, to: &Upid) -> crate::MessagePath {
+        match self.node.transport() {
+            Some(transport) if to.address() != self.address() => transport.path_to(to),
+            _ => crate::MessagePath::Direct,
+        }
+    }
+
     /// Returns whether the node of `peer` knows this node by an [alias](Upid::is_alias) on the current link.
     pub fn has_alias_at(&self, peer: &Upid) -> bool {
         self.node.transport().is_some_and(|transport| transport.has_alias_at(peer))

@@ -94,7 +94,7 @@ pub use time::Time;
 #[cfg(feature = "http")]
 pub use tls::Tls;
 pub use undeliverable::Undeliverable;
-pub use unhandled::{Delivery, Origin};
+pub use unhandled::{Delivery, MessagePath, Origin};
 pub use upid::{Address, Id, ParseUpidError, Pid, Upid};
 #[cfg(feature = "http")]
 pub use variable::EnvironmentError;

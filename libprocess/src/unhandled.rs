@@ -6,6 +6,7 @@
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
@@ -29,15 +30,35 @@ const OVERHEAD: usize = 256;
 /// The longest time that the response to a connection's first message waits for its [`Delivery`] to be dropped.
 const INSPECTION_MAX: Duration = Duration::from_secs(3);
 
-/// The TCP connection on which a message arrived.
+/// One TCP connection of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
     /// Distinguishes the connection from earlier ones between the same ports.
-    serial: u64,
-    /// The address of the sender's socket.
+    pub(crate) serial: NonZeroU64,
+    /// The address of the peer's socket.
     pub peer: SocketAddr,
     /// The address of this node's socket.
     pub local: SocketAddr,
+}
+
+impl Origin {
+    /// Names a new connection. Returns `None` if it was reset before its addresses could be read.
+    pub(crate) fn of(stream: &TcpStream) -> Option<Origin> {
+        static SERIAL: AtomicU64 = AtomicU64::new(0);
+        let serial = NonZeroU64::MIN.saturating_add(SERIAL.fetch_add(1, Ordering::Relaxed));
+        Some(Origin { serial, peer: stream.peer_addr().ok()?, local: stream.local_addr().ok()? })
+    }
+}
+
+/// How messages travel to a process. See [`Context::path_to`](crate::Context::path_to).
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MessagePath {
+    /// Without a socket: the process is on this node, or in a simulation.
+    Direct,
+    /// There is no connection yet.
+    Connecting,
+    /// Over this connection.
+    Tcp(Origin),
 }
 
 /// A guard that keeps a message counted as unhandled, so that backpressure still applies while a process
@@ -64,13 +85,7 @@ pub(crate) struct Unhandled {
 }
 
 impl Unhandled {
-    pub(crate) fn of(stream: &TcpStream) -> Arc<Unhandled> {
-        static SERIAL: AtomicU64 = AtomicU64::new(0);
-        let origin = stream.peer_addr().ok().zip(stream.local_addr().ok()).map(|(peer, local)| Origin {
-            serial: SERIAL.fetch_add(1, Ordering::Relaxed),
-            peer,
-            local,
-        });
+    pub(crate) fn of(origin: Option<Origin>) -> Arc<Unhandled> {
         Arc::new(Unhandled { origin, ..Unhandled::default() })
     }
 

@@ -6,6 +6,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -24,6 +25,7 @@ use crate::node::{NodeInner, SpawnError};
 use crate::panic::{catch_panic, discard};
 use crate::process::Process;
 use crate::undeliverable::Undeliverable;
+use crate::unhandled::Origin;
 
 /// The address at which other nodes reach a node.
 pub type Address = SocketAddr;
@@ -67,6 +69,8 @@ struct Inner {
     certificate: Option<Arc<str>>,
     /// The remote IP address of the link that this sender's message arrived on.
     link_ip: Option<IpAddr>,
+    /// The only connection that may carry messages to this PID.
+    pinned: Option<NonZeroU64>,
 }
 
 /// The queue location and lifecycle state of a local process.
@@ -154,19 +158,47 @@ impl Upid {
             resolved: OnceLock::new(),
             certificate: None,
             link_ip: None,
+            pinned: None,
         }))
     }
 
     /// Returns this PID with another [`certificate`](Self::certificate), for example to test a handler.
     #[must_use]
     pub fn with_certificate(&self, certificate: Option<Arc<str>>) -> Upid {
-        self.with_link(certificate, self.0.link_ip)
+        self.with_link(certificate, self.0.link_ip, self.0.pinned)
     }
 
-    pub(crate) fn with_link(&self, certificate: Option<Arc<str>>, link_ip: Option<IpAddr>) -> Upid {
+    /// Returns an equal PID whose messages travel only over `connection`, and are dropped once it has closed or was
+    /// replaced. Use it to send to a peer that you have identified by its socket, because an address can change hands.
+    #[must_use]
+    pub fn pinned_to(&self, connection: Origin) -> Upid {
+        self.with_link(self.0.certificate.clone(), self.0.link_ip, Some(connection.serial))
+    }
+
+    /// Returns whether messages to this PID may travel over `connection`.
+    pub(crate) fn may_use(&self, connection: Option<Origin>) -> bool {
+        self.0.pinned.is_none_or(|pinned| connection.is_some_and(|it| it.serial == pinned))
+    }
+
+    pub(crate) fn with_link(
+        &self,
+        certificate: Option<Arc<str>>,
+        link_ip: Option<IpAddr>,
+        pinned: Option<NonZeroU64>,
+    ) -> Upid {
         let Inner { address, claimed_from, hash, .. } = *self.0;
         let (id, resolved) = (self.0.id.clone(), OnceLock::new());
-        Upid(Arc::new(Inner { id, address, claimed_from, hash, local: None, resolved, certificate, link_ip }))
+        Upid(Arc::new(Inner {
+            id,
+            address,
+            claimed_from,
+            hash,
+            local: None,
+            resolved,
+            certificate,
+            link_ip,
+            pinned,
+        }))
     }
 
     /// Returns the IP address that this sender's message came from, for logs and rate limits. A peer can choose its alias

@@ -137,11 +137,8 @@ impl Agent {
             helpers.containerizer.has_started(container_id);
             self.health.launch_succeeded();
         }
-        match tell.address {
-            ExecutorAddress::Process(to) => {
-                let agent_id = self.workload.agent_id();
-                to_executor::send(&to, agent_id, tell.framework_id, tell.executor_id, tell.event, ctx);
-            }
+        match tell.address.clone() {
+            ExecutorAddress::Process(to) => self.send_to_driver(to, tell, ctx),
             ExecutorAddress::Stream { container_id } => {
                 self.stream_event(&container_id, &to_executor::event_of(tell.event));
             }

@@ -1,13 +1,13 @@
-//! Authenticates driver-based executors before their messages reach the handlers.
+//! Authenticates the connections to driver-based executors, in both directions.
 //!
-//! Apache's drivers have no credentials, and any sender can claim an executor ID. So, as for the HTTP API,
-//! the peer socket of the TCP connection must belong to a process in the executor's container. Each
-//! connection is checked once.
+//! Apache's drivers have no credentials, any sender can claim an executor ID, and an address can be redirected or taken
+//! over. So, as for the HTTP API, the peer socket of the TCP connection must belong to a process in the executor's
+//! container. Each connection is checked once, before the agent handles a message from it or sends an event over it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use libprocess::{Context, Delivery, Message, Origin, Upid, quoted};
+use libprocess::{Context, Delivery, Future, Message, MessagePath, Origin, Upid, quoted};
 use mesos_api::internal::{
     ExecutorToFrameworkMessage, ReconnectExecutorMessage, RegisterExecutorMessage, ReregisterExecutorMessage,
     StatusUpdateMessage,
@@ -15,9 +15,9 @@ use mesos_api::internal::{
 use mesos_api::v1::{ContainerId, ExecutorId, FrameworkId};
 use mesos_executors::AgentCall;
 
-use super::Agent;
+use super::{Agent, to_executor};
 use crate::peer;
-use crate::workload::{Executor, ExecutorAddress, ExecutorState};
+use crate::workload::{Executor, ExecutorAddress, ExecutorEvent, ExecutorNotification, ExecutorState};
 
 /// Number of verified connections cached per container. An evicted connection is checked again.
 const CACHED_CONNECTIONS_MAX: usize = 8;
@@ -26,6 +26,11 @@ const CACHED_CONNECTIONS_MAX: usize = 8;
 const ATTEMPTS: usize = 3;
 /// Retry interval while a restarted agent has not yet recovered the container's processes.
 const RETRY: Duration = Duration::from_millis(50);
+
+/// The bounds on the interval at which a connection for queued events is looked for.
+const CONNECT_RETRY: [Duration; 2] = [Duration::from_millis(1), Duration::from_secs(1)];
+/// With this many events queued for an executor, framework messages are dropped. Its tasks bound the other events.
+const UNSENT_MAX: usize = 1024;
 
 /// The executor that a message claims to come from.
 pub(crate) enum SenderClaim {
@@ -95,12 +100,19 @@ pub(super) struct DriverConnections {
     /// Queued messages per connection under verification, in arrival order. The running check is for the
     /// first message.
     waiting: BTreeMap<Origin, VecDeque<PendingMessage>>,
+    /// The events that wait for a verified connection to their executor, in order.
+    unsent: BTreeMap<ContainerId, Vec<(Upid, ExecutorNotification)>>,
 }
 
 impl DriverConnections {
     /// Drops the verified connections of a terminated container.
     pub(super) fn forget(&mut self, container_id: &ContainerId) {
         self.verified.remove(container_id);
+        self.unsent.remove(container_id);
+    }
+
+    fn is_verified(&self, container_id: &ContainerId, origin: Origin) -> bool {
+        self.verified.get(container_id).is_some_and(|it| it.contains(&origin))
     }
 
     fn remember(&mut self, container_id: ContainerId, origin: Origin) {
@@ -176,9 +188,7 @@ impl Agent {
             SenderClaim::Registered => self.workload.container_of(from),
         };
         match container_id {
-            Some(id) if !self.drivers.verified.get(id).is_some_and(|it| it.contains(&origin)) => {
-                Verdict::Check(id.clone())
-            }
+            Some(id) if !self.drivers.is_verified(id, origin) => Verdict::Check(id.clone()),
             // The handlers reject senders that are not executors.
             _ => Verdict::Handle,
         }
@@ -207,15 +217,15 @@ impl Agent {
         }
     }
 
-    fn check_connection(
-        &mut self,
+    fn socket_owner(
+        &self,
         origin: Origin,
-        container_id: ContainerId,
+        id: ContainerId,
         is_link: bool,
         ctx: &mut Context<Self>,
-    ) {
-        let (containerizer, id) = (self.containerizer(), container_id.clone());
-        let holder = ctx.blocking(move || {
+    ) -> Future<SocketOwner> {
+        let containerizer = self.containerizer();
+        ctx.blocking(move || {
             let holds = |processes: &[u32]| peer::is_held(processes, origin.peer, origin.local);
             let mut processes = Vec::new();
             for _ in 0..ATTEMPTS {
@@ -227,7 +237,17 @@ impl Agent {
                 }
             }
             if processes.is_empty() { SocketOwner::Unknown } else { SocketOwner::Other }
-        });
+        })
+    }
+
+    fn check_connection(
+        &mut self,
+        origin: Origin,
+        container_id: ContainerId,
+        is_link: bool,
+        ctx: &mut Context<Self>,
+    ) {
+        let holder = self.socket_owner(origin, container_id.clone(), is_link, ctx);
         ctx.then(holder, move |agent, holder, ctx| {
             let state = agent.workload.executor_of(&container_id).map(|it| it.state);
             match (holder, state) {
@@ -246,6 +266,58 @@ impl Agent {
             }
             agent.handle_waiting(origin, ctx);
         });
+    }
+
+    /// Sends an event to the driver at `to`, over a connection that ends in its executor's container.
+    pub(super) fn send_to_driver(&mut self, to: Upid, tell: ExecutorNotification, ctx: &mut Context<Self>) {
+        let executor = self.workload.caller(&tell.framework_id, &tell.executor_id).ok();
+        let executor =
+            executor.filter(|it| it.state != ExecutorState::Terminated && driver_of(it) == Some(&to));
+        let Some(container_id) = executor.map(|it| it.container_id.clone()) else {
+            // The receiver is no executor, or no longer. These events reveal nothing.
+            if matches!(tell.event, ExecutorEvent::Shutdown | ExecutorEvent::Acknowledged { .. }) {
+                to_executor::send(&to, self.workload.agent_id(), tell, ctx);
+            }
+            return;
+        };
+        let unsent = self.drivers.unsent.entry(container_id.clone()).or_default();
+        if unsent.len() >= UNSENT_MAX && matches!(tell.event, ExecutorEvent::Message { .. }) {
+            return self.count("invalid_framework_messages", ctx);
+        }
+        unsent.push((to, tell));
+        if unsent.len() == 1 {
+            self.flush_to_driver(container_id, CONNECT_RETRY[0], ctx);
+        }
+    }
+
+    /// Sends the queued events of a container, or tries again after `pause`. Retries until the container terminates.
+    fn flush_to_driver(&mut self, id: ContainerId, pause: Duration, ctx: &mut Context<Self>) {
+        let Some((to, _)) = self.drivers.unsent.get(&id).and_then(|it| it.first()) else { return };
+        let retry = move |id, ctx: &mut Context<Self>| {
+            ctx.delay(pause, move |agent, ctx| {
+                agent.flush_to_driver(id, CONNECT_RETRY[1].min(pause * 2), ctx)
+            });
+        };
+        let to = match ctx.path_to(to) {
+            MessagePath::Direct => to.clone(),
+            MessagePath::Tcp(origin) if self.drivers.is_verified(&id, origin) => to.pinned_to(origin),
+            MessagePath::Tcp(origin) => {
+                let owner = self.socket_owner(origin, id.clone(), to.claimed_from().is_none(), ctx);
+                return ctx.then(owner, move |agent, owner, ctx| {
+                    if matches!(owner, Ok(SocketOwner::Container)) && agent.drivers.unsent.contains_key(&id) {
+                        agent.drivers.remember(id.clone(), origin);
+                        agent.flush_to_driver(id, pause, ctx);
+                    } else {
+                        // The executor may not have accepted the connection yet.
+                        retry(id, ctx);
+                    }
+                });
+            }
+            MessagePath::Connecting => return retry(id, ctx),
+        };
+        for (_, tell) in self.drivers.unsent.remove(&id).unwrap_or_default() {
+            to_executor::send(&to, self.workload.agent_id(), tell, ctx);
+        }
     }
 
     /// Logs and counts a rejected message. No reply is sent, because the claimed address may belong to the

@@ -6,9 +6,9 @@ use mesos_api::internal::{
     RunTaskMessage, ShutdownExecutorMessage, StatusUpdateAcknowledgementMessage,
 };
 use mesos_api::v1::executor::{Event, event};
-use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskGroupInfo};
+use mesos_api::v1::{AgentId, TaskGroupInfo};
 
-use crate::workload::ExecutorEvent;
+use crate::workload::{ExecutorEvent, ExecutorNotification};
 
 /// Converts an event for an executor that uses HTTP.
 pub(super) fn event_of(event: ExecutorEvent) -> Event {
@@ -48,9 +48,7 @@ pub(super) fn event_of(event: ExecutorEvent) -> Event {
 pub(super) fn send<P: Process>(
     to: &Upid,
     agent_id: AgentId,
-    framework_id: FrameworkId,
-    executor_id: ExecutorId,
-    event: ExecutorEvent,
+    ExecutorNotification { framework_id, executor_id, event, .. }: ExecutorNotification,
     ctx: &mut Context<P>,
 ) {
     match event {

@@ -11,8 +11,8 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::AgentInfo;
 use mesos_discovery::{Backend, Protocol, RouteFailure, RouterStatus, TableUpdate, VersionedTable};
 
-use self::ports::HostListeners;
 pub use self::ports::PortHolder;
+use self::ports::{EphemeralPorts, HostListeners};
 use self::proxy::Proxy;
 
 /// The agent's replica of the service table. The default router is for a simulated host, and routes nothing.
@@ -23,6 +23,8 @@ pub(crate) struct Router {
     /// Routes stacks beside the proxy, which serves only published ports.
     stacks: Option<Box<dyn Backend>>,
     port_holder: Option<Arc<dyn PortHolder>>,
+    /// In a cluster with tenants, the agent's own port.
+    guarded_port: Option<u16>,
 }
 
 struct DataPlane {
@@ -42,6 +44,7 @@ impl Router {
             replica: VersionedTable::load(&file),
             stacks: None,
             port_holder: None,
+            guarded_port: None,
             data_plane: Some(DataPlane { backend, listeners, file }),
         }
     }
@@ -52,6 +55,11 @@ impl Router {
 
     pub(crate) fn with_port_holder(self, port_holder: Option<Arc<dyn PortHolder>>) -> Router {
         Router { port_holder, ..self }
+    }
+
+    /// Keeps services off the ports that the machine's own connections lead to: `agent_port` and the ephemeral range.
+    pub(crate) fn guarding(self, agent_port: Option<u16>) -> Router {
+        Router { guarded_port: agent_port, ..self }
     }
 
     pub(crate) fn has_services(&self) -> bool {
@@ -77,19 +85,23 @@ impl Router {
             ports.filter(|it| it.protocol == Protocol::Tcp).for_each(|it| holder.release(it.port));
         }
         let task_ports = Resources::from_checked(&agent.resources).ports();
+        let ephemeral = self.guarded_port.map(|_| EphemeralPorts::read());
         let in_use = plane.listeners.as_mut().map(|it| it.conflicts(&table)).unwrap_or_default();
         for (id, service) in &mut table.services {
             service.published.retain(|it| {
-                let reason = match task_ports
-                    .iter()
-                    .find(|range| (range.begin..=range.end).contains(&u64::from(it.port)))
-                {
-                    Some(range) => format!(
+                let of_tasks =
+                    task_ports.iter().find(|range| (range.begin..=range.end).contains(&u64::from(it.port)));
+                let reason = if let Some(range) = of_tasks {
+                    format!(
                         "the ports {}-{} are for tasks; publish another port than {it}",
                         range.begin, range.end
-                    ),
-                    None if in_use.contains(&(it.port, it.protocol)) => ports::in_use(*it),
-                    None => return true,
+                    )
+                } else if let Some(why) = ephemeral.as_ref().and_then(|ports| ports.refuse(*it)) {
+                    why
+                } else if in_use.contains(&(it.port, it.protocol)) || Some(it.port) == self.guarded_port {
+                    ports::in_use(*it)
+                } else {
+                    return true;
                 };
                 status.failures.push(RouteFailure { service: id.clone(), reason });
                 false

@@ -1,8 +1,10 @@
-//! Keeps published ports away from the ports on which the host's programs listen.
+//! Keeps published ports away from the ports that the machine needs: its ephemeral range, and the ports on which its
+//! programs listen.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader};
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use mesos_discovery::{Protocol, PublishedPort, ServiceTable};
@@ -27,6 +29,48 @@ pub(super) fn in_use(port: PublishedPort) -> String {
     let hint =
         if port.port == 8080 { " (if that is a master, move its API with --services_port=5080)" } else { "" };
     format!("port {port} is in use; stop the program that listens there{hint}, or publish another port")
+}
+
+/// The ports that the kernel gives to outgoing connections, and to listeners such as executors that ask for any port. See
+/// `ip_local_port_range` and `ip_local_reserved_ports` in the kernel's ip-sysctl documentation.
+pub(super) struct EphemeralPorts {
+    range: RangeInclusive<u16>,
+    reserved: Vec<RangeInclusive<u16>>,
+}
+
+impl EphemeralPorts {
+    pub(super) fn read() -> EphemeralPorts {
+        let sysctl =
+            |name: &str| fs::read_to_string(format!("/proc/sys/net/ipv4/{name}")).unwrap_or_default();
+        EphemeralPorts::parse(&sysctl("ip_local_port_range"), &sysctl("ip_local_reserved_ports"))
+    }
+
+    /// If the range is unknown, any unprivileged port may be in it.
+    fn parse(range: &str, reserved: &str) -> EphemeralPorts {
+        let parse = |text: &str| {
+            let mut numbers = text.trim().split(['\t', '-']);
+            let first = numbers.next()?;
+            Some(first.parse().ok()?..=numbers.next().unwrap_or(first).parse().ok()?)
+        };
+        EphemeralPorts {
+            range: parse(range).unwrap_or(1024..=u16::MAX),
+            reserved: reserved.split(',').filter_map(parse).collect(),
+        }
+    }
+
+    /// Returns why `port` cannot be published, if it is ephemeral.
+    pub(super) fn refuse(&self, port: PublishedPort) -> Option<String> {
+        let is_ephemeral =
+            self.range.contains(&port.port) && !self.reserved.iter().any(|it| it.contains(&port.port));
+        is_ephemeral.then(|| {
+            format!(
+                "the machine needs the ports {}-{} for its own connections; publish another port than {port}, or ask an admin \
+                 to add it to the sysctl net.ipv4.ip_local_reserved_ports",
+                self.range.start(),
+                self.range.end()
+            )
+        })
+    }
 }
 
 /// Decides between a service and a program of the host that want the same port.
@@ -139,5 +183,17 @@ mod tests {
             // A read of /proc/net can skip a socket while other sockets are closed.
             assert!((0..10).any(|_| listeners(&[port].into()).unwrap().contains(&(port, uid))), "{port:?}");
         }
+    }
+
+    #[test]
+    fn an_ephemeral_port_can_be_published_only_if_it_is_reserved() {
+        let refused = |range: &str| {
+            let ports = EphemeralPorts::parse(range, "40000-40002,51820\n");
+            let all = [80, 8000, 32768, 40001, 40003, 51820, 61000].into_iter();
+            let published = |port| PublishedPort { port, protocol: Protocol::Udp, loopback_only: false };
+            all.filter(|port| ports.refuse(published(*port)).is_some()).collect::<Vec<_>>()
+        };
+        assert_eq!(refused("32768\t60999\n"), [32768, 40003]);
+        assert_eq!(refused(""), [8000, 32768, 40003, 61000]);
     }
 }

@@ -109,6 +109,11 @@ pub(crate) trait Transport: Send + Sync {
         false
     }
 
+    /// See [`Context::path_to`](crate::Context::path_to).
+    fn path_to(&self, _to: &Upid) -> crate::MessagePath {
+        crate::MessagePath::Direct
+    }
+
     /// See [`Context::has_alias_at`](crate::Context::has_alias_at).
     fn has_alias_at(&self, _peer: &Upid) -> bool {
         false

@@ -145,7 +145,7 @@ impl State {
             stream: RefCell::new(None),
             aborted: Cell::new(false),
             closing: Cell::new(false),
-            unhandled: Unhandled::of(socket.tcp()),
+            unhandled: Unhandled::of(crate::Origin::of(socket.tcp())),
             waker: RefCell::new(None),
             permit,
             ticker: ticker.clone(),

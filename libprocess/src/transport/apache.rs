@@ -16,6 +16,7 @@ use crate::access::PeerPolicy;
 use crate::socket::Socket;
 use crate::tcp_options::tolerate_outages;
 use crate::undeliverable::{Header, Undeliverable};
+use crate::unhandled::Origin;
 use crate::upid::Upid;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -29,6 +30,7 @@ const UPGRADE: &[u8] = b"HTTP/1.1 426 ";
 pub(crate) struct ApacheConnection {
     /// The peer's IP address, or a loopback address if the peer is on this machine.
     pub(crate) ip: IpAddr,
+    pub(crate) origin: Option<Origin>,
     outbox: Outbox<()>,
     /// Whether a link keeps it open.
     persistent: AtomicBool,
@@ -65,12 +67,14 @@ fn is_safe(text: &str) -> bool {
 impl ApacheConnection {
     pub(crate) fn new(
         ip: IpAddr,
+        origin: Option<Origin>,
         persistent: bool,
         policy: Option<Arc<dyn PeerPolicy>>,
     ) -> Arc<ApacheConnection> {
         let persistent = AtomicBool::new(persistent);
         Arc::new(ApacheConnection {
             ip,
+            origin,
             outbox: Outbox::new(()),
             persistent,
             policy,
@@ -84,6 +88,9 @@ impl ApacheConnection {
         Header { from, to, name }: Header<'_>,
         body: &[u8],
     ) -> Result<(), Undeliverable> {
+        if !to.may_use(self.origin) {
+            return Err(Undeliverable::ReceiverRefused);
+        }
         if self.policy.as_ref().is_some_and(|policy| !policy.may_receive(None, to, name)) {
             self.needs_link.store(true, Ordering::Release);
             self.finish();

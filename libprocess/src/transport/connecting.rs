@@ -142,7 +142,8 @@ impl TcpTransport {
 
     async fn serve_apache(&self, peer: &Arc<Peer>, attempt: u64, stream: Socket) {
         let ip = client_ip(stream.tcp()).unwrap_or(peer.address.ip());
-        let Some(connection) = peer.connected_apache(attempt, ip, self.peer_policy()) else { return };
+        let origin = crate::Origin::of(stream.tcp());
+        let Some(connection) = peer.connected_apache(attempt, ip, origin, self.peer_policy()) else { return };
         tracing::debug!(peer = %peer.address, "connected with Apache's wire protocol");
         let why = connection.run(stream).await;
         tracing::debug!(peer = %peer.address, %why, "the connection closed");

@@ -33,7 +33,7 @@ use crate::socket::{Socket, client_ip};
 use crate::tcp_options::LinkRetransmission;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
-use crate::unhandled::Unhandled;
+use crate::unhandled::{Origin, Unhandled};
 use crate::upid::{Address, NOWHERE, Upid};
 
 /// Ticks before a replaced connection is closed.
@@ -58,6 +58,7 @@ pub(crate) struct Connection {
     pub(crate) accepted: bool,
     /// Whether the peer knows this node by an alias.
     pub(crate) has_alias: bool,
+    pub(crate) origin: Option<Origin>,
     /// The name in the peer's certificate.
     certificate: Option<Arc<str>>,
     remote_ip: Option<IpAddr>,
@@ -110,6 +111,7 @@ impl Connection {
             incarnation: opened.greeting.incarnation,
             accepted,
             has_alias: opened.has_alias,
+            origin: opened.origin,
             certificate: opened.certificate.clone(),
             remote_ip: opened.remote_ip,
             policy,
@@ -136,6 +138,9 @@ impl Connection {
         body: &[u8],
         trace: Option<TraceContext>,
     ) -> Result<(), Undeliverable> {
+        if !to.may_use(self.origin) {
+            return Err(Undeliverable::ReceiverRefused);
+        }
         if self.policy.as_ref().is_some_and(|it| !it.may_receive(self.certificate.as_deref(), to, name)) {
             self.close();
             return Err(Undeliverable::ReceiverRefused);
@@ -216,7 +221,7 @@ impl Connection {
         stream: Socket,
         arrived: BytesMut,
     ) -> CloseReason {
-        let unhandled = Unhandled::of(stream.tcp());
+        let unhandled = Unhandled::of(self.origin);
         let peer_ip = client_ip(stream.tcp()).unwrap_or(self.address.ip());
         let activity = ReadActivity::default();
         let retransmission = LinkRetransmission::new(stream.tcp(), SILENCE_LIMIT);
@@ -577,7 +582,7 @@ impl Receiver {
 
     fn remote(&mut self, number: Option<usize>, name: Name<'_>) -> Upid {
         let Connection { address, certificate, remote_ip, .. } = &*self.connection;
-        let sender = |id: &str| Upid::new(id, *address).with_link(certificate.clone(), *remote_ip);
+        let sender = |id: &str| Upid::new(id, *address).with_link(certificate.clone(), *remote_ip, None);
         match number {
             Some(number) => {
                 let known = self.names.get_mut(number);

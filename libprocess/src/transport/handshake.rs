@@ -20,6 +20,7 @@ use crate::http::{Response, StatusCode};
 use crate::quoted::quoted;
 use crate::socket::{Socket, client_ip, is_within_machine};
 use crate::tls::{TlsContext, explain, is_tls_error};
+use crate::unhandled::Origin;
 use crate::upid::Address;
 
 /// The version of the link protocol: its frames and its greeting.
@@ -50,6 +51,7 @@ pub(crate) struct Handshake {
     /// Whether the peer gave this node an alias.
     pub(crate) has_alias: bool,
     pub(crate) pace: KeepaliveConfig,
+    pub(crate) origin: Option<Origin>,
     /// The name in the peer's certificate.
     pub(crate) certificate: Option<Arc<str>>,
     /// The source address of an incoming connection.
@@ -183,13 +185,14 @@ pub(crate) async fn connect(
     write_all(&mut stream, &out).await.map_err(ConnectError::broken)?;
     let greeting = read_greeting(&mut stream, &mut bytes).await?;
     let has_alias = header(&head, ALIAS).is_some();
-    let certificate = stream.peer_name();
+    let (certificate, origin) = (stream.peer_name(), Origin::of(stream.tcp()));
     Ok((
         stream,
         Handshake {
             greeting,
             has_alias,
             certificate,
+            origin,
             remote_ip: None,
             pace: pace.agreed(header(&head, PACE)),
             arrived: bytes,
@@ -254,11 +257,12 @@ pub(crate) async fn accept(
         )));
     }
     let greeting = Greeting { address: known_as, ..greeting };
-    let certificate = stream.peer_name();
+    let (certificate, origin) = (stream.peer_name(), Origin::of(stream.tcp()));
     Ok(Some(Handshake {
         greeting,
         has_alias: false,
         certificate,
+        origin,
         remote_ip: stream.tcp().peer_addr().ok().map(|it| it.ip().to_canonical()),
         pace: pace.agreed(header(&head, PACE)),
         arrived: bytes,

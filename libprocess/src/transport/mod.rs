@@ -57,6 +57,7 @@ use crate::socket::Socket;
 use crate::tls::TlsContext;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
+use crate::unhandled::MessagePath;
 use crate::upid::{Address, Upid};
 
 /// Maximum concurrent connection attempts; further attempts wait. Any client can make this node connect to
@@ -403,6 +404,15 @@ impl Transport for TcpTransport {
             && ip == expected
             && linked.claimed_from().is_none_or(|known| known == ip)
             && (there.is_some() || self.apache.contains(at))
+    }
+
+    fn path_to(&self, to: &Upid) -> MessagePath {
+        let peer = self.peer(to.address());
+        let (connection, attempt) = peer.connection(self.own);
+        if let Some((attempt, delay)) = attempt {
+            self.start_connecting(&peer, attempt, delay);
+        }
+        connection.map_or(MessagePath::Connecting, MessagePath::Tcp)
     }
 
     fn has_alias_at(&self, peer: &Upid) -> bool {

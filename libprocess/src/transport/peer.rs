@@ -17,6 +17,7 @@ use crate::access::PeerPolicy;
 use crate::entropy::os_rng;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
+use crate::unhandled::Origin;
 use crate::upid::{Address, Upid, is_alias};
 
 const BACK_OFF_MIN: Duration = Duration::from_millis(100);
@@ -241,6 +242,24 @@ impl Peer {
         Ok(Some(state.start_attempt()))
     }
 
+    /// Returns the connection that messages take, and keeps it open. Without one, returns the attempt to start, if one is
+    /// needed.
+    pub(super) fn connection(&self, own: Address) -> (Option<Origin>, Option<Attempt>) {
+        let mut state = self.state.lock();
+        match &state.mode {
+            Mode::Native(connection) => return (connection.origin.filter(|_| connection.is_alive()), None),
+            Mode::Apache(connection) => return (connection.origin.filter(|_| connection.persist()), None),
+            Mode::Connecting(_) => return (None, None),
+            Mode::Idle => {}
+        }
+        if let Some(connection) = state.live_incoming() {
+            state.adopt(own, &connection);
+            return (connection.origin, None);
+        }
+        state.mode = Mode::Connecting(Queue::default());
+        (None, Some(state.start_attempt()))
+    }
+
     /// Links to the peer's process `id`. Returns the attempt to start, if one is needed.
     pub(super) fn link(&self, own: Address, id: &str, reconnect: bool) -> Option<Attempt> {
         let mut state = self.state.lock();
@@ -297,6 +316,7 @@ impl Peer {
         &self,
         attempt: u64,
         ip: IpAddr,
+        origin: Option<Origin>,
         policy: Option<Arc<dyn PeerPolicy>>,
     ) -> Option<Arc<ApacheConnection>> {
         let mut state = self.state.lock();
@@ -305,7 +325,7 @@ impl Peer {
         }
         state.failures = 0;
         state.not_before = None;
-        let connection = ApacheConnection::new(ip, !state.linked.is_empty(), policy);
+        let connection = ApacheConnection::new(ip, origin, !state.linked.is_empty(), policy);
         if let Mode::Connecting(queue) = std::mem::replace(&mut state.mode, Mode::Apache(connection.clone()))
         {
             queue.flush(|message| connection.send(message.header(), &message.body));

@@ -138,10 +138,14 @@ impl ManagedCluster {
         self.dir.path().join("machines").join(name)
     }
 
-    /// Runs `mesos join ARGS` for another machine, with its agent on a free port.
+    /// Runs `mesos join ARGS` for another machine, with its agent on a free port. `args` may have another `--ip`.
     #[track_caller]
     pub fn join(&self, name: &str, args: &[&str]) -> CapturedOutput {
-        capture(mesos().arg("join").args(machine_flags(&self.machine(name), free_port())).args(args))
+        let mut flags = machine_flags(&self.machine(name), free_port()).to_vec();
+        if args.iter().any(|arg| arg.starts_with("--ip=")) {
+            flags.retain(|flag| !flag.starts_with("--ip="));
+        }
+        capture(mesos().arg("join").args(flags).args(args))
     }
 
     /// Sends a JSON request over TLS, without a client certificate. Returns the status and body.
@@ -175,6 +179,9 @@ impl Drop for ManagedCluster {
             // SIGUSR1 also kills the tasks.
             stop(&dir, "agent", "-USR1");
             stop(&dir, "master", "-KILL");
+            // An agent that a test has killed leaves its tasks, and the firewall rule for its port.
+            let work_dir = format!("--work_dir={}", dir.join("agent").display());
+            let _ = mesos().args(["agent", "--master=127.0.0.1:1", "--recover=cleanup", &work_dir]).output();
         }
     }
 }

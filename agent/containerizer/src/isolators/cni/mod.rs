@@ -40,7 +40,7 @@ use serde_json::{Value, json};
 pub(crate) use self::bridge::links::Links;
 pub(crate) use self::bridge::services::rootless::RootlessStacks;
 use self::bridge::services::{KernelBackend, Membership, ServiceNetwork};
-pub use self::bridge::{AddressPool, InvalidPool, is_on_bridge};
+pub use self::bridge::{AddressPool, InvalidPool, agent_port, is_on_bridge};
 use self::bridge::{Bridge, Endpoint};
 use self::plugins::{CniCommand, Network, Plugins};
 use super::{Isolator, IsolatorError, SetupError};

@@ -8,6 +8,7 @@
 //! An interface is named after its address, so the kernel allocates subnets and addresses: creating an interface
 //! fails if the name is taken. A veth pair disappears with its network namespace, so no address can leak.
 
+pub mod agent_port;
 mod conntrack;
 mod firewall;
 pub(super) mod links;
