@@ -10,7 +10,7 @@ use mesos_checkpoint::Layout;
 use mesos_containerizer::launch::volume_at;
 use mesos_http::files;
 use mesos_http::files::{ConfinedPath, MayRead, PathResolver};
-use nix::unistd::{Uid, User, geteuid};
+use nix::unistd::{Uid, User};
 
 use crate::actor::Agent;
 
@@ -111,30 +111,18 @@ fn resolve_path(layout: &Layout, path: &str) -> Option<ConfinedPath> {
     Some(volume(layout, &root, &path).unwrap_or(ConfinedPath { root, path }))
 }
 
-/// Resolves a path that enters a persistent volume through the agent's symlink or the container's mount
-/// point. Symlinks owned by other users, such as the task's, are not trusted: they could point to another
-/// task's volume.
+/// Resolves a path that enters a persistent volume through the agent's symlink or the container's mount point.
 fn volume(layout: &Layout, sandbox: &Path, path: &Path) -> Option<ConfinedPath> {
     let below: Vec<_> = path.strip_prefix(sandbox).ok()?.iter().collect();
     let sandbox = sandbox.canonicalize().ok()?;
     let mut at = sandbox.clone();
     for (n, part) in below.iter().enumerate() {
         at.push(part);
-        let found = std::fs::symlink_metadata(&at).ok()?;
-        let is_link = found.is_symlink();
-        let root = if is_link { std::fs::read_link(&at).ok() } else { volume_at(&at) };
-        let is_ours = !is_link || found.uid() == geteuid().as_raw();
-        match root {
-            Some(root) if is_ours && root.starts_with(layout.volumes()) => {
-                return Some(ConfinedPath {
-                    path: root.join(below[n + 1..].iter().collect::<PathBuf>()),
-                    root,
-                });
-            }
-            // Executors create symlinks to their tasks' sandboxes, which are inside their own sandbox.
-            _ if is_link => at = at.canonicalize().ok().filter(|it| it.starts_with(&sandbox))?,
-            _ => {}
+        if let Some(root) = volume_at(&at, &layout.volumes()) {
+            return Some(ConfinedPath { path: root.join(below[n + 1..].iter().collect::<PathBuf>()), root });
         }
+        // Executors create symlinks to their tasks' sandboxes, which are inside their own sandbox.
+        at = at.canonicalize().ok().filter(|it| it.starts_with(&sandbox))?;
     }
     None
 }
@@ -182,5 +170,24 @@ mod tests {
         assert_eq!(resolve_path(&layout, "/frameworks/../executors/e/runs/latest"), None);
         let above = Some(ConfinedPath { path: real.parent().unwrap().to_owned(), root: real });
         assert_eq!(resolve_path(&layout, &format!("/{sandbox}/../../../../../../../meta")), above);
+    }
+
+    #[test]
+    fn a_symlink_of_the_task_does_not_lead_out_of_the_volumes() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path().canonicalize().unwrap());
+        let sandbox = layout.work_dir().join("slaves/S0/frameworks/F/executors/e/runs/c");
+        let other = layout.volumes().join("roles/other/data");
+        for path in [&sandbox, &other] {
+            std::fs::create_dir_all(path).unwrap();
+        }
+        let resolve_through = |name: &str, target: PathBuf| {
+            std::os::unix::fs::symlink(target, sandbox.join(name)).unwrap();
+            resolve_path(&layout, &format!("{}/{name}/file", sandbox.display())).unwrap().root
+        };
+        assert_eq!(resolve_through("up", layout.volumes().join("..")), sandbox);
+        // Root in an image owns its symlinks, as the agent does.
+        let expected = if Uid::effective().is_root() { &sandbox } else { &other };
+        assert_eq!(&resolve_through("across", other.clone()), expected);
     }
 }

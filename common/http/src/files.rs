@@ -150,13 +150,13 @@ pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> 
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             own => own.map_err(failed)?,
         };
-        // A symlink is shown as its target, unless it dangles or leads back to this directory.
-        let target = own.is_symlink().then(|| real.join(entry.file_name()).canonicalize().ok()).flatten();
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let path = format!("{}/{name}", path.trim_end_matches('/'));
+        // A symlink is shown as its target, if the client may read that and it does not lead back to this directory.
+        let target = own.is_symlink().then(|| locate(files, &path).ok()).flatten();
         let target =
             target.filter(|target| !real.starts_with(target)).and_then(|target| fs::metadata(target).ok());
-        let metadata = target.unwrap_or(own);
-        let name = entry.file_name().to_string_lossy().into_owned();
-        infos.push(info(format!("{}/{name}", path.trim_end_matches('/')), &metadata, &mut names));
+        infos.push(info(path, &target.unwrap_or(own), &mut names));
     }
     infos.sort_by(|one, other| one.path.cmp(&other.path));
     Ok(infos)

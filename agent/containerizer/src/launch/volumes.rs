@@ -16,8 +16,8 @@ use mesos_checkpoint::Write;
 use nix::libc;
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::{
-    AtFlags, CWD, Mode, OFlags, ResolveFlags, XattrFlags, fsetxattr, fstat, lgetxattr, mkdirat, open, openat,
-    openat2, statat, unlinkat,
+    AtFlags, CWD, Mode, OFlags, ResolveFlags, XattrFlags, fsetxattr, fstat, lgetxattr, lsetxattr, mkdirat,
+    open, openat, openat2, statat, unlinkat,
 };
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, UnmountFlags, move_mount, open_tree, unmount};
 
@@ -32,7 +32,8 @@ use crate::{ContainerConfig, ContainerizerSettings};
 const DIRECTORY: OFlags = OFlags::PATH.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// The sandbox's user controls its symlinks, which could point anywhere.
 const INSIDE: ResolveFlags = ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS);
-/// The extended attribute that marks a volume's mount point. Only root can set it.
+/// The extended attribute that marks a volume's mount point or symlink. Setting it takes `CAP_SYS_ADMIN`, which root in an
+/// image lacks.
 const VOLUME_XATTR: &str = "trusted.mesos.volume";
 
 /// How volumes are attached to a container.
@@ -167,7 +168,9 @@ pub(crate) fn attach_volumes(
             return Err(adding()(io::ErrorKind::AlreadyExists.into()));
         }
         if fs::read_link(&link).ok().as_ref() != Some(&target) {
-            Write::Link { path: link, target }.perform()?;
+            Write::Link { path: link.clone(), target: target.clone() }.perform()?;
+            // Without the mark, the volume works but `/files` does not show it.
+            let _ = lsetxattr(&link, VOLUME_XATTR, target.as_os_str().as_bytes(), XattrFlags::empty());
         }
     }
     Ok(())
@@ -181,12 +184,20 @@ fn writes_to(config: &ContainerConfig, sandbox_path: &str) -> bool {
     })
 }
 
-/// Returns the volume that a container has mounted at this path in its sandbox. Outside the container, the
-/// path is an empty directory.
-pub fn volume_at(place: &Path) -> Option<PathBuf> {
-    let mut volume = [0; libc::PATH_MAX as usize];
-    let length = lgetxattr(place, VOLUME_XATTR, &mut volume).ok()?;
-    Some(OsStr::from_bytes(&volume[..length]).into())
+/// Returns the volume that the agent has attached at `place` in a sandbox, if that is a directory beneath `volumes`. A task
+/// can create any symlink there, so only the agent's mark counts. An agent without root cannot set the mark, but its tasks
+/// are its own user.
+pub fn volume_at(place: &Path, volumes: &Path) -> Option<PathBuf> {
+    let volume = if nix::unistd::geteuid().is_root() {
+        let mut volume = [0; libc::PATH_MAX as usize];
+        let length = lgetxattr(place, VOLUME_XATTR, &mut volume).ok()?;
+        OsStr::from_bytes(&volume[..length]).into()
+    } else {
+        fs::read_link(place).ok()?
+    };
+    let root = open(volumes, DIRECTORY, Mode::empty()).ok()?;
+    openat2(root, volume.strip_prefix(volumes).ok()?, DIRECTORY, Mode::empty(), INSIDE).ok()?;
+    Some(volume)
 }
 
 /// Marks a volume's mount point for [`volume_at`], creating it if necessary.
