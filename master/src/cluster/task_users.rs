@@ -61,7 +61,7 @@ fn assign(user: &str, trusts_images: bool, tasks: &mut [TaskInfo], executor: Opt
     // The tasks' sandboxes are inside the default executor's, which only its own user can enter.
     // A task with an image has its sandbox mounted, and its user need not exist on the host.
     let on_host = tasks.iter().find(|task| !has_own_users(task));
-    let of_first_task = on_host.map_or(Some("root".to_owned()), |task| task.command.as_ref()?.user.clone());
+    let of_first_task = on_host.and_then(|task| task.command.as_ref()?.user.clone());
     for executor in tasks.iter_mut().filter_map(|task| task.executor.as_mut()).chain(executor) {
         if executor.r#type() == executor_info::Type::Default {
             let command = executor.command.get_or_insert_default();

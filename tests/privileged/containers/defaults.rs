@@ -23,7 +23,9 @@ fn an_image_answers_on_its_port_after_init() {
         &format!("--agent_flag=docker_registry={}", images.path().display()),
         "--agent_flag=resources=cpus:2;mem:1024;ports:[29950-29950]",
     ]);
-    cluster.admin().ok(&["run", "web", "--image=web:1", "--port=80"]);
+    let unnamed = cluster.admin().run(&["execute", "--image=web:1"]);
+    assert!(unnamed.stderr.contains("the image would run as root"), "{unnamed:?}");
+    cluster.admin().ok(&["run", "web", "--image=web:1", "--port=80", "--user=root"]);
     // Root, with Docker's capabilities and a seccomp filter.
     let status = "Uid:\t0\t0\t0\t0\nCapEff:\t00000000a80425fb\nSeccomp:\t2\n".to_owned();
     eventually_is(SOON, "the app answers", Some((200, status)), || get(29950, "/"));

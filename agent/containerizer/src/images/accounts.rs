@@ -25,6 +25,10 @@ pub struct Account {
 /// A user cannot be resolved in an image.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum AccountError {
+    #[error(
+        "the image would run as root, which the task does not ask for; name a user, such as `user: root` or `--user root`"
+    )]
+    UnnamedRoot,
     #[error("cannot read the image's {0}")]
     Read(&'static str, #[source] io::Error),
     #[error("there is no user `{}` in the image's /etc/passwd", quoted(.0))]

@@ -189,7 +189,7 @@ fn failure_hint(config: &ContainerConfig, image: &Image) -> Option<String> {
     let user = config.user.as_ref().filter(|_| config.account.as_ref().is_some_and(|it| it.is_imposed))?;
     let expected = if image.runtime.user.is_empty() { "root" } else { image.runtime.user.as_str() };
     Some(format!(
-        "it ran as user {user}, but the image is built for user {}; use an image that runs as any user, or ask a cluster admin to run it or to allow root: `mesos teams allow TEAM user=root`",
+        "it ran as user {user}, but the image is built for user {}; use an image that runs as any user, or name the user `root` after a cluster admin has allowed it: `mesos teams allow TEAM user=root`",
         libprocess::quoted(expected)
     ))
 }

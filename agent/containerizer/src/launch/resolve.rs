@@ -22,7 +22,11 @@ pub(crate) fn resolve(
         if settings.image_semantics == ImageSemantics::Docker {
             let store = settings.images.store.join("layers");
             let layers: Vec<_> = image.layers.iter().map(|name| store.join(name)).collect();
-            config.account = Some(account(&config, &image.runtime.user, &UserDatabase::read(&layers)?)?);
+            let account = account(&config, &image.runtime.user, &UserDatabase::read(&layers)?)?;
+            if settings.separates_teams && geteuid().is_root() {
+                check_root_is_named(&account, config.command.user())?;
+            }
+            config.account = Some(account);
         }
     } else if let Some(parent) = &config.parent {
         // A parent that is authorized as root may run as its image's user instead.
@@ -39,6 +43,12 @@ pub(crate) fn resolve(
         config.environment.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
     }
     Ok(config)
+}
+
+/// In a managed cluster, a task is root only if its spec says so, whatever its image maps to UID 0.
+fn check_root_is_named(account: &Account, spec: &str) -> Result<(), AccountError> {
+    let is_named = matches!(spec.split(':').next(), Some("root" | "0"));
+    if account.uid == 0 && !is_named { Err(AccountError::UnnamedRoot) } else { Ok(()) }
 }
 
 fn account(
@@ -93,6 +103,14 @@ mod tests {
                 let is_root = account(&config, "root", &database).is_ok_and(|it| it.uid == 0);
                 assert_eq!(is_root, is_named && trusts_image_users, "{name}");
             }
+        }
+    }
+
+    #[test]
+    fn an_image_makes_nobody_root_unasked() {
+        let root = UserDatabase::read(&[]).unwrap().resolve("0").unwrap();
+        for (spec, is_allowed) in [("", false), ("toor", false), ("root", true), ("0:5", true)] {
+            assert_eq!(check_root_is_named(&root, spec).is_ok(), is_allowed, "{spec}");
         }
     }
 }

@@ -96,17 +96,22 @@ impl Identity {
         }
     }
 
-    /// Chooses among the users that an account may run as. Being root on another machine does not select root.
+    /// Chooses among the users that an account may run as. Being root does not select root, except on the master's own
+    /// machine in a cluster that is not managed.
     fn user_of_account(&self, role: &str, claimed: &str) -> String {
-        let claimed = if matches!(claimed, "" | "root") { NOBODY } else { claimed };
-        let own = if self.uid.is_some() { &self.user } else { claimed };
         let directory = self.permissions.directory();
+        let is_verified = self.uid.is_some();
+        let own = match if is_verified { &self.user } else { claimed } {
+            "" => NOBODY,
+            "root" if directory.is_some() || !is_verified => NOBODY,
+            own => own,
+        };
         let Some((_, team)) = directory.as_ref().and_then(|it| it.team_of_role(role)) else {
             return own.to_owned();
         };
         let is_allowed = |user: &&str| team.users.iter().any(|it| it == user) && self.may_run_as(role, user);
         let default = team.users.first().map_or(NOBODY, String::as_str);
-        [self.name(), own].into_iter().find(is_allowed).unwrap_or(default).to_owned()
+        [self.name(), own].into_iter().filter(|user| *user != "root").find(is_allowed).unwrap_or(default).to_owned()
     }
 
     /// Runs the master's admission check now, so that the client gets an error instead of a failed job.
