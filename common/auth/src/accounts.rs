@@ -153,7 +153,7 @@ impl Accounts {
             .map_err(|source| InvalidAccounts::Unreadable { path: path.to_owned(), source })
     }
 
-    /// Also accepts the tokens of a managed cluster as CRAM-MD5 secrets.
+    /// Also accepts the tokens of a managed cluster.
     pub(crate) fn with_tokens(self, managed: Option<Managed>) -> Accounts {
         Accounts { managed, ..self }
     }
@@ -161,6 +161,10 @@ impl Accounts {
     /// Returns true if credentials can be added and revoked while the daemon runs.
     pub fn may_change(&self) -> bool {
         self.is_watched || self.managed.is_some()
+    }
+
+    pub(crate) fn has_tokens(&self) -> bool {
+        self.managed.is_some()
     }
 
     /// Returns true if no account is configured.
@@ -173,18 +177,15 @@ impl Accounts {
         self.secrets.read().get(principal).cloned()
     }
 
-    /// Returns every secret that authenticates `principal`: its secret in the file, and its tokens.
-    pub(crate) fn secrets_of(&self, principal: &str) -> Vec<Secret> {
-        let mut secrets = Vec::from_iter(self.secret_of(principal));
-        if let Some(managed) = &self.managed {
-            let directory = managed.directory.get();
-            let tokens = directory.tokens.iter().filter(|(_, token)| token.account == principal);
-            secrets.extend(tokens.map(|(id, token)| Secret(managed.token_text(id, token))));
-        }
-        secrets
+    /// Returns whether `account` has a valid token of its principal as its secret.
+    pub(crate) fn verify_token(&self, account: &Account, wall_time: Time) -> bool {
+        let token = AccountToken::parse(&account.secret.0).filter(|it| it.account == account.principal);
+        token
+            .zip(self.managed.as_ref())
+            .is_some_and(|(token, managed)| managed.directory.get().check_token(&token, wall_time).is_ok())
     }
 
-    /// Returns true if only tokens, which cannot be guessed, are among the [secrets](Self::secrets_of) of `principal`.
+    /// Returns true if only tokens, which cannot be guessed, authenticate `principal`.
     pub(crate) fn has_only_tokens(&self, principal: &str) -> bool {
         self.managed.is_some() && self.secret_of(principal).is_none()
     }

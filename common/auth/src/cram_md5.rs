@@ -11,6 +11,9 @@
 //! ```
 //!
 //! The response is an HMAC of the challenge keyed with the secret, so the secret is never sent.
+//!
+//! The masters of a managed cluster store only the hash of an [`AccountToken`], so they cannot compute that HMAC. A client
+//! with a token sends it in its start message instead, with the mechanism PLAIN (RFC 4616) and inside TLS.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,9 +28,10 @@ use mesos_api::internal::{
 };
 
 use crate::accounts::Secret;
-use crate::{Account, Accounts};
+use crate::{Account, AccountToken, Accounts};
 
 const NAME: &str = "CRAM-MD5";
+const PLAIN: &str = "PLAIN";
 
 /// The error sent by a master that has no credentials. The text matches Apache Mesos.
 pub const NO_AUTHENTICATOR: &str = "No authenticator loaded";
@@ -74,11 +78,15 @@ pub(crate) fn check(accounts: &Accounts, challenge: &[u8], answer: &[u8]) -> Opt
     let digest: Option<Vec<u8>> =
         (0..digest.len()).step_by(2).map(|at| u8::from_str_radix(digest.get(at..at + 2)?, 16).ok()).collect();
     let digest = digest?;
-    let secret = accounts
-        .secrets_of(principal)
-        .into_iter()
-        .find(|it| mac(it, challenge).verify_slice(&digest).is_ok())?;
+    let secret =
+        accounts.secret_of(principal).filter(|it| mac(it, challenge).verify_slice(&digest).is_ok())?;
     Some(Account { principal: principal.to_owned(), secret })
+}
+
+/// Parses the message `\0PRINCIPAL\0SECRET` of PLAIN.
+fn parse_plain(message: &[u8]) -> Option<Account> {
+    let (principal, secret) = std::str::from_utf8(message).ok()?.strip_prefix('\0')?.split_once('\0')?;
+    Some(Account::new(principal, secret))
 }
 
 /// The server side of one authentication attempt.
@@ -155,7 +163,9 @@ impl Process for Session {
         ctx.install(Self::start);
         ctx.install(Self::step);
         ctx.link(&self.client);
-        ctx.send(&self.client, AuthenticationMechanismsMessage { mechanisms: vec![NAME.to_owned()] });
+        let mechanisms = [NAME].into_iter().chain(self.accounts.has_tokens().then_some(PLAIN));
+        let mechanisms = mechanisms.map(str::to_owned).collect();
+        ctx.send(&self.client, AuthenticationMechanismsMessage { mechanisms });
         ctx.timeout(SESSION_TIMEOUT, |this, ctx| this.fail("authentication timed out", ctx));
     }
 
@@ -168,6 +178,10 @@ impl Session {
     fn start(&mut self, from: &Upid, message: AuthenticationStartMessage, ctx: &mut Context<Self>) {
         if *from != self.client {
             return;
+        }
+        if message.mechanism == PLAIN {
+            let account = parse_plain(message.data());
+            return self.conclude(account.filter(|it| self.accounts.verify_token(it, ctx.wall_time())), ctx);
         }
         if message.mechanism != NAME || self.challenge.is_some() {
             return self.fail("expected one start with CRAM-MD5", ctx);
@@ -196,15 +210,18 @@ impl Session {
             .admit(client, proof, ctx.now(), || check(&self.accounts, &challenge, &message.data));
         match checked {
             Err(_) => self.fail("too many failed logins; try again later", ctx),
-            Ok(Some(account)) => {
-                // Notify the master first: the client registers as soon as it receives the message.
-                self.finish(Ok(account), ctx);
-                ctx.send(&self.client, AuthenticationCompletedMessage {});
-            }
-            Ok(None) => {
-                self.finish(Err(AuthenticationError::Wrong), ctx);
-                ctx.send(&self.client, AuthenticationFailedMessage {});
-            }
+            Ok(account) => self.conclude(account, ctx),
+        }
+    }
+
+    fn conclude(&mut self, proven: Option<Account>, ctx: &mut Context<Self>) {
+        let is_proven = proven.is_some();
+        // Notify the master first: the client registers as soon as it receives the message.
+        self.finish(proven.ok_or(AuthenticationError::Wrong), ctx);
+        if is_proven {
+            ctx.send(&self.client, AuthenticationCompletedMessage {});
+        } else {
+            ctx.send(&self.client, AuthenticationFailedMessage {});
         }
     }
 
@@ -275,6 +292,11 @@ impl Client {
             return;
         }
         self.session = Some(from.clone());
+        let Account { principal, secret: Secret(secret) } = &self.account;
+        if AccountToken::parse(secret).is_some() && message.mechanisms.iter().any(|name| name == PLAIN) {
+            let data = Some(format!("\0{principal}\0{secret}").into_bytes());
+            return ctx.send(from, AuthenticationStartMessage { mechanism: PLAIN.to_owned(), data });
+        }
         if message.mechanisms.iter().any(|name| name == NAME) {
             let mechanism = NAME.to_owned();
             return ctx.send(from, AuthenticationStartMessage { mechanism, data: Some(Vec::new()) });

@@ -295,7 +295,10 @@ fn by_account_token(
     token: &AccountToken<'_>,
     request: &RequestInfo<'_>,
 ) -> Result<Principal, Unauthenticated> {
-    let mut client = managed.check_token(token, request.wall_time).map_err(Unauthenticated::Token)?;
+    // An agent knows no accounts, and would wait for the token forever.
+    managed.keyring().ok_or(Unauthenticated::Token(InvalidToken::Forged))?;
+    let mut client =
+        managed.directory.get().check_token(token, request.wall_time).map_err(Unauthenticated::Token)?;
     // Closing a scheduler's stream can kill its tasks, so the master closes it only if the framework has lost a role.
     if request.realm == Some(Realm::Of("scheduler")) {
         client.claims.remove(DEMOTIONS_CLAIM);

@@ -147,7 +147,7 @@ impl AuthPolicy {
     pub(crate) fn by_cookie(&self, headers: &HeaderMap, wall_time: Time) -> Option<Principal> {
         let cookie = cookie_of(headers).filter(|_| is_same_origin(headers))?;
         match (&self.managed, AccountToken::parse(cookie)) {
-            (Some(managed), Some(token)) => managed.check_token(&token, wall_time).ok(),
+            (Some(managed), Some(token)) => managed.directory.get().check_token(&token, wall_time).ok(),
             _ => self.sessions.as_ref()?.check(cookie, wall_time, &self.accounts),
         }
     }

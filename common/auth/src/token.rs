@@ -69,7 +69,7 @@ const KEY_BYTES_MIN: usize = 16;
 pub enum InvalidToken {
     #[error("the token is not an HS256 JSON Web Token")]
     Malformed,
-    #[error("the token was signed with another key")]
+    #[error("the token is wrong, or was signed with another key")]
     Forged,
     #[error("the token has expired")]
     Expired,

@@ -73,13 +73,16 @@ pub struct TokenRecord {
     /// The ID of the token with which this web session signed in. The session is revoked with that token.
     #[prost(string, optional, tag = "6")]
     pub parent: Option<String>,
+    /// The SHA-256 hash of the token, in hex.
+    #[prost(string, tag = "7")]
+    pub hash: String,
 }
 
 impl TokenRecord {
-    /// Creates a record for [`Directory::add_token`].
+    /// Creates a record for [`Directory::issue_token`].
     pub fn new(account: &str, kind: TokenKind, now: u64, lifetime_secs: u64) -> TokenRecord {
         let (account, expires_at) = (account.to_owned(), now.saturating_add(lifetime_secs));
-        TokenRecord { account, kind: kind.into(), created_at: now, expires_at, version: 0, parent: None }
+        TokenRecord { account, kind: kind.into(), created_at: now, expires_at, ..TokenRecord::default() }
     }
 }
 

@@ -184,7 +184,7 @@ impl Master {
         let record =
             TokenRecord::new(name, TokenKind::Api, ctx.wall_time().as_secs_f64() as u64, lifetime_secs);
         Ok(self
-            .edit_accounts(caller, ctx, move |directory| Ok(json(&managed.issue_token(directory, record)?)))
+            .edit_accounts(caller, ctx, move |directory| Ok(json(&directory.issue_token(record)?)))
             .into())
     }
 

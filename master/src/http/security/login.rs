@@ -61,14 +61,14 @@ impl Master {
         token: &AccountToken<'_>,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        if managed.check_token(token, ctx.wall_time()).is_err() {
+        if managed.directory.get().check_token(token, ctx.wall_time()).is_err() {
             return Future::ready(refusal(AccountError::WrongCredentials));
         }
         let now = ctx.wall_time().as_secs_f64() as u64;
         let session = TokenRecord::new(token.account, TokenKind::Web, now, SESSION_LIFETIME.as_secs());
         let session = TokenRecord { parent: Some(token.id.to_owned()), ..session };
         self.edit_accounts(None, ctx, move |directory| {
-            let issued = managed.issue_token(directory, session)?;
+            let issued = directory.issue_token(session)?;
             Ok(signed_in(&issued.principal, &issued.token, true))
         })
     }
@@ -94,7 +94,7 @@ impl Master {
                 if directory.password_hash(&session.account) != Some(verified.as_str()) {
                     return Err(AccountError::WrongCredentials);
                 }
-                let issued = managed.issue_token(directory, session)?;
+                let issued = directory.issue_token(session)?;
                 Ok(if bearer { json(&issued) } else { signed_in(&issued.principal, &issued.token, true) })
             })
         })
