@@ -1,16 +1,17 @@
 //! Caches the masters that a context from `mesos login` has discovered, so that the context survives the failure of the
-//! masters that the user named.
+//! masters that the user named. It also follows a rotation of the CA.
 
 use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use mesos_auth::authority::Anchor;
 use mesos_client::{Client, HttpClient};
 use mesos_detector::{HostPort, Masters};
 use serde::{Deserialize, Serialize};
 
 use crate::keys::anonymous_tls;
-use crate::keys::enroll::Membership;
+use crate::keys::enroll::{Membership, current_authority};
 use crate::output_file;
 
 const FILE: &str = "masters.json";
@@ -41,7 +42,19 @@ pub(crate) fn known_masters(dir: &Path, seeds: &Masters) -> Masters {
 pub(crate) fn refresh(dir: &Path, seeds: &Masters, http: HttpClient) {
     let known @ Masters::Listed(_) = known_masters(dir, seeds) else { return };
     // The command itself reports an unreachable cluster.
-    let Some(members) = fetch_members(&known, http).filter(|it| !it.is_empty()) else { return };
+    let Some((members, authority)) = fetch(&known, http).filter(|(it, _)| !it.is_empty()) else { return };
+    // From now on, the thief of the old CA cannot pose as a master. A bundle is the user's own choice, and stays.
+    let file = dir.join("authority.crt");
+    let pinned = std::fs::read_to_string(&file).ok().and_then(|pem| Anchor::parse(pem).ok());
+    if let Some((new, _)) = authority.zip(pinned).filter(|(new, old)| new.fingerprint() != old.fingerprint())
+    {
+        match output_file::write_durably(&file, 0o644, new.pem()) {
+            Ok(()) => {
+                eprintln!("mesos: the cluster has a new CA, with the fingerprint {}", new.fingerprint())
+            }
+            Err(error) => eprintln!("mesos: warning: could not save the cluster's new CA: {error:#}"),
+        }
+    }
     let cache = Cache { seeds: seeds.to_string(), members };
     if read(dir).as_ref() != Some(&cache)
         && let Err(error) =
@@ -69,12 +82,16 @@ pub(crate) fn is_of_cluster(dir: &Path, masters: &Masters) -> bool {
     responses.into_iter().any(|is_verified| is_verified)
 }
 
-fn fetch_members(known: &Masters, http: HttpClient) -> Option<Vec<String>> {
-    let client = Client::new(known, http).ok()?.with_election_timeout(Duration::ZERO);
+/// Returns the members of the Raft group, and the leader's CA.
+fn fetch(known: &Masters, http: HttpClient) -> Option<(Vec<String>, Option<Anchor>)> {
+    let client = Client::new(known, http.clone()).ok()?.with_election_timeout(Duration::ZERO);
     let (sender, response) = mpsc::channel();
-    let fetch = move || drop(sender.send(client.get_json::<Membership>("/master/leader")));
+    let fetch = move || {
+        let Membership { masters } = client.get_json("/master/leader").ok()?;
+        sender.send((masters, client.leader().ok().and_then(|it| current_authority(&http, &it)))).ok()
+    };
     std::thread::Builder::new().spawn(fetch).ok()?;
-    Some(response.recv_timeout(TIMEOUT).ok()?.ok()?.masters)
+    response.recv_timeout(TIMEOUT).ok()
 }
 
 #[cfg(test)]

@@ -87,6 +87,14 @@ pub(crate) fn client() -> HttpClient {
     }
 }
 
+/// Like [`client`], but reads the certificate files again.
+pub(crate) fn reloaded_client() -> anyhow::Result<HttpClient> {
+    Ok(match tls() {
+        Some(tls) => client().with_tls(tls)?,
+        None => client(),
+    })
+}
+
 /// Returns the principal and secret, if that is how this process authenticates.
 pub(crate) fn account() -> Option<&'static Account> {
     credentials()?.account.as_ref()

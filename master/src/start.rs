@@ -226,7 +226,6 @@ pub fn prepare_with(
             webui_dir: flags.webui_dir.clone(),
             bounds: Bounds::default(),
             security: security.clone(),
-            authority: flags.security.authority.clone(),
             trusts_apache_wire: flags.security.trust_apache_wire,
             trusted_networks: flags.security.http.access.trusted_networks.as_slice().into(),
             max_subscribers: flags.max_operator_event_stream_subscribers,

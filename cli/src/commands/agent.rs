@@ -75,7 +75,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
         Some(dir) => {
             let keys = Keys::open(dir)?;
             keys.protect_agent(&mut agent);
-            agent.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Agent)?;
+            agent.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Agent, None)?;
             Some(keys.of_agent()?)
         }
         None => Tls::from_env()?.map(crate::keys::admit_executors),
@@ -112,10 +112,17 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     agent.others.extend(flag::shown(&listen));
     agent.others.insert("port".to_owned(), port.to_string());
     let (master, hostname) = (agent.master.clone(), agent.hostname.clone());
+    let agent_keys = agent.security.http.managed.as_ref().and_then(|it| it.agent_keys()).cloned();
     let agent = mesos.start_agent(&node, agent)?;
     tracing::info!(version = mesos_http::VERSION, address = %node.address(), master, "agent started");
-    if let Some(keys) = NodeKeys::of_daemon(&listen) {
-        renewal::start_for_agent(keys.clone(), master.parse()?, hostname, node.address().ip())?;
+    if let Some((keys, agent_keys)) = NodeKeys::of_daemon(&listen).zip(agent_keys) {
+        renewal::start_for_agent(
+            keys.clone(),
+            master.parse()?,
+            hostname,
+            node.address().ip(),
+            (agent.clone(), agent_keys),
+        )?;
         crate::setup::membership::watch(agent.clone(), keys, master.parse()?)?;
     }
     if let (None, Ok(masters)) = (&tls, master.parse()) {

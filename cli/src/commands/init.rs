@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::{ArgAction, Args};
 use mesos_auth::directory::nodes::NodeRole::{Agent, Master};
-use mesos_auth::token::Key;
 use mesos_detector::Masters;
 use nix::unistd::{User, geteuid};
 
@@ -57,16 +56,16 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     let masters = [setup.master_address()?];
     keys.ensure_cluster_keys()?;
     keys.ensure_private_key()?;
-    let authority = keys.authority(None)?;
+    let authority = keys.cluster_keys(None)?.authority;
     keys.sign_own(&authority, &[])?;
     setup.start_master(&masters)?;
     // Only lists the master in the directory. It signs its own certificates.
     setup.enroll_locally(Master, &masters)?;
     outln!("master {} is running, at https://{}", setup.names.hostname, masters[0]);
-    setup.add_local_agent(&masters, authority.certificate())?;
+    setup.add_local_agent(&masters, authority.anchor().pem())?;
 
     let http = keys.client()?;
-    bootstrap_admin(&http, &listed, authority.certificate())?;
+    bootstrap_admin(&http, &listed, authority.anchor().pem())?;
     let token = |role| JoinToken::create(&http, &masters, role, Duration::from_secs(3600), Vec::new());
     let (for_agents, for_masters) = (token(Agent)?, token(Master)?);
     keys.mark_joined()?;
@@ -86,7 +85,7 @@ fn check_restored_keys(keys: &NodeKeys, registry: &Path) -> anyhow::Result<()> {
     let Some(directory) = mesos_master::read_directory(registry)? else { return Ok(()) };
     let problem = if !keys.has_cluster() {
         "whose keys are not in"
-    } else if !directory.matches_cluster_key(&Key::read(&keys.dir().join("token.key"))?) {
+    } else if !keys.cluster_keys(None)?.matches(&directory) {
         "whose secrets were not encrypted with the `token.key` in"
     } else {
         return Ok(());

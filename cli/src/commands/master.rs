@@ -66,7 +66,8 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         Some(dir) => {
             let keys = Keys::open(dir)?;
             keys.protect_master(&mut master);
-            master.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Master)?;
+            master.security.http.managed =
+                NodeKeys::at(dir).identity(NodeRole::Master, certificate_lifetime)?;
             Some(keys.of_master()?)
         }
         None => Tls::from_env()?,
@@ -93,7 +94,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     master.security.http.access.log(master.security.authenticates_all());
     let listen = listen.facing(&master.masters, &access)?;
     match NodeKeys::of_daemon(&listen) {
-        Some(keys) => renewal::start_for_master(keys, &listen, certificate_lifetime, &mut master)?,
+        Some(keys) => renewal::start_for_master(keys, &listen, certificate_lifetime, &master)?,
         None => anyhow::ensure!(
             certificate_lifetime.is_none(),
             "--certificate_lifetime has no effect without the --keys of `mesos init` or `mesos join`"

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgAction, Args, Subcommand};
-use mesos_auth::directory::nodes::{JoinTokenRow, NodeRole, NodeRow, join_token_id};
+use mesos_auth::directory::nodes::{JoinTokenRow, NodeRole, NodeRow, RotationStatus, join_token_id};
 
 use crate::change::ChangeFlags;
 use crate::client::{Client, ClusterFlags, percent_encode};
@@ -59,6 +59,7 @@ fn time_left(expires_at: u64) -> String {
   mesos nodes token                          a token for `mesos join`
   mesos nodes token --role=master --for=10mins
   mesos nodes remove a71                     lock a machine out
+  mesos nodes rotate-keys                    after the theft of a master, or of a copy of its keys
   sudo mesos nodes start                     start this machine's daemons, also without systemd")]
 pub(crate) struct NodesFlags {
     #[command(subcommand)]
@@ -109,6 +110,17 @@ enum NodesCommand {
         #[command(flatten)]
         change: ChangeFlags,
     },
+    /// Replace the CA and the cluster key. Tasks keep running, and secrets and the tokens of accounts stay valid.
+    ///
+    /// Remove a stolen master first, with `mesos masters remove` and `mesos nodes remove`. Join tokens are revoked. The
+    /// cluster has no leader for some seconds. See docs/secure.md#rotate-the-keys.
+    RotateKeys {
+        /// How long to wait for every node to take over the new keys. The rotation continues without this command.
+        #[arg(long = "timeout", value_name = "DURATION", default_value = "2mins", value_parser = flags::duration)]
+        timeout: Duration,
+        #[command(flatten)]
+        change: ChangeFlags,
+    },
     /// Start the daemons that `mesos init` or `mesos join` set up on this machine.
     Start(LayoutFlags),
     /// Stop the daemons of this machine. Tasks of checkpointing frameworks keep running.
@@ -147,6 +159,7 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
             post(&client, &format!("/master/nodes/remove?name={name}"))?;
             outln!("removed {name} on {hostname}");
         }
+        NodesCommand::RotateKeys { timeout, change } => rotate_keys(&change, timeout)?,
         NodesCommand::Start(layout) => {
             // A failed master must not keep the machine's agent down.
             let mut result = Ok(());
@@ -170,6 +183,43 @@ pub(crate) fn run(flags: NodesFlags) -> anyhow::Result<ExitCode> {
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
+fn rotate_keys(change: &ChangeFlags, timeout: Duration) -> anyhow::Result<()> {
+    const PATH: &str = "/master/nodes/rotation";
+    let client = change.client()?;
+    change.confirm("replace the CA and the cluster key, and revoke all join tokens", true)?;
+    let mut status: RotationStatus =
+        client.parse(&send_to_any(&http::client(), &[client.leader()?], "POST", PATH, "")?)?;
+    let (started, mut shown) = (std::time::Instant::now(), String::new());
+    while !status.masters_are_done || !status.agents_left.is_empty() {
+        let masters = (!status.masters_are_done).then_some("the masters");
+        let left: Vec<_> = masters.into_iter().chain(status.agents_left.iter().map(String::as_str)).collect();
+        let more = if left.len() > 8 { format!(" and {} more", left.len() - 8) } else { String::new() };
+        let left = left[..left.len().min(8)].join(", ") + &more;
+        if started.elapsed() > timeout {
+            return Err(CommandError::TimedOut(format!(
+                "the keys are rotated, but {left} did not take them over. An agent that is down does so when it starts; \
+                 `mesos nodes remove` locks it out instead"
+            ))
+            .into());
+        }
+        if left != shown {
+            eprintln!("waiting for {left}");
+            shown = left;
+        }
+        std::thread::sleep(Duration::from_millis(500));
+        // There is an election, and its winner may not have the new keys yet. A certificate of this machine changes too.
+        let http = http::reloaded_client()?;
+        let answers =
+            client.masters().iter().filter_map(|it| http.send(it, "GET", PATH, "").ok()?.into_ok_body().ok());
+        let mut answers = answers.filter_map(|it| serde_json::from_str::<RotationStatus>(&it).ok());
+        status = answers.find(|it| it.generation >= status.generation).unwrap_or(status);
+    }
+    outln!("rotated the keys; the fingerprint of the new CA is {}", status.fingerprint);
+    eprintln!("back up the new keys: docs/secure.md#keep-the-keys");
+    Ok(())
 }
 
 fn nodes(client: &Client) -> anyhow::Result<Vec<NodeRow>> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use libprocess::Tls;
 use mesos_api::error::with_causes;
-use mesos_auth::authority;
+use mesos_auth::authority::{self, Anchor};
 use mesos_auth::directory::nodes::{CertificateRequest, CertificateResponse, NodeCredential};
 use mesos_client::{Error, HttpClient};
 use mesos_detector::HostPort;
@@ -41,6 +41,11 @@ pub(crate) fn fetch_authority(masters: &[HostPort], fingerprint: Option<&str>) -
         });
     }
     Err(refusal.map_or(CommandError::AuthorityUnreachable(failures), CommandError::NotAllowed).into())
+}
+
+/// Returns the CA of a master that `http` verifies. After a rotation, that is a successor of the CA that `http` trusts.
+pub(crate) fn current_authority(http: &HttpClient, master: &HostPort) -> Option<Anchor> {
+    Anchor::parse(http.send(master, "GET", "/master/authority", "").ok()?.into_ok_body().ok()?).ok()
 }
 
 /// Sends an idempotent request to each master until one serves it, and returns the body. Unlike
@@ -112,8 +117,12 @@ impl NodeKeys {
         names: &MachineNames,
     ) -> anyhow::Result<CertificateResponse> {
         let MachineNames { hostname, address } = names.clone();
-        let body =
-            serde_json::to_string(&CertificateRequest { credential, csr: self.csr()?, hostname, address })?;
+        let body = serde_json::to_string(&CertificateRequest {
+            credential,
+            csr: self.csr(&self.anchor()?)?,
+            hostname,
+            address,
+        })?;
         let response =
             send_to_any(&self.anonymous_client()?, masters, "POST", "/master/nodes/certificate", &body)?;
         serde_json::from_str(&response).context("the master's response is not a certificate")
@@ -121,8 +130,7 @@ impl NodeKeys {
 
     /// Stores the keys of a response, and then its certificate.
     pub(crate) fn store(&self, response: &CertificateResponse) -> anyhow::Result<()> {
-        response.token_key.iter().try_for_each(|key| self.write("token.key", key))?;
-        response.authority_key.iter().try_for_each(|key| self.write("authority.key", key))?;
-        self.write("node.crt", &response.certificate)
+        response.keys.iter().try_for_each(|files| self.store_cluster_keys(files))?;
+        self.store_certificate(&response.certificate, &response.authority)
     }
 }

@@ -108,7 +108,7 @@ pub(crate) fn init(dir: &Path, hosts: &[String]) -> anyhow::Result<Vec<String>> 
     Ok(all)
 }
 
-pub(super) fn new_authority() -> anyhow::Result<CertifiedIssuer<'static, KeyPair>> {
+fn new_authority() -> anyhow::Result<CertifiedIssuer<'static, KeyPair>> {
     // A unique CA name lets an error message tell two clusters apart.
     let mut params = params(&format!("Mesos cluster {}", &secret()[..8]), CA_DAYS, &[])?;
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));

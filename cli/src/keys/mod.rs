@@ -14,6 +14,7 @@ pub(crate) mod enroll;
 mod make;
 mod node;
 pub(crate) mod renewal;
+mod sharing;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

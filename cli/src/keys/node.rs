@@ -3,9 +3,9 @@
 //! | file | contents |
 //! | --- | --- |
 //! | `authority.crt` | the CA certificate |
-//! | `authority.key` | on masters, the CA's private key |
+//! | `authority.key` | on masters, the CA: see [`Authority::bundle`] |
 //! | `node.crt`, `node.key` | the daemon's certificate, and its private key, which never leaves the machine |
-//! | `token.key` | see [`Managed::key`] |
+//! | `token.key` | on masters, the cluster keys |
 //! | `joined` | empty; marks the daemon's setup as complete |
 
 use std::fs;
@@ -16,11 +16,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use libprocess::Tls;
 use mesos_auth::Managed;
-use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
-use mesos_auth::directory::nodes::NodeRole;
-use mesos_auth::token::Key;
+use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
+use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
+use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, Keyring};
 use mesos_client::HttpClient;
-use rcgen::{CertificateParams, KeyPair};
+use rcgen::KeyPair;
 
 use super::make;
 use crate::flags::ListenFlags;
@@ -91,8 +91,13 @@ impl NodeKeys {
             .with_context(|| format!("`{}/node.crt` is damaged", self.0.display()))
     }
 
-    /// Loads the identity of a daemon. Returns `None` if this is not a node's directory.
-    pub(crate) fn identity(&self, role: NodeRole) -> anyhow::Result<Option<Managed>> {
+    /// Loads the identity of a daemon. Returns `None` if this is not a node's directory. A master issues certificates for
+    /// `lifetime`.
+    pub(crate) fn identity(
+        &self,
+        role: NodeRole,
+        lifetime: Option<Duration>,
+    ) -> anyhow::Result<Option<Managed>> {
         if !self.has_certificate() {
             return Ok(None);
         }
@@ -102,7 +107,16 @@ impl NodeKeys {
             "`{}` has the keys of {name}; each {role} needs its own keys, from `mesos join`",
             self.0.display()
         );
-        Ok(Some(Managed { name, key: Key::read(&self.0.join("token.key"))?, directory: Default::default() }))
+        let keys = match role {
+            NodeRole::Agent => DaemonKeys::Agent(AgentKeys::new(&self.read("node.key")?, self.anchor()?)),
+            NodeRole::Master => {
+                let dir = self.clone();
+                let store =
+                    move |files: &KeyFiles| dir.store_cluster_keys(files).map_err(std::io::Error::other);
+                DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, store))
+            }
+        };
+        Ok(Some(Managed { name, keys, directory: Default::default() }))
     }
 
     /// Generates the node's private key, unless it exists.
@@ -119,31 +133,54 @@ impl NodeKeys {
         if self.has_cluster() {
             return Ok(());
         }
-        let ca = make::new_authority()?;
-        self.write("token.key", Key::random().as_bytes())?;
-        self.write("authority.key", ca.key().serialize_pem())?;
-        self.write("authority.crt", ca.pem())
+        let keys = ClusterKeys::new(Authority::generate(now() as u64, CERTIFICATE_LIFETIME)?);
+        self.store_cluster_keys(&keys.files())?;
+        self.write("authority.crt", keys.authority.anchor().pem())
     }
 
-    pub(crate) fn authority(&self, lifetime: Option<Duration>) -> anyhow::Result<Authority> {
-        Authority::new(
-            self.read("authority.crt")?,
-            &self.read("authority.key")?,
-            lifetime.unwrap_or(CERTIFICATE_LIFETIME),
-        )
-        .with_context(|| format!("the CA in `{}` is damaged", self.0.display()))
+    /// The CA comes last, so that a master that serves it has the cluster key too.
+    pub(super) fn store_cluster_keys(&self, files: &KeyFiles) -> anyhow::Result<()> {
+        self.write("token.key", &files.token_key)?;
+        self.write("authority.key", &files.authority_key)
+    }
+
+    pub(crate) fn cluster_keys(&self, lifetime: Option<Duration>) -> anyhow::Result<ClusterKeys> {
+        let path = self.0.join("token.key");
+        let token_key = fs::read(&path).with_context(|| format!("could not read `{}`", path.display()))?;
+        let files = KeyFiles { authority_key: self.read("authority.key")?, token_key };
+        ClusterKeys::parse(&files, lifetime.unwrap_or(CERTIFICATE_LIFETIME))
+            .map_err(|error| anyhow::anyhow!("in `{}`, {error}", self.0.display()))
+    }
+
+    /// Returns the CA that the node trusts.
+    pub(super) fn anchor(&self) -> anyhow::Result<Anchor> {
+        Anchor::parse(self.read("authority.crt")?)
+            .with_context(|| format!("`{}/authority.crt` is damaged", self.0.display()))
     }
 
     /// Returns a certificate signing request for the node's key, as PEM.
-    pub(super) fn csr(&self) -> anyhow::Result<String> {
-        let key = KeyPair::from_pem(&self.read("node.key")?).context("`node.key` is not a key")?;
-        Ok(CertificateParams::default().serialize_request(&key)?.pem()?)
+    pub(super) fn csr(&self, authority: &Anchor) -> anyhow::Result<String> {
+        NodeKey::csr(&self.read("node.key")?, authority).context("`node.key` is not a key")
+    }
+
+    /// Stores a certificate, and trusts only its CA from now on.
+    pub(super) fn store_certificate(&self, certificate: &str, authority: &str) -> anyhow::Result<()> {
+        self.write("node.crt", certificate)?;
+        if self.read("authority.crt").is_ok_and(|it| it == authority) {
+            Ok(())
+        } else {
+            self.write("authority.crt", authority)
+        }
     }
 
     /// Issues a master's own certificate, for this machine's names and `hosts`.
     pub(crate) fn sign_own(&self, authority: &Authority, hosts: &[String]) -> anyhow::Result<()> {
-        let (key, hosts) = (NodeKey::from_csr(&self.csr()?)?, make::with_local_names(hosts)?);
-        self.write("node.crt", authority.issue(&key, NodeRole::Master, &hosts, now() as u64)?)
+        let (key, hosts) =
+            (NodeKey::from_csr(&self.csr(authority.anchor())?)?, make::with_local_names(hosts)?);
+        self.store_certificate(
+            &authority.issue(&key, NodeRole::Master, &hosts, now() as u64)?,
+            authority.anchor().pem(),
+        )
     }
 
     /// A client of the masters that presents no certificate.
@@ -162,6 +199,6 @@ impl NodeKeys {
 }
 
 /// An agent on a master's machine has a certificate for the same address, and must not see a join token.
-fn client_of_masters(tls: Tls) -> anyhow::Result<HttpClient> {
+pub(super) fn client_of_masters(tls: Tls) -> anyhow::Result<HttpClient> {
     Ok(HttpClient::new().with_tls(&Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..tls })?)
 }

@@ -1,20 +1,28 @@
 //! The certificate authority (CA) of a managed cluster, and the X.509 certificates (RFC 5280) that it issues to nodes.
 //!
+//! A CA is replaced by its [successor](Authority::successor), which it cross-signs (RFC 4210, section 4.4). Every
+//! certificate of the successor carries that cross-certificate. A client that still trusts the old CA thus accepts the
+//! nodes, and can ask them for the new CA. A node that trusts the new CA accepts nothing from the old one.
+//!
 //! All times are in seconds since the Unix epoch.
 
 use std::fmt;
 use std::time::Duration;
 
 use rcgen::{
-    CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
-    Issuer, KeyPair, PublicKey, PublicKeyData,
+    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType, DnValue,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKey, PublicKeyData, SigningKey,
 };
+use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
 use x509_parser::pem::{Pem, parse_x509_pem};
 
 use crate::directory::nodes::{NodeRole, sha256_hex};
 
 /// Certificates are backdated to allow for clock skew.
 const BACKDATE_SECS: u64 = 24 * 3600;
+const CA_LIFETIME_SECS: u64 = 10 * 365 * 24 * 3600;
+/// How many rotations a client may miss.
+const CROSS_CERTIFICATES_MAX: usize = 4;
 
 /// Why a certificate or key cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +30,6 @@ const BACKDATE_SECS: u64 = 24 * 3600;
 pub enum CertificateError {
     #[error("expected exactly one X.509 certificate in PEM format")]
     Malformed,
-    #[error("the certificate was not issued by the CA of this cluster")]
-    ForeignIssuer,
     #[error("the private key does not belong to the certificate")]
     KeyMismatch,
     #[error(transparent)]
@@ -38,6 +44,35 @@ fn decode(pem: &str) -> Result<Pem, CertificateError> {
     }
 }
 
+/// Splits a bundle into its PEM blocks.
+fn blocks(bundle: &str) -> impl Iterator<Item = String> {
+    bundle.split("-----BEGIN").skip(1).map(|block| format!("-----BEGIN{block}"))
+}
+
+/// Decodes the first certificate of a chain.
+fn decode_leaf(chain: &str) -> Result<Pem, CertificateError> {
+    decode(&blocks(chain).next().ok_or(CertificateError::Malformed)?)
+}
+
+/// Returns the parameters that all certificates share.
+fn params(
+    name: &str,
+    hosts: &[String],
+    now: u64,
+    expires_at: u64,
+) -> Result<CertificateParams, rcgen::Error> {
+    let at = |secs| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(secs);
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    // rcgen would derive the serial number from the key, and browsers reject a reused serial number.
+    params.serial_number = Some(uuid::Uuid::new_v4().as_bytes().to_vec().into());
+    params.not_before = at(now.saturating_sub(BACKDATE_SECS));
+    params.not_after = at(expires_at);
+    params.use_authority_key_identifier_extension = true;
+    Ok(params)
+}
+
 /// Returns the SHA-256 fingerprint of a certificate, in lowercase hex.
 ///
 /// # Errors
@@ -49,21 +84,46 @@ pub fn fingerprint(pem: &str) -> Result<String, CertificateError> {
 
 /// A public key whose owner has proven possession of the private key.
 #[derive(Clone, Debug)]
-pub struct NodeKey(PublicKey);
+pub struct NodeKey {
+    key: PublicKey,
+    challenge: Option<String>,
+}
 
 impl NodeKey {
-    /// Verifies a certificate signing request (RFC 2986). Its subject and extensions are ignored.
+    /// Verifies a certificate signing request (RFC 2986). No certificate takes its subject or extensions.
     ///
     /// # Errors
     ///
     /// `Crypto` if the request is malformed or its signature is wrong.
     pub fn from_csr(pem: &str) -> Result<NodeKey, CertificateError> {
-        Ok(NodeKey(CertificateSigningRequestParams::from_pem(pem)?.public_key))
+        let request = CertificateSigningRequestParams::from_pem(pem)?;
+        let challenge = match request.params.distinguished_name.get(&DnType::CommonName) {
+            Some(DnValue::Utf8String(name)) => Some(name.clone()),
+            _ => None,
+        };
+        Ok(NodeKey { key: request.public_key, challenge })
+    }
+
+    /// Returns a certificate signing request for the private key `key`. Both are PEM. The request names the fingerprint of
+    /// `authority`, so that it proves nothing to a later CA.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the key or the certificate is malformed.
+    pub fn csr(key: &str, authority: &Anchor) -> Result<String, CertificateError> {
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(DnType::CommonName, authority.fingerprint());
+        Ok(params.serialize_request(&KeyPair::from_pem(key)?)?.pem()?)
+    }
+
+    /// Returns whether the request was made for `authority`.
+    pub fn is_for(&self, authority: &Anchor) -> bool {
+        self.challenge.as_deref() == Some(authority.fingerprint())
     }
 
     /// Returns the node's common name. It is a hash of the key, so a node cannot choose another node's name.
     pub fn name(&self, role: NodeRole) -> String {
-        format!("{role}:{}", &sha256_hex(self.0.der_bytes())[..32])
+        format!("{role}:{}", &sha256_hex(self.key.der_bytes())[..32])
     }
 }
 
@@ -83,9 +143,9 @@ impl NodeCertificate {
     ///
     /// # Errors
     ///
-    /// `Malformed` unless `pem` is one certificate with a common name.
+    /// `Malformed` unless `pem` starts with a certificate that has a common name.
     pub fn parse(pem: &str) -> Result<NodeCertificate, CertificateError> {
-        let block = decode(pem)?;
+        let block = decode_leaf(pem)?;
         let certificate = block.parse_x509().map_err(|_| CertificateError::Malformed)?;
         let name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
         let secs = |time: x509_parser::time::ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0);
@@ -103,10 +163,65 @@ impl NodeCertificate {
     }
 }
 
+/// The certificate of a CA that a node trusts: a trust anchor (RFC 5280, section 6.1.1).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Anchor {
+    pem: String,
+    fingerprint: String,
+    public_key: Vec<u8>,
+}
+
+impl Anchor {
+    /// Parses a CA certificate.
+    ///
+    /// # Errors
+    ///
+    /// `Malformed` unless `pem` is exactly one certificate.
+    pub fn parse(pem: String) -> Result<Anchor, CertificateError> {
+        let block = decode(&pem)?;
+        let parsed = block.parse_x509().map_err(|_| CertificateError::Malformed)?;
+        let public_key = parsed.public_key().subject_public_key.data.to_vec();
+        Ok(Anchor { fingerprint: fingerprint(&pem)?, pem, public_key })
+    }
+
+    /// The certificate, as PEM.
+    pub fn pem(&self) -> &str {
+        &self.pem
+    }
+
+    /// See [`fingerprint`].
+    pub fn fingerprint(&self) -> &str {
+        &self.fingerprint
+    }
+
+    /// Returns whether the CA's key has signed `message`, with one of the algorithms that rcgen chooses for a key.
+    pub(crate) fn has_signed(&self, message: &[u8], signature: &[u8]) -> bool {
+        let algorithms: [&dyn VerificationAlgorithm; 4] = [
+            &signature::ECDSA_P256_SHA256_ASN1,
+            &signature::ECDSA_P384_SHA384_ASN1,
+            &signature::ED25519,
+            &signature::RSA_PKCS1_2048_8192_SHA256,
+        ];
+        algorithms
+            .into_iter()
+            .any(|it| UnparsedPublicKey::new(it, &self.public_key).verify(message, signature).is_ok())
+    }
+
+    /// Returns the first certificate of the chain `pem`, if this CA has issued it. It may have expired.
+    pub fn verify(&self, pem: &str) -> Option<NodeCertificate> {
+        let block = decode_leaf(pem).ok()?;
+        let leaf = block.parse_x509().ok()?;
+        self.has_signed(leaf.tbs_certificate.as_ref(), &leaf.signature_value.data)
+            .then(|| NodeCertificate::parse(pem).ok())?
+    }
+}
+
 /// The CA, with its private key. Every master has it.
 pub struct Authority {
-    certificate: String,
+    anchor: Anchor,
     issuer: Issuer<'static, KeyPair>,
+    /// This CA as signed by its predecessor, then that CA as signed by its own, and so on. PEM.
+    cross_certificates: Vec<String>,
     lifetime: Duration,
 }
 
@@ -117,28 +232,79 @@ impl fmt::Debug for Authority {
 }
 
 impl Authority {
-    /// Loads a CA from PEM. It issues certificates that are valid for `lifetime`.
+    /// Generates a CA. It issues certificates that are valid for `lifetime`.
+    ///
+    /// # Errors
+    ///
+    /// `Crypto` if the OS provides no random numbers.
+    pub fn generate(now: u64, lifetime: Duration) -> Result<Authority, CertificateError> {
+        Authority::generate_after(None, now, lifetime)
+    }
+
+    /// Generates the CA that replaces this one.
+    ///
+    /// # Errors
+    ///
+    /// `Crypto` if the OS provides no random numbers.
+    pub fn successor(&self, now: u64) -> Result<Authority, CertificateError> {
+        Authority::generate_after(Some(self), now, self.lifetime)
+    }
+
+    fn generate_after(
+        previous: Option<&Authority>,
+        now: u64,
+        lifetime: Duration,
+    ) -> Result<Authority, CertificateError> {
+        let key = KeyPair::generate()?;
+        // A unique name lets an error message tell two CAs apart.
+        let name = format!("Mesos cluster {}", &sha256_hex(key.der_bytes())[..8]);
+        let mut params = params(&name, &[], now, now + CA_LIFETIME_SECS)?;
+        // The cross-certificates of its successors lengthen the path.
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let mut bundle = key.serialize_pem() + &params.self_signed(&key)?.pem();
+        if let Some(previous) = previous {
+            bundle += &params.signed_by(&key, &previous.issuer)?.pem();
+            bundle.extend(previous.cross_certificates.iter().take(CROSS_CERTIFICATES_MAX - 1).cloned());
+        }
+        Authority::from_bundle(&bundle, lifetime)
+    }
+
+    /// Loads a CA from its [`bundle`](Self::bundle).
     ///
     /// # Errors
     ///
     /// Fails if the certificate or the key is malformed, or if they do not belong together.
-    pub fn new(certificate: String, key: &str, lifetime: Duration) -> Result<Authority, CertificateError> {
-        let (key, block) = (KeyPair::from_pem(key)?, decode(&certificate)?);
-        let parsed = block.parse_x509().map_err(|_| CertificateError::Malformed)?;
-        if *parsed.public_key().subject_public_key.data != *key.der_bytes() {
+    pub fn from_bundle(bundle: &str, lifetime: Duration) -> Result<Authority, CertificateError> {
+        let mut blocks = blocks(bundle);
+        let key = KeyPair::from_pem(&blocks.next().unwrap_or_default())?;
+        let anchor = Anchor::parse(blocks.next().unwrap_or_default())?;
+        if anchor.public_key != key.der_bytes() {
             return Err(CertificateError::KeyMismatch);
         }
-        Ok(Authority { issuer: Issuer::from_ca_cert_pem(&certificate, key)?, certificate, lifetime })
+        let issuer = Issuer::from_ca_cert_pem(&anchor.pem, key)?;
+        Ok(Authority { anchor, issuer, cross_certificates: blocks.collect(), lifetime })
     }
 
-    /// The CA certificate, as PEM.
-    pub fn certificate(&self) -> &str {
-        &self.certificate
+    /// Returns the private key, the CA certificate and the cross-certificates, as PEM. They change together, so they
+    /// are stored in one file.
+    pub fn bundle(&self) -> String {
+        self.issuer.key().serialize_pem() + &self.anchor.pem + &self.cross_certificates.concat()
     }
 
-    /// The CA's private key, as PEM, for a joining master.
-    pub fn private_key(&self) -> String {
-        self.issuer.key().serialize_pem()
+    /// The CA certificate.
+    pub fn anchor(&self) -> &Anchor {
+        &self.anchor
+    }
+
+    /// How long the certificates that this CA issues are valid.
+    pub fn lifetime(&self) -> Duration {
+        self.lifetime
+    }
+
+    /// Signs a message that cannot be mistaken for a certificate.
+    pub(crate) fn sign(&self, message: &[u8]) -> Result<Vec<u8>, CertificateError> {
+        Ok(self.issuer.key().sign(message)?)
     }
 
     /// Returns when a certificate issued at `now` expires.
@@ -146,7 +312,7 @@ impl Authority {
         now + self.lifetime.as_secs()
     }
 
-    /// Issues a client and server certificate for the DNS names and IP addresses in `hosts`. Returns PEM.
+    /// Issues a client and server certificate for the DNS names and IP addresses in `hosts`. Returns its chain, as PEM.
     ///
     /// # Errors
     ///
@@ -158,52 +324,21 @@ impl Authority {
         hosts: &[String],
         now: u64,
     ) -> Result<String, CertificateError> {
-        let at = |secs| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(secs);
-        let mut params = CertificateParams::new(hosts)?;
-        params.distinguished_name = DistinguishedName::new();
-        params.distinguished_name.push(DnType::CommonName, key.name(role));
-        // rcgen would derive the serial number from the key, and browsers reject a reused serial number.
-        params.serial_number = Some(uuid::Uuid::new_v4().as_bytes().to_vec().into());
-        params.not_before = at(now.saturating_sub(BACKDATE_SECS));
-        params.not_after = at(self.expiry(now));
-        params.use_authority_key_identifier_extension = true;
+        let mut params = params(&key.name(role), hosts, now, self.expiry(now))?;
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        Ok(params.signed_by(&key.0, &self.issuer)?.pem())
-    }
-
-    /// Verifies that this CA issued `pem` to the agent with `key`. The certificate may have expired.
-    ///
-    /// # Errors
-    ///
-    /// `Malformed`, `ForeignIssuer` or `KeyMismatch`.
-    pub fn verify_agent(&self, pem: &str, key: &NodeKey) -> Result<NodeCertificate, CertificateError> {
-        let (own, presented) = (decode(&self.certificate)?, decode(pem)?);
-        let (Ok(own), Ok(presented)) = (own.parse_x509(), presented.parse_x509()) else {
-            return Err(CertificateError::Malformed);
-        };
-        presented.verify_signature(Some(own.public_key())).map_err(|_| CertificateError::ForeignIssuer)?;
-        let certificate = NodeCertificate::parse(pem)?;
-        if certificate.name == key.name(NodeRole::Agent) {
-            Ok(certificate)
-        } else {
-            Err(CertificateError::KeyMismatch)
-        }
+        Ok(params.signed_by(&key.key, &self.issuer)?.pem() + &self.cross_certificates.concat())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{BasicConstraints, IsCa};
-
     use super::*;
 
     const NOW: u64 = 1_000_000_000;
 
     fn authority() -> Authority {
-        let key = KeyPair::generate().unwrap();
-        let certificate = CertificateParams::default().self_signed(&key).unwrap().pem();
-        Authority::new(certificate, &key.serialize_pem(), Duration::from_secs(300)).unwrap()
+        Authority::generate(NOW, Duration::from_secs(300)).unwrap()
     }
 
     fn key(params: &CertificateParams) -> NodeKey {
@@ -224,12 +359,11 @@ mod tests {
     }
 
     #[test]
-    fn renewal_needs_a_certificate_of_this_ca_and_its_key() {
-        let (ca, own, other) = (authority(), key(&Default::default()), key(&Default::default()));
-        let pem = ca.issue(&own, NodeRole::Agent, &[], NOW).unwrap();
-        assert!(matches!(ca.verify_agent(&pem, &other), Err(CertificateError::KeyMismatch)));
-        assert!(matches!(authority().verify_agent(&pem, &own), Err(CertificateError::ForeignIssuer)));
-        let certificate = ca.verify_agent(&pem, &own).unwrap();
+    fn a_certificate_is_verified_only_by_its_ca_and_is_due_after_a_third_of_its_lifetime() {
+        let ca = authority();
+        let pem = ca.issue(&key(&Default::default()), NodeRole::Agent, &[], NOW).unwrap();
+        assert!(ca.successor(NOW).unwrap().anchor().verify(&pem).is_none());
+        let certificate = ca.anchor().verify(&pem).unwrap();
         assert_eq!(
             [0, NOW - 60, NOW + 99, NOW + 100].map(|now| certificate.needs_renewal(now)),
             [true, false, false, true]
@@ -239,7 +373,28 @@ mod tests {
     #[test]
     fn a_bundle_has_no_fingerprint() {
         let (genuine, smuggled) = (authority(), authority());
-        assert_eq!(fingerprint(genuine.certificate()).unwrap().len(), 64);
-        assert!(fingerprint(&[genuine.certificate(), smuggled.certificate()].concat()).is_err());
+        assert_eq!(fingerprint(genuine.anchor().pem()).unwrap().len(), 64);
+        assert!(fingerprint(&[genuine.anchor().pem(), smuggled.anchor().pem()].concat()).is_err());
+    }
+
+    #[test]
+    fn a_chain_leads_to_the_latest_predecessors() {
+        let mut history = vec![authority()];
+        for _ in 0..=CROSS_CERTIFICATES_MAX {
+            let bundle = history.last().unwrap().successor(NOW).unwrap().bundle();
+            history.push(Authority::from_bundle(&bundle, Duration::from_secs(300)).unwrap());
+        }
+        let chain =
+            history.last().unwrap().issue(&key(&Default::default()), NodeRole::Master, &[], NOW).unwrap();
+        assert_eq!(blocks(&chain).count(), 1 + CROSS_CERTIFICATES_MAX);
+        assert!(blocks(&chain).zip(history.iter().rev()).all(|(pem, ca)| ca.anchor().verify(&pem).is_some()));
+    }
+
+    #[test]
+    fn a_request_is_for_one_ca() {
+        let (old, new) = (authority(), authority());
+        let csr = NodeKey::csr(&KeyPair::generate().unwrap().serialize_pem(), old.anchor()).unwrap();
+        let key = NodeKey::from_csr(&csr).unwrap();
+        assert!(key.is_for(old.anchor()) && !key.is_for(new.anchor()));
     }
 }

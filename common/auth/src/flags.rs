@@ -13,7 +13,6 @@ use serde::Serialize;
 
 use crate::access::AccessFlags;
 use crate::limits::Limits;
-use crate::peers::is_master;
 use crate::token::Key;
 use crate::{Accounts, Acls, AuthPolicy, Managed, extend, gate};
 
@@ -133,8 +132,8 @@ impl HttpFlags {
             daemon.accounts.map(|path| file(daemon.credentials, path, Accounts::watch)).transpose()?;
         let key =
             self.jwt_secret_key.as_deref().map(|path| file("jwt_secret_key", path, Key::read)).transpose()?;
-        let managed_agent = self.managed.as_ref().filter(|it| !is_master(Some(&it.name)));
-        let key = key.or_else(|| managed_agent.map(|it| it.key.for_purpose("executors")));
+        let managed_agent = self.managed.as_ref().and_then(Managed::agent_keys);
+        let key = key.or_else(|| managed_agent.map(|it| it.executors.clone()));
         let has_directory = self.managed.is_some() && managed_agent.is_none();
         let (has_accounts, has_tokens) =
             (accounts.is_some() || has_directory, key.is_some() || has_directory);

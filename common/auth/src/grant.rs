@@ -1,6 +1,6 @@
 //! Grants: short-lived tokens with which a master lets a client access one object on one agent.
 //!
-//! A grant is signed with that agent's key, so no other node accepts it. It has no subject, so it has no
+//! A grant is signed with the CA's key and names its agent, so no other node accepts it. It has no subject, so it has no
 //! [`Permissions`](crate::Permissions): a handler that does not look for the grant denies the request.
 
 use std::time::Duration;
@@ -8,14 +8,10 @@ use std::time::Duration;
 use libprocess::Time;
 use libprocess::http::Principal;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
-
-use crate::token::{InvalidToken, Key};
 
 /// How long a grant is valid. Agents do not learn of removed accounts, so this bounds the delay of a revocation.
 pub const LIFETIME: Duration = Duration::from_secs(30);
 
-const PURPOSE: &str = "grants";
 const CLAIM: &str = "grant";
 const EXPIRY: &str = "exp";
 
@@ -35,23 +31,6 @@ pub enum Grant {
 }
 
 impl Grant {
-    /// Issues a token for the agent that has `agent_key`. It expires [`LIFETIME`] after the wall time `now`.
-    pub fn sign(&self, agent_key: &Key, now: Time) -> String {
-        let claims = json!({ CLAIM: self, EXPIRY: (now + LIFETIME).as_secs_f64() as u64 });
-        agent_key.for_purpose(PURPOSE).sign(&claims.to_string())
-    }
-
-    /// Verifies a token. Without `now`, its expiry time is ignored and omitted from the principal.
-    ///
-    /// # Errors
-    ///
-    /// See [`Key::check`].
-    pub fn verify(agent_key: &Key, token: &str, now: Option<Time>) -> Result<Principal, InvalidToken> {
-        let mut claims = agent_key.for_purpose(PURPOSE).check(token, now.unwrap_or(Time::EPOCH))?.claims;
-        claims.retain(|name, _| name == CLAIM || name == EXPIRY && now.is_some());
-        Ok(Principal { name: None, claims })
-    }
-
     /// Returns the grant with which a client has authenticated.
     pub fn of(client: Option<&Principal>) -> Option<Grant> {
         serde_json::from_str(client?.claims.get(CLAIM)?).ok()
@@ -71,6 +50,68 @@ impl Grant {
             Grant::Log | Grant::Sandbox { .. } => {
                 matches!(path, "/files/browse" | "/files/read" | "/files/download" | "/slave(1)/api/v1")
             }
+        }
+    }
+}
+
+#[cfg(feature = "server")]
+mod signed {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+    use super::*;
+    use crate::authority::{Anchor, Authority, CertificateError};
+    use crate::token::InvalidToken;
+
+    /// No certificate starts like this, so a signature of the CA has one meaning.
+    const PREFIX: &str = "grant.";
+
+    #[derive(Serialize, Deserialize)]
+    struct Claims {
+        agent: String,
+        grant: Grant,
+        expires_at: u64,
+    }
+
+    impl Grant {
+        /// Issues a token for the agent whose common name is `agent`. It expires [`LIFETIME`] after the wall time `now`.
+        ///
+        /// # Errors
+        ///
+        /// `Crypto` if the OS provides no random numbers.
+        pub fn sign(self, authority: &Authority, agent: &str, now: Time) -> Result<String, CertificateError> {
+            let expires_at = (now + LIFETIME).as_secs_f64() as u64;
+            let claims = serde_json::json!(Claims { agent: agent.to_owned(), grant: self, expires_at });
+            let signed = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(claims.to_string()));
+            Ok(format!("{signed}.{}", URL_SAFE_NO_PAD.encode(authority.sign(signed.as_bytes())?)))
+        }
+
+        /// Verifies a token on the agent `agent`. Without `now`, its expiry time is ignored and omitted from the principal.
+        ///
+        /// # Errors
+        ///
+        /// `Forged` or `Expired`.
+        pub fn verify(
+            authority: &Anchor,
+            agent: &str,
+            token: &str,
+            now: Option<Time>,
+        ) -> Result<Principal, InvalidToken> {
+            let verified = || {
+                let (signed, signature) = token.rsplit_once('.')?;
+                let claims = URL_SAFE_NO_PAD.decode(signed.strip_prefix(PREFIX)?).ok()?;
+                let is_signed =
+                    authority.has_signed(signed.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).ok()?);
+                is_signed.then(|| serde_json::from_slice::<Claims>(&claims).ok())?
+            };
+            let Claims { grant, expires_at, .. } =
+                verified().filter(|it| it.agent == agent).ok_or(InvalidToken::Forged)?;
+            if now.is_some_and(|now| (expires_at as f64) < now.as_secs_f64()) {
+                return Err(InvalidToken::Expired);
+            }
+            let expiry = now.map(|_| (EXPIRY.to_owned(), expires_at.to_string()));
+            let claims = [(CLAIM.to_owned(), serde_json::json!(grant).to_string())].into_iter().chain(expiry);
+            Ok(Principal { name: None, claims: claims.collect() })
         }
     }
 }

@@ -7,6 +7,7 @@
 //! | [`AccountToken`], [`password`] | the credentials of the directory's accounts |
 //! | [`token`] | bearer tokens for users and executors |
 //! | [`peers`], [`grant`] | what a node's certificate allows, and narrow tokens for agents |
+//! | [`authority`], [`keyring`] | the CA and the cluster keys, and their rotation |
 //! | [`gate`] | the guard that checks each HTTP request |
 //! | [`session`] | web UI login sessions |
 //! | [`limits`] | per-principal rate limits |
@@ -43,6 +44,8 @@ pub mod fuzzing;
 #[cfg(feature = "server")]
 pub mod gate;
 pub mod grant;
+#[cfg(feature = "server")]
+pub mod keyring;
 pub mod limits;
 mod managed;
 #[cfg(feature = "server")]

@@ -1,23 +1,30 @@
 //! The identity of a daemon in a *managed* cluster, which `mesos init` creates.
 
 use crate::directory::SharedDirectory;
-use crate::token::Key;
+#[cfg(feature = "server")]
+use crate::keyring::{AgentKeys, DaemonKeys, Keyring};
 
 /// What a master or agent of a managed cluster knows about itself.
 #[derive(Clone, Debug)]
 pub struct Managed {
     /// The common name of the daemon's certificate: `master:ID` or `agent:ID`.
     pub name: String,
-    /// On a master, the cluster key, from which all other symmetric keys are derived. On an agent, its own
-    /// [`agent_key`](Self::agent_key).
-    pub key: Key,
+    /// The daemon's keys.
+    #[cfg(feature = "server")]
+    pub keys: DaemonKeys,
     /// The cluster's directory. Always empty on an agent.
     pub directory: SharedDirectory,
 }
 
+#[cfg(feature = "server")]
 impl Managed {
-    /// On a master, derives the key that it shares with the agent whose common name is `name`.
-    pub fn agent_key(&self, name: &str) -> Key {
-        self.key.for_purpose(&format!("node {name}"))
+    /// The keys of a master.
+    pub fn keyring(&self) -> Option<&Keyring> {
+        if let DaemonKeys::Master(keyring) = &self.keys { Some(keyring) } else { None }
+    }
+
+    /// The keys of an agent.
+    pub fn agent_keys(&self) -> Option<&AgentKeys> {
+        if let DaemonKeys::Agent(keys) = &self.keys { Some(keys) } else { None }
     }
 }

@@ -126,11 +126,11 @@ pub fn owns_agent_id(name: &str, id: &str) -> bool {
     id.starts_with(&agent_id_prefix(name))
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "server"))]
 pub(crate) mod tests {
     use super::*;
     use crate::directory::{Directory, SharedDirectory};
-    use crate::token::Key;
+    use crate::keyring::{AgentKeys, DaemonKeys, Keyring};
 
     const PEERS: [Option<&str>; 6] = [
         Some("master:2"),
@@ -147,7 +147,14 @@ pub(crate) mod tests {
             records.nodes.entry(name.to_owned()).or_default().revoked = true;
         }
         directory.set(records.into());
-        Managed { name: name.to_owned(), key: Key::new(name), directory }
+        static KEYRING: std::sync::LazyLock<Keyring> =
+            std::sync::LazyLock::new(|| Keyring::new(crate::keyring::tests::keys(), |_| Ok(())));
+        let keys = if is_master(Some(name)) {
+            DaemonKeys::Master(KEYRING.clone())
+        } else {
+            DaemonKeys::Agent(AgentKeys::new(name, KEYRING.get().authority.anchor().clone()))
+        };
+        Managed { name: name.to_owned(), keys, directory }
     }
 
     fn allowed(is_allowed: impl Fn(Option<&str>) -> bool) -> String {

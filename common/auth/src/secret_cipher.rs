@@ -7,48 +7,81 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use ring::error::Unspecified;
 use ring::rand::{SecureRandom, SystemRandom};
 
-use crate::Managed;
 use crate::directory::Directory;
 use crate::directory::secrets::{SecretError, SecretName};
+use crate::keyring::ClusterKeys;
 use crate::token::Key;
 
-impl Managed {
-    /// On a master, returns the key with which the members of `team` fingerprint the values that they store, in
-    /// hexadecimal. It decrypts nothing.
+/// The size of the secrets that one edit encrypts anew, which bounds its entry in the Raft log.
+const BATCH_BYTES: usize = 1 << 20;
+
+impl ClusterKeys {
+    /// Returns the key with which the members of `team` fingerprint the values that they store, in hexadecimal. It
+    /// decrypts nothing. It outlives rotations, because a changed fingerprint restarts a service.
     pub fn fingerprint_key(&self, team: &str) -> String {
-        let key = self.key.for_purpose("secret fingerprints").for_purpose(team);
+        let key = self.first.for_purpose("secret fingerprints").for_purpose(team);
         key.as_bytes().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// On a master, returns the ciphertext for the record of the secret `name`.
+    /// Returns the ciphertext for the record of the secret `name` in `directory`.
     ///
     /// # Errors
     ///
     /// `Encrypt` if the OS provides no random numbers.
-    pub fn encrypt_secret(&self, name: &SecretName, value: Vec<u8>) -> Result<Vec<u8>, SecretError> {
-        seal(&self.key, name.as_str(), value).map_err(|Unspecified| SecretError::Encrypt)
+    pub fn encrypt(
+        &self,
+        directory: &Directory,
+        name: &SecretName,
+        value: Vec<u8>,
+    ) -> Result<Vec<u8>, SecretError> {
+        seal(self.key(directory.key_generation), name.as_str(), value)
+            .map_err(|Unspecified| SecretError::Encrypt)
     }
 
-    /// On a master, returns the current value of a secret. The caller must have authorized its use.
+    /// Returns the value of a secret. The caller must have authorized its use.
     ///
     /// # Errors
     ///
-    /// `NotFound`, or `Decrypt` if the record was modified or comes from a cluster with another key.
-    pub fn decrypt_secret(&self, name: &SecretName) -> Result<Vec<u8>, SecretError> {
-        let directory = self.directory.get();
+    /// `NotFound`, or `Decrypt` if the record was modified or comes from a cluster with other keys.
+    pub fn decrypt(&self, directory: &Directory, name: &SecretName) -> Result<Vec<u8>, SecretError> {
         let record =
             directory.secrets.get(name.as_str()).ok_or_else(|| SecretError::NotFound(name.clone()))?;
-        open(&self.key, name.as_str(), &record.ciphertext)
-            .map_err(|Unspecified| SecretError::Decrypt(name.clone()))
+        self.open(name.as_str(), &record.ciphertext).ok_or_else(|| SecretError::Decrypt(name.clone()))
     }
-}
 
-impl Directory {
-    /// Returns false if there are secrets, and `key` decrypts none of them. One secret is enough, because a cluster
+    fn open(&self, name: &str, ciphertext: &[u8]) -> Option<Vec<u8>> {
+        self.newest_first().find_map(|key| open(key, name, ciphertext).ok())
+    }
+
+    /// Returns false if there are secrets, and these keys decrypt none of them. One secret is enough, because a cluster
     /// that has lost an earlier key may still have secrets from that time.
-    pub fn matches_cluster_key(&self, key: &Key) -> bool {
-        self.secrets.is_empty()
-            || self.secrets.iter().any(|(name, it)| open(key, name, &it.ciphertext).is_ok())
+    pub fn matches(&self, directory: &Directory) -> bool {
+        directory.secrets.is_empty()
+            || directory.secrets.iter().any(|(name, it)| self.open(name, &it.ciphertext).is_some())
+    }
+
+    /// Encrypts some more secrets with the newest key. When none is left, sets [`Directory::key_generation`].
+    ///
+    /// # Errors
+    ///
+    /// `Encrypt` if the OS provides no random numbers.
+    pub fn reencrypt_some(&self, directory: &mut Directory) -> Result<(), SecretError> {
+        let (newest, mut bytes) = (self.key(self.generation()), 0);
+        for (name, record) in &mut directory.secrets {
+            if open(newest, name, &record.ciphertext).is_ok() {
+                continue;
+            }
+            if bytes >= BATCH_BYTES {
+                return Ok(());
+            }
+            if let Some(value) = self.open(name, &record.ciphertext) {
+                record.ciphertext =
+                    seal(newest, name, value).map_err(|Unspecified| SecretError::Encrypt)?.into();
+                bytes += name.len() + record.ciphertext.len();
+            }
+        }
+        directory.key_generation = self.generation();
+        Ok(())
     }
 }
 
@@ -89,6 +122,31 @@ mod tests {
         assert!(open(&Key::new("other"), "eng/db", &sealed).is_err());
         for length in 0..sealed.len() {
             assert!(open(&key, "eng/db", &sealed[..length]).is_err(), "{length}");
+        }
+    }
+
+    #[test]
+    fn after_a_rotation_the_old_keys_decrypt_nothing_and_the_new_ones_decrypt_old_backups() {
+        let stolen = crate::keyring::tests::keys();
+        let keys = stolen.rotated(0, 0).unwrap();
+        let names: Vec<SecretName> = (0..40).map(|n| format!("eng/{n}").parse().unwrap()).collect();
+        let set = |directory: &mut Directory, name: &SecretName| {
+            let ciphertext = keys.encrypt(directory, name, vec![7; 64 << 10]).unwrap().into();
+            directory.secrets.entry(name.to_string()).or_default().ciphertext = ciphertext;
+        };
+        let mut directory = Directory::default();
+        names.iter().for_each(|name| set(&mut directory, name));
+        let backup = directory.clone();
+        assert!(stolen.matches(&backup), "a master that lacks the new key can still lead");
+        let mut n_edits = 0;
+        while directory.key_generation < keys.generation() {
+            keys.reencrypt_some(&mut directory).unwrap();
+            set(&mut directory, &names[0]);
+            n_edits += 1;
+        }
+        assert!(n_edits > 1 && !stolen.matches(&directory));
+        for version in [&directory, &backup] {
+            assert!(names.iter().all(|name| keys.decrypt(version, name).unwrap() == vec![7; 64 << 10]));
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
@@ -57,6 +58,22 @@ pub(super) struct TlsConfigs {
     /// `CertificateSubject::matches_address` does separately.
     pub(super) client: Arc<ClientConfig>,
     pub(super) own: Option<CertificateSubject>,
+    roots: Option<Arc<RootCertStore>>,
+    /// Closes the connections whose peers `roots` has verified. `None` on a node without a certificate, whose connections
+    /// give its peers no rights.
+    pub(super) is_distrusted: Option<Arc<AtomicBool>>,
+}
+
+impl TlsConfigs {
+    /// Takes over the connections of `old`, or closes them if one of its CAs is no longer trusted.
+    pub(super) fn replace(&mut self, old: &TlsConfigs) {
+        let (Some(before), Some(after)) = (&old.roots, &self.roots) else { return };
+        if before.roots.iter().all(|root| after.roots.contains(root)) {
+            self.is_distrusted.clone_from(&old.is_distrusted);
+        } else if let Some(is_distrusted) = &old.is_distrusted {
+            is_distrusted.store(true, Ordering::Relaxed);
+        }
+    }
 }
 
 impl Identity {
@@ -81,7 +98,13 @@ impl Tls {
         let provider = self.provider()?;
         let Some(identity) = &self.identity else {
             let client = self.client(provider, self.root_store()?, false)?;
-            return Ok(TlsConfigs { server: None, client: Arc::new(client), own: None });
+            return Ok(TlsConfigs {
+                server: None,
+                client: Arc::new(client),
+                own: None,
+                roots: None,
+                is_distrusted: None,
+            });
         };
         let chain = certificates(&identity.certificate)?;
         let own = chain.first().and_then(|own| CertificateSubject::of(own));
@@ -108,8 +131,14 @@ impl Tls {
         let server = server
             .with_single_cert(chain, identity.private_key()?)
             .map_err(|error| identity.unusable(error))?;
-        let client = self.client(provider, roots, false)?;
-        Ok(TlsConfigs { server: Some(Arc::new(server)), client: Arc::new(client), own })
+        let client = self.client(provider, roots.clone(), false)?;
+        Ok(TlsConfigs {
+            server: Some(Arc::new(server)),
+            client: Arc::new(client),
+            own,
+            roots,
+            is_distrusted: Some(Arc::default()),
+        })
     }
 
     /// Builds a rustls configuration for HTTP clients. If verification is enabled, it includes hostname

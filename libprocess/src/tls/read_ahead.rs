@@ -5,6 +5,8 @@
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BytesMut};
@@ -20,11 +22,22 @@ pub(crate) struct ReadAhead<S> {
     unread: BytesMut,
     /// Whether the last read was satisfied in full, so that more data is probably pending.
     is_busy: bool,
+    /// Set when the CA that vouched for the peer is no longer trusted. All I/O then fails.
+    pub(super) is_distrusted: Option<Arc<AtomicBool>>,
 }
 
 impl<S> ReadAhead<S> {
     pub(super) fn new(stream: S) -> ReadAhead<S> {
-        ReadAhead { stream, unread: BytesMut::new(), is_busy: false }
+        ReadAhead { stream, unread: BytesMut::new(), is_busy: false, is_distrusted: None }
+    }
+
+    fn check_trust(&self) -> io::Result<()> {
+        match &self.is_distrusted {
+            Some(flag) if flag.load(Ordering::Relaxed) => {
+                Err(io::Error::other("the peer's CA is no longer trusted"))
+            }
+            _ => Ok(()),
+        }
     }
 
     pub(crate) fn get_ref(&self) -> &S {
@@ -35,6 +48,7 @@ impl<S> ReadAhead<S> {
 impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        this.check_trust()?;
         if this.unread.is_empty() && std::mem::take(&mut this.is_busy) {
             let mut chunk = BytesMut::with_capacity(READ_BYTES);
             ready!(pin!(this.stream.read_buf(&mut chunk)).poll(cx))?;
@@ -55,6 +69,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.check_trust()?;
         Pin::new(&mut self.stream).poll_write(cx, buf)
     }
 
@@ -63,6 +78,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.check_trust()?;
         Pin::new(&mut self.stream).poll_write_vectored(cx, bufs)
     }
 

@@ -109,11 +109,16 @@ impl TlsContext {
         }
         let peer = stream.peer_addr()?;
         if first[0] == HANDSHAKE {
-            let server = self.loaded.read().server.clone();
+            let loaded = self.loaded.read().clone();
+            let server = loaded.server.clone();
             let acceptor =
                 TlsAcceptor::from(server.ok_or_else(|| io::Error::other(TlsError::MissingIdentity))?);
             return match acceptor.accept(ReadAhead::new(stream)).await {
-                Ok(stream) => Ok(Socket::Tls(Box::new(stream.into()))),
+                Ok(mut stream) => {
+                    let (socket, session) = stream.get_mut();
+                    socket.is_distrusted = session.peer_certificates().and(loaded.is_distrusted.clone());
+                    Ok(Socket::Tls(Box::new(stream.into())))
+                }
                 Err(error) => {
                     tracing::warn!(%peer, error = explain(&error), "TLS handshake with a client failed");
                     Err(error)
@@ -148,9 +153,11 @@ impl TlsContext {
 
     async fn handshake(&self, stream: TcpStream, to: Address) -> io::Result<Socket> {
         let within_machine = is_within_machine(&stream);
-        let connector = TlsConnector::from(self.loaded.read().client.clone());
+        let (loaded, mut stream) = (self.loaded.read().clone(), ReadAhead::new(stream));
+        stream.is_distrusted.clone_from(&loaded.is_distrusted);
+        let connector = TlsConnector::from(loaded.client.clone());
         let name = ServerName::IpAddress(to.ip().into());
-        let stream = match timeout(HANDSHAKE_TIMEOUT, connector.connect(name, ReadAhead::new(stream))).await {
+        let stream = match timeout(HANDSHAKE_TIMEOUT, connector.connect(name, stream)).await {
             Ok(connected) => Socket::Tls(Box::new(connected?.into())),
             Err(_) => return Err(io::ErrorKind::TimedOut.into()),
         };
@@ -193,7 +200,7 @@ impl TlsContext {
     }
 
     /// Reloads the files if they have changed. If the new files are invalid, the old certificates stay in
-    /// use.
+    /// use. If a CA was removed, connections to peers with certificates fail at their next read or write.
     fn reload_if_changed(&self) {
         let stamps = stamps(&self.settings);
         if *self.seen.lock() == stamps {
@@ -202,7 +209,8 @@ impl TlsContext {
         // Update even if loading fails, so that the error is logged only once.
         *self.seen.lock() = stamps;
         match self.settings.load() {
-            Ok(loaded) => {
+            Ok(mut loaded) => {
+                loaded.replace(&self.loaded.read());
                 *self.loaded.write() = Arc::new(loaded);
                 let certificate =
                     self.settings.identity.as_ref().map(|it| it.certificate.display().to_string());

@@ -103,8 +103,6 @@ pub(crate) struct MasterConfig {
     pub(crate) security: mesos_auth::AuthPolicy,
     /// Whether clients with an unverified sender address (Apache's protocol) may authenticate.
     pub(crate) trusts_apache_wire: bool,
-    /// The CA of a managed cluster.
-    pub(crate) authority: Option<Arc<mesos_auth::authority::Authority>>,
     /// The local files that clients may read.
     pub(crate) places: PathResolver,
     /// Maximum number of concurrent operator event subscribers.
@@ -318,6 +316,11 @@ impl Process for Master {
             RouteOptions { max_body: 16 << 10, ..issue },
             Self::issue_certificate,
         );
+        let keys = help("Sends the current keys to a master that has missed a rotation.").only(Method::POST);
+        ctx.route_with("/nodes/keys", RouteOptions { max_body: 4 << 10, ..keys }, Self::send_keys);
+        let rotation = both("The progress of the latest rotation of the keys; POST starts one.");
+        let rotation = RouteOptions { methods: vec![Method::GET, Method::POST], ..rotation };
+        ctx.route_with("/nodes/rotation", rotation, Self::rotation);
         ctx.route_with("/nodes", both("The nodes that have joined.").only(Method::GET), Self::nodes);
         ctx.route_with(
             "/nodes/remove",

@@ -45,7 +45,7 @@ impl SecretResolver {
             if secret.value.is_some() {
                 return Err(ResolveError::Ambiguous);
             }
-            let Some(managed) = managed else { continue };
+            let Some((managed, keyring)) = managed.zip(managed.and_then(Managed::keyring)) else { continue };
             let name = match &reference.key {
                 Some(key) => SecretName::for_role(&format!("{}/{key}", reference.name), role)?,
                 None => SecretName::for_role(&reference.name, role)?,
@@ -53,7 +53,7 @@ impl SecretResolver {
             if self.resolved_bytes >= RESOLVED_MIB_MAX << 20 {
                 return Err(ResolveError::TooLarge);
             }
-            let data = managed.decrypt_secret(&name)?;
+            let data = keyring.get().decrypt(&managed.directory.get(), &name)?;
             self.resolved_bytes += data.len();
             if usage == Usage::Variable && (data.contains(&0) || std::str::from_utf8(&data).is_err()) {
                 return Err(ResolveError::Binary(name));
@@ -69,18 +69,20 @@ mod tests {
     use mesos_api::json;
     use mesos_api::secrets::of_task;
     use mesos_api::v1::TaskInfo;
+    use mesos_auth::authority::Authority;
     use mesos_auth::directory::Directory;
     use mesos_auth::directory::secrets::SecretRecord;
-    use mesos_auth::token::Key;
+    use mesos_auth::keyring::{ClusterKeys, DaemonKeys, Keyring};
     use serde_json::json;
 
     use super::*;
 
     /// A master that stores `value` as `eng/db`.
     fn master_with(value: &[u8]) -> Managed {
-        let managed =
-            Managed { name: "master:1".into(), key: Key::new("key"), directory: Default::default() };
-        let ciphertext = managed.encrypt_secret(&name(), value.to_vec()).unwrap().into();
+        let keys = ClusterKeys::new(Authority::generate(0, std::time::Duration::ZERO).unwrap());
+        let ciphertext = keys.encrypt(&Directory::default(), &name(), value.to_vec()).unwrap().into();
+        let keys = DaemonKeys::Master(Keyring::new(keys, |_| Ok(())));
+        let managed = Managed { name: "master:1".into(), keys, directory: Default::default() };
         let secrets = [(name().to_string(), SecretRecord { ciphertext, ..Default::default() })].into();
         managed.directory.set(Directory { secrets, ..Directory::default() }.into());
         managed

@@ -53,10 +53,6 @@ pub struct SecurityFlags {
     /// {"limits":[{"principal":"ci","qps":20,"capacity":100}],"aggregate_default_qps":50}.
     #[arg(long, value_name = "JSON")]
     pub rate_limits: Option<String>,
-    /// The CA of a managed cluster.
-    #[arg(skip)]
-    #[serde(skip)]
-    pub authority: Option<Arc<mesos_auth::authority::Authority>>,
 }
 
 /// Builds the authorization check for the master's log, the only file it serves.

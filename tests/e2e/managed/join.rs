@@ -31,8 +31,8 @@ fn wait_for_agents(cluster: &ManagedCluster, n: usize) {
 
 /// Replaces a node's certificate with a certificate that expired in 2001.
 fn expire(cluster: &ManagedCluster, keys: &Path, role: NodeRole) {
-    let [ca, ca_key] = ["authority.crt", "authority.key"].map(|file| read(&cluster.master_keys, file));
-    let authority = Authority::new(ca, &ca_key, Duration::from_secs(60)).unwrap();
+    let bundle = read(&cluster.master_keys, "authority.key");
+    let authority = Authority::from_bundle(&bundle, Duration::from_secs(60)).unwrap();
     let csr =
         CertificateParams::default().serialize_request(&KeyPair::from_pem(&read(keys, "node.key")).unwrap());
     let key = NodeKey::from_csr(&csr.unwrap().pem().unwrap()).unwrap();
@@ -70,10 +70,7 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     assert_eq!(keys.metadata().unwrap().permissions().mode() & 0o777, 0o700);
     let work_dir = cluster.machine("a2").join("agent").metadata().unwrap();
     assert_eq!(work_dir.permissions().mode() & 0o777, 0o711, "a task must not be able to lock it");
-    assert!(!keys.join("authority.key").exists());
-    for other in [&cluster.master_keys, &cluster.agent_keys] {
-        assert_ne!(fs::read(keys.join("token.key")).unwrap(), fs::read(other.join("token.key")).unwrap());
-    }
+    assert!(!keys.join("authority.key").exists() && !keys.join("token.key").exists());
 
     admin.ok(&["nodes", "revoke", &token]);
     refused("a3", &[&token], "was revoked");
@@ -209,7 +206,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     restore(&keyless);
     // The machine's agent has kept its keys.
     fs::create_dir(keyless.join("agent-keys")).unwrap();
-    for file in ["authority.crt", "node.crt", "node.key", "token.key"] {
+    for file in ["authority.crt", "node.crt", "node.key"] {
         fs::copy(cluster.agent_keys.join(file), keyless.join("agent-keys").join(file)).unwrap();
     }
     let ports = ["port", "agent_port"].map(|flag| format!("--{flag}={}", free_port()));
@@ -221,7 +218,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     for file in ["authority.crt", "authority.key"] {
         fs::copy(cluster.master_keys.join(file), wrong_keys.join(file)).unwrap();
     }
-    fs::copy(cluster.agent_keys.join("token.key"), wrong_keys.join("token.key")).unwrap();
+    fs::write(wrong_keys.join("token.key"), [7; 32]).unwrap();
     let refused = init();
     assert!(refused.code == Some(6) && refused.stderr.contains("were not encrypted with"), "{refused:?}");
 

@@ -127,11 +127,14 @@ fn stolen_keys_make_no_user_framework_or_master() {
     ] {
         assert_eq!(request(&keys, port, method, path).status, 403, "{path}");
     }
-    let (key, now) = (Key::read(&keys.join("token.key")).unwrap(), thief.node.clock().wall_time());
+    let (key, now) = (Key::read(&keys.join("node.key")).unwrap(), thief.node.clock().wall_time());
+    let own_ca = mesos_auth::authority::Authority::generate(0, SOON).unwrap();
+    let local_agent = std::fs::read_to_string(cluster.agent_keys.join("node.crt")).unwrap();
+    let local_agent = mesos_auth::authority::NodeCertificate::parse(&local_agent).unwrap().name;
     for token in [
         key.account_token("admin", now + SOON),
         key.account_token("master:1", now + SOON),
-        Grant::Log.sign(&key, now),
+        Grant::Log.sign(&own_ca, &local_agent, now).unwrap(),
     ] {
         for port in [master, agent] {
             let response = cluster.request(port, "GET", "/files/read?path=/slave/log", Some(&token), "");

@@ -37,6 +37,9 @@ pub struct Directory {
     /// Encrypted secrets, by `TEAM/NAME`.
     #[prost(btree_map = "string, message", tag = "7")]
     pub secrets: BTreeMap<String, secrets::SecretRecord>,
+    /// The number of the cluster key that encrypts the secrets. Every master has that key.
+    #[prost(uint32, tag = "8")]
+    pub key_generation: u32,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -68,6 +71,7 @@ impl Directory {
         (put.nodes, remove.nodes) = diff(&self.nodes, &new.nodes);
         (put.join_tokens, remove.join_tokens) = diff(&self.join_tokens, &new.join_tokens);
         (put.secrets, remove.secrets) = diff(&self.secrets, &new.secrets);
+        put.key_generation = if new.key_generation > self.key_generation { new.key_generation } else { 0 };
         let empty = Directory::default();
         (put != empty || remove != empty).then_some(Patch { base: self.version, put, remove })
     }
@@ -82,6 +86,7 @@ impl Directory {
             return Err(StalePatch);
         }
         self.version += 1;
+        self.key_generation = self.key_generation.max(put.key_generation);
         patch(&mut self.accounts, &put.accounts, &remove.accounts);
         patch(&mut self.tokens, &put.tokens, &remove.tokens);
         patch(&mut self.teams, &put.teams, &remove.teams);

@@ -69,6 +69,9 @@ pub struct NodeRecord {
     /// When the last of the certificates that the leaders issued to it expires.
     #[prost(uint64, tag = "5")]
     pub expires_at: u64,
+    /// How many rotations of the keys preceded that certificate.
+    #[prost(uint32, tag = "6")]
+    pub key_generation: u32,
 }
 
 /// A token for `mesos join`.
@@ -159,12 +162,34 @@ pub enum NodeCredential {
 /// The response to a [`CertificateRequest`].
 #[derive(Serialize, Deserialize)]
 pub struct CertificateResponse {
-    /// The node's certificate, as PEM.
+    /// The node's certificate chain, as PEM.
     pub certificate: String,
-    /// For a joining node, its [`Managed::key`](crate::Managed::key).
-    pub token_key: Option<Vec<u8>>,
-    /// For a joining master, the CA's private key, as PEM.
-    pub authority_key: Option<String>,
+    /// The certificate of the CA that issued it, as PEM.
+    pub authority: String,
+    /// For a joining master, the masters' keys.
+    pub keys: Option<KeyFiles>,
+}
+
+/// The secret files that the masters share. The response to `POST /nodes/keys`.
+#[derive(Serialize, Deserialize)]
+pub struct KeyFiles {
+    /// The CA's private key, its certificate and its cross-certificates, as PEM.
+    pub authority_key: String,
+    /// The cluster keys, oldest first, with 32 bytes each.
+    pub token_key: Vec<u8>,
+}
+
+/// The response to `GET /nodes/rotation`.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RotationStatus {
+    /// How often the keys have been rotated.
+    pub generation: u32,
+    /// The fingerprint of the current CA.
+    pub fingerprint: String,
+    /// Whether every master has the current keys, and they encrypt every secret.
+    pub masters_are_done: bool,
+    /// The hostnames of the agents that still trust an earlier CA.
+    pub agents_left: Vec<String>,
 }
 
 /// Why a change to nodes or join tokens was refused.
@@ -194,6 +219,16 @@ pub enum NodeError {
     TooManyTokens,
     #[error("there are {NODES_MAX} nodes; remove some with `mesos nodes remove`")]
     TooManyNodes,
+    #[error(
+        "`mesos nodes` lists {listed} masters, but the Raft group has {members}. Each listed master would get the new keys, \
+         so first remove the others with `mesos nodes remove`"
+    )]
+    ExtraMasters { listed: usize, members: usize },
+    #[error(
+        "not every master answers with the current keys; start the masters that are down, or remove them with \
+         `mesos masters remove` and `mesos nodes remove`"
+    )]
+    KeysNotShared,
     #[error("there is no such node; `mesos nodes` lists them")]
     UnknownNode,
     #[error("there is no such join token; `mesos nodes tokens` lists them")]
@@ -300,6 +335,11 @@ impl Directory {
             .find(|it| it.hash.as_bytes().ct_eq(hash.as_bytes()).into())
             .ok_or(NodeError::InvalidToken)?;
         if token.role() == role { Ok(token) } else { Err(NodeError::WrongRole(role)) }
+    }
+
+    /// The masters that have not been removed.
+    pub fn masters(&self) -> impl Iterator<Item = (&String, &NodeRecord)> + Clone {
+        self.nodes.range("master:".to_owned().."master;".to_owned()).filter(|(_, node)| !node.revoked)
     }
 
     /// Checks that the agent `name` may renew a certificate that expires at `expires_at`. Returns its granted hosts.

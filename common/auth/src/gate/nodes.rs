@@ -32,13 +32,11 @@ pub(super) fn authenticate(own: &Managed, request: &RequestInfo<'_>) -> Result<O
     if unverified_subject(token).is_some_and(|name| NodeRole::of(&name).is_some()) {
         return Err(refusal("Nodes authenticate with certificates, not with tokens."));
     }
-    if is_master(Some(&own.name)) {
-        return Ok(None);
-    }
+    let Some(keys) = own.agent_keys() else { return Ok(None) };
     // A master that relays a request checks the client for as long as the request lasts. Ignoring the expiry time
     // keeps logs readable on an agent whose clock is wrong.
     let now = (!is_master(request.certificate)).then_some(request.wall_time);
-    match Grant::verify(&own.key, token, now) {
+    match Grant::verify(&keys.authority(), &own.name, token, now) {
         Ok(client) if Grant::of(Some(&client)).is_some_and(|it| it.covers_route(request.path)) => {
             Ok(Some(client))
         }
@@ -55,6 +53,7 @@ mod tests {
 
     use super::*;
     use crate::grant::LIFETIME;
+    use crate::keyring::ClusterKeys;
     use crate::peers::tests::node;
 
     fn is_accepted(by: &str, certificate: Option<&str>, token: Option<&str>, path: &str, now: Time) -> bool {
@@ -89,7 +88,10 @@ mod tests {
     #[test]
     fn a_grant_is_for_one_agent_and_purpose_and_expires() {
         let (now, later) = (Time::EPOCH, Time::EPOCH + LIFETIME * 2);
-        let token = Grant::Log.sign(&node("agent:1").key, now);
+        let sign = |keys: &ClusterKeys| Grant::Log.sign(&keys.authority, "agent:1", now).unwrap();
+        let of_other_ca = sign(&crate::keyring::tests::keys());
+        assert!(!is_accepted("agent:1", None, Some(&of_other_ca), "/files/read", now));
+        let token = sign(&node("master:1").keyring().unwrap().get());
         let token = Some(token.as_str());
         assert!(is_accepted("agent:1", None, token, "/files/read", now));
         assert!(!is_accepted("agent:2", None, token, "/files/read", now));

@@ -25,7 +25,10 @@ impl Cluster {
         }
         self.rescind_offers_of_agent(&id);
         self.push(Effect::ObserveConnection { agent_id: id.clone(), pid: None });
-        self.lose_non_checkpointing_tasks(&id);
+        // A rotation of the keys closes every link. If the agent has exited, it reports the losses when it reregisters.
+        if self.config.managed.is_none() {
+            self.lose_non_checkpointing_tasks(&id);
+        }
         let then = Timeout::AgentReregistration { id, connection };
         self.push(Effect::Delay { after: self.config.agent_reregister_timeout, then });
     }

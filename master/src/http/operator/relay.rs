@@ -326,8 +326,8 @@ impl Master {
     /// Signs a grant for an agent of a managed cluster.
     fn sign(&self, grant: Option<Grant>, agent: &Agent, ctx: &Context<Self>) -> Option<AgentToken> {
         let node = self.cluster.node_of(&agent.pid)?;
-        let key = self.setup.security.managed.as_ref()?.agent_key(node);
-        Some(AgentToken { node: node.to_owned(), token: grant?.sign(&key, ctx.wall_time()) })
+        let token = grant?.sign(&self.keyring()?.get().authority, node, ctx.wall_time()).ok()?;
+        Some(AgentToken { node: node.to_owned(), token })
     }
 
     /// The user of an active task's executor, and the task's role.

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use libprocess::http::{Answer, Request, Response, StatusCode};
 use libprocess::{Context, Future, Promise, quoted};
 use mesos_auth::Managed;
-use mesos_auth::authority::{Authority, CertificateError, NodeKey};
+use mesos_auth::authority::{CertificateError, NodeKey};
 use mesos_auth::directory::nodes::{
     CertificateRequest, CertificateResponse, NodeCredential, NodeError, NodeRecord, NodeRole, is_host,
 };
+use mesos_auth::keyring::ClusterKeys;
 use serde_json::json;
 
 use super::nodes::{not_managed, status_of};
@@ -53,7 +54,7 @@ struct Applicant {
 /// What one request needs to be processed off the master's thread.
 #[derive(Clone)]
 struct Issuance {
-    authority: Arc<Authority>,
+    keys: Arc<ClusterKeys>,
     managed: Managed,
     peer: IpAddr,
     /// Seconds since the Unix epoch.
@@ -69,8 +70,12 @@ impl Issuance {
                 (*role, directory.join_token(secret, *role, self.now)?.hosts.clone())
             }
             NodeCredential::Certificate(pem) => {
-                let old = self.authority.verify_agent(pem, &key)?;
-                (NodeRole::Agent, directory.check_renewal(&old.name, old.expires_at, self.now)?.to_vec())
+                // The request proves the key, and the name follows from the key. So a listed agent needs no more, and its
+                // certificate may be from an earlier CA.
+                let name = key.name(NodeRole::Agent);
+                let old = self.keys.authority.anchor().verify(pem).filter(|old| old.name == name);
+                let expires_at = old.map_or(0, |old| old.expires_at);
+                (NodeRole::Agent, directory.check_renewal(&name, expires_at, self.now)?.to_vec())
             }
         };
         if !is_host(&request.hostname) {
@@ -82,30 +87,28 @@ impl Issuance {
     /// Blocks on DNS.
     fn sign(&self, applicant: Applicant) -> Result<(NodeRecord, CertificateResponse), RequestError> {
         let Applicant { request, key, role, granted_hosts } = applicant;
-        let (hosts, token_key) = match role {
+        let hosts = match role {
             // A master gets the CA's key, so there is no point in verifying its names.
-            NodeRole::Master => (vec![request.address.to_string()], self.managed.key.clone()),
+            NodeRole::Master => vec![request.address.to_string()],
             NodeRole::Agent => {
                 let resolved = (request.hostname.as_str(), 0).to_socket_addrs().into_iter().flatten();
                 let ips: Vec<_> = resolved.map(|address| address.ip()).collect();
-                (
-                    request.verified_hosts(self.peer, &ips, &granted_hosts)?,
-                    self.managed.agent_key(&key.name(role)),
-                )
+                request.verified_hosts(self.peer, &ips, &granted_hosts)?
             }
         };
-        let is_joining = matches!(request.credential, NodeCredential::JoinToken(..));
+        let authority = &self.keys.authority;
         let response = CertificateResponse {
-            certificate: self.authority.issue(&key, role, &hosts, self.now)?,
-            token_key: is_joining.then(|| token_key.as_bytes().to_vec()),
-            authority_key: (role == NodeRole::Master).then(|| self.authority.private_key()),
+            certificate: authority.issue(&key, role, &hosts, self.now)?,
+            authority: authority.anchor().pem().to_owned(),
+            keys: (role == NodeRole::Master).then(|| self.keys.files()),
         };
         let record = NodeRecord {
             revoked: false,
             hostname: request.hostname,
             address: request.address.to_string(),
             granted_hosts,
-            expires_at: self.authority.expiry(self.now),
+            expires_at: authority.expiry(self.now),
+            key_generation: self.keys.generation(),
         };
         Ok((record, response))
     }
@@ -114,10 +117,8 @@ impl Issuance {
 impl Master {
     /// `GET /authority`: the CA certificate, as PEM. Standbys serve it too.
     pub(crate) fn authority(&mut self, _: Request, _: &mut Context<Self>) -> Response {
-        self.setup
-            .authority
-            .as_ref()
-            .map_or_else(not_managed, |ca| Response::text(StatusCode::OK, ca.certificate()))
+        self.keyring()
+            .map_or_else(not_managed, |it| Response::text(StatusCode::OK, it.get().authority.anchor().pem()))
     }
 
     /// `POST /nodes/certificate`. Idempotent. The node is in the registry before it gets its certificate, so that
@@ -126,13 +127,12 @@ impl Master {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let (Some(authority), Some(managed)) =
-            (self.setup.authority.clone(), self.setup.security.managed.clone())
-        else {
+        let (Some(keyring), Some(managed)) = (self.keyring(), self.setup.security.managed.clone()) else {
             return not_managed().into();
         };
         let peer = request.peer.unwrap_or(ctx.address()).ip().to_canonical();
-        let issuance = Issuance { authority, managed, peer, now: ctx.wall_time().as_secs_f64() as u64 };
+        let issuance =
+            Issuance { keys: keyring.get(), managed, peer, now: ctx.wall_time().as_secs_f64() as u64 };
         let (promise, response) = Promise::new();
         let authenticated =
             ctx.blocking(move || issuance.authenticate(&request.body).map(|it| (issuance, it)));

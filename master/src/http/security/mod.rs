@@ -7,3 +7,4 @@ mod teams;
 
 mod certificates;
 mod nodes;
+mod rotation;

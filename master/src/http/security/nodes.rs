@@ -24,7 +24,10 @@ pub(super) fn status_of(error: &NodeError) -> StatusCode {
         | NodeError::Removed
         | NodeError::UnverifiedAddress { .. } => StatusCode::FORBIDDEN,
         NodeError::InvalidHosts | NodeError::InvalidLifetime => StatusCode::BAD_REQUEST,
-        NodeError::TooManyTokens | NodeError::TooManyNodes => StatusCode::CONFLICT,
+        NodeError::TooManyTokens | NodeError::TooManyNodes | NodeError::ExtraMasters { .. } => {
+            StatusCode::CONFLICT
+        }
+        NodeError::KeysNotShared => StatusCode::SERVICE_UNAVAILABLE,
         NodeError::UnknownNode | NodeError::UnknownToken => StatusCode::NOT_FOUND,
     }
 }
@@ -64,12 +67,7 @@ impl Master {
 
     /// Returns whether the node `name` is a master of the Raft group. The group knows its members only by address.
     fn may_be_member(&self, name: &str, directory: &Directory) -> bool {
-        let masters = || {
-            directory
-                .nodes
-                .iter()
-                .filter(|(name, it)| !it.revoked && NodeRole::of(name) == Some(NodeRole::Master))
-        };
+        let masters = || directory.masters();
         let Some((_, node)) = masters().find(|(other, _)| *other == name) else { return false };
         let members =
             self.leadership.iter().flat_map(|it| &it.masters).filter_map(|it| it.parse::<HostPort>().ok());
@@ -125,7 +123,7 @@ impl Master {
     }
 
     /// Calls `handle` on the leader of a managed cluster, if the client is a cluster admin.
-    fn for_node_admin(
+    pub(super) fn for_node_admin(
         &mut self,
         request: &Request,
         ctx: &mut Context<Self>,

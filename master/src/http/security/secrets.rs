@@ -2,9 +2,9 @@
 
 use libprocess::Context;
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
-use mesos_auth::Managed;
 use mesos_auth::directory::secrets::{CLUSTER_OWNER, SecretError, SecretName, SecretRecord, SetSecret};
 use mesos_auth::directory::teams::Level;
+use mesos_auth::keyring::Keyring;
 use serde_json::json;
 
 use crate::actor::Master;
@@ -12,16 +12,16 @@ use crate::actor::directory::EditError;
 
 impl Master {
     /// `GET /secrets` lists the secrets of the client's teams. `POST /secrets/TEAM/NAME` sets a secret, and
-    /// `DELETE` removes it. `GET /secrets?fingerprint_key=TEAM` returns [`Managed::fingerprint_key`].
+    /// `DELETE` removes it. `GET /secrets?fingerprint_key=TEAM` returns that team's key for fingerprints.
     pub(crate) fn secrets(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
         }
-        let Some(managed) = self.setup.security.managed.clone() else {
+        let (Some(managed), Some(keyring)) = (self.setup.security.managed.clone(), self.keyring()) else {
             return EditError::NotManaged.response(status).into();
         };
         if request.method != Method::GET {
-            let changed = self.change_secret(&managed, &request, ctx);
+            let changed = self.change_secret(keyring, &request, ctx);
             return changed.unwrap_or_else(|error| EditError::Rejected(error).response(status).into());
         }
         if !request.rest.is_empty() {
@@ -35,7 +35,7 @@ impl Master {
             if !permissions.has_level(team, Level::Member) {
                 return members_only(team).into();
             }
-            return request.json(json!(managed.fingerprint_key(team)).to_string()).into();
+            return request.json(json!(keyring.get().fingerprint_key(team)).to_string()).into();
         }
         let rows = ctx.blocking(move || {
             let rows = managed.directory.get().secret_rows(|team| permissions.has_level(team, Level::Viewer));
@@ -46,7 +46,7 @@ impl Master {
 
     fn change_secret(
         &mut self,
-        managed: &Managed,
+        keyring: Keyring,
         request: &Request,
         ctx: &mut Context<Self>,
     ) -> Result<Answer, SecretError> {
@@ -58,12 +58,14 @@ impl Master {
         let edited = if request.method == Method::DELETE {
             self.edit_directory(ctx, move |directory| directory.remove_secret(name))
         } else {
-            let record = SecretRecord {
-                ciphertext: managed.encrypt_secret(&name, SetSecret::parse(&request.body)?)?.into(),
-                updated_at: ctx.wall_time().as_secs_f64() as u64,
-                updated_by: permissions.name().unwrap_or_default().to_owned(),
-            };
-            self.edit_directory(ctx, move |directory| directory.set_secret(name, record))
+            let (value, updated_at) =
+                (SetSecret::parse(&request.body)?, ctx.wall_time().as_secs_f64() as u64);
+            let updated_by = permissions.name().unwrap_or_default().to_owned();
+            // Inside the edit, so that no secret gets a key that an earlier edit in the queue retires.
+            self.edit_directory(ctx, move |directory| {
+                let ciphertext = keyring.get().encrypt(directory, &name, value)?.into();
+                directory.set_secret(name, SecretRecord { ciphertext, updated_at, updated_by })
+            })
         };
         let response = edited.map(|edited| match edited {
             Ok(()) => Response::new(StatusCode::OK),

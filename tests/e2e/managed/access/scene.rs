@@ -80,7 +80,7 @@ impl Scene {
         ]);
         let mut scene = Scene { cluster, clients, variables: Vec::new() };
         let [_, framework, task, container] = scene.run_app(Client::Admin, "/other");
-        let key = Key::read(&scene.cluster.agent_keys.join("token.key")).unwrap().for_purpose("executors");
+        let key = Key::read(&scene.cluster.agent_keys.join("node.key")).unwrap().for_purpose("executors");
         let token = key.of_executor(&framework, &task, &container);
         scene.clients.insert(Client::Task, nobody.with_authorization(format!("Bearer {token}")));
         scene

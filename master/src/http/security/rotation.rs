@@ -1,0 +1,118 @@
+//! `/nodes/rotation` and `/nodes/keys`: the master's part in a rotation of the keys. [`mesos_auth::keyring`] has the rules.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use libprocess::http::{Answer, Method, Request, Response, StatusCode};
+use libprocess::{Context, Future, Promise};
+use mesos_auth::authority::NodeKey;
+use mesos_auth::directory::Directory;
+use mesos_auth::directory::nodes::{NodeError, NodeRole, RotationStatus};
+use mesos_auth::gate::ACCOUNT_HEADER;
+use mesos_auth::keyring::{ClusterKeys, Keyring};
+
+use super::accounts::json;
+use super::nodes::{not_managed, status_of};
+use crate::actor::Master;
+
+/// The pause between two batches of secrets.
+const REENCRYPT_INTERVAL: Duration = Duration::from_millis(500);
+
+impl Master {
+    /// Returns `None` if the cluster is not managed.
+    pub(crate) fn keyring(&self) -> Option<Keyring> {
+        self.setup.security.managed.as_ref()?.keyring().cloned()
+    }
+
+    /// `GET /nodes/rotation` returns a [`RotationStatus`]. `POST` first rotates the keys.
+    pub(crate) fn rotation(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        let Some(keyring) = self.keyring() else { return not_managed().into() };
+        self.for_node_admin(&request, ctx, |master, directory, ctx| match request.method {
+            Method::POST => master.rotate(keyring, directory, ctx).into(),
+            _ => ctx.blocking(move || json(&status(&keyring.get(), &directory))).into(),
+        })
+    }
+
+    fn rotate(
+        &mut self,
+        keyring: Keyring,
+        before: Arc<Directory>,
+        ctx: &mut Context<Self>,
+    ) -> Future<Response> {
+        let (members, shared) = (self.leadership.as_ref().map_or(1, |it| it.masters.len()), keyring.shared());
+        let checked = self.edit_directory(ctx, move |directory| {
+            let listed = directory.masters().count();
+            if listed > members {
+                return Err(NodeError::ExtraMasters { listed, members });
+            }
+            // A thief could join with one, and get the new keys.
+            directory.join_tokens.clear();
+            shared.ok_or(NodeError::KeysNotShared)
+        });
+        let (promise, response) = Promise::new();
+        ctx.then(checked, move |_, checked, ctx| {
+            let old = match checked {
+                Ok(Ok(old)) => old,
+                Ok(Err(error)) => return promise.set(error.response(status_of)),
+                Err(_) => return,
+            };
+            let now = ctx.wall_time().as_secs_f64() as u64;
+            promise.follow(ctx.blocking(move || {
+                match old.rotated(before.key_generation, now).and_then(|new| keyring.advance(new)) {
+                    Ok(()) => json(&status(&keyring.get(), &before)),
+                    Err(error) => Response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+                }
+            }));
+        });
+        response
+    }
+
+    /// `POST /nodes/keys`, whose body is a certificate signing request. A certificate would not do, because the thief of
+    /// the old CA can forge any. Standbys serve it too.
+    pub(crate) fn send_keys(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        let (Some(keyring), Some(managed)) = (self.keyring(), self.setup.security.managed.clone()) else {
+            return not_managed().into();
+        };
+        let respond = move || {
+            let (keys, directory) = (keyring.get(), managed.directory.get());
+            let key = NodeKey::from_csr(&String::from_utf8_lossy(&request.body)).ok();
+            let name =
+                key.filter(|it| it.is_for(keys.authority.anchor())).map(|it| it.name(NodeRole::Master));
+            // A copy of a master's disk has its key too, so the keys are on offer only while a master may lack them.
+            let is_needed = directory.key_generation < keys.generation() && directory.masters().count() > 1;
+            match name.filter(|name| is_needed && directory.masters().any(|(listed, _)| listed == name)) {
+                Some(name) => json(&keys.files()).header(ACCOUNT_HEADER, &name),
+                None => Response::text(
+                    StatusCode::FORBIDDEN,
+                    "only a master that `mesos nodes` lists gets the keys, during a rotation",
+                ),
+            }
+        };
+        ctx.blocking(respond).into()
+    }
+
+    /// On the leader, moves the secrets to the newest cluster key once every master has it.
+    pub(crate) fn reencrypt_secrets(&mut self, ctx: &mut Context<Self>) {
+        let (Some(keyring), Some(managed)) = (self.keyring(), &self.setup.security.managed) else { return };
+        match keyring.shared().filter(|keys| keys.generation() > managed.directory.get().key_generation) {
+            None => drop(ctx.delay(REENCRYPT_INTERVAL, Self::reencrypt_secrets)),
+            Some(keys) => {
+                let edited = self.edit_directory(ctx, move |directory| keys.reencrypt_some(directory));
+                // The next round retries a failed edit.
+                ctx.then(edited, |_, _, ctx| drop(ctx.delay(REENCRYPT_INTERVAL, Self::reencrypt_secrets)));
+            }
+        }
+    }
+}
+
+fn status(keys: &ClusterKeys, directory: &Directory) -> RotationStatus {
+    let generation = keys.generation();
+    let agents = directory.nodes.iter().filter(|(name, _)| NodeRole::of(name) == Some(NodeRole::Agent));
+    let left = agents.filter(|(_, node)| !node.revoked && node.key_generation < generation);
+    RotationStatus {
+        generation,
+        fingerprint: keys.authority.anchor().fingerprint().to_owned(),
+        masters_are_done: directory.key_generation >= generation,
+        agents_left: left.map(|(_, node)| node.hostname.clone()).collect(),
+    }
+}
