@@ -47,7 +47,7 @@ pub(crate) fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
         return Err(CommandError::Usage(why.to_owned()).into());
     }
     if !flags.name.contains('/')
-        && let Some(team) = tenancy::only_team(&flags.go.change.client()?)?
+        && let Some(team) = tenancy::default_team(&flags.go.change.client()?)?
     {
         app.insert("id".to_owned(), json!(format!("/{team}/{}", flags.name)));
     }

@@ -18,6 +18,7 @@ static TEAMS: List<TeamRow> = List {
     name_fields: &["name"],
     columns: &[
         column("TEAM", |team| team.name.clone()),
+        column("DEFAULT", |team| if team.is_default { "*" } else { "" }.to_owned()),
         column("MEMBERS", |team| team.members.len().to_string()),
         column("USERS", |team| joined(&team.users)),
         column("PRIVILEGES", |team| joined(&team.privileges)),
@@ -29,6 +30,7 @@ static TEAMS: List<TeamRow> = List {
 #[command(after_help = "Examples:
   mesos teams add eng                        owns the role eng, the apps /eng/… and the jobs eng.…
   mesos teams set-member eng alice
+  mesos teams use eng                        as alice: my apps and jobs go to eng
   mesos teams set-member eng bob --level=viewer
   mesos teams allow eng host-path=/data      let the team's tasks mount /data
   mesos teams allow eng user=postgres        let the team's tasks run as postgres")]
@@ -57,6 +59,16 @@ enum TeamsCommand {
         team: String,
         #[command(flatten)]
         read: ReadFlags,
+    },
+    /// Choose the team that gets your apps, stacks and jobs if a command names none. Nobody else can change it.
+    Use {
+        #[arg(required_unless_present = "none")]
+        team: Option<String>,
+        /// Choose no team. A cluster admin then works outside teams.
+        #[arg(long = "none", conflicts_with = "team", default_value_t = false, action = clap::ArgAction::Set)]
+        none: bool,
+        #[command(flatten)]
+        cluster: ClusterFlags,
     },
     /// Create a team.
     Add {
@@ -111,7 +123,7 @@ enum TeamsCommand {
 /// Reminds an admin who has taken away an account's access that its workloads belong to the team.
 pub(super) fn mention_workloads(account: &str) {
     eprintln!(
-        "note: any apps and jobs that {account} has submitted still run, also those that have not started, and get the team's current secrets"
+        "note: the batch jobs of {account} are cancelled. Apps and scheduled jobs belong to the team, and keep running with its current secrets"
     );
 }
 
@@ -119,6 +131,13 @@ pub(crate) fn run(flags: TeamsFlags) -> anyhow::Result<ExitCode> {
     match flags.command.unwrap_or(TeamsCommand::List(flags.read)) {
         TeamsCommand::List(read) => print_all(&TEAMS, &teams(&read.cluster.client()?)?, &read.form),
         TeamsCommand::Show { team, read } => show(find(&read.cluster.client()?, &team)?, &read.form),
+        TeamsCommand::Use { team, cluster, .. } => {
+            cluster.client()?.request("POST", "/team", &team)?;
+            match team {
+                Some(team) => outln!("Your work goes to team {team}."),
+                None => outln!("You have no default team."),
+            }
+        }
         TeamsCommand::Add { team, users, flags } => {
             apply(&team, &TeamChange::Add { users }, &flags, "will be created")?;
             let user = find(&flags.client()?, &team)?.users.into_iter().next().unwrap_or_default();

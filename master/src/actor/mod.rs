@@ -245,6 +245,9 @@ impl Process for Master {
         let teams =
             RouteOptions { max_body: 8 << 10, ..both("The client's teams; POST /teams/NAME changes one.") };
         ctx.route_with("/teams", teams, Self::teams);
+        let team = both("The client's default team; POST sets it.");
+        let team = RouteOptions { methods: vec![Method::GET, Method::POST], max_body: 1 << 10, ..team };
+        ctx.route_with("/team", team, Self::default_team);
         let features = shown("How many agents lack each isolation feature.").only(Method::GET);
         ctx.route_with("/features", features, Self::features);
         let schedule = both("The maintenance schedule; POST replaces it.");

@@ -34,11 +34,11 @@ export function useService(path, query) {
 /** Whether the user can change any app or job. A viewer cannot. */
 export const useCanDeploy = () => usePermissions()('run_tasks')
 
-/** A team for which the user may deploy, and whose name IDs must start with. Only clusters with TLS have teams. */
+/** The user's default team, whose name IDs must start with. Only clusters with TLS have teams. */
 export function useTeam() {
   const principal = useConnection().account?.principal
   const teams = useDocument(principal && location.protocol === 'https:' && '/teams')
-  return teams?.find?.(({ members }) => ['member', 'admin'].includes(members?.[principal]))?.name
+  return teams?.find?.(team => team.is_default)?.name
 }
 
 export const isPod = service => 'containers' in service

@@ -66,7 +66,13 @@ pub(super) fn translate(
     let client = go.change.client()?;
     let parent = match parent {
         Some(parent) => parent.to_owned(),
-        None => tenancy::only_team(&client)?.unwrap_or_default(),
+        None => match tenancy::default_team(&client)? {
+            Some(team) => team,
+            None if flags.stack.is_none() => {
+                check_outside_teams(&client, project.name()).map(|()| String::new())?
+            }
+            None => String::new(),
+        },
     };
     let path = format!("{parent}/{}", project.name());
     let path = path.trim_start_matches('/');
@@ -113,6 +119,19 @@ fn features(client: &Client, mut n_retries: usize) -> anyhow::Result<ClusterFeat
         }
         std::thread::sleep(AGENT_RETRY_INTERVAL);
     }
+}
+
+/// The name of a directory, or a name in a downloaded file, must not hand a stack to a team.
+fn check_outside_teams(client: &Client, name: &str) -> anyhow::Result<()> {
+    if tenancy::is_signed_in()
+        && tenancy::teams(client)?.is_some_and(|all| all.iter().any(|it| it.name == name))
+    {
+        let why = format!(
+            "the stack `{name}` would belong to the team of that name; pass --stack={name} if it should, or another name"
+        );
+        return Err(CommandError::Usage(why).into());
+    }
+    Ok(())
 }
 
 /// `path` is the stack's group, without the leading slash.

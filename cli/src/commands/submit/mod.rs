@@ -224,7 +224,7 @@ fn submit(
     mut submission: Submission,
     results: &Results,
 ) -> anyhow::Result<JobView> {
-    submission.spec.role = flags.tenancy.role_of_job(&queue.master)?;
+    submission.spec.role = flags.tenancy.role_of_job();
     for word in &flags.after {
         if let Some(dependency) = dependency(queue, word)? {
             warn_of_incomplete_journal(queue, word);

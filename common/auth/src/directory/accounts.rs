@@ -31,6 +31,9 @@ pub struct AccountRecord {
     /// How often the account's level in a team was lowered. A change closes the account's open streams.
     #[prost(uint64, tag = "3")]
     pub demotions: u64,
+    /// See [`Directory::default_team`].
+    #[prost(string, optional, tag = "4")]
+    pub default_team: Option<String>,
 }
 
 impl std::fmt::Debug for AccountRecord {
@@ -179,6 +182,10 @@ pub enum AccountError {
     NoAccount(String),
     #[error("there is no team `{}`; create it with `mesos teams add`", quoted(.0))]
     NoTeam(String),
+    #[error("you are not a member of the team `{}`; choose one of `mesos teams` with `mesos teams use TEAM`", quoted(.0))]
+    NotMember(String),
+    #[error("you have not chosen the team that gets your work; run `mesos teams use TEAM` with one of: {}", .0.join(", "))]
+    NoDefaultTeam(Vec<String>),
     #[error("there is no token with this ID; see `mesos accounts tokens`")]
     NoToken,
     #[error("`{0}` is the only cluster admin; first add another one with `mesos accounts add NAME --admin`")]
@@ -221,7 +228,7 @@ pub fn check_name(name: &str) -> Result<(), AccountError> {
 }
 
 impl Directory {
-    /// Adds an account and makes it a member of `teams`.
+    /// Adds an account and makes it a member of `teams`. If it may work in exactly one, that is its default team.
     ///
     /// # Errors
     ///
@@ -249,8 +256,45 @@ impl Directory {
                 None => team.members.remove(name),
             };
         }
-        self.accounts.insert(name.to_owned(), record);
+        let working = teams.iter().filter(|(_, level)| **level >= Level::Member);
+        let default_team = working.clone().next().filter(|_| working.count() == 1).map(|(team, _)| team.clone());
+        self.accounts.insert(name.to_owned(), AccountRecord { default_team, ..record });
         Ok(())
+    }
+
+    /// Returns the team that gets the work of `account` if a command names none. `None` is outside teams.
+    ///
+    /// It never follows from the account's memberships, because the admin of any team can add to those.
+    ///
+    /// # Errors
+    ///
+    /// `NotMember` if the account has lost its default team. `NoDefaultTeam` if it has teams but has chosen none.
+    pub fn default_team(&self, account: &str) -> Result<Option<&str>, AccountError> {
+        if let Some(team) = self.accounts.get(account).and_then(|it| it.default_team.as_deref()) {
+            return self.check_member(account, team).map(|()| Some(team));
+        }
+        let teams = self.teams.keys().filter(|team| self.check_member(account, team).is_ok());
+        match Vec::from_iter(teams.cloned()) {
+            teams if teams.is_empty() || self.is_cluster_admin(account) => Ok(None),
+            teams => Err(AccountError::NoDefaultTeam(teams)),
+        }
+    }
+
+    /// Sets the [default team](Self::default_team). Only the account itself may ask for that.
+    ///
+    /// # Errors
+    ///
+    /// `NoAccount` or `NotMember`.
+    pub fn set_default_team(&mut self, account: &str, team: Option<String>) -> Result<(), AccountError> {
+        team.iter().try_for_each(|team| self.check_member(account, team))?;
+        self.account_mut(account)?.default_team = team;
+        Ok(())
+    }
+
+    fn check_member(&self, account: &str, team: &str) -> Result<(), AccountError> {
+        let is_member = self.level(account, team) >= Some(Level::Member)
+            || self.is_cluster_admin(account) && self.teams.contains_key(team);
+        if is_member { Ok(()) } else { Err(AccountError::NotMember(team.to_owned())) }
     }
 
     /// Removes an account with its tokens and memberships.
@@ -430,5 +474,30 @@ mod tests {
             new.count_demotions(&directory());
             assert_eq!(new.accounts["alice"].demotions, demotions, "{level:?}");
         }
+    }
+
+    #[test]
+    fn only_the_account_itself_changes_its_default_team() {
+        use crate::directory::teams::TeamChange;
+        let mut directory = Directory::default();
+        for team in ["eng", "ops"] {
+            directory.change_team(team, &TeamChange::Add { users: Vec::new() }).unwrap();
+        }
+        for (name, admin, team) in [("admin", true, None), ("bob", false, Some("ops")), ("new", false, None)] {
+            let teams = team.map(|it| (it.to_owned(), Level::Member)).into_iter().collect();
+            directory.add_account(name, AccountRecord { admin, ..Default::default() }, &teams).unwrap();
+            let capture = TeamChange::SetMember { account: name.to_owned(), level: Level::Member };
+            directory.change_team("eng", &capture).unwrap();
+        }
+        assert_eq!(directory.default_team("admin"), Ok(None));
+        assert_eq!(directory.default_team("bob"), Ok(Some("ops")));
+        assert_eq!(directory.default_team("new"), Err(AccountError::NoDefaultTeam(vec!["eng".to_owned()])));
+        directory.change_team("ops", &TeamChange::RemoveMember { account: "bob".to_owned() }).unwrap();
+        assert_eq!(directory.default_team("bob"), Err(AccountError::NotMember("ops".to_owned())));
+        assert!(directory.set_default_team("new", Some("ops".to_owned())).is_err());
+        directory.set_default_team("bob", Some("eng".to_owned())).unwrap();
+        assert_eq!(directory.default_team("bob"), Ok(Some("eng")));
+        directory.change_team("eng", &TeamChange::Remove).unwrap();
+        assert_eq!(directory.accounts["bob"].default_team, None, "a later team of that name is another team");
     }
 }

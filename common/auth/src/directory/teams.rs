@@ -59,6 +59,8 @@ pub struct TeamRow {
     pub name: String,
     /// The client's own level. `None` for a cluster admin who is not in the team.
     pub level: Option<Level>,
+    /// Whether it is the client's [default team](Directory::default_team).
+    pub is_default: bool,
     /// The level of each account in the team.
     pub members: BTreeMap<String, Level>,
     /// See [`Team::users`].

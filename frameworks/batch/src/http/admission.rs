@@ -68,7 +68,7 @@ impl Identity {
             (Proof::Job { role }, wanted) if wanted.is_empty() || wanted == role => role.clone(),
             (Proof::Job { role }, _) => return Err(ApiError::OtherRole(role.clone())),
             (_, "") if access::is_team(&self.permissions, &spec.account) => spec.account.clone(),
-            (_, "") => self.first_team().unwrap_or_else(|| "*".to_owned()),
+            (_, "") => self.default_role()?,
             (_, wanted) => wanted.to_owned(),
         };
         mesos_api::roles::validate(&role)?;
@@ -80,9 +80,10 @@ impl Identity {
         if is_allowed { Ok(role) } else { Err(ApiError::Role(role)) }
     }
 
-    fn first_team(&self) -> Option<String> {
-        let (directory, account) = self.permissions.directory().zip(self.permissions.name())?;
-        directory.teams.keys().find(|team| directory.level(account, team) >= Some(Level::Member)).cloned()
+    fn default_role(&self) -> Result<String, ApiError> {
+        let directory = self.permissions.directory();
+        let team = directory.as_ref().zip(self.permissions.name()).map(|(it, account)| it.default_team(account));
+        Ok(team.transpose()?.flatten().unwrap_or("*").to_owned())
     }
 
     fn user_for(&self, submission: &Submission) -> Result<String, ApiError> {
@@ -174,7 +175,7 @@ mod tests {
         team.users = vec!["shared".to_owned(), "alice".to_owned()];
         for (name, level) in [("alice", Level::Member), ("bob", Level::Member), ("lead", Level::Admin)] {
             team.insert_members(name.to_owned(), level);
-            directory.accounts.entry(name.to_owned()).or_default();
+            directory.accounts.entry(name.to_owned()).or_default().default_team = Some("eng".to_owned());
         }
         directory.accounts.entry("admin".to_owned()).or_default().admin = true;
         let shared = SharedDirectory::default();

@@ -1,4 +1,4 @@
-//! `/accounts` and `/tokens`. Cluster admins manage all accounts; everyone else sees only their own.
+//! `/accounts`, `/tokens` and `/team`. Cluster admins manage all accounts; everyone else sees only their own.
 
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future};
@@ -109,6 +109,24 @@ impl Master {
         revoked.into()
     }
 
+    /// `/team`: the client's default team, as a JSON string or `null`. `POST` sets it.
+    pub(crate) fn default_team(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        let answer = self.account_request(request, ctx).and_then(|call| {
+            let account = call.permissions.name().unwrap_or_default().to_owned();
+            if call.request.method == Method::GET {
+                return Ok(
+                    json(&call.managed.directory.get().default_team(&account).map_err(refusal)?).into()
+                );
+            }
+            let team = call.body(r#""eng""#)?;
+            let set = move |directory: &mut Directory| {
+                directory.set_default_team(&account, team).map(|()| Response::ok())
+            };
+            Ok(self.edit_accounts(token_id(&call.request), ctx, set).into())
+        });
+        answer.unwrap_or_else(Answer::from)
+    }
+
     fn account_request(
         &mut self,
         request: Request,
@@ -135,7 +153,11 @@ impl Master {
         let work = move || password.as_deref().map(hash).transpose();
         Ok(self.with_password_work(client, ctx, work, move |master, password_hash, ctx| {
             master.edit_accounts(caller, ctx, move |directory| {
-                directory.add_account(&name, AccountRecord { admin, password_hash, demotions: 0 }, &teams)?;
+                directory.add_account(
+                    &name,
+                    AccountRecord { admin, password_hash, ..Default::default() },
+                    &teams,
+                )?;
                 Ok(Response::ok())
             })
         }))
@@ -183,9 +205,7 @@ impl Master {
         let NewToken { lifetime_secs } = call.body(r#"{"lifetime_secs":3600}"#)?;
         let record =
             TokenRecord::new(name, TokenKind::Api, ctx.wall_time().as_secs_f64() as u64, lifetime_secs);
-        Ok(self
-            .edit_accounts(caller, ctx, move |directory| Ok(json(&directory.issue_token(record)?)))
-            .into())
+        Ok(self.edit_accounts(caller, ctx, move |directory| Ok(json(&directory.issue_token(record)?))).into())
     }
 
     /// Sends the response of `edit` once the edit is committed. Refuses the edit if the token with the ID `caller`
@@ -239,6 +259,6 @@ fn status_of(error: &AccountError) -> StatusCode {
         NoAccount(_) | NoTeam(_) | NoToken => StatusCode::NOT_FOUND,
         Exists(_) | LastAdmin(_) | TooManyAccounts | TooManyTokens => StatusCode::CONFLICT,
         // Not 401, which would open a browser's own login prompt.
-        WrongCredentials => StatusCode::FORBIDDEN,
+        WrongCredentials | NotMember(_) | NoDefaultTeam(_) => StatusCode::FORBIDDEN,
     }
 }

@@ -58,7 +58,8 @@ impl Master {
             (&Method::GET, []) => {
                 let own =
                     directory.teams.iter().filter(|(name, _)| permissions.has_level(name, Level::Viewer));
-                let rows: Vec<_> = own.map(|(name, team)| row(name, team, &permissions)).collect();
+                let default = permissions.name().and_then(|account| directory.default_team(account).ok()?);
+                let rows: Vec<_> = own.map(|(name, team)| row(name, team, &permissions, default)).collect();
                 return request.json(mesos_api::json::to_vec(&rows)).into();
             }
             (&Method::POST, [name]) => name.clone(),
@@ -166,10 +167,11 @@ fn authorize(permissions: &Permissions, team: &str, change: &TeamChange) -> Resu
     }
 }
 
-fn row(name: &str, team: &Team, client: &Permissions) -> TeamRow {
+fn row(name: &str, team: &Team, client: &Permissions, default: Option<&str>) -> TeamRow {
     TeamRow {
         name: name.to_owned(),
         level: client.name().and_then(|account| team.get_members(account)),
+        is_default: default == Some(name),
         members: team.members.keys().filter_map(|it| Some((it.clone(), team.get_members(it)?))).collect(),
         users: team.users.clone(),
         privileges: team.privileges.clone(),

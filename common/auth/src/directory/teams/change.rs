@@ -117,6 +117,9 @@ impl Directory {
                     return Err(TeamError::InUse { team: name.to_owned(), what: "secrets" });
                 }
                 self.teams.remove(name);
+                for account in self.accounts.values_mut() {
+                    account.default_team.take_if(|team| team == name);
+                }
                 return Ok(());
             }
             TeamChange::SetMember { account, level } => {
