@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use mesos_api::error::{ErrorCode, with_causes};
-use mesos_batch_api::protocol::{Allocation, QueueAccess};
+use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{
-    ClusterView, Control, Controlled, JobRef, JobSpec, Listing, Program, Progress, Query, Submission,
+    Attach, ClusterView, Control, Controlled, JobRef, JobSpec, Listing, Program, Progress, Query, Submission,
     Submitted, Watch,
 };
+use mesos_batch_worker::steps;
 use mesos_client::queue::QueueClient;
 use mesos_client::{Client, Error};
 use mesos_detector::Masters;
@@ -92,8 +93,15 @@ impl Queue {
         self.0.watch(watch).map_err(classify)
     }
 
-    pub(crate) fn attach(&self, job: &JobRef) -> anyhow::Result<Option<Allocation>> {
-        self.0.attach(job).map_err(classify)
+    pub(crate) fn await_start(&self, job: &JobRef) -> anyhow::Result<bool> {
+        self.0.await_start(job).map_err(classify)
+    }
+
+    /// Returns a client of the job's steps, or `None` if the job is pending.
+    pub(crate) fn attach(&self, job: JobRef) -> anyhow::Result<Option<steps::Client>> {
+        let key = steps::PrivateKey::generate()?;
+        let allocation = self.0.attach(&Attach { job, key: key.public().clone() }).map_err(classify)?;
+        Ok(allocation.map(|it| steps::Client::new(it, key)))
     }
 
     pub(crate) fn cluster(&self) -> anyhow::Result<ClusterView> {

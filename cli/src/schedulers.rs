@@ -140,10 +140,10 @@ pub(crate) fn queue_settings(
     let ca = ca.filter(|pem| !pem.contains("PRIVATE KEY"));
     Ok(jobs::QueueSettings {
         issues_tokens: tls.is_none_or(|it| ca.is_some() && !it.require_client_certificate),
-        cluster_key: flags.security.http.managed.as_ref().map(|it| it.key.clone()),
+        keyring: flags.security.http.managed.as_ref().and_then(|it| it.keyring().cloned()),
         ca,
         roles: flags.roles.clone(),
-        metrics: None,
+        ..Default::default()
     })
 }
 
@@ -174,7 +174,11 @@ pub(crate) fn start(
         ShipmentStore::new(master.work_dir.as_ref().map(|dir| dir.join("shipping")), *shipping_size);
     let shipments = Some(node.spawn(store::ID, shipments)?);
     let allowed_roles = queue.roles.clone();
-    let queue = jobs::QueueSettings { metrics: Some(jobs::QueueMetrics::new(node.metrics())), ..queue };
+    let queue = jobs::QueueSettings {
+        metrics: Some(jobs::QueueMetrics::new(node.metrics())),
+        permissions: master.anonymous.clone(),
+        ..queue
+    };
     let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue), shipments };
     let jobs = jobs::Host::new(options(jobs::ID), settings).with_webui_url(webui_url(jobs::ID));
     let jobs = node.spawn(jobs::ID, jobs.with_user(user.clone()))?;

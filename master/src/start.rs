@@ -53,6 +53,8 @@ pub struct Handle {
     pub fatal: Future<String>,
     /// The directory of its registry. `None` if the registry is in memory.
     pub work_dir: Option<PathBuf>,
+    /// The permissions of a client without an account.
+    pub anonymous: mesos_auth::Permissions,
     /// The HTTP request guard, if any route is restricted.
     guard: Option<Guard>,
     audit: AuditLog,
@@ -67,6 +69,7 @@ impl Clone for Handle {
             info: self.info.clone(),
             fatal: libprocess::Promise::new().1,
             work_dir: self.work_dir.clone(),
+            anonymous: self.anonymous.clone(),
             guard: self.guard.clone(),
             audit: self.audit.clone(),
         }
@@ -147,6 +150,7 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
         info,
         fatal,
         work_dir: work_dir.filter(|_| is_on_disk),
+        anonymous: security.permissions(None),
         guard,
         audit: security.audit,
     })

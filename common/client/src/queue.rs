@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{
-    Action, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Progress, QUEUE_PATH, Query,
-    Submission, Submitted, UserUsage, Watch,
+    Action, Attach, ClusterView, Control, Controlled, JobRef, Listing, NESTED_PATH, Progress, QUEUE_PATH,
+    Query, Submission, Submitted, UserUsage, Watch,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -116,9 +116,14 @@ impl QueueClient {
         self.post("watch", watch)
     }
 
-    /// Waits up to a few seconds for a job to start. Returns `None` if it is still pending.
-    pub fn attach(&self, job: &JobRef) -> Result<Option<Allocation>, Error> {
-        self.post("attach", job)
+    /// Waits up to a few seconds for a job to start, and returns whether it has. This keeps an interactive job in the queue.
+    pub fn await_start(&self, job: &JobRef) -> Result<bool, Error> {
+        self.post("await", job)
+    }
+
+    /// Has the workers of a job accept a key. Returns `None` if the job is still pending after a few seconds. Audited.
+    pub fn attach(&self, request: &Attach) -> Result<Option<Allocation>, Error> {
+        self.post("attach", request)
     }
 
     /// Returns the nodes and settings.

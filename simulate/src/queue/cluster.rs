@@ -29,7 +29,7 @@ pub(super) struct Cluster {
 }
 
 fn ready() -> Report {
-    Report { endpoint: Some("simulated".to_owned()), ..Report::default() }
+    Report { endpoint: Some(Default::default()), ..Report::default() }
 }
 
 impl Cluster {
@@ -98,7 +98,7 @@ impl Cluster {
     }
 
     fn schedule(&mut self) {
-        self.queue.schedule(self.now, &mut String::new);
+        self.queue.schedule(self.now);
         // There is no store, and no client watches.
         self.queue.take_dirty();
         self.queue.take_changed();

@@ -112,7 +112,7 @@ impl Worker {
 
     fn report(&mut self, calls: &Calls<'_>) -> Vec<u8> {
         let report = self.attempts.take_report(true, clock(calls));
-        serde_json::to_vec(&Report { endpoint: Some("steps".to_owned()), ..report }).unwrap()
+        serde_json::to_vec(&Report { endpoint: Some(Default::default()), ..report }).unwrap()
     }
 
     fn tick(&mut self, calls: &mut Calls<'_>, n: u32) {

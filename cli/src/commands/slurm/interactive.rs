@@ -45,7 +45,7 @@ impl InteractiveJob {
         let id = submitted.context(ALLOCATION_FAILED)?.id;
         let mut signals = Signals::catch()?;
         let granted = async {
-            let client = Client::new(attach(queue, id, notices).await?)?;
+            let client = attach(queue, id, notices).await?;
             anyhow::Ok(InteractiveJob { hold: client.hold().await?, client, notices })
         };
         let busy = still_pending(id, options.immediate_secs);
@@ -82,18 +82,20 @@ impl InteractiveJob {
     }
 }
 
-async fn attach(queue: Queue, id: JobId, notices: Notices) -> anyhow::Result<Allocation> {
+async fn attach(queue: Queue, id: JobId, notices: Notices) -> anyhow::Result<Client> {
     let mut attached = spawn_blocking(move || {
         loop {
-            if let Some(allocation) = queue.attach(&id.into())? {
-                return anyhow::Ok(allocation);
+            if queue.await_start(&id.into())?
+                && let Some(client) = queue.attach(id.into())?
+            {
+                return anyhow::Ok(client);
             }
         }
     });
     // A person wants to know soon, whereas a script's log need not mention a short wait.
     let silence = Duration::from_secs(if std::io::stderr().is_terminal() { 1 } else { 30 });
-    if let Ok(allocation) = tokio::time::timeout(silence, &mut attached).await {
-        return allocation?;
+    if let Ok(client) = tokio::time::timeout(silence, &mut attached).await {
+        return client?;
     }
     notices.info(format_args!("job {id} queued and waiting for resources"));
     attached.await?.inspect(|_| notices.info(format_args!("job {id} has been allocated resources")))

@@ -62,8 +62,7 @@ async fn supervise(
 /// Leaves a [`Contact`] for the program in the directory `private`.
 fn command(options: &Options, job: &InteractiveJob, private: &Path) -> anyhow::Result<Command> {
     let allocation = job.client.allocation();
-    let endpoint = allocation.endpoints.first().context("the job has no nodes")?.clone();
-    Contact { endpoint, secret: allocation.secret.clone() }.write(private)?;
+    job.client.contact()?.write(private)?;
     let shell = || std::env::var_os("SHELL").unwrap_or_else(|| "/bin/sh".into());
     let mut command = Command::new(options.command.first().map_or_else(shell, Into::into));
     let inherited =

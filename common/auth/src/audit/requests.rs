@@ -27,7 +27,7 @@ const CONTAINERS: &str = "apps disk filter groups jobs machine_ids machines pers
 /// Reads that hand out the whole registry, or that change something.
 const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];
 /// Reads of the batch queue, which use `POST` for their filters, and the transfers of shipped files, which take one request per chunk.
-const QUEUE_READS: [&str; 4] = ["/query", "/watch", "/attach", "/files"];
+const QUEUE_READS: [&str; 4] = ["/query", "/watch", "/await", "/files"];
 /// A larger body is not parsed if it is invalid, anonymous or for the store. Otherwise only the limit of its route applies.
 const BODY_MAX: usize = 1 << 20;
 const IDENTIFIERS_MAX: usize = 12;
@@ -40,13 +40,18 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
     let route = request.route.as_deref().unwrap_or_default();
     let is_refusal = matches!(outcome, Outcome::Unauthenticated | Outcome::Denied);
     // A token for a team's standalone containers also runs commands, and the agent does not learn the account.
-    let is_exec =
-        route.ends_with("/exec") || route == "/master/relay/agents" && request.query().contains_key("team");
+    let is_exec = route.ends_with("/exec")
+        || queue_route(request, route).is_some_and(|it| it == "/attach")
+        || route == "/master/relay/agents" && request.query().contains_key("team");
     let is_read = request.method.is_safe() && !is_exec && !AUDITED_READS.iter().any(|it| route.ends_with(it));
     // The master records the calls of schedulers. Executors only report.
     let is_protocol =
         route.is_empty() || route.ends_with("/api/v1/scheduler") || route.ends_with("/api/v1/executor");
-    if !is_refusal && (is_read || is_protocol || is_queue_read(request, route)) {
+    if !is_refusal
+        && (is_read
+            || is_protocol
+            || queue_route(request, route).is_some_and(|it| QUEUE_READS.contains(&&*it)))
+    {
         return None;
     }
     let is_parsed = request.body.len() <= BODY_MAX
@@ -126,9 +131,10 @@ fn outcome(response: &Response) -> Option<Outcome> {
     })
 }
 
-fn is_queue_read(request: &ObservedRequest, route: &str) -> bool {
-    matches!(route, "/jobs/queue" | "/jobs/nested")
-        && request.path().strip_prefix(route).is_some_and(|rest| QUEUE_READS.contains(&rest))
+/// Returns the path below the batch queue.
+fn queue_route(request: &ObservedRequest, route: &str) -> Option<String> {
+    let is_queue = matches!(route, "/jobs/queue" | "/jobs/nested");
+    is_queue.then(|| Some(normalized(&request.path()).strip_prefix(route)?.to_owned()))?
 }
 
 fn is_read_call(call: &str) -> bool {

@@ -34,6 +34,9 @@ pub struct AccountRecord {
     /// See [`Directory::default_team`].
     #[prost(string, optional, tag = "4")]
     pub default_team: Option<String>,
+    /// The first version of the directory that has this account.
+    #[prost(uint64, tag = "5")]
+    pub version: u64,
 }
 
 impl std::fmt::Debug for AccountRecord {
@@ -257,8 +260,10 @@ impl Directory {
             };
         }
         let working = teams.iter().filter(|(_, level)| **level >= Level::Member);
-        let default_team = working.clone().next().filter(|_| working.count() == 1).map(|(team, _)| team.clone());
-        self.accounts.insert(name.to_owned(), AccountRecord { default_team, ..record });
+        let default_team =
+            working.clone().next().filter(|_| working.count() == 1).map(|(team, _)| team.clone());
+        self.accounts
+            .insert(name.to_owned(), AccountRecord { default_team, version: self.version + 1, ..record });
         Ok(())
     }
 
@@ -483,7 +488,8 @@ mod tests {
         for team in ["eng", "ops"] {
             directory.change_team(team, &TeamChange::Add { users: Vec::new() }).unwrap();
         }
-        for (name, admin, team) in [("admin", true, None), ("bob", false, Some("ops")), ("new", false, None)] {
+        for (name, admin, team) in [("admin", true, None), ("bob", false, Some("ops")), ("new", false, None)]
+        {
             let teams = team.map(|it| (it.to_owned(), Level::Member)).into_iter().collect();
             directory.add_account(name, AccountRecord { admin, ..Default::default() }, &teams).unwrap();
             let capture = TeamChange::SetMember { account: name.to_owned(), level: Level::Member };

@@ -342,6 +342,11 @@ impl Directory {
         self.nodes.range("master:".to_owned().."master;".to_owned()).filter(|(_, node)| !node.revoked)
     }
 
+    /// Returns whether the agent with this ID belongs to a node that was removed.
+    pub fn is_agent_revoked(&self, agent_id: &str) -> bool {
+        self.nodes.iter().any(|(name, node)| node.revoked && crate::peers::owns_agent_id(name, agent_id))
+    }
+
     /// Checks that the agent `name` may renew a certificate that expires at `expires_at`. Returns its granted hosts.
     ///
     /// An agent has no record if it joined after the backup that was restored, or if it was removed long ago. Only

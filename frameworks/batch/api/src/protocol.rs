@@ -2,6 +2,9 @@
 //!
 //! [`Launch`] is the `data` of a worker's task. [`ToWorker`] and [`Report`] are framework messages, which may be lost or
 //! duplicated, so both sides repeat them until they are acknowledged.
+//!
+//! No message contains a credential. Each worker and each client of steps generates its own key, and the queue only tells
+//! them which [`PublicKey`]s to accept.
 
 use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -25,8 +28,8 @@ pub struct Launch {
     pub nodes: Vec<NodeShare>,
     /// This worker's place in `nodes`. Only the first worker runs the main process.
     pub node_index: usize,
-    /// Authenticates the clients of steps, and the workers of the gang to each other.
-    pub secret: String,
+    /// Random, and the same for the whole gang. It names a temporary directory, which others cannot create first.
+    pub nonce: String,
     /// How long the processes may run after the latest [`ToWorker::renews`]. `None` for a job that is never requeued.
     pub lease_ms: Option<u64>,
     /// For the commands in the job. `None` if the masters require a client certificate.
@@ -39,8 +42,6 @@ pub struct Launch {
 pub struct QueueAccess {
     /// `HOST:PORT,…`
     pub masters: String,
-    /// A bearer token for [`NESTED_PATH`](crate::NESTED_PATH). It is valid until the job ends.
-    pub token: String,
     /// The CA's certificate in PEM, if the masters use TLS.
     pub ca: Option<String>,
 }
@@ -48,10 +49,67 @@ pub struct QueueAccess {
 impl QueueAccess {
     /// The environment variable with `masters`.
     pub const MASTERS: &str = "MESOS_JOB_MASTERS";
-    /// The environment variable with the path of a file that contains `token`. Scripts often print their environment.
+    /// The environment variable with the path of a file that contains the [token](AttemptId). Scripts often print their environment.
     pub const TOKEN_FILE: &str = "MESOS_JOB_TOKEN_FILE";
     /// The environment variable with the path of a file that contains `ca`.
     pub const CA_FILE: &str = "MESOS_JOB_CA_FILE";
+}
+
+/// An Ed25519 public key (RFC 8032), in Base64.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PublicKey(pub String);
+
+impl PublicKey {
+    /// The length of a valid key.
+    pub const LEN: usize = 44;
+}
+
+/// A worker's step server.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// `IP:PORT`
+    pub address: String,
+    /// The worker's key.
+    pub key: PublicKey,
+}
+
+/// An attempt on one node. Its bearer token for [`NESTED_PATH`](crate::NESTED_PATH) is `TASK_ID.SEQUENCE.SIGNATURE`, where the
+/// worker has signed [`AttemptId::message`]. The token is valid while the attempt runs there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttemptId {
+    /// The worker's task.
+    pub task_id: String,
+    /// See [`Attempt::sequence`].
+    pub sequence: u64,
+}
+
+impl AttemptId {
+    /// Returns what the worker signs. No TLS handshake signs such a text.
+    pub fn message(&self) -> String {
+        format!("job token {}", self.token(""))
+    }
+
+    /// Returns the token with this signature, which is in Base64.
+    pub fn token(&self, signature: &str) -> String {
+        format!("{}.{}.{signature}", self.task_id, self.sequence)
+    }
+
+    /// Returns the attempt that a token claims, and its signature.
+    pub fn parse(token: &str) -> Option<(AttemptId, &str)> {
+        let (id, signature) = token.rsplit_once('.')?;
+        let (task_id, sequence) = id.rsplit_once('.')?;
+        Some((AttemptId { task_id: task_id.to_owned(), sequence: sequence.parse().ok()? }, signature))
+    }
+}
+
+/// The keys from outside the gang that may start steps. A worker closes the connections of all others.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ClientKeys {
+    /// Increases with each change.
+    pub version: u64,
+    /// In a [`Report`], only those that are connected.
+    pub keys: Vec<PublicKey>,
 }
 
 /// One execution of a job or of an array task.
@@ -81,7 +139,10 @@ pub struct ToWorker {
     pub renews: u64,
     /// The step servers of the gang. Sent with the first attempt, once all workers have reported.
     #[serde(skip_serializing_if = "is_default")]
-    pub endpoints: Vec<String>,
+    pub endpoints: Vec<Endpoint>,
+    /// Sent until the worker reports their version.
+    #[serde(skip_serializing_if = "is_default")]
+    pub clients: ClientKeys,
     /// To run in order, one at a time. The worker takes only the next sequence number.
     #[serde(skip_serializing_if = "is_default")]
     pub attempts: Vec<Attempt>,
@@ -141,9 +202,12 @@ pub struct Report {
     /// The worker's monotonic clock. Never decreases.
     #[serde(skip_serializing_if = "is_default")]
     pub clock_ms: u64,
-    /// The address of the step server. Set once the worker is ready to run attempts.
+    /// The step server. Set once the worker is ready to run attempts.
     #[serde(skip_serializing_if = "is_default")]
-    pub endpoint: Option<String>,
+    pub endpoint: Option<Endpoint>,
+    /// The latest [`ToWorker::clients`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub clients: ClientKeys,
     /// Why this node cannot run the job, although another node might.
     #[serde(skip_serializing_if = "is_default")]
     pub unusable: Option<String>,
@@ -222,7 +286,5 @@ pub struct Allocation {
     /// The nodes of the gang.
     pub nodes: Vec<NodeShare>,
     /// The step server of each node.
-    pub endpoints: Vec<String>,
-    /// See [`Launch::secret`].
-    pub secret: String,
+    pub endpoints: Vec<Endpoint>,
 }

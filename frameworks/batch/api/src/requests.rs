@@ -6,7 +6,8 @@
 //! | `POST /query` | [`Query`] | [`Listing`] |
 //! | `POST /control` | [`Control`] | [`Controlled`] |
 //! | `POST /watch` | [`Watch`] | [`Progress`] |
-//! | `POST /attach` | [`JobRef`] | [`Allocation`](crate::protocol::Allocation), or `null` if the job is still pending after a wait |
+//! | `POST /await` | [`JobRef`] | whether the job runs, after a wait |
+//! | `POST /attach` | [`Attach`] | [`Allocation`](crate::protocol::Allocation), or `null` if the job is still pending after a wait |
 //! | `POST /files` | `mesos_batch_shipping::protocol::Request` | its `Reply` |
 //! | `GET /ping` | | `null`, if this master leads |
 //! | `GET /cluster` | | [`ClusterView`](crate::ClusterView) |
@@ -18,6 +19,16 @@ use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use crate::{Dependency, JobId, JobRef, JobRow, JobSpec, JobView, Owner, Program, SignalTarget, State};
+
+/// Asks to start steps in a running job.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Attach {
+    /// One task of a job.
+    #[serde(flatten)]
+    pub job: JobRef,
+    /// The client's key. The workers accept it until it has been unused for a minute, or the client's credential ends.
+    pub key: crate::protocol::PublicKey,
+}
 
 /// The prefix of the API's paths.
 pub const QUEUE_PATH: &str = "/jobs/queue";

@@ -1,6 +1,6 @@
 //! What a user submits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::schema::Described;
 use mesos_api::{Timestamp, json, v1};
@@ -63,6 +63,27 @@ pub struct JobSpec {
     /// Without it, the job runs in [`Program::directory`] of each node.
     #[serde(skip_serializing_if = "is_default")]
     pub shipment: Option<crate::Shipment>,
+    /// Set by the queue.
+    #[serde(skip_serializing_if = "is_default")]
+    pub access: Access,
+}
+
+/// What a job was admitted with, besides its role and its user. Its token gives no more.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Access {
+    /// The names of its secrets.
+    #[serde(skip_serializing_if = "is_default")]
+    pub secrets: BTreeSet<String>,
+    /// Its privileges, such as `host-path=/data`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub privileges: BTreeSet<String>,
+    /// The IDs of the agents whose jobs have submitted it, directly or not. It ends if one of those machines is removed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub agents: BTreeSet<String>,
+    /// The version of the cluster's directory at its submission. A later account of its owner's name is another account.
+    #[serde(skip_serializing_if = "is_default")]
+    pub directory_version: u64,
 }
 
 /// The front end that submitted a job.

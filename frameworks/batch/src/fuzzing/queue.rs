@@ -22,7 +22,7 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
     });
     let dependent = json!({
         "dependencies": [{"after_ok": tasks}, {"after_corr": {"id": 1}}, "singleton"], "array": {"indices": "1-4"},
-        "cancels_on_failed_dependency": true, "begin": FUTURE, "shipment": {"id": 1, "after": [2]},
+        "role": "r", "cancels_on_failed_dependency": true, "begin": FUTURE, "shipment": {"id": 1, "after": [2]},
     });
     let program = json!({
         "command": {"argv": ["x", "{}"]}, "directory": "/", "env": {"A": "1"}, "output": {"directory": "out"},
@@ -41,7 +41,8 @@ pub(super) fn requests() -> Vec<(&'static str, Value)> {
         submit(array),
         submit(json!({"request": gang})),
         submit(dependent),
-        ("/queue/attach", json!({"id": 1})),
+        ("/queue/await", json!({"id": 1})),
+        ("/queue/attach", json!({"id": 1, "key": "AAAA"})),
         control(&json!({"id": 1}), json!({"update": update})),
         control(&tasks, json!("hold")),
         control(&tasks, json!("release")),

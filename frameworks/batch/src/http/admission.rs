@@ -1,11 +1,13 @@
 //! Decides the role and the Unix user of a new job, and checks its privileges.
 
+use std::collections::BTreeSet;
+
+use mesos_api::v1::TaskInfo;
 use mesos_auth::Action;
 use mesos_auth::admission::{self, NOBODY, Needs, Nesting};
 use mesos_auth::directory::Directory;
 use mesos_auth::directory::secrets::{SecretError, SecretName};
-use mesos_auth::directory::teams::Level;
-use mesos_batch_api::{JobSpec, Owner, Program, Submission};
+use mesos_batch_api::{Access, JobSpec, Owner, Program, Submission};
 use mesos_services::access::{self, Denied};
 use nix::unistd::User;
 
@@ -17,10 +19,10 @@ use crate::scheduler::launch;
 const USER_LEN_MAX: usize = 256;
 
 impl Identity {
-    /// Fills in the submission's role. Returns its owner, and a warning if that is not the user that the client expects.
+    /// Fills in the submission's role and access. Returns its owner, and a warning if that is not the user that the client expects.
     pub(super) fn admit(&self, submission: &mut Submission) -> Result<(Owner, Option<String>), ApiError> {
         submission.spec.role = self.role_for(&submission.spec)?;
-        let (role, user) = (&submission.spec.role, self.user_for(submission)?);
+        let (role, user) = (&submission.spec.role.clone(), self.user_for(submission)?);
         if user.is_empty()
             || user.len() > USER_LEN_MAX
             || user.contains(|it: char| it.is_control() || it == ':')
@@ -28,10 +30,26 @@ impl Identity {
             return Err(ApiError::InvalidUser(user));
         }
         access::check_run(&self.permissions, Some(role), Some(&user))?;
-        if let Some(directory) = self.permissions.directory() {
-            self.check_privileges(&directory, role, &user, &submission.program)?;
-            check_secrets(&directory, role, &submission.program).map_err(Denied::from)?;
+        let (program, mut needs) = (&submission.program, Needs::default());
+        let (command, container) = (Some(launch::command(program, &user)), launch::container(program));
+        needs.add(command.as_ref(), container.as_ref(), Nesting::TopLevel);
+        let secrets = secrets(TaskInfo { command, container, ..TaskInfo::default() });
+        let privileges = needs.privileges.iter().map(ToString::to_string).collect();
+        let mut access = Access { secrets, privileges, ..Access::default() };
+        if let Some(token) = self.job_token() {
+            token.check_covers(&access)?;
+            access.agents = token.access.agents.iter().chain([&token.agent_id]).cloned().collect();
         }
+        if let Some(directory) = self.permissions.directory() {
+            self.check_privileges(&directory, role, &needs, program)?;
+            check_secrets(&directory, role, &access).map_err(Denied::from)?;
+            // The request may have waited since its token was verified.
+            if access.agents.iter().any(|it| directory.is_agent_revoked(it)) {
+                return Err(ApiError::Token);
+            }
+            access.directory_version = directory.version;
+        }
+        submission.spec.access = access;
         let is_expected = submission.user.is_some()
             || self.permissions.name() == Some(&user)
             || [user.as_str(), ""].contains(&submission.client_user.as_str());
@@ -49,7 +67,7 @@ impl Identity {
                  To run as yourself, ask an administrator for an account"
             }
             Proof::Socket => "that user owns your connection to the master",
-            Proof::Job { .. } => "the enclosing job does",
+            Proof::Job(_) => "the enclosing job does",
             Proof::Account
                 if self.permissions.directory().is_some_and(|it| it.team_of_role(role).is_some()) =>
             {
@@ -65,8 +83,8 @@ impl Identity {
 
     fn role_for(&self, spec: &JobSpec) -> Result<String, ApiError> {
         let role = match (&self.proof, spec.role.as_str()) {
-            (Proof::Job { role }, wanted) if wanted.is_empty() || wanted == role => role.clone(),
-            (Proof::Job { role }, _) => return Err(ApiError::OtherRole(role.clone())),
+            (Proof::Job(token), wanted) if wanted.is_empty() || wanted == token.role => token.role.clone(),
+            (Proof::Job(token), _) => return Err(ApiError::OtherRole(token.role.clone())),
             (_, "") if access::is_team(&self.permissions, &spec.account) => spec.account.clone(),
             (_, "") => self.default_role()?,
             (_, wanted) => wanted.to_owned(),
@@ -82,7 +100,8 @@ impl Identity {
 
     fn default_role(&self) -> Result<String, ApiError> {
         let directory = self.permissions.directory();
-        let team = directory.as_ref().zip(self.permissions.name()).map(|(it, account)| it.default_team(account));
+        let team =
+            directory.as_ref().zip(self.permissions.name()).map(|(it, account)| it.default_team(account));
         Ok(team.transpose()?.flatten().unwrap_or("*").to_owned())
     }
 
@@ -112,7 +131,12 @@ impl Identity {
         };
         let is_allowed = |user: &&str| team.users.iter().any(|it| it == user) && self.may_run_as(role, user);
         let default = team.users.first().map_or(NOBODY, String::as_str);
-        [self.name(), own].into_iter().filter(|user| *user != "root").find(is_allowed).unwrap_or(default).to_owned()
+        [self.name(), own]
+            .into_iter()
+            .filter(|user| *user != "root")
+            .find(is_allowed)
+            .unwrap_or(default)
+            .to_owned()
     }
 
     /// Runs the master's admission check now, so that the client gets an error instead of a failed job.
@@ -120,17 +144,11 @@ impl Identity {
         &self,
         directory: &Directory,
         role: &str,
-        user: &str,
+        needs: &Needs,
         program: &Program,
     ) -> Result<(), Denied> {
-        let mut needs = Needs::default();
-        needs.add(
-            Some(&launch::command(program, user)),
-            launch::container(program).as_ref(),
-            Nesting::TopLevel,
-        );
         if let Some((name, team)) = directory.team_of_role(role) {
-            return Ok(admission::admit_to_team(name, team, &needs)?);
+            return Ok(admission::admit_to_team(name, team, needs)?);
         }
         // Outside teams, an image defines the UID of a user, so it needs the same permission as a privilege.
         if program.image.is_some() || !needs.privileges.is_empty() {
@@ -144,12 +162,19 @@ impl Identity {
     }
 }
 
-fn check_secrets(directory: &Directory, role: &str, program: &Program) -> Result<(), SecretError> {
-    let files = program.volumes.iter().filter_map(|it| it.source.as_ref()?.secret.as_ref());
-    let secrets = program.secret_env.iter().filter_map(|it| it.secret.as_ref()).chain(files);
-    for reference in secrets.filter_map(|it| it.reference.as_ref()) {
+/// Returns the names of the secrets that a worker refers to. The master finds them in the same way.
+fn secrets(mut worker: TaskInfo) -> BTreeSet<String> {
+    let references = mesos_api::secrets::of_task(&mut worker).filter_map(|(_, it)| it.reference.as_ref());
+    let names = references.map(|reference| {
         let key = reference.key.as_ref().map(|key| format!("/{key}")).unwrap_or_default();
-        let name = SecretName::for_role(&format!("{}{key}", reference.name), role)?;
+        format!("{}{key}", reference.name)
+    });
+    names.collect()
+}
+
+fn check_secrets(directory: &Directory, role: &str, access: &Access) -> Result<(), SecretError> {
+    for secret in &access.secrets {
+        let name = SecretName::for_role(secret, role)?;
         if !directory.secrets.contains_key(name.as_str()) {
             return Err(SecretError::NotFound(name));
         }
@@ -162,6 +187,7 @@ mod tests {
     use std::sync::Arc;
 
     use mesos_auth::directory::SharedDirectory;
+    use mesos_auth::directory::teams::Level;
     use mesos_auth::{Acls, Permissions};
     use mesos_batch_api::{Job, Shipment};
 
@@ -182,6 +208,12 @@ mod tests {
         shared.set(Arc::new(directory));
         let acls = "{}".parse::<Acls>().unwrap().with_teams(shared);
         Identity::of_client(Permissions::named(Some(Arc::new(acls)), Some(name)), Socket::default(), None)
+    }
+
+    fn token_of(job: &Job, any: &Identity) -> Identity {
+        let attempt = mesos_batch_api::protocol::AttemptId { task_id: "batch.1.1.0".to_owned(), sequence: 1 };
+        let live = crate::queue::LiveAttempt { job, agent_id: "a1", key: None };
+        Identity::of_attempt(&attempt, &live, &any.permissions).unwrap()
     }
 
     fn submit(client: &Identity, claimed: &str, user: Option<&str>) -> Result<Job, ApiError> {
@@ -237,7 +269,7 @@ mod tests {
         let mut of_root = submit(&admin, "", Some("root")).unwrap();
         of_root.spec.shipment =
             Some(Shipment { id: 7, namespace: admin.shipping_namespace(), ..Shipment::default() });
-        let token = |job: &Job| Identity::of_job(job, &admin.permissions);
+        let token = |job: &Job| token_of(job, &admin);
         let unprivileged = token(&submit(&admin, "", None).unwrap());
         for (client, id) in [(&admin, 7), (&token(&of_root), 7), (&unprivileged, 0), (&account("bob"), 0)] {
             let mut job = of_root.clone();
@@ -265,11 +297,38 @@ mod tests {
     fn the_job_of_an_administrator_is_not_an_administrator() {
         let admin = account("admin");
         let job = submit(&admin, "root", None).unwrap();
-        let nested = Identity::of_job(&job, &admin.permissions);
+        let nested = token_of(&job, &admin);
         assert_eq!(submit(&nested, "root", None).unwrap().owner.user, NOBODY);
         assert!(submit(&nested, "root", Some("root")).is_err());
         assert!(nested.may_change(&job));
         assert!(!nested.may_change(&submit(&admin, "", Some("root")).unwrap()));
         assert!(!nested.may_view(&submit(&account("alice"), "", None).unwrap()));
+    }
+
+    #[test]
+    fn a_token_reaches_no_job_that_has_more_than_its_own() {
+        let alice = account("alice");
+        let with = |secrets: &[&str], privileges: &[&str]| {
+            let mut job = submit(&alice, "", None).unwrap();
+            job.spec.access.secrets = secrets.iter().map(|it| (*it).to_owned()).collect();
+            job.spec.access.privileges = privileges.iter().map(|it| (*it).to_owned()).collect();
+            job
+        };
+        let token = token_of(&with(&["eng/a"], &["host-path=/data"]), &alice);
+        assert!(token.may_change(&with(&["eng/a"], &["host-path=/data/set"])));
+        assert!(!token.may_change(&with(&["eng/b"], &[])) && !token.may_change(&with(&[], &["host-path=/"])));
+        assert!(!token.may_enter(&with(&[], &[])), "that job would outlive the token's machine");
+        assert!(token.may_enter(&submit(&token, "", None).unwrap()));
+    }
+
+    #[test]
+    fn root_on_one_machine_puts_no_code_on_another() {
+        let admin = account("admin");
+        let token = |user| token_of(&submit(&admin, "root", user).unwrap(), &admin);
+        assert!(token(None).check_may_submit().is_ok());
+        assert!(matches!(token(Some("root")).check_may_submit(), Err(ApiError::RootToken)));
+        let socket = Socket { uid: Some(0), is_same_for_all_masters: true };
+        let on_master = Identity::of_client(admin.permissions.clone(), socket, None);
+        assert_eq!(submit(&on_master, "root", None).unwrap().owner.user, NOBODY);
     }
 }

@@ -21,8 +21,16 @@ pub(crate) enum ApiError {
     Body(#[from] BodyError),
     #[error("invalid request: {}", quoted(&.0.to_string()))]
     Field(#[from] serde_path_to_error::Error<serde_json::Error>),
-    #[error("the job token is not valid; it expires when its job ends")]
+    #[error("the job token is not valid; it ends with its attempt, its machine and its account")]
     Token,
+    #[error("the job's worker has not reported to the new leader yet; try again")]
+    WorkerUnknown,
+    #[error("a job cannot pass on the {0} `{name}`, which it was not given itself", name = quoted(.1))]
+    Escalation(&'static str, String),
+    #[error(
+        "a job that runs as root cannot submit jobs, because its machine could then become root on all others"
+    )]
+    RootToken,
     #[error("not authorized to run a job as `{}`: you are `{own}`", quoted(wanted))]
     OtherUser { wanted: String, own: String },
     #[error(
@@ -66,6 +74,8 @@ impl From<ApiError> for Response {
             Body(BodyError::TooLong(_) | BodyError::TooManyValues) => StatusCode::PAYLOAD_TOO_LARGE,
             Denied(denied) if denied.status() == 403 => StatusCode::FORBIDDEN,
             Token
+            | Escalation(..)
+            | RootToken
             | Unidentified(_)
             | OtherUser { .. }
             | OtherRole(_)
@@ -78,7 +88,7 @@ impl From<ApiError> for Response {
                 StatusCode::BAD_REQUEST
             }
             Busy => StatusCode::TOO_MANY_REQUESTS,
-            NotRegistered => StatusCode::SERVICE_UNAVAILABLE,
+            NotRegistered | WorkerUnknown => StatusCode::SERVICE_UNAVAILABLE,
             Full => StatusCode::INSUFFICIENT_STORAGE,
         };
         Response::text(status, error.to_string())

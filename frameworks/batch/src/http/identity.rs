@@ -2,14 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use mesos_auth::admission::NOBODY;
+use mesos_auth::admission::{NOBODY, Needs};
 use mesos_auth::directory::teams::Level;
 use mesos_auth::{Action, Permissions};
-use mesos_batch_api::Job;
+use mesos_batch_api::protocol::AttemptId;
+use mesos_batch_api::{Access, Job};
 use mesos_detector::HostPort;
 use mesos_services::access::{self, Denied};
 use nix::unistd::{Uid, User, geteuid};
 
+use super::ApiError;
+use crate::queue::LiveAttempt;
+use crate::scheduler::revocation::why_revoked;
 use crate::scheduler::shipping;
 
 /// What is proven about a client. Nothing in it comes from the request's body.
@@ -48,10 +52,34 @@ pub(super) enum Proof {
     Account,
     /// The kernel has reported the owner of its socket.
     Socket,
-    /// The token of a job in this role.
-    Job { role: String },
+    /// The token of a job.
+    Job(Box<JobToken>),
     /// It is on a trusted network.
     None,
+}
+
+/// What a job token stands for. It permits nothing that the job's own processes lack.
+#[derive(PartialEq)]
+pub(super) struct JobToken {
+    pub(super) attempt: AttemptId,
+    job: mesos_batch_api::JobId,
+    pub(super) agent_id: String,
+    pub(super) role: String,
+    pub(super) access: Access,
+}
+
+impl JobToken {
+    /// Fails if `wanted` has a secret or a privilege that the token's job lacks.
+    pub(super) fn check_covers(&self, wanted: &Access) -> Result<(), ApiError> {
+        if let Some(secret) = wanted.secrets.difference(&self.access.secrets).next() {
+            return Err(ApiError::Escalation("secret", secret.clone()));
+        }
+        let parse = |access: &Access| access.privileges.iter().filter_map(|it| it.parse().ok()).collect();
+        match (Needs { privileges: parse(wanted), ..Needs::default() }).missing(&parse(&self.access)) {
+            Some(privilege) => Err(ApiError::Escalation("privilege", privilege.to_string())),
+            None => Ok(()),
+        }
+    }
 }
 
 fn name_of(uid: Uid) -> String {
@@ -73,14 +101,48 @@ impl Identity {
         Identity { permissions, proof, user, uid, is_operator }
     }
 
-    pub(super) fn of_job(job: &Job, anonymous: &Permissions) -> Identity {
-        Identity {
-            permissions: anonymous.of_principal(job.owner.principal.as_deref()),
-            proof: Proof::Job { role: job.spec.role.clone() },
+    pub(crate) fn of_account(permissions: Permissions) -> Identity {
+        Identity::of_client(permissions, Socket::default(), None)
+    }
+
+    /// Returns the identity of an attempt's token, unless its machine or its job is revoked.
+    pub(crate) fn of_attempt(
+        attempt: &AttemptId,
+        live: &LiveAttempt<'_>,
+        any: &Permissions,
+    ) -> Option<Identity> {
+        let LiveAttempt { job, agent_id, .. } = *live;
+        if why_revoked(job, any).is_some() || any.directory().is_some_and(|it| it.is_agent_revoked(agent_id))
+        {
+            return None;
+        }
+        let (role, access) = (job.spec.role.clone(), job.spec.access.clone());
+        Some(Identity {
+            permissions: any.of_principal(job.owner.principal.as_deref()),
+            proof: Proof::Job(Box::new(JobToken {
+                attempt: attempt.clone(),
+                job: job.id,
+                agent_id: agent_id.to_owned(),
+                role,
+                access,
+            })),
             user: job.owner.user.clone(),
             uid: job.owner.uid,
             is_operator: false,
+        })
+    }
+
+    pub(super) fn job_token(&self) -> Option<&JobToken> {
+        if let Proof::Job(token) = &self.proof { Some(token) } else { None }
+    }
+
+    /// Rejects a client that may not put code on other machines, before its request is parsed.
+    pub(super) fn check_may_submit(&self) -> Result<(), ApiError> {
+        let is_root = matches!(self.user.as_str(), "root" | "0") || self.uid == Some(0);
+        if is_root && self.job_token().is_some() && self.permissions.directory().is_some() {
+            return Err(ApiError::RootToken);
         }
+        Ok(self.check_may_run_jobs()?)
     }
 
     /// See [`Owner::name`](mesos_batch_api::Owner::name).
@@ -96,9 +158,14 @@ impl Identity {
     /// jobs, so with these IDs one job could replace the code or the results of a job in another role or of another Unix user.
     pub(super) fn redact(&self, job: &mut Job) {
         let Some(mut shipment) = job.spec.shipment.take() else { return };
-        let is_foreign_token = matches!(self.proof, Proof::Job { .. }) && !self.owns(job);
+        let is_foreign_token =
+            self.job_token().is_some_and(|it| !(it.job == job.id && self.owns(job) || self.may_enter(job)));
         if is_foreign_token || shipment.namespace != self.shipping_namespace() {
             shipment.id = 0;
+            shipment.after.clear();
+        }
+        // An account may have chained the job to jobs that have other secrets.
+        if self.job_token().is_some() && job.spec.access.agents.is_empty() {
             shipment.after.clear();
         }
         job.spec.shipment = Some(shipment);
@@ -126,12 +193,13 @@ impl Identity {
         job.owner.principal.as_deref() == self.permissions.name()
             && (self.proof == Proof::Account || job.owner.user == self.user)
             && self.covers(job)
+            && self.job_token().is_none_or(|token| token.check_covers(&job.spec.access).is_ok())
             && self.may_run_as(&job.spec.role, &job.owner.user)
     }
 
     /// A job's token reaches only the job's role, even if an administrator has submitted it.
     fn covers(&self, job: &Job) -> bool {
-        !matches!(&self.proof, Proof::Job { role } if *role != job.spec.role)
+        self.job_token().is_none_or(|token| token.role == job.spec.role)
     }
 
     fn administers(&self, job: &Job) -> bool {
@@ -147,11 +215,15 @@ impl Identity {
     }
 
     pub(crate) fn may_change(&self, job: &Job) -> bool {
-        self.owns(job) || self.administers(job)
+        // A requeue would undo the revocation.
+        (self.owns(job) || self.administers(job)) && why_revoked(job, &self.permissions).is_none()
     }
 
-    /// Returns whether the client may start steps in the job, which run as the job's user.
+    /// Returns whether the client may start steps in the job, which run as the job's user. A job token enters only
+    /// the jobs that end with its machine.
     pub(crate) fn may_enter(&self, job: &Job) -> bool {
-        self.may_change(job) && self.may_run_as(&job.spec.role, &job.owner.user)
+        self.may_change(job)
+            && self.may_run_as(&job.spec.role, &job.owner.user)
+            && self.job_token().is_none_or(|token| job.spec.access.agents.contains(&token.agent_id))
     }
 }

@@ -12,12 +12,16 @@ mod routes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use libprocess::http::{Request, Response};
 use libprocess::{Future, Promise};
+use mesos_auth::Permissions;
 use mesos_auth::gate::ACCOUNT_HEADER;
 use mesos_batch_api::JobId;
+use mesos_batch_api::protocol::AttemptId;
 use mesos_services::access;
 use mesos_services::host::{DeferredEffect, Exchange, Hosted, parse_body};
+use ring::signature::{ED25519, UnparsedPublicKey};
 use serde::de::DeserializeOwned;
 
 pub(crate) use self::error::ApiError;
@@ -129,7 +133,7 @@ impl JobScheduler {
         let Exchange { path, request, permissions, .. } = exchange;
         let identity = if *path == NESTED {
             let token = request.header("Authorization").and_then(|it| it.strip_prefix("Bearer "));
-            Identity::of_job(token.and_then(|it| self.job_of_token(it)).ok_or(ApiError::Token)?, permissions)
+            self.verify_job_token(token.unwrap_or_default(), permissions)?
         } else {
             // The socket of a proxied request belongs to the proxy, such as a standby that runs as root.
             let is_proxied =
@@ -145,6 +149,15 @@ impl JobScheduler {
             access::check_api(&identity.permissions)?;
         }
         Ok(identity)
+    }
+
+    fn verify_job_token(&self, token: &str, any: &Permissions) -> Result<Identity, ApiError> {
+        let (attempt, signature) = AttemptId::parse(token).ok_or(ApiError::Token)?;
+        let live = self.queue.live_attempt(&attempt).ok_or(ApiError::Token)?;
+        let decode = |text: &str| BASE64_STANDARD.decode(text).map_err(|_| ApiError::Token);
+        let key = UnparsedPublicKey::new(&ED25519, decode(&live.key.ok_or(ApiError::WorkerUnknown)?.0)?);
+        key.verify(attempt.message().as_bytes(), &decode(signature)?).map_err(|_| ApiError::Token)?;
+        Identity::of_attempt(&attempt, &live, any).ok_or(ApiError::Token)
     }
 
     fn make_ready(&mut self, call: Call, calls: &mut Calls<'_>) {

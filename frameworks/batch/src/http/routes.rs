@@ -5,15 +5,16 @@ use libprocess::http::{Response, StatusCode};
 use mesos_api::Timestamp;
 use mesos_api::error::ErrorCode;
 use mesos_api::store::Size;
+use mesos_auth::AccountToken;
 use mesos_batch_api::protocol::QueueAccess;
-use mesos_batch_api::{Action, ClusterView, Control, JobRef, Query, Refusal, Submission, Watch};
+use mesos_batch_api::{Action, Attach, ClusterView, Control, JobRef, Query, Refusal, Submission, Watch};
 use mesos_services::access;
 use mesos_services::host::{Hosted, response};
 use serde::Serialize;
 
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};
 use super::{ApiError, Call, Event, parse};
-use crate::queue::{ARRAY_SIZE_MAX, Caller, QueueError, check_filter};
+use crate::queue::{ARRAY_SIZE_MAX, Caller, Credential, QueueError, check_filter};
 use crate::scheduler::{Calls, JobScheduler};
 
 /// Bounds on [`JobScheduler::warned`].
@@ -58,6 +59,7 @@ impl JobScheduler {
             }
             ("POST", "control") => self.control(call, &caller, now),
             ("POST", "watch") => self.watch(call, &caller, now),
+            ("POST", "await") => self.await_start(call, &caller, now),
             ("POST", "attach") => self.attach(call, &caller, now),
             ("POST", "files") => self.files(call),
             _ => Err(ApiError::Route),
@@ -65,13 +67,13 @@ impl JobScheduler {
     }
 
     fn files(&self, Call { identity, request, .. }: &Call) -> Handled {
-        identity.check_may_run_jobs()?;
+        identity.check_may_submit()?;
         let reply = self.access_shipment(identity.shipping_namespace(), parse(&request.body)?);
         Ok(Reply::Later(reply.map(|reply| response(StatusCode::OK, &reply))))
     }
 
     fn submit(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
-        call.identity.check_may_run_jobs()?;
+        call.identity.check_may_submit()?;
         let mut submission: Submission = parse(&call.request.body)?;
         let (owner, warning) = call.identity.admit(&mut submission)?;
         if let Some(shipment) = &mut submission.spec.shipment {
@@ -134,10 +136,24 @@ impl JobScheduler {
         }
     }
 
-    fn attach(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
+    fn await_start(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
         let job: JobRef = parse(&call.request.body)?;
-        let caller = Caller { may_change: &|job| call.identity.may_enter(job), ..*caller };
-        match self.queue.attach(&job, &caller, now)? {
+        match self.queue.attach(&job, None, caller, now)? {
+            None if self.may_wait(call) => Ok(Reply::Wait(Event::Job(job.id))),
+            allocation => ok(&allocation.is_some()),
+        }
+    }
+
+    fn attach(&mut self, call: &Call, caller: &Caller<'_>, now: Timestamp) -> Handled {
+        let (Attach { job, key }, identity) = (parse(&call.request.body)?, &call.identity);
+        let token_id = call.request.principal.as_ref().and_then(AccountToken::id_of).map(str::to_owned);
+        let credential = match (identity.job_token(), identity.permissions.name()) {
+            (Some(token), _) => Credential::Job(token.attempt.clone()),
+            (None, Some(account)) => Credential::Account(account.to_owned(), token_id),
+            (None, None) => Credential::None,
+        };
+        let caller = Caller { may_change: &|job| identity.may_enter(job), ..*caller };
+        match self.queue.attach(&job, Some((key, credential)), &caller, now)? {
             None if self.may_wait(call) => Ok(Reply::Wait(Event::Job(job.id))),
             allocation => ok(&allocation),
         }

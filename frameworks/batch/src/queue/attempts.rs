@@ -24,7 +24,7 @@ const AVOID_SECS: u64 = 600;
 /// The backoff before a retry doubles from 1 s up to this.
 const RETRY_BACKOFF_MAX_SECS: u64 = 60;
 /// A healthy worker reports at least every 5 s.
-const SILENT_TICKS_MAX: u64 = 30;
+pub(super) const SILENT_TICKS_MAX: u64 = 30;
 /// How long a worker may be silent before the start barrier, without and with an image to pull.
 const LAUNCH_TICKS_MAX: u64 = 300;
 const PULL_TICKS_MAX: u64 = 3600;
@@ -82,7 +82,7 @@ impl Queue {
         self.expire_leases(id, now);
     }
 
-    fn live_worker(&self, task_id: &str, agent_id: Option<&str>) -> Option<(SlotId, usize)> {
+    pub(super) fn live_worker(&self, task_id: &str, agent_id: Option<&str>) -> Option<(SlotId, usize)> {
         let (id, n) = *self.workers.get(task_id)?;
         let worker = self.slots.get(&id)?.workers.get(n)?;
         (!worker.is_gone && agent_id.is_none_or(|it| it == worker.node.agent_id)).then_some((id, n))
@@ -105,6 +105,7 @@ impl Queue {
         let Some(slot) = self.slots.get_mut(&id).filter(|slot| !slot.is_plain) else { return };
         validate::trim_report(&mut report);
         let (mut outcomes, unusable) = (std::mem::take(&mut report.outcomes), report.unusable.take());
+        slot.clients.keep_alive(&std::mem::take(&mut report.clients.keys));
         let worker = &mut slot.workers[n];
         (worker.renewed_at, worker.n_silent_ticks, worker.needs_message) = (now, 0, true);
         worker.unacknowledged.extend(outcomes.iter().map(|outcome| outcome.sequence));

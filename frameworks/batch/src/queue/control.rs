@@ -229,7 +229,13 @@ impl Queue {
         slots.map(|id| (*id, sequences(id))).collect()
     }
 
-    fn stop_attempts(&mut self, id: JobId, stop: Stop, now: Timestamp, matches: impl Fn(u32, State) -> bool) {
+    pub(super) fn stop_attempts(
+        &mut self,
+        id: JobId,
+        stop: Stop,
+        now: Timestamp,
+        matches: impl Fn(u32, State) -> bool,
+    ) {
         for (slot, sequences) in self.attempts_of(id, matches) {
             self.stop(slot, &sequences, stop, now);
         }

@@ -187,6 +187,19 @@ impl Queue {
         targets.find(is_hidden).map_or(Ok(()), |job| Err(QueueError::Forbidden(job.id)))
     }
 
+    /// Refuses a job that would get the files of a job in another role. Its code could read and replace them.
+    pub(crate) fn check_inherited_files(&self, spec: &JobSpec) -> Result<(), QueueError> {
+        if spec.shipment.as_ref().is_none_or(|shipment| shipment.after.is_empty()) {
+            return Ok(());
+        }
+        for target in spec.dependencies.iter().take(DEPENDENCIES_MAX).filter_map(target_of) {
+            if self.resolve(target).is_some_and(|(found, _)| found.job().spec.role != spec.role) {
+                return Err(InvalidRequest::FilesOfOtherRole(target.id).into());
+            }
+        }
+        Ok(())
+    }
+
     fn verdict(&self, job: &Job, dependency: &Dependency, found: &Found<'_>, target: &JobRef) -> Verdict {
         let (selected, by_state) = (found.selected(target.indices.as_ref()), found.ended());
         let ended = selected.intersection(&union(by_state.values()));

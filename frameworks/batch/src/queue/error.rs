@@ -59,4 +59,6 @@ pub enum LimitError {
          jobs, or use a job array"
     )]
     Bytes { user: String, max_mib: usize },
+    #[error("{0} clients have entered the job within a minute; start the steps from within the job, or wait")]
+    Clients(usize),
 }

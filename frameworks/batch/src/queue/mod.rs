@@ -9,6 +9,7 @@
 //! slot only when it is known not to run on any of the slot's nodes, so it never runs twice at once.
 
 mod attempts;
+mod clients;
 mod control;
 mod dependencies;
 mod error;
@@ -36,6 +37,7 @@ use mesos_api::clock::ClockStep;
 use mesos_batch_api::protocol::{Launch, ToWorker};
 use mesos_batch_api::{IndexSet, Job, JobId, Program};
 
+pub use self::clients::{Credential, LiveAttempt};
 use self::dependencies::DependencyIndex;
 pub use self::error::{InvalidRequest, LimitError, QueueError};
 use self::programs::Programs;

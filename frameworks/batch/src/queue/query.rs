@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesos_api::Timestamp;
-use mesos_batch_api::protocol::Allocation;
+use mesos_batch_api::protocol::{Allocation, PublicKey};
 use mesos_batch_api::{
     Cursor, IndexSet, Job, JobId, JobRef, JobRow, JobView, Listing, Progress, Query, Reason, State, Watch,
 };
 
+use super::Credential;
 use super::record::Record;
 use super::selection::Selection;
 use super::slot::{self, Slot};
@@ -295,7 +296,8 @@ impl Queue {
         })
     }
 
-    /// Returns what a client needs to start steps, or `None` while the job is pending. A pending interactive job is
+    /// Returns what a client needs to start steps, or `None` while the job is pending. With a `client`, the
+    /// workers then accept its key. A pending interactive job is
     /// cancelled unless this is called for it every 30 s.
     ///
     /// # Errors
@@ -305,6 +307,7 @@ impl Queue {
     pub fn attach(
         &mut self,
         job: &JobRef,
+        client: Option<(PublicKey, Credential)>,
         caller: &Caller<'_>,
         now: Timestamp,
     ) -> Result<Option<Allocation>, QueueError> {
@@ -325,17 +328,26 @@ impl Queue {
         let record = self.jobs.get_mut(&id).ok_or(QueueError::Unknown(id))?;
         record.payload.program().ok_or(InvalidRequest::NoSteps(id))?;
         record.keep_alive(now);
-        Ok(record.slots.iter().filter_map(|id| self.slots.get(id)).find_map(|slot| {
+        let running = record.slots.iter().find_map(|id| {
+            let slot = self.slots.get(id)?;
             let (sequence, ..) =
                 slot.states().find(|(_, it, state)| *it == index && *state != State::Pending)?;
-            Some(Allocation {
+            let allocation = Allocation {
                 endpoints: slot.endpoints()?,
                 job: record.job.clone(),
                 attempt: slot::attempt(record, sequence, index),
                 cluster_name: self.cluster_name.clone(),
                 nodes: slot.nodes(),
-                secret: slot.secret.clone(),
-            })
-        }))
+            };
+            Some((*id, allocation))
+        });
+        let Some((id, allocation)) = running else { return Ok(None) };
+        if let (Some((key, credential)), Some(slot)) = (client, self.slots.get_mut(&id)) {
+            super::validate::at_most("the length of the key", key.0.len(), PublicKey::LEN)?;
+            slot.clients.admit(key, credential)?;
+            slot.notify();
+            self.touch_slot(id);
+        }
+        Ok(Some(allocation))
     }
 }

@@ -20,12 +20,11 @@ const LEASE_MIN_MS: u64 = 10_000;
 const KILL_RETRY_SECS: u64 = 10;
 
 impl Queue {
-    /// Completes the handling of the events since the last call, and starts the jobs that can start. `secret` must return
-    /// at least 128 unpredictable bits.
-    pub fn schedule(&mut self, now: Timestamp, secret: &mut dyn FnMut() -> String) {
+    /// Completes the handling of the events since the last call, and starts the jobs that can start.
+    pub fn schedule(&mut self, now: Timestamp) {
         self.propagate(now);
         for placement in self.planner.plan(now) {
-            self.launch(placement, secret(), now);
+            self.launch(placement, now);
         }
         self.propagate(now);
     }
@@ -191,7 +190,7 @@ impl Queue {
         }
     }
 
-    fn launch(&mut self, mut placement: Placement, secret: String, now: Timestamp) {
+    fn launch(&mut self, mut placement: Placement, now: Timestamp) {
         let Some(record) = self.jobs.get(&placement.job) else { return };
         let job = record.job.clone();
         let program =
@@ -199,21 +198,15 @@ impl Queue {
         let Some(program) = program else {
             return self.fail_pending(job.id, "its stored program is corrupt", now);
         };
-        let Some(slot) = self.open_slot(job.id, &mut placement.nodes, secret.clone(), now) else { return };
+        let Some(slot) = self.open_slot(job.id, &mut placement.nodes, now) else { return };
         let (lease_ms, nodes) = (slot.lease_ms, slot.nodes());
         let cluster_name = self.cluster_name.clone();
-        let launch = Launch { job, program, cluster_name, nodes, secret, lease_ms, ..Launch::default() };
+        let launch = Launch { job, program, cluster_name, nodes, lease_ms, ..Launch::default() };
         self.effects.push(Effect::Launch { placement, launch: Box::new(launch) });
     }
 
     /// Assigns a job's next task to a new slot, and sets the task IDs of `nodes`.
-    pub(super) fn open_slot(
-        &mut self,
-        job: JobId,
-        nodes: &mut [NodeShare],
-        secret: String,
-        now: Timestamp,
-    ) -> Option<&Slot> {
+    pub(super) fn open_slot(&mut self, job: JobId, nodes: &mut [NodeShare], now: Timestamp) -> Option<&Slot> {
         let lease_ms = self.lease_ms();
         let record = self.jobs.get_mut(&job)?;
         let index = record.ready(now).first()?;
@@ -232,7 +225,6 @@ impl Queue {
                 .iter()
                 .map(|node| Worker { node: node.clone(), renewed_at: now, ..Worker::default() })
                 .collect(),
-            secret,
             lease_ms: (!spec.no_requeue).then_some(lease_ms),
             launched_at: now,
             busy_since: now,

@@ -4,10 +4,14 @@ use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
-use mesos_batch_api::protocol::{Attempt, Outcome, Report, RunningAttempt, Signal, Termination, ToWorker};
+use mesos_batch_api::protocol::{
+    Attempt, Endpoint, Outcome, Report, RunningAttempt, Signal, Termination, ToWorker,
+};
 use mesos_batch_api::{JobId, NodeShare, State};
 use serde::{Deserialize, Serialize};
 
+use super::attempts::SILENT_TICKS_MAX;
+use super::clients::Clients;
 use super::record::Record;
 use super::{Effect, is_default};
 
@@ -94,7 +98,8 @@ impl Worker {
 pub(super) struct Slot {
     pub(super) job: JobId,
     pub(super) workers: Vec<Worker>,
-    pub(super) secret: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) clients: Clients,
     pub(super) lease_ms: Option<u64>,
     pub(super) launched_at: Timestamp,
     /// When the first of `attempts` started, by the queue's clock.
@@ -149,8 +154,17 @@ impl Slot {
     }
 
     /// Returns the step servers, once all workers are ready.
-    pub(super) fn endpoints(&self) -> Option<Vec<String>> {
+    pub(super) fn endpoints(&self) -> Option<Vec<Endpoint>> {
         self.workers.iter().map(|worker| worker.report.as_ref()?.endpoint.clone()).collect()
+    }
+
+    pub(super) fn has_recent_reports(&self) -> bool {
+        self.live_workers()
+            .all(|it| it.report.is_some() && !it.is_unreachable && it.n_silent_ticks < SILENT_TICKS_MAX)
+    }
+
+    fn lacks_clients(&self, worker: &Worker) -> bool {
+        worker.report.as_ref().map_or(0, |report| report.clients.version) < self.clients.version
     }
 
     /// Returns what the first worker has reported about an attempt in progress.
@@ -224,7 +238,10 @@ impl Slot {
     /// Returns whether a message to a worker may have been lost.
     pub(super) fn awaits_workers(&self) -> bool {
         let is_behind = self.is_released && self.live_workers().any(|it| it.received() < self.last_sequence);
-        is_behind || self.is_terminating() || !self.signals.is_empty()
+        is_behind
+            || self.live_workers().any(|it| self.lacks_clients(it))
+            || self.is_terminating()
+            || !self.signals.is_empty()
     }
 
     /// Returns the index of an unreachable worker that the queue need not wait for any longer.
@@ -263,7 +280,7 @@ impl Slot {
         effects
     }
 
-    fn message(&self, worker: &Worker, record: Option<&Record>, endpoints: Option<&[String]>) -> Effect {
+    fn message(&self, worker: &Worker, record: Option<&Record>, endpoints: Option<&[Endpoint]>) -> Effect {
         let has_no_attempt = worker.report.as_ref().is_some_and(|report| report.received == 0);
         if has_no_attempt && endpoints.is_none() && self.is_terminating() {
             // The gang may never be complete, so the worker would never get the attempt that it is to return.
@@ -275,6 +292,7 @@ impl Slot {
             time_limit_secs: record.and_then(|record| record.job.spec.time_limit_secs),
             signals: self.signals.clone(),
             exits: self.is_retired,
+            clients: if self.lacks_clients(worker) { self.clients.keys() } else { Default::default() },
             ..ToWorker::default()
         };
         if let (Some(record), Some(endpoints)) = (record, endpoints) {

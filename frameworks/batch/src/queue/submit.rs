@@ -113,7 +113,7 @@ impl Queue {
     ) -> JobId {
         self.job_of_task(&node.task_id).unwrap_or_else(|| {
             let id = self.admit_task(spec, owner, &command, node.task_id.clone(), now);
-            self.open_slot(id, &mut [node], String::new(), now);
+            self.open_slot(id, &mut [node], now);
             id
         })
     }

@@ -142,7 +142,8 @@ pub(super) fn shorten(text: &str, chars_max: usize) -> String {
 /// Bounds what the queue keeps of a report. A worker runs as the job's user, who can forge its reports.
 pub(super) fn trim_report(report: &mut Report) {
     let messages = report.outcomes.iter_mut().map(|it| &mut it.message);
-    for text in messages.chain(&mut report.endpoint).chain(&mut report.unusable) {
+    let endpoint = report.endpoint.iter_mut().flat_map(|it| [&mut it.address, &mut it.key.0]);
+    for text in messages.chain(endpoint).chain(&mut report.unusable) {
         *text = shorten(text, TEXT_MAX);
     }
     report.running.iter_mut().for_each(|it| trim_steps(&mut it.steps));

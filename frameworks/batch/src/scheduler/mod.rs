@@ -5,9 +5,9 @@
 
 pub(crate) mod launch;
 mod metrics;
+pub(crate) mod revocation;
 mod settings;
 pub(crate) mod shipping;
-mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ use mesos_auth::Permissions;
 use mesos_auth::token::Key;
 use mesos_batch_api::Origin;
 use mesos_batch_api::Owner;
-use mesos_batch_api::protocol::ToWorker;
+use mesos_batch_api::protocol::{QueueAccess, ToWorker};
 use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 use mesos_services::host::{
@@ -37,7 +37,6 @@ use mesos_services::host::{
 
 pub use self::metrics::QueueMetrics;
 pub use self::settings::{QueueSettings, Settings};
-use self::tokens::Tokens;
 use crate::http::{self, Requests};
 use crate::jobs;
 use crate::jobs::core::Jobs;
@@ -64,7 +63,8 @@ pub struct JobScheduler {
     pub(crate) requests: Requests,
     /// The owners, with the user names of their clients, that this leader has told which Unix user their jobs run as.
     pub(crate) warned: BTreeSet<(Owner, String)>,
-    tokens: Tokens,
+    /// The version of the directory against which the jobs were last checked.
+    directory_version: u64,
     /// `None` until the master has reported its agents.
     pub(crate) cluster_name: Option<String>,
     pub(crate) settings: Settings,
@@ -107,7 +107,7 @@ impl Hosted for JobScheduler {
     ) -> Result<JobScheduler, LoadError> {
         Ok(JobScheduler {
             queue: Queue::load(&mut entries)?,
-            tokens: Tokens::load(&mut entries)?,
+            directory_version: 0,
             jobs: Jobs::load(entries)?,
             requests: Requests::default(),
             warned: BTreeSet::new(),
@@ -164,7 +164,6 @@ impl Hosted for JobScheduler {
 
     fn begin(&mut self, framework: &FrameworkInfo, settings: &Settings) {
         self.settings = settings.clone();
-        self.tokens.cluster_key = settings.queue.as_ref().and_then(|it| it.cluster_key.clone());
         self.framework = framework.clone();
     }
 
@@ -179,7 +178,8 @@ impl Hosted for JobScheduler {
     fn after_change(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
         self.jobs.sync(&mut self.queue, &self.framework.user, now);
-        self.queue.schedule(now, &mut secret);
+        self.revoke_jobs(now);
+        self.queue.schedule(now);
         let effects = self.take_effects(now);
         self.pending_writes.add(self.jobs.take_dirty().into_iter().chain(self.queue.take_dirty()));
         effects.into_iter().for_each(|effect| self.pending_writes.defer(DeferredEffect::Custom(effect)));
@@ -239,7 +239,6 @@ impl Scheduler for JobScheduler {
     fn registered(&mut self, calls: &mut Calls<'_>, id: &FrameworkId, _: &MasterInfo) {
         self.pending_writes.set_framework_id(Some(id));
         self.framework.id = Some(id.clone());
-        self.pending_writes.add(self.tokens.initialize(secret));
         self.jobs.set_seed(calls.uuid().as_u64_pair().0);
         self.tick(calls);
         Self::schedule_sweep(calls);
@@ -381,7 +380,7 @@ impl JobScheduler {
                     }
                 }
                 queue::Effect::Launch { placement, mut launch } => {
-                    launch.access = self.access_for(&launch.job);
+                    (launch.access, launch.nonce) = (self.queue_access(), nonce());
                     for (index, grant) in placement.grants.into_iter().enumerate() {
                         launch.node_index = index;
                         launches
@@ -398,6 +397,12 @@ impl JobScheduler {
         }
         let launches = launches.into_iter().map(|(offers, tasks)| Effect::Launch(offers, tasks));
         launches.chain(others).collect()
+    }
+
+    fn queue_access(&self) -> Option<QueueAccess> {
+        let settings = self.settings.queue.as_ref().filter(|it| it.issues_tokens)?;
+        let current = settings.keyring.as_ref().map(|it| it.get().authority.anchor().pem().to_owned());
+        Some(QueueAccess { masters: self.masters.clone(), ca: current.or_else(|| settings.ca.clone()) })
     }
 
     /// Builds the task of a scheduled run, or ends its job in the queue. After a restore, the run may have finished.
@@ -458,6 +463,7 @@ impl JobScheduler {
         if self.settings.has_definitions {
             self.jobs.tick(now);
         }
+        self.expire_clients();
         self.queue.tick(now);
         if self.cluster_name.is_none() || !self.queue.is_empty() {
             self.refresh_capacity(calls);
@@ -468,6 +474,6 @@ impl JobScheduler {
 }
 
 /// Bypasses the context's random numbers, which are predictable. No decision depends on the value.
-fn secret() -> String {
+fn nonce() -> String {
     BASE64_STANDARD.encode(Key::random().as_bytes())
 }

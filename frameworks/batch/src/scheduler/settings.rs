@@ -1,7 +1,8 @@
 //! What the daemon that hosts the scheduler decides.
 
 use libprocess::Pid;
-use mesos_auth::token::Key;
+use mesos_auth::Permissions;
+use mesos_auth::keyring::Keyring;
 use mesos_batch_shipping::store::ShipmentStore;
 
 /// Which APIs the scheduler serves.
@@ -24,8 +25,10 @@ pub struct QueueSettings {
     pub ca: Option<String>,
     /// The master's `--roles`. Empty allows all roles.
     pub roles: Vec<String>,
-    /// The key of a managed cluster.
-    pub cluster_key: Option<Key>,
+    /// The keys of a managed cluster. Their current CA replaces `ca`.
+    pub keyring: Option<Keyring>,
+    /// The permissions of an anonymous client, from which those of each job's owner follow.
+    pub permissions: Permissions,
     /// Where the queue reports its size.
     pub metrics: Option<super::QueueMetrics>,
 }

@@ -51,6 +51,14 @@ impl JobScheduler {
         }
     }
 
+    /// A job always uploads its chunks. A link would tell it which files its owner has shipped for other teams.
+    pub(crate) fn access_shipment_as_job(&self, owner: String, request: Request) -> Future<Reply> {
+        match request.operation {
+            Operation::LinkChunk(_) => Future::ready(Reply::Missing),
+            _ => self.access_shipment(owner, request),
+        }
+    }
+
     pub(super) fn transfer(
         &self,
         frame: Frame<Request>,
@@ -61,7 +69,7 @@ impl JobScheduler {
         let Frame { number, body: request } = frame;
         let job = self.queue.job_of_worker(executor.as_str(), agent.as_str());
         let reply = match job.filter(|job| is_allowed(job, &request)) {
-            Some(job) => self.access_shipment(namespace_of(job), request),
+            Some(job) => self.access_shipment_as_job(namespace_of(job), request),
             None => Future::ready(Reply::Failed(StoreError::Invalid)),
         };
         calls.then(reply, move |_, body, calls| {

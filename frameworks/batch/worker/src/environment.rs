@@ -17,6 +17,10 @@ use crate::error::WorkerError;
 
 type Environment = BTreeMap<String, String>;
 
+/// The agent serves no file with this extension.
+pub(crate) const TOKEN_FILE: &str = ".token.mesos-private";
+const CA_FILE: &str = "authority.crt";
+
 /// The higher minor numbers of NVIDIA's driver are control devices.
 const GPUS_MAX: u32 = 254;
 
@@ -41,20 +45,22 @@ pub(crate) fn of_container() -> Environment {
     all.filter(|(name, _)| !DRIVER_VARIABLES.contains(&name.as_str())).collect()
 }
 
-/// Returns the variables with which commands reach the queue. Writes their files to the sandbox.
+/// Returns the variables with which commands reach the queue. Writes the CA certificate to the sandbox.
 pub(crate) fn of_access(access: &QueueAccess, sandbox: &Path) -> Result<Variables, WorkerError> {
-    let mut all = vec![(QueueAccess::MASTERS.to_owned(), access.masters.clone())];
-    // The agent serves no file with the token's extension.
-    let token = (QueueAccess::TOKEN_FILE, ".token.mesos-private", &access.token);
-    let ca = access.ca.as_ref().map(|pem| (QueueAccess::CA_FILE, "authority.crt", pem));
-    for (variable, name, content) in ca.into_iter().chain([token]) {
-        let path = sandbox.join(name);
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
-        file.and_then(|mut it| it.write_all(content.as_bytes()))
-            .map_err(WorkerError::file("write", &path))?;
-        all.push((variable.to_owned(), path.display().to_string()));
+    let path = |name| sandbox.join(name).display().to_string();
+    let mut all =
+        vec![(QueueAccess::MASTERS, access.masters.clone()), (QueueAccess::TOKEN_FILE, path(TOKEN_FILE))];
+    if let Some(pem) = &access.ca {
+        write_private(&sandbox.join(CA_FILE), pem)?;
+        all.push((QueueAccess::CA_FILE, path(CA_FILE)));
     }
-    Ok(all)
+    Ok(all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+}
+
+/// Overwrites a file with a text that is no shorter. Without truncation, that works on a full disk too.
+pub(crate) fn write_private(path: &Path, text: &str) -> Result<(), WorkerError> {
+    let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path);
+    file.and_then(|mut it| it.write_all(text.as_bytes())).map_err(WorkerError::file("write", path))
 }
 
 /// Returns the variables that a rank gets from its node, whatever `srun` exports.

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 /// Why a worker or an attempt has failed. The text includes the cause, because it becomes the job's message.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WorkerError {
+    #[error("cannot use the key of the worker: {0}")]
+    Key(#[from] rustls::Error),
     #[error("the task's data is not a batch job: {0}")]
     Launch(serde_json::Error),
     #[error("the worker is for node {0}, which the job does not have")]

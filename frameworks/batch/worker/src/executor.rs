@@ -240,8 +240,9 @@ impl Task {
         })
     }
 
-    fn receive(&mut self, calls: &mut Calls<'_>, message: ToWorker) {
+    fn receive(&mut self, calls: &mut Calls<'_>, mut message: ToWorker) {
         let exits = message.exits;
+        self.steps.iter().for_each(|steps| steps.set_clients(std::mem::take(&mut message.clients)));
         let needs_reply = self.shared.attempts.lock().receive(message, now());
         if exits {
             self.close(TaskState::TaskFinished, "", Duration::ZERO);
@@ -324,7 +325,7 @@ impl Task {
         let mut report = self.shared.take_report(repeats);
         report.unusable.clone_from(&self.unusable);
         if let Some(steps) = &self.steps {
-            report.endpoint = Some(steps.endpoint());
+            (report.endpoint, report.clients) = (Some(steps.endpoint()), steps.take_used_keys());
             report.running.iter_mut().for_each(|running| running.steps = steps.rows());
         }
         report

@@ -13,7 +13,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use libprocess::Deferred;
 use mesos_api::Timestamp;
-use mesos_batch_api::protocol::{Attempt, Launch, Outcome, Report, Termination};
+use mesos_batch_api::protocol::{Attempt, AttemptId, Endpoint, Launch, Outcome, Report, Termination};
 use mesos_batch_api::{Exit, SignalTarget, Usage};
 use mesos_batch_shipping::protocol::Reply;
 use nix::fcntl::{FcntlArg, fcntl};
@@ -189,6 +189,8 @@ struct Runner {
     launch: Launch,
     shared: Arc<Shared>,
     steps: Arc<steps::Server>,
+    key: steps::PrivateKey,
+    token_file: PathBuf,
     /// `None` for an allocation, and on the other nodes of a gang.
     program: Option<MainProgram>,
     logs: Logs,
@@ -216,8 +218,10 @@ impl Runner {
         if let Some(access) = &launch.access {
             container.extend(environment::of_access(access, &sandbox)?);
         }
+        let key = steps::PrivateKey::generate()?;
         let steps = steps::Server::start(
             &launch,
+            key.clone(),
             ip,
             &sandbox,
             gpus,
@@ -236,7 +240,17 @@ impl Runner {
             umask(Mode::from_bits_truncate(mask) | if is_private { Mode::S_IRWXO } else { Mode::empty() });
         }
         let logs = Logs::new(sandbox.join("logs"));
-        Ok(Runner { launch, shared, steps, program, workspace, logs, _scratch: scratch })
+        Ok(Runner {
+            launch,
+            shared,
+            steps,
+            key,
+            token_file: sandbox.join(environment::TOKEN_FILE),
+            program,
+            workspace,
+            logs,
+            _scratch: scratch,
+        })
     }
 
     fn run(mut self) {
@@ -244,8 +258,7 @@ impl Runner {
         while let Some((attempt, endpoints)) = self.wait_for_attempt() {
             self.shared.request_report();
             self.workspace.iter_mut().for_each(Workspace::begin_attempt);
-            self.steps.begin(&attempt, &endpoints);
-            let outcome = self.execute(&attempt);
+            let outcome = self.execute(&attempt, &endpoints);
             self.shared.attempts.lock().finish(outcome, now());
             self.shared.request_report();
         }
@@ -253,7 +266,7 @@ impl Runner {
     }
 
     /// Returns the next attempt and the step servers of its gang, or `None` if the worker has to exit.
-    fn wait_for_attempt(&self) -> Option<(Attempt, Vec<String>)> {
+    fn wait_for_attempt(&self) -> Option<(Attempt, Vec<Endpoint>)> {
         loop {
             let mut attempts = self.shared.attempts.lock();
             let started_at = Timestamp(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64);
@@ -266,9 +279,20 @@ impl Runner {
         }
     }
 
-    fn execute(&mut self, attempt: &Attempt) -> Outcome {
-        let mut execution = Execution::default();
-        if let Err(error) = self.start_main(attempt, &mut execution) {
+    fn write_token(&self, attempt: &Attempt) -> Result<(), WorkerError> {
+        let Some(node) =
+            self.launch.nodes.get(self.launch.node_index).filter(|_| self.launch.access.is_some())
+        else {
+            return Ok(());
+        };
+        let id = AttemptId { task_id: node.task_id.clone(), sequence: attempt.sequence };
+        environment::write_private(&self.token_file, &self.key.job_token(&id)?)
+    }
+
+    fn execute(&mut self, attempt: &Attempt, endpoints: &[Endpoint]) -> Outcome {
+        let (mut execution, has_token) = (Execution::default(), self.write_token(attempt));
+        self.steps.begin(attempt, endpoints);
+        if let Err(error) = has_token.and_then(|()| self.start_main(attempt, &mut execution)) {
             execution.streams.write_notice(&error.to_string());
             self.shared.end(Cause::Error(error.to_string()));
             self.shared.wake_runner();

@@ -37,8 +37,7 @@ impl Scratch {
         if launch.job.spec.origin != Origin::Submit || !is_writable(PARENT) {
             return Ok(None);
         }
-        let path =
-            PathBuf::from(format!("{PREFIX}{:012x}", worker_id(&format!("scratch {}", launch.secret))));
+        let path = PathBuf::from(format!("{PREFIX}{:012x}", worker_id(&format!("scratch {}", launch.nonce))));
         let create = || -> io::Result<Scratch> {
             create_private(&path)?;
             let lock = File::options().read(true).custom_flags(O_DIRECTORY | O_NOFOLLOW).open(&path)?;

@@ -44,6 +44,7 @@ fn is_in(audience: &str, client: Client) -> Option<bool> {
     use Client::*;
     Some(match audience {
         "members" | "admins!" if client == Admin => return None,
+        "nobody" => false,
         _ if client == Admin => true,
         "anyone" => true,
         "non-nodes" => client != Node,

@@ -11,7 +11,6 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use console::{Console, Exits};
 use launch::Launcher;
-use mesos_batch_api::protocol::Allocation;
 use mesos_batch_api::{Exit, JobId};
 use mesos_batch_worker::steps::{Client, Contact, Control, Relay, StepRequest};
 use mesos_slurm::options::{Options, Tool};
@@ -42,10 +41,10 @@ pub(super) fn run(args: &[String]) -> anyhow::Result<ExitCode> {
             let outcome = srun.run(request, signals).await;
             return job.release(outcome).await;
         };
-        let allocation =
-            find(id).await.with_context(|| format!("Unable to confirm allocation for job {id}"))?;
-        let request = request::within(&allocation, &options, notices).with_context(|| creation_failed(id))?;
-        let srun = Srun { options: &options, client: &Client::new(allocation)?, notices, owns_job: false };
+        let client = find(id).await.with_context(|| format!("Unable to confirm allocation for job {id}"))?;
+        let request =
+            request::within(client.allocation(), &options, notices).with_context(|| creation_failed(id))?;
+        let srun = Srun { options: &options, client: &client, notices, owns_job: false };
         srun.run(request, Signals::catch()?).await
     })
 }
@@ -63,14 +62,14 @@ fn enclosing_job(options: &Options) -> anyhow::Result<Option<JobId>> {
 }
 
 /// Prefers the job's own worker, which also answers while no master leads.
-async fn find(id: JobId) -> anyhow::Result<Allocation> {
+async fn find(id: JobId) -> anyhow::Result<Client> {
     if let Some(Ok(contact)) = Contact::directory().map(|it| Contact::read(&it))
-        && let Ok(allocation) = contact.describe().await
-        && allocation.attempt.raw_id == id
+        && let Ok(client) = contact.client().await
+        && client.allocation().attempt.raw_id == id
     {
-        return Ok(allocation);
+        return Ok(client);
     }
-    super::connect()?.attach(&id.into())?.context("Job is pending execution")
+    super::connect()?.attach(id.into())?.context("Job is pending execution")
 }
 
 struct Srun<'a> {

@@ -87,7 +87,7 @@ impl JobsFixture {
     /// Does what the scheduler does after each event.
     fn settle(&mut self) {
         self.jobs.sync(&mut self.queue, "nobody", self.now);
-        self.queue.schedule(self.now, &mut String::new);
+        self.queue.schedule(self.now);
     }
 
     fn wants_offers(&mut self) -> bool {

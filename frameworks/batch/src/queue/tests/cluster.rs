@@ -243,8 +243,11 @@ impl Cluster {
             }
             let agent = &worker.node().agent_id;
             if !self.partitioned.contains(agent) && self.rng.next_u64() % 100 >= self.loss_percent {
-                let report =
-                    Report { clock_ms: self.time.0, endpoint: Some(task.clone()), ..worker.report.clone() };
+                let report = Report {
+                    clock_ms: self.time.0,
+                    endpoint: Some(Default::default()),
+                    ..worker.report.clone()
+                };
                 self.queue.report(task, agent, report, self.now);
             }
         }
@@ -269,7 +272,7 @@ impl Cluster {
     }
 
     fn commit(&mut self) {
-        self.queue.schedule(self.now, &mut || "secret".to_owned());
+        self.queue.schedule(self.now);
         for (key, value) in self.queue.take_dirty() {
             self.n_bytes_written +=
                 value.as_ref().filter(|_| key.starts_with("queue/")).map_or(0, String::len);

@@ -191,7 +191,7 @@ fn a_pending_interactive_job_ends_with_its_client() {
         .submit(Submission { program: Program::default(), ..with(job(0, 0), |spec| spec.is_held = true) });
     for _ in 0..3 {
         cluster.run(20);
-        assert_eq!(cluster.queue.attach(&id.into(), &ANYONE, cluster.now).unwrap(), None);
+        assert_eq!(cluster.queue.attach(&id.into(), None, &ANYONE, cluster.now).unwrap(), None);
     }
     cluster.run(31);
     assert_eq!(cluster.row(id).state, State::Cancelled);
@@ -273,7 +273,7 @@ fn other_users_can_neither_control_nor_attach() {
     {
         let control = Control::new(filter(id), Action::Cancel);
         assert_eq!(cluster.queue.control(&control, &caller, cluster.now).unwrap().refused, [(id, refusal)]);
-        assert!(cluster.queue.attach(&id.into(), &caller, cluster.now).is_err());
+        assert!(cluster.queue.attach(&id.into(), None, &caller, cluster.now).is_err());
     }
 }
 

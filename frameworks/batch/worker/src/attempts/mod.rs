@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use mesos_api::Timestamp;
-use mesos_batch_api::protocol::{Attempt, Launch, Outcome, Report, RunningAttempt, Termination, ToWorker};
+use mesos_batch_api::protocol::{
+    Attempt, Endpoint, Launch, Outcome, Report, RunningAttempt, Termination, ToWorker,
+};
 use mesos_batch_api::{Exit, SignalTarget, State, Warning};
 
 /// The time from SIGTERM to SIGKILL. Slurm's default `KillWait`.
@@ -96,7 +98,7 @@ pub struct Attempts {
     time_limit: Option<Duration>,
     lease: Option<Duration>,
     renewed: Duration,
-    endpoints: Vec<String>,
+    endpoints: Vec<Endpoint>,
     received: u64,
     last_signal: u64,
     waiting: VecDeque<Attempt>,
@@ -203,7 +205,7 @@ impl Attempts {
         self.running.as_ref().is_some_and(|running| running.attempt.sequence == sequence)
     }
 
-    pub(crate) fn endpoints(&self) -> &[String] {
+    pub(crate) fn endpoints(&self) -> &[Endpoint] {
         &self.endpoints
     }
 

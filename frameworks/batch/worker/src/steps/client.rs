@@ -9,15 +9,14 @@ use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use mesos_batch_api::Exit;
-use mesos_batch_api::protocol::Allocation;
+use mesos_batch_api::protocol::{Allocation, Endpoint};
 use serde::{Deserialize, Serialize};
-use tokio_rustls::TlsConnector;
 
 use super::connection::Connection;
 use super::messages::{Open, Purpose, Reply};
-use super::{Grant, NodeLaunch, PlacementError, Relay, StepRequest, tls};
+use super::{Grant, NodeLaunch, PlacementError, PrivateKey, Relay, StepRequest};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a client that has finished waits for the first node to record that.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(60);
 const CONTACT_VARIABLE: &str = "MESOS_BATCH_CONTACT";
@@ -48,12 +47,17 @@ pub enum ClientError {
 #[derive(Serialize, Deserialize)]
 pub struct Contact {
     /// Any step server of the job.
-    pub endpoint: String,
-    /// See [`Allocation::secret`].
-    pub secret: String,
+    endpoint: Endpoint,
+    /// The seed of a private key that the job's servers accept.
+    seed: [u8; 32],
 }
 
 impl Contact {
+    /// The servers of the job must accept `key`.
+    pub fn new(endpoint: Endpoint, key: &PrivateKey) -> Contact {
+        Contact { endpoint, seed: key.seed }
+    }
+
     /// Creates the file in `directory`.
     pub fn write(&self, directory: &Path) -> io::Result<()> {
         let mut file =
@@ -76,11 +80,12 @@ impl Contact {
         Ok(serde_json::from_slice(&std::fs::read(directory.join(CONTACT_FILE))?)?)
     }
 
-    /// Asks the server which attempt it is running.
-    pub async fn describe(&self) -> Result<Allocation, ClientError> {
-        let open = Open { sequence: None, purpose: Purpose::Describe };
-        match Link::open(&tls::connector(&self.secret)?, &self.endpoint, &open).await?.reply().await? {
-            Reply::Allocation(allocation) => Ok(*allocation),
+    /// Asks the server which attempt it is running, and returns a client of that attempt.
+    pub async fn client(&self) -> Result<Client, ClientError> {
+        let (key, open) =
+            (PrivateKey::from_seed(self.seed)?, Open { sequence: None, purpose: Purpose::Describe });
+        match Link::open(&key, &self.endpoint, &open).await?.reply().await? {
+            Reply::Allocation(allocation) => Ok(Client::new(*allocation, key)),
             _ => Err(ClientError::Protocol),
         }
     }
@@ -89,7 +94,7 @@ impl Contact {
 /// Starts steps in one attempt.
 pub struct Client {
     allocation: Allocation,
-    tls: TlsConnector,
+    key: PrivateKey,
 }
 
 /// Keeps a job without a main process running. Dropping it cancels the job.
@@ -105,9 +110,14 @@ pub struct Step<'a> {
 }
 
 impl Client {
-    /// Does not connect yet.
-    pub fn new(allocation: Allocation) -> Result<Client, ClientError> {
-        Ok(Client { tls: tls::connector(&allocation.secret)?, allocation })
+    /// Does not connect yet. The queue must have admitted `key`.
+    pub fn new(allocation: Allocation, key: PrivateKey) -> Client {
+        Client { allocation, key }
+    }
+
+    /// Returns what another process needs to act as this client.
+    pub fn contact(&self) -> Result<Contact, ClientError> {
+        Ok(Contact::new(self.allocation.endpoints.first().ok_or(ClientError::Protocol)?.clone(), &self.key))
     }
 
     /// Returns the attempt and its nodes.
@@ -142,7 +152,7 @@ impl Client {
 
     async fn open(&self, node: usize, purpose: Purpose) -> Result<Link, ClientError> {
         let endpoint = self.allocation.endpoints.get(node).ok_or(ClientError::Protocol)?;
-        Link::open(&self.tls, endpoint, &Open { sequence: Some(self.allocation.attempt.sequence), purpose })
+        Link::open(&self.key, endpoint, &Open { sequence: Some(self.allocation.attempt.sequence), purpose })
             .await
     }
 }
@@ -192,7 +202,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    async fn open(tls: &TlsConnector, endpoint: &str, open: &Open) -> Result<Link, ClientError> {
+    async fn open(key: &PrivateKey, server: &Endpoint, open: &Open) -> Result<Link, ClientError> {
+        let (tls, endpoint) = (&key.connector(&server.key)?, server.address.as_str());
         let connect = async {
             let mut connection =
                 tokio::time::timeout(CONNECT_TIMEOUT, Connection::connect(tls, endpoint)).await??;

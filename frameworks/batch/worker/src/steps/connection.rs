@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
+use mesos_batch_api::protocol::PublicKey;
 use rustix::net::sockopt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -24,6 +25,8 @@ pub(super) struct Connection {
     pub(super) reader: Reader,
     pub(super) writer: Writer,
     pub(super) local_ip: IpAddr,
+    /// The key that the peer has proven to have.
+    pub(super) peer: PublicKey,
 }
 
 pub(super) struct Reader(FramedRead<ReadHalf<TlsStream<TcpStream>>, LengthDelimitedCodec>);
@@ -43,6 +46,8 @@ impl Connection {
 
     fn new(stream: TlsStream<TcpStream>) -> io::Result<Connection> {
         let local_ip = stream.get_ref().0.local_addr()?.ip();
+        let peer = stream.get_ref().1.peer_certificates().and_then(|it| super::tls::public_key(it.first()?));
+        let peer = peer.ok_or(io::ErrorKind::PermissionDenied)?;
         let (read, write) = tokio::io::split(stream);
         let mut codec = LengthDelimitedCodec::builder();
         codec.max_frame_length(FRAME_BYTES_MAX);
@@ -50,6 +55,7 @@ impl Connection {
             reader: Reader(codec.new_read(read)),
             writer: Writer(codec.new_write(write)),
             local_ip,
+            peer,
         })
     }
 }

@@ -25,3 +25,4 @@ pub use messages::{Grant, NodeLaunch, RankSpec, Sink, Source, Stream, WindowSize
 pub use placement::{PlacementError, StepNode, StepRequest};
 pub use relay::{Control, Relay, StepEvent};
 pub use server::{Event, Host, Server};
+pub use tls::PrivateKey;

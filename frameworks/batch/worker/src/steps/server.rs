@@ -1,15 +1,16 @@
 //! The step server. It has its own thread, so that the output of ranks never delays the worker's timers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::io;
 use std::net::IpAddr;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, UNIX_EPOCH};
 
 use mesos_api::Timestamp;
-use mesos_batch_api::protocol::{Allocation, Attempt, Launch};
+use mesos_batch_api::protocol::{Allocation, Attempt, ClientKeys, Endpoint, Launch, PublicKey};
 use mesos_batch_api::{Exit, StepRow, Usage};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::unistd::Pid;
@@ -19,10 +20,11 @@ use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
+use super::client::CONNECT_TIMEOUT;
 use super::connection::Connection;
 use super::ledger::Ledger;
 use super::messages::{Open, Purpose, Reply};
-use super::{Contact, StepRequest, ranks, tls};
+use super::{Contact, PrivateKey, StepRequest, ranks};
 use crate::workspace::DirectoryMap;
 
 /// Past this, the oldest unauthenticated connection is closed, so that idle clients cannot lock the job's user out.
@@ -58,7 +60,7 @@ pub enum Event {
 /// A worker's handle to its step server. Dropping it stops the server.
 pub struct Server {
     node: Arc<Node>,
-    endpoint: String,
+    endpoint: Endpoint,
     _stop: oneshot::Sender<()>,
 }
 
@@ -73,9 +75,13 @@ pub(super) struct Node {
     pub(super) signals: broadcast::Sender<(i32, Option<u32>)>,
     /// Whether the job lasts only while a client holds it here.
     needs_holder: bool,
+    key: PrivateKey,
     current: Mutex<Current>,
     changed: Notify,
-    n_clients: Mutex<usize>,
+    /// The key of each open connection.
+    connected: Mutex<Vec<PublicKey>>,
+    /// The keys that were connected at some time since the last report.
+    seen: Mutex<BTreeSet<PublicKey>>,
     client_left: Condvar,
 }
 
@@ -83,6 +89,7 @@ pub(super) struct Node {
 #[derive(Default)]
 struct Current {
     allocation: Allocation,
+    clients: ClientKeys,
     is_running: bool,
     is_held: bool,
     /// Why the attempt was terminated.
@@ -102,6 +109,7 @@ impl Server {
     /// `gpus` are the job's CUDA device IDs on this node. `env` overrides the environment that clients ask for.
     pub fn start(
         launch: &Launch,
+        key: PrivateKey,
         ip: IpAddr,
         sandbox: &Path,
         gpus: Vec<String>,
@@ -110,15 +118,13 @@ impl Server {
     ) -> io::Result<Server> {
         let listener = std::net::TcpListener::bind((ip, 0))?;
         listener.set_nonblocking(true)?;
-        let endpoint = listener.local_addr()?.to_string();
-        let secret = launch.secret.clone();
-        Contact { endpoint: endpoint.clone(), secret: secret.clone() }.write(sandbox)?;
+        let endpoint = Endpoint { address: listener.local_addr()?.to_string(), key: key.public().clone() };
+        Contact::new(endpoint.clone(), &key).write(sandbox)?;
         env.push(Contact::variable(sandbox));
         let allocation = Allocation {
             job: launch.job.clone(),
             cluster_name: launch.cluster_name.clone(),
             nodes: launch.nodes.clone(),
-            secret: secret.clone(),
             ..Default::default()
         };
         let node = Arc::new(Node {
@@ -132,13 +138,15 @@ impl Server {
                 && launch.program.command == mesos_batch_api::Command::Allocation,
             current: Mutex::new(Current { allocation, ..Default::default() }),
             changed: Notify::new(),
-            n_clients: Mutex::new(0),
+            key,
+            connected: Mutex::default(),
+            seen: Mutex::default(),
             client_left: Condvar::new(),
         });
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         {
             let _context = runtime.enter();
-            tokio::spawn(node.clone().accept(TcpListener::from_std(listener)?, secret));
+            tokio::spawn(node.clone().accept(TcpListener::from_std(listener)?));
         }
         if node.needs_holder {
             runtime.spawn(node.clone().expect_holder());
@@ -148,9 +156,27 @@ impl Server {
         Ok(Server { node, endpoint, _stop })
     }
 
-    /// Returns the listening address, as `IP:PORT`.
-    pub fn endpoint(&self) -> String {
+    /// Returns the listening address and the server's key.
+    pub fn endpoint(&self) -> Endpoint {
         self.endpoint.clone()
+    }
+
+    /// Accepts these keys besides those of the gang, unless a later version is known. Other clients are disconnected.
+    pub fn set_clients(&self, clients: ClientKeys) {
+        if clients.version > self.node.current.lock().clients.version {
+            self.node.update(|current| current.clients = clients);
+        }
+    }
+
+    /// Returns the version of the accepted keys, and the keys that were in use since the last call.
+    pub fn take_used_keys(&self) -> ClientKeys {
+        let mut keys = std::mem::take(&mut *self.node.seen.lock());
+        keys.extend(self.node.connected.lock().iter().cloned());
+        let clients = &self.node.current.lock().clients;
+        ClientKeys {
+            version: clients.version,
+            keys: keys.into_iter().filter(|it| clients.keys.contains(it)).collect(),
+        }
     }
 
     /// Returns the environment variable by which `srun` finds this server.
@@ -159,7 +185,7 @@ impl Server {
     }
 
     /// Admits the steps of an attempt. `endpoints` are the servers of all nodes of the gang.
-    pub fn begin(&self, attempt: &Attempt, endpoints: &[String]) {
+    pub fn begin(&self, attempt: &Attempt, endpoints: &[Endpoint]) {
         self.node.update(|current| {
             current.allocation.attempt = attempt.clone();
             endpoints.clone_into(&mut current.allocation.endpoints);
@@ -194,7 +220,7 @@ impl Server {
 
     /// Blocks until all clients have read their output and disconnected, for at most `timeout`.
     pub fn flush(&self, timeout: Duration) {
-        self.node.client_left.wait_while_for(&mut self.node.n_clients.lock(), |n| *n > 0, timeout);
+        self.node.client_left.wait_while_for(&mut self.node.connected.lock(), |it| !it.is_empty(), timeout);
     }
 }
 
@@ -235,7 +261,17 @@ impl Node {
         }
     }
 
-    async fn accept(self: Arc<Node>, listener: TcpListener, secret: String) {
+    /// Waits until `key` is accepted, or until it no longer is.
+    async fn until_accepted(&self, key: &PublicKey, expected: bool) {
+        let is_accepted = |it: &Current| {
+            key == self.key.public()
+                || it.clients.keys.contains(key)
+                || it.allocation.endpoints.iter().any(|worker| worker.key == *key)
+        };
+        self.wait_for(|current| (is_accepted(current) == expected).then_some(())).await;
+    }
+
+    async fn accept(self: Arc<Node>, listener: TcpListener) {
         // Most jobs never start a step.
         let acceptor = OnceLock::new();
         let mut handshakes = VecDeque::<AbortHandle>::new();
@@ -251,23 +287,45 @@ impl Node {
             {
                 oldest.abort();
             }
-            let handshake = match acceptor.get_or_init(|| tls::acceptor(&secret)) {
+            let duplicate = socket.as_fd().try_clone_to_owned();
+            let handshake = match acceptor.get_or_init(|| self.key.acceptor()) {
                 Ok(tls) => Connection::accept(tls.clone(), socket),
                 Err(error) => return tracing::error!("Cannot serve steps: {error}"),
             };
             let node = self.clone();
-            let task = tokio::spawn(async move { handshake.await.map(|it| tokio::spawn(node.serve(it))) });
+            let task = tokio::spawn(async move {
+                let connection = handshake.await?;
+                // A client can arrive before the message that admits it.
+                timeout(CONNECT_TIMEOUT, node.until_accepted(&connection.peer, true)).await?;
+                io::Result::Ok(tokio::spawn(node.serve(connection, duplicate?.into())))
+            });
             handshakes.push_back(task.abort_handle());
         }
     }
 
-    async fn serve(self: Arc<Node>, mut connection: Connection) {
+    /// `socket` is a second descriptor of the connection.
+    async fn serve(self: Arc<Node>, mut connection: Connection, socket: std::net::TcpStream) {
         raise_file_limit();
-        *self.n_clients.lock() += 1;
-        if let Err(error) = self.dispatch(&mut connection).await {
+        let key = connection.peer.clone();
+        self.connected.lock().push(key.clone());
+        self.seen.lock().insert(key.clone());
+        let revoked = async {
+            self.until_accepted(&key, false).await;
+            // What the client holds is then released as if it had died.
+            let _ = socket.shutdown(std::net::Shutdown::Both);
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = self.dispatch(&mut connection) => result,
+            never = revoked => never,
+        };
+        if let Err(error) = result {
             tracing::debug!("A client of steps has disconnected: {error}");
         }
-        *self.n_clients.lock() -= 1;
+        let mut connected = self.connected.lock();
+        if let Some(at) = connected.iter().position(|it| *it == key) {
+            connected.swap_remove(at);
+        }
         self.client_left.notify_all();
     }
 

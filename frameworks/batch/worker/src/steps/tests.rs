@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::sync::Arc;
 
-use mesos_batch_api::protocol::{Attempt, Launch};
+use mesos_batch_api::protocol::{Attempt, ClientKeys, Launch};
 use mesos_batch_api::{Exit, NodeShare, State, Usage};
 use nix::libc::{SIGKILL, SIGTERM};
 use nix::unistd::Pid;
@@ -59,11 +59,18 @@ impl Gang {
             ["a", "b"].map(|host| NodeShare { host: host.into(), tasks: 1, cpus: 1.0, ..Default::default() });
         let (sender, events) = mpsc::unbounded_channel();
         let servers = [0, 1].map(|node_index| {
-            let launch =
-                Launch { nodes: nodes.to_vec(), node_index, secret: "secret".into(), ..Default::default() };
+            let launch = Launch { nodes: nodes.to_vec(), node_index, ..Default::default() };
             let host = Arc::new(TestHost(sender.clone()));
-            Server::start(&launch, [127, 0, 0, 1].into(), sandboxes[node_index].path(), vec![], vec![], host)
-                .unwrap()
+            Server::start(
+                &launch,
+                PrivateKey::generate().unwrap(),
+                [127, 0, 0, 1].into(),
+                sandboxes[node_index].path(),
+                vec![],
+                vec![],
+                host,
+            )
+            .unwrap()
         });
         for server in &servers {
             server.begin(
@@ -71,8 +78,8 @@ impl Gang {
                 &servers.each_ref().map(Server::endpoint),
             );
         }
-        let allocation = Contact::read(sandboxes[1].path()).unwrap().describe().await.unwrap();
-        Gang { servers, client: Client::new(allocation).unwrap(), events, _sandboxes: sandboxes }
+        let client = Contact::read(sandboxes[1].path()).unwrap().client().await.unwrap();
+        Gang { servers, client, events, _sandboxes: sandboxes }
     }
 
     /// Runs `script` once on each node, with the rank in `$0`.
@@ -158,11 +165,28 @@ async fn a_client_that_disconnects_frees_its_step_and_its_job() {
 }
 
 #[tokio::test]
-async fn a_wrong_secret_and_an_earlier_attempt_are_refused() {
+async fn a_client_is_served_only_while_the_queue_lists_its_key() {
+    let (gang, key) = (Gang::start().await, PrivateKey::generate().unwrap());
+    let listed = |version, keys| gang.servers[0].set_clients(ClientKeys { version, keys });
+    let client = Client::new(gang.client.allocation().clone(), key.clone());
+    let mut step = std::pin::pin!(client.create(StepRequest::default(), || ()));
+    assert!(tokio::time::timeout(std::time::Duration::from_millis(300), &mut step).await.is_err());
+    listed(1, vec![key.public().clone()]);
+    let _step = step.await.unwrap();
+    assert_eq!(gang.servers[0].take_used_keys().keys, [key.public().clone()]);
+    listed(2, Vec::new());
+    // A duplicate of the earlier message.
+    listed(1, vec![key.public().clone()]);
+    // This gets the CPUs of the revoked client's step.
+    gang.client.create(StepRequest::default(), || ()).await.unwrap();
+    assert!(gang.servers[0].rows()[0].state.is_terminal());
+}
+
+#[tokio::test]
+async fn an_earlier_attempt_is_refused() {
     let gang = Gang::start().await;
-    let attacker = Contact { endpoint: gang.servers[0].endpoint(), secret: "guess".into() };
-    assert!(matches!(attacker.describe().await, Err(ClientError::Connection { .. })));
     gang.servers[0].end();
-    gang.servers[0].begin(&Attempt { sequence: 2, ..Default::default() }, &[]);
+    gang.servers[0]
+        .begin(&Attempt { sequence: 2, ..Default::default() }, &gang.client.allocation().endpoints);
     assert!(matches!(gang.client.create(StepRequest::default(), || ()).await, Err(ClientError::Ended)));
 }
