@@ -110,7 +110,9 @@ fn the_failed_launches_of_a_tenant_leave_the_agent_healthy() {
     for round in [1.0, 2.0] {
         for id in ["a", "b", "c"].map(|id| format!("{id}{round}")) {
             framework.launch_with(&id, "true", |task| {
-                task.command.as_mut().expect("a command").user = Some("no-such-user".to_owned());
+                let uris = &mut task.command.as_mut().expect("a command").uris;
+                uris.push(Default::default());
+                uris[0].value = "/no/such/file".to_owned();
             });
             framework.until_it(&id, "it fails", |status| status.state().is_terminal());
         }

@@ -206,13 +206,14 @@ fn a_container_without_an_executor_outlives_the_agent() {
         (status, serde_json::from_str::<Value>(&body).unwrap_or(Value::Null))
     };
     let id = json!({ "value": "alone" });
-    let command = json!({ "value": "id -un; exec sleep 1000", "user": "nobody" });
+    let user = if nix::unistd::geteuid().is_root() { "nobody".to_owned() } else { mesos_driver::user() };
+    let command = json!({ "value": "id -un; exec sleep 1000", "user": user });
     let launch =
         json!({ "type": "LAUNCH_CONTAINER", "launch_container": { "container_id": id, "command": command } });
     assert_eq!((call(launch.clone()).0, call(launch).0), (200, 202));
     let sandbox = machine.cluster.dir.path().join("agent/containers/alone");
     let output = || std::fs::read_to_string(sandbox.join("stdout")).unwrap_or_default();
-    eventually(SOON, "it runs as its user", || output() == "nobody\n");
+    eventually(SOON, "it runs as its user", || output().trim() == user);
     machine.stop_agent("-KILL");
     machine.start_agent();
     machine.until_registered();
@@ -222,7 +223,7 @@ fn a_container_without_an_executor_outlives_the_agent() {
     let launch = json!({ "container_id": inner, "command": command });
     assert_eq!(call(json!({ "type": "LAUNCH_NESTED_CONTAINER", "launch_nested_container": launch })).0, 200);
     let inside = sandbox.join("containers/inner/stdout");
-    eventually(SOON, "the inner one", || std::fs::read_to_string(&inside).is_ok_and(|it| it == "nobody\n"));
+    eventually(SOON, "the inner one", || std::fs::read_to_string(&inside).is_ok_and(|it| it.trim() == user));
     let nested = call(json!({ "type": "GET_CONTAINERS", "get_containers": { "show_nested": true } })).1;
     assert_eq!(nested["get_containers"]["containers"][0]["container_id"]["value"], "inner", "{nested}");
     let show = json!({ "type": "GET_CONTAINERS", "get_containers": { "show_standalone": true } });

@@ -91,7 +91,8 @@ pub(crate) fn start(
         let pid = inner_process(&processes).ok_or(SandboxError::ParentNotRunning)?;
         // A parent that is still fetching or starting is in the host's namespaces.
         let is_in_image = config.parent.as_ref().is_some_and(|it| it.sandbox_in_image.is_some());
-        let is_confined = is_in_image || settings.separates_teams;
+        // Without root there is one user, and a parent may be an ordinary process for all its life.
+        let is_confined = is_in_image || settings.separates_teams && !rootless::is_rootless();
         if is_confined && settings.has("filesystem/linux") && shares_mounts_with_agent(pid) {
             return Err(SandboxError::ParentNotRunning);
         }

@@ -74,6 +74,8 @@ impl FlagChecker {
                 "List the directory on that machine. Replace what it configures, and remove the flag from Apache Mesos or ignore \
                  this finding.",
             )),
+            // An agent reports this among its flags, but it is a result of `--isolation=auto`.
+            ("isolation_left_out", _) => None,
             ("allocator", "HierarchicalDRF" | "hierarchical")
             | ("resource_estimator" | "qos_controller", "none") => None,
             ("allocator" | "hooks" | "container_logger" | "resource_estimator" | "qos_controller", _) => {
