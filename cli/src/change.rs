@@ -112,8 +112,9 @@ pub(crate) fn confirm(label: &str, plan: &str) -> anyhow::Result<()> {
     if !std::io::stdin().is_terminal() {
         return Err(CommandError::Usage(format!("{plan}; pass --yes to confirm")).into());
     }
-    eprint!("{label}{plan}. Continue? [y/N] ");
-    std::io::stderr().flush()?;
+    // The label is the user's own, and has a color.
+    std::io::stderr().write_all(label.as_bytes())?;
+    eprint!("{plan}. Continue? [y/N] ");
     let mut answer = String::new();
     std::io::stdin().lock().read_line(&mut answer)?;
     match answer.trim() {

@@ -39,6 +39,7 @@ mod submitter;
 mod task_flags;
 mod task_io;
 mod tenancy;
+mod terminal;
 mod vacate;
 
 pub use extend::Mesos;

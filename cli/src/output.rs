@@ -5,9 +5,10 @@ use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use comfy_table::{Attribute, Cell, CellAlignment, Color, ColumnConstraint, Row, Table, TableStyle, Width};
+use comfy_table::{Cell, CellAlignment, ColumnConstraint, Row, Table, TableStyle, Width};
 
 use crate::error::CommandError;
+use crate::terminal::{escaped, escaped_line};
 
 /// A column's title, and whether the column is numeric.
 pub(crate) type Head = (&'static str, bool);
@@ -32,9 +33,8 @@ impl Rows {
         if self.has_header && self.widths.is_empty() {
             table.set_header(self.heads.iter().map(|(title, _)| Cell::new(title)));
         }
-        let has_colours = is_terminal && std::env::var_os("NO_COLOR").is_none_or(|it| it.is_empty());
         for row in rows {
-            let cells = row.iter().map(|text| if has_colours { coloured(text) } else { Cell::new(text) });
+            let cells = row.iter().map(|text| Cell::new(escaped_line(text)));
             let mut row = Row::from(cells.collect::<Vec<_>>());
             row.max_height(1);
             table.add_row(row);
@@ -83,16 +83,23 @@ impl Rows {
     }
 }
 
-/// Highlights states that need attention.
-fn coloured(text: &str) -> Cell {
-    let cell = Cell::new(text);
-    match text {
-        "failed" | "error" | "lost" | "unreachable" | "disconnected" => {
-            cell.fg(Color::Red).add_attribute(Attribute::Bold)
-        }
-        "draining" | "unhealthy" | "planned" => cell.fg(Color::Yellow),
-        _ => cell,
+/// Escapes a text for stdout. On a terminal, highlights the cells of tables that name a state which needs attention.
+fn styled(text: &str) -> String {
+    let text = escaped(text);
+    if !std::io::stdout().is_terminal() || std::env::var_os("NO_COLOR").is_some_and(|it| !it.is_empty()) {
+        return text.into_owned();
     }
+    let cells = text.split_inclusive('\n').flat_map(|line| line.split_inclusive("  "));
+    let coloured = cells.map(|cell| match cell.trim() {
+        state @ ("failed" | "error" | "lost" | "unreachable" | "disconnected") => {
+            cell.replace(state, &format!("\x1b[1;31m{state}\x1b[0m"))
+        }
+        state @ ("draining" | "unhealthy" | "planned") => {
+            cell.replace(state, &format!("\x1b[33m{state}\x1b[0m"))
+        }
+        _ => cell.to_owned(),
+    });
+    coloured.collect()
 }
 
 /// The first error of [`print`], other than a closed pipe.
@@ -108,6 +115,10 @@ pub(crate) fn reserve_stdout_for(file: Option<&std::path::Path>) {
 /// Prints to stdout. Returns false if that fails. A closed pipe (`mesos tasks | head`) is harmless; any other error makes the command
 /// fail: see [`check_written`].
 pub(crate) fn print(text: &str) -> bool {
+    write_stdout(&styled(text))
+}
+
+fn write_stdout(text: &str) -> bool {
     if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
         return std::io::stderr().write_all(text.as_bytes()).is_ok();
     }
@@ -141,13 +152,13 @@ pub(crate) fn wrapped(text: &str) -> String {
         let is_command = line.trim_start().starts_with("mesos ");
         let mut column = 0;
         for word in line.split_inclusive(' ') {
-            if !is_command && column > 0 && column + n_visible(word.trim_end()) > usize::from(width) {
+            if !is_command && column > 0 && column + word.trim_end().chars().count() > usize::from(width) {
                 out.truncate(out.trim_end_matches(' ').len());
                 out.push_str("\n  ");
                 column = 2;
             }
             out.push_str(word);
-            column += n_visible(word);
+            column += word.chars().count();
         }
         out.push('\n');
     }
@@ -178,27 +189,16 @@ impl Screen {
         out.push_str("\r\x1b[J");
         self.n_rows = 0;
         for line in text.lines() {
-            let n_rows = n_visible(line).div_ceil(width).max(1);
+            let n_rows = escaped(line).chars().count().div_ceil(width).max(1);
             if self.n_rows + n_rows > Screen::height() + 1 {
                 break;
             }
             self.n_rows += n_rows;
-            out.push_str(line);
+            out.push_str(&styled(line));
             out.push('\n');
         }
-        print(&out)
+        write_stdout(&out)
     }
-}
-
-/// Counts the characters of a line, excluding ANSI color sequences.
-fn n_visible(line: &str) -> usize {
-    let mut is_colour = false;
-    let visible = |c: &char| {
-        let is_part = is_colour || *c == '\x1b';
-        is_colour = is_part && *c != 'm';
-        !is_part
-    };
-    line.chars().filter(visible).count()
 }
 
 /// The output of one poll in [`watch`].
@@ -302,11 +302,6 @@ mod tests {
         assert_eq!([0.0, 0.5, 4310.0, 1_234_567.0, 2.0].map(number), ["0", "0.5", "4,310", "1,234,567", "2"]);
         assert_eq!([5.0, 360.0, 7200.0, 200_000.0].map(span), ["5 s", "6 min", "2 h", "2 d"]);
         assert_eq!([512.0, 131_072.0].map(megabytes), ["512 MB", "131 GB"]);
-    }
-
-    #[test]
-    fn color_sequences_have_no_width() {
-        assert_eq!([n_visible("a b"), n_visible("\x1b[1;31mfailed\x1b[0m  é")], [3, 9]);
     }
 
     #[test]

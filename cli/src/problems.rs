@@ -103,9 +103,9 @@ pub(crate) fn stderr_tail(client: &Client, task: &TaskRow<'_>) -> anyhow::Result
         return Ok(Vec::new());
     }
     let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();
-    let printable = |line: &str| line.chars().filter(|c| !c.is_control()).take(LINE_MAX).collect();
+    let shortened = |line: &str| line.chars().take(LINE_MAX).collect();
     let mut lines: Vec<String> =
-        String::from_utf8_lossy(&end).lines().rev().take(STDERR_LINES).map(printable).collect();
+        String::from_utf8_lossy(&end).lines().rev().take(STDERR_LINES).map(shortened).collect();
     lines.reverse();
     Ok(lines)
 }

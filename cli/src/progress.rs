@@ -66,7 +66,7 @@ impl ProgressObserver for StderrProgress {
 
     fn note(&mut self, text: &str) {
         match &self.bar {
-            Some(bar) => bar.println(text),
+            Some(bar) => bar.println(crate::terminal::escaped(text)),
             None => eprintln!("{text}"),
         }
     }

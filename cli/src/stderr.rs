@@ -1,9 +1,11 @@
 //! Shadows `eprint!` and `eprintln!` in this crate. The standard macros panic if stderr is closed or full, which replaces
-//! the command's exit code with 101. These ignore the error, because there is nowhere left to report it.
+//! the command's exit code with 101. These ignore the error, because there is nowhere left to report it. They also
+//! [escape](crate::terminal) the text.
 
 macro_rules! eprint {
     ($($argument:tt)*) => {{
-        let _ = std::io::Write::write_fmt(&mut std::io::stderr(), format_args!($($argument)*));
+        let text = format!($($argument)*);
+        let _ = std::io::Write::write_all(&mut std::io::stderr(), $crate::terminal::escaped(&text).as_bytes());
     }};
 }
 

@@ -71,7 +71,7 @@ impl Impact {
                 (false, true) => &mut impact.resident,
                 (false, false) => &mut impact.stranded,
             };
-            apps.insert(format!("/{}", path.replace('_', "/").escape_debug()));
+            apps.insert(format!("/{}", path.replace('_', "/")));
         }
         Ok(impact)
     }

@@ -161,9 +161,9 @@ impl Total {
     }
 }
 
-/// Removes the package or module from a wire name. Names come from peers, so control characters are escaped.
+/// Removes the package or module from a wire name.
 fn short_name(name: &str) -> String {
-    name.trim_start_matches("mesos.").trim_start_matches("internal.").escape_debug().to_string()
+    name.trim_start_matches("mesos.").trim_start_matches("internal.").to_owned()
 }
 
 /// One row for each actor, the busiest first.
@@ -210,10 +210,7 @@ fn message_table(activity: &Activity) -> String {
     let row = |flow: &FlowActivity| {
         let from = flow.from.as_deref().map_or("-", |from| from.strip_suffix(&own).unwrap_or(from));
         let [rate, busy] = Total::of([flow]).cells(activity);
-        (
-            flow.count as f64,
-            vec![from.escape_debug().to_string(), flow.to.clone(), short_name(&flow.name), rate, busy],
-        )
+        (flow.count as f64, vec![from.to_owned(), flow.to.clone(), short_name(&flow.name), rate, busy])
     };
     let heads = [("FROM", false), ("TO", false), ("MESSAGE", false), ("EVENTS/S", true), ("BUSY", true)];
     table(&heads, activity.flows.iter().map(row).collect())

@@ -95,14 +95,12 @@ fn read(client: &Client, master: &str, path: &str) -> anyhow::Result<Vec<Entry>>
 }
 
 fn row(entry: &Entry) -> Vec<String> {
-    // Anyone can choose these texts, so they must not reach the terminal as control characters.
-    let escaped = |text: &str| text.escape_debug().to_string();
     vec![
         entry.time.to_string(),
-        escaped(entry.account.as_deref().unwrap_or("-")),
+        entry.account.as_deref().unwrap_or("-").to_owned(),
         entry.address.map_or("-".to_owned(), |it| it.to_string()),
         entry.outcome.name(),
-        escaped(&entry.action),
-        escaped(&entry.object),
+        entry.action.clone(),
+        entry.object.clone(),
     ]
 }

@@ -15,6 +15,7 @@ use crate::client::ClusterFlags;
 use crate::error::CommandError;
 use crate::output_file::{OutputFile, is_descriptor};
 use crate::task_io::sandbox::{Sandbox, one, split_path};
+use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -55,7 +56,7 @@ pub(crate) fn run(flags: CpFlags) -> anyhow::Result<ExitCode> {
         ))
     };
     if flags.to == Path::new("-") {
-        copy_file(&sandbox, path, &mut std::io::stdout().lock())?.ok_or_else(missing)?;
+        copy_file(&sandbox, path, &mut TaskOutput::Stdout)?.ok_or_else(missing)?;
         return Ok(ExitCode::SUCCESS);
     }
     // Same rule as cp(1).
@@ -152,7 +153,7 @@ impl Copier<'_> {
                 Err(error) if affects_one_entry(&error) => format!("{error:#}"),
                 Err(error) => return Err(error),
             };
-            eprintln!("mesos: skipped `{}`: {reason}", entry.trim_start_matches('/').escape_debug());
+            eprintln!("mesos: skipped `{}`: {reason}", entry.trim_start_matches('/'));
             self.n_skipped += 1;
         }
         Ok(Some(()))

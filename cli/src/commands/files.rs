@@ -10,6 +10,7 @@ use crate::client::ClusterFlags;
 use crate::error::CommandError;
 use crate::output::{Rows, now, number, print, span};
 use crate::task_io::sandbox::{one, split_path};
+use crate::terminal::TaskOutput;
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
@@ -51,7 +52,7 @@ pub(crate) fn run(flags: FilesFlags) -> anyhow::Result<ExitCode> {
     let Some(mut file) = sandbox.open(path)? else {
         return Err(CommandError::NotFound(format!("task {} has no file `{path}`", task.id)).into());
     };
-    match std::io::copy(&mut file, &mut std::io::stdout().lock())
+    match std::io::copy(&mut file, &mut TaskOutput::Stdout)
         .and_then(|_| std::io::Write::flush(&mut std::io::stdout()))
     {
         // Ignore a closed pipe, as in `mesos files web:log | head`.

@@ -26,6 +26,7 @@ use crate::client::{ClusterFlags, with_query};
 use crate::error::CommandError;
 use crate::flags;
 use crate::output::{Rows, print};
+use crate::terminal::escaped_line;
 
 /// Rows per request; the master's maximum.
 const PAGE_SIZE: usize = 1000;
@@ -245,7 +246,9 @@ impl<R: Serialize> Printer<R> {
                     rows.iter().map(|row| serde_json::to_string(&fields(row)).unwrap_or_default() + "\n"),
                 );
             }
-            Some("name") => out.extend(rows.iter().map(|row| text(&fields(row), self.list.name) + "\n")),
+            Some("name") => out.extend(
+                rows.iter().map(|row| escaped_line(&text(&fields(row), self.list.name)).into_owned() + "\n"),
+            ),
             _ => out = self.table(rows),
         }
         out

@@ -81,7 +81,7 @@ fn isolation(client: &Client, agent_id: &str) -> anyhow::Result<String> {
     let mut text = "\n".to_owned();
     for (label, flag) in [("isolation", "isolation"), ("left out", "isolation_left_out")] {
         for line in flags.get(flag).into_iter().flat_map(|value| value.lines()) {
-            text += &format!("{label:9}  {}\n", line.replace(char::is_control, " "));
+            text += &format!("{label:9}  {line}\n");
         }
     }
     Ok(text)

@@ -8,12 +8,15 @@ use std::io::{IsTerminal, Write};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use crate::terminal::{escaped, escaped_line};
 pub(crate) use file::LogFile;
 use file::Tee;
 use queue::Queue;
 use rate_limit::RateLimit;
 use tracing::Level;
+use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
@@ -54,6 +57,7 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
     let (queue, rate_limit) = (Arc::new(Queue::default()), RateLimit::default());
     let lines = fmt::layer()
         .with_writer(queue.clone())
+        .fmt_fields(EscapedFields)
         .with_ansi(file.is_none() && std::io::stderr().is_terminal())
         .with_timer(SystemTime)
         .with_target(false);
@@ -70,6 +74,17 @@ pub(crate) fn start_with_file(level: &str, quiet: bool, file: Option<LogFile>) {
             // Fails only without a subscriber, and this one is never dropped.
             let _ = handle.reload(filter);
         });
+    }
+}
+
+/// Keeps each event on one line, and free of control characters.
+struct EscapedFields;
+
+impl<'a> FormatFields<'a> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, mut out: Writer<'a>, fields: R) -> std::fmt::Result {
+        let mut text = String::new();
+        DefaultFields::new().format_fields(Writer::new(&mut text), fields)?;
+        out.write_str(&escaped_line(&text))
     }
 }
 
@@ -113,6 +128,7 @@ fn start_writer(queue: Arc<Queue>, rate_limit: RateLimit, out: Tee) {
 
 /// Flushes the log, then writes `text`. Call this before the process exits.
 pub(crate) fn finish(text: &str) {
+    let text = escaped(text);
     if let Some(log) = LOG.get() {
         log.rate_limit.report_omitted();
         log.queue.append(text.as_bytes());

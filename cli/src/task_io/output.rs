@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use super::sandbox::{File, Sandbox};
 use crate::error::CLOSED_PIPE;
 use crate::framework::exit_after_teardown;
+use crate::terminal::TaskOutput;
 
 /// How many bytes at the end of a file `--tail` searches.
 const TAIL_BYTES: u64 = 1 << 20;
@@ -322,17 +323,14 @@ impl Stream {
             out.extend(format!("{label} {mark} ").into_bytes());
             out.extend(line);
         }
-        if let Err(error) = std::io::stdout().write_all(&out).and_then(|()| std::io::stdout().flush()) {
+        if let Err(error) = TaskOutput::Stdout.write_all(&out).and_then(|()| TaskOutput::Stdout.flush()) {
             self.exit(&error);
         }
     }
 
     fn write(&self, data: &[u8]) {
-        let written = match self.name {
-            "stderr" => std::io::stderr().write_all(data),
-            _ => std::io::stdout().write_all(data).and_then(|()| std::io::stdout().flush()),
-        };
-        if let Err(error) = written {
+        let mut out = if self.name == "stderr" { TaskOutput::Stderr } else { TaskOutput::Stdout };
+        if let Err(error) = out.write_all(data).and_then(|()| out.flush()) {
             self.exit(&error);
         }
     }

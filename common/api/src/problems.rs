@@ -49,7 +49,7 @@ pub struct ProblemReport {
 }
 
 impl ProblemReport {
-    /// Keeps the [`PROBLEMS_MAX`] most urgent problems, and makes each text one short line that is safe to print.
+    /// Keeps the [`PROBLEMS_MAX`] most urgent problems, and makes each text one short line.
     pub fn bounded(mut problems: Vec<WorkloadProblem>) -> ProblemReport {
         problems.sort_by_key(|it| it.grace_secs);
         problems.truncate(PROBLEMS_MAX);
@@ -58,7 +58,7 @@ impl ProblemReport {
             for text in
                 [name, &mut it.summary, &mut it.detail].into_iter().chain(&mut it.task_id).chain(&mut it.user)
             {
-                *text = text.chars().take(TEXT_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect();
+                *text = text.chars().take(TEXT_MAX).map(|c| if c == '\n' { ' ' } else { c }).collect();
             }
         }
         ProblemReport { problems }
@@ -178,14 +178,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_report_is_bounded_and_has_no_control_characters() {
-        let job = Workload::Job("a\n\x1b[2J".to_owned());
+    fn a_report_is_bounded_and_has_one_line_for_each_text() {
+        let job = Workload::Job("a\nb".to_owned());
         let urgent = WorkloadProblem::new(job, Condition::JobFailed, "failed", "é".repeat(1000));
         let mut problems = vec![WorkloadProblem { grace_secs: 9, ..urgent.clone() }; PROBLEMS_MAX];
         problems.push(urgent);
         let problems = ProblemReport::bounded(problems).problems;
         assert_eq!((problems.len(), problems[0].grace_secs), (PROBLEMS_MAX, 0));
-        assert_eq!(problems[0].workload.to_string(), "job:a  [2J");
+        assert_eq!(problems[0].workload.to_string(), "job:a b");
         assert_eq!(problems[0].detail, "é".repeat(TEXT_MAX));
     }
 }

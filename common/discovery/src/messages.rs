@@ -45,12 +45,12 @@ impl RouterStatus {
     /// The maximum encoded size. Every [bounded](Self::bounded) status is smaller.
     pub const BYTES_MAX: usize = 1 << 20;
 
-    /// Limits the number of failures, and makes each reason one short line that is safe to print.
+    /// Limits the number of failures, and the length of their reasons.
     #[must_use]
     pub fn bounded(mut self) -> RouterStatus {
         self.failures.truncate(500);
         for it in &mut self.failures {
-            it.reason = it.reason.chars().take(300).map(|c| if c.is_control() { ' ' } else { c }).collect();
+            it.reason = it.reason.chars().take(300).collect();
         }
         self
     }

@@ -499,7 +499,7 @@ impl Progress {
 
     fn draw(&self) {
         if let Some(bar) = &self.bar {
-            bar.set_message(self.text());
+            bar.set_message(crate::terminal::escaped(&self.text()).into_owned());
         }
     }
 }

@@ -193,7 +193,7 @@ impl LiveStatus {
         std::thread::Builder::new().name("live".to_owned()).spawn(move || {
             while stopped.recv_timeout(LIVE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 if let Ok(text) = status::live(&client) {
-                    lines.set_message(text);
+                    lines.set_message(crate::terminal::escaped(&text).into_owned());
                 }
             }
         })?;

@@ -168,7 +168,7 @@ impl Review {
                 Consequence::Unknown => "unknown",
             };
             // Frameworks and agents choose their names.
-            outln!("  {verb:8} {}: {detail}", object.escape_debug());
+            outln!("  {verb:8} {object}: {detail}");
         }
     }
 }

@@ -1,6 +1,5 @@
 //! The read-only commands.
 
-use std::io::{ErrorKind, Write};
 use std::process::ExitCode;
 
 use mesos_slurm::accounts;
@@ -18,9 +17,8 @@ pub(super) fn squeue(args: &[String]) -> anyhow::Result<ExitCode> {
         let command = Squeue::parse(args, &environment(), clock())?;
         let text = command.render(&load_jobs(&command.clusters, &command.query())?);
         let Some(interval) = command.interval else { return finish(&text) };
-        match writeln!(std::io::stdout(), "{text}") {
-            Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(ExitCode::SUCCESS),
-            written => written?,
+        if !crate::output::print(&(text + "\n")) {
+            return Ok(ExitCode::SUCCESS);
         }
         std::thread::sleep(interval);
     }

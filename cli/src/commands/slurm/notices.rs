@@ -31,6 +31,7 @@ impl Notices {
     /// Prints even with `--quiet`. Makes one write, because concurrent steps share the job's stderr.
     pub(super) fn warn(self, message: impl Display) {
         let end = if crossterm::terminal::is_raw_mode_enabled().unwrap_or(false) { "\r\n" } else { "\n" };
-        let _ = std::io::stderr().write_all(format!("{}: {message}{end}", self.prefix).as_bytes());
+        let line = format!("{}: {}{end}", self.prefix, crate::terminal::escaped(&message.to_string()));
+        let _ = std::io::stderr().write_all(line.as_bytes());
     }
 }

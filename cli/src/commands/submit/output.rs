@@ -19,6 +19,7 @@ use crate::commands::jobs::describe;
 use crate::commands::jobs::session::QueueSession;
 use crate::error::{CLOSED_PIPE, CommandError};
 use crate::task_io::sandbox::{Sandbox, Task};
+use crate::terminal::TaskOutput;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -278,7 +279,7 @@ impl Stream {
         if self.is_closed {
             return Ok(());
         }
-        let to: &mut dyn Write = if self.is_stderr { &mut io::stderr() } else { &mut io::stdout() };
+        let to = &mut if self.is_stderr { TaskOutput::Stderr } else { TaskOutput::Stdout };
         match io::copy(from, to).and_then(|n_bytes| to.flush().map(|()| n_bytes)) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
                 // The reader may die of a Ctrl-C before this process has handled it.

@@ -28,8 +28,8 @@ pub enum QueueError {
 pub enum InvalidRequest {
     #[error("{what} is {value}; expected {min} to {max}")]
     OutOfRange { what: &'static str, value: f64, min: f64, max: f64 },
-    #[error("{0} must not contain control characters")]
-    ControlCharacter(&'static str),
+    #[error("the name and the account must not contain a NUL character")]
+    Nul,
     #[error("an interactive job cannot be an array")]
     InteractiveArray,
     #[error("only the scheduler submits scheduled runs; use `mesos jobs add`")]
@@ -40,6 +40,10 @@ pub enum InvalidRequest {
     DependencyCycle(JobId),
     #[error("there is no job {0} to wait for; `mesos jobs` lists the jobs")]
     UnknownDependency(JobRef),
+    #[error(
+        "job {0} is in another team or role, so this job cannot get its files; run `mesos jobs wait {0}` first"
+    )]
+    FilesOfOtherRole(JobId),
     #[error("job {0} is a scheduled run, which has no steps")]
     NoSteps(JobId),
     #[error("job {0} is an array; select one task, as in {0}_1")]

@@ -2,7 +2,7 @@
 
 use mesos_batch_api::protocol::Report;
 use mesos_batch_api::{
-    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Output, Request, StepRow, Submission,
+    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
 };
 
 use super::{InvalidRequest, QueueError};
@@ -29,15 +29,6 @@ fn within(what: &'static str, value: impl Into<f64>, min: f64, max: f64) -> Resu
 
 pub(super) fn at_most(what: &'static str, value: usize, max: usize) -> Result<(), InvalidRequest> {
     within(what, value as f64, 0.0, max as f64)
-}
-
-/// Checks texts that reach the terminals of other users.
-fn printable<'a>(
-    what: &'static str,
-    texts: impl IntoIterator<Item = &'a String>,
-) -> Result<(), InvalidRequest> {
-    let has_control = texts.into_iter().any(|text| text.contains(char::is_control));
-    if has_control { Err(InvalidRequest::ControlCharacter(what)) } else { Ok(()) }
 }
 
 /// Bounds the work of evaluating a filter. Check this before a [query](super::Queue::query).
@@ -69,14 +60,6 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
     at_most("the length of the idempotency key", key.len(), 128)?;
     at_most("the length of the directory", program.directory.len(), PATH_MAX)?;
     at_most("the length of the output paths", serde_json::to_string(&program.output)?.len(), 2 * PATH_MAX)?;
-    printable("the directory", [&program.directory])?;
-    match &program.output {
-        Output::Discard => {}
-        Output::Patterns { stdout, stderr, .. } => {
-            printable("an output path", stderr.iter().chain([stdout]))?
-        }
-        Output::Directory(path) => printable("an output path", [path])?,
-    }
     program.warning.iter().try_for_each(|warning| signal(warning.signal))?;
     request(&spec.request)?;
     settings(spec)
@@ -84,13 +67,12 @@ pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> 
 
 /// Checks the parts of a job that can change after its submission.
 pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
-    for (what, length, text) in [
-        ("the name", "the length of the name", &spec.name),
-        ("the comment", "the length of the comment", &spec.comment),
-        ("the account", "the length of the account", &spec.account),
-    ] {
-        at_most(length, text.len(), TEXT_MAX)?;
-        printable(what, [text])?;
+    at_most("the length of the name", spec.name.len(), TEXT_MAX)?;
+    at_most("the length of the comment", spec.comment.len(), TEXT_MAX)?;
+    at_most("the length of the account", spec.account.len(), TEXT_MAX)?;
+    // They become environment variables.
+    if spec.name.contains('\0') || spec.account.contains('\0') {
+        return Err(InvalidRequest::Nul);
     }
     if let Some(array) = &spec.array {
         within("the number of array tasks", array.indices.len() as f64, 1.0, ARRAY_SIZE_MAX as f64)?;
@@ -117,8 +99,6 @@ pub(super) fn settings(spec: &JobSpec) -> Result<(), InvalidRequest> {
 
 /// Keeps the planner's arithmetic in range. The planner checks the rest.
 fn request(request: &Request) -> Result<(), InvalidRequest> {
-    printable("a hostname", request.required_nodes.iter().chain(&request.excluded_nodes))?;
-    printable("a feature or resource", request.features.iter().flatten().chain(request.other.keys()))?;
     let nodes = request.nodes.unwrap_or(1);
     within("the number of nodes", nodes, 1.0, COUNT_MAX)?;
     within("the maximum number of nodes", request.nodes_max.unwrap_or(nodes), nodes.into(), COUNT_MAX)?;
@@ -134,7 +114,7 @@ fn request(request: &Request) -> Result<(), InvalidRequest> {
     request.other.values().try_for_each(|amount| within("the amount of a resource", *amount, 0.0, AMOUNT_MAX))
 }
 
-/// Returns the start of a text as one printable line.
+/// Returns the start of a text as one line.
 pub(super) fn shorten(text: &str, chars_max: usize) -> String {
     text.chars().take(chars_max).map(|it| if it.is_control() { ' ' } else { it }).collect()
 }

@@ -20,10 +20,10 @@ const KILL_RETRY_SECS: u64 = 30;
 /// The most volumes of an image that are stored with a task.
 const EPHEMERAL_VOLUMES_MAX: usize = 8;
 
-/// Returns the volumes of the image that `status` reports. The paths are shortened and escaped, because they are outside input.
+/// Returns the volumes of the image that `status` reports. The paths are shortened, because they are outside input.
 fn ephemeral_volumes(status: &TaskStatus) -> Vec<String> {
     let labels = status.labels.iter().flat_map(|it| &it.labels).filter(|it| it.key == EPHEMERAL_VOLUME_LABEL);
-    labels.take(EPHEMERAL_VOLUMES_MAX).map(|it| it.value().escape_debug().take(200).collect()).collect()
+    labels.take(EPHEMERAL_VOLUMES_MAX).map(|it| it.value().chars().take(200).collect()).collect()
 }
 
 /// Returns whether a task terminated by itself or for failing its health check, and not because someone wanted it to.

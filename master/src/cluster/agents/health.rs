@@ -30,8 +30,8 @@ impl Cluster {
         reported: &[AgentCondition],
         full_disks: &[AgentCondition],
     ) {
-        self.set_full_disks(id, full_disks.iter().take(CONDITIONS_MAX).map(sanitized).collect());
-        let conditions: Vec<_> = reported.iter().take(CONDITIONS_MAX).map(sanitized).collect();
+        self.set_full_disks(id, full_disks.iter().take(CONDITIONS_MAX).map(truncated).collect());
+        let conditions: Vec<_> = reported.iter().take(CONDITIONS_MAX).map(truncated).collect();
         let Some(agent) = self.agents.get(id).filter(|agent| agent.conditions != conditions) else { return };
         let was_healthy = agent.is_healthy();
         match conditions.first() {
@@ -49,8 +49,7 @@ impl Cluster {
     }
 }
 
-/// Truncates the message and removes its control characters, because it is printed on operators' terminals.
-fn sanitized(condition: &AgentCondition) -> AgentCondition {
-    let message = condition.message.chars().take(MESSAGE_CHARS_MAX).filter(|c| !c.is_control()).collect();
+fn truncated(condition: &AgentCondition) -> AgentCondition {
+    let message = condition.message.chars().take(MESSAGE_CHARS_MAX).collect();
     AgentCondition { r#type: condition.r#type, message }
 }

@@ -60,7 +60,7 @@ fn a_reregistration_replaces_the_conditions() {
 fn a_report_is_bounded_and_only_accepted_from_its_agent() {
     let mut world = ClusterFixture::running(framework());
     assert!(report(world.agent(2, "cpus:1"), 2, full_disk()).active);
-    let huge = AgentCondition { r#type: None, message: "x\x1b".repeat(9000) };
+    let huge = AgentCondition { r#type: None, message: "x".repeat(9000) };
     let kept = &report(&mut world, 1, vec![huge; 100]).conditions;
-    assert_eq!((kept.len(), &kept[0].message), (8, &"x".repeat(256)));
+    assert_eq!((kept.len(), &kept[0].message), (8, &"x".repeat(512)));
 }

@@ -73,11 +73,6 @@ pub(super) fn listed(names: impl IntoIterator<Item = impl ToString>) -> String {
     }
 }
 
-/// Frameworks choose their names and parameters, which must not control the operator's terminal.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
-}
-
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (Finding { severity, problem, advice }, subjects) in &self.findings {
@@ -86,7 +81,7 @@ impl fmt::Display for Report {
                 Severity::Unchecked => "unchecked",
                 Severity::Note => "note",
             };
-            let [problem, subjects, advice] = [problem, &listed(subjects), advice].map(|it| printable(it));
+            let subjects = listed(subjects);
             writeln!(f, "{label}: {problem}\n  where: {subjects}\n  what to do: {advice}\n")?;
         }
         let count = |severity| self.findings.keys().filter(|it| it.severity == severity).count();
@@ -105,11 +100,11 @@ mod tests {
         let mut report = Report::default();
         (10..22).for_each(|n| report.add(Severity::Note, "Old", "Wait.", &Subject::Agent(format!("a{n}"))));
         assert!(report.is_clear());
-        report.add(Severity::Blocker, "Bad", "Fix it.", &Subject::Framework("\x1b[2J".to_owned()));
+        report.add(Severity::Blocker, "Bad", "Fix it.", &Subject::Framework("spark".to_owned()));
         assert!(!report.is_clear());
         let text = report.to_string();
         assert!(
-            text.starts_with("blocker: Bad\n  where: framework  [2J\n  what to do: Fix it.\n\nnote: Old\n"),
+            text.starts_with("blocker: Bad\n  where: framework spark\n  what to do: Fix it.\n\nnote: Old\n"),
             "{text}"
         );
         assert!(text.contains("agent a19 and 2 more\n"), "{text}");

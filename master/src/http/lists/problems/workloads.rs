@@ -105,7 +105,7 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
     let absent = |id: &FrameworkId, workloads: &str, how: &str| Problem {
         key: super::disconnected(id),
         state: "unreachable",
-        what: format!("The scheduler of {} {how}", workloads.escape_debug()),
+        what: format!("The scheduler of {workloads} {how}"),
         detail: "nothing is started, replaced or checked until it returns".to_owned(),
         link: "#/frameworks".to_owned(),
         see: "Frameworks",
@@ -122,7 +122,7 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
         };
         if !framework.is_connected() && has_successor() {
             problems.push(Problem {
-                what: format!("One of several schedulers of {} is disconnected", workloads.escape_debug()),
+                what: format!("One of several schedulers of {workloads} is disconnected"),
                 detail: format!(
                     "if it was retired, remove it with `mesos frameworks teardown {}`",
                     shell_word(id.as_str())
