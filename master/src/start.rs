@@ -139,6 +139,8 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
         node.set_guard(guard);
     }
     security.report_authorizer_panics(node);
+    let policy = security.clone();
+    node.metrics().hide(move |client| crate::metrics::hidden_from(&policy.permissions(client.cloned())));
     security.start_audit_log(node, work_dir.as_deref())?;
     node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
     let contender = node.spawn(mesos_detector::CONTENDER, contender)?;

@@ -62,7 +62,7 @@ pub fn answer<P: Process>(
         CommonCall::Metrics(timeout) => {
             return ctx
                 .metrics()
-                .snapshot(timeout.map(time))
+                .snapshot_for(readable.client.as_ref(), timeout.map(time))
                 .map(|taken| Ok(CommonResponse::Metrics(metrics(&taken))));
         }
         CommonCall::LoggingLevel => CommonResponse::LoggingLevel(log_level()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{duration, read_only};
 use crate::context::Context;
 use crate::future::{Future, Promise};
-use crate::http::{Answer, Realm, Request, Response, StatusCode};
+use crate::http::{Answer, Principal, Realm, Request, Response, StatusCode};
 use crate::limiter::Limiter;
 use crate::metrics::Snapshot;
 use crate::process::Process;
@@ -44,8 +44,8 @@ impl MetricsEndpoint {
             None => Some(Duration::ZERO),
         };
         let taken = match wait {
-            Some(Duration::ZERO) => ctx.metrics().snapshot(timeout),
-            Some(wait) => self.snapshot_after(wait, timeout, ctx),
+            Some(Duration::ZERO) => ctx.metrics().snapshot_for(request.principal.as_ref(), timeout),
+            Some(wait) => self.snapshot_after(wait, request.principal.clone(), timeout, ctx),
             None => {
                 let text = "Too many requests for a snapshot are already waiting.";
                 return Response::text(StatusCode::SERVICE_UNAVAILABLE, text).into();
@@ -57,16 +57,17 @@ impl MetricsEndpoint {
     fn snapshot_after(
         &mut self,
         wait: Duration,
+        client: Option<Principal>,
         timeout: Option<Duration>,
         ctx: &mut Context<Self>,
     ) -> Future<Snapshot> {
         let (promise, future) = Promise::new();
-        ctx.delay(wait, move |_, ctx| promise.follow(ctx.metrics().snapshot(timeout)));
+        ctx.delay(wait, move |_, ctx| promise.follow(ctx.metrics().snapshot_for(client.as_ref(), timeout)));
         future
     }
 
-    fn prometheus(&mut self, _: Request, ctx: &mut Context<Self>) -> Answer {
-        let taken = ctx.metrics().snapshot(Some(SCRAPE_TIMEOUT));
+    fn prometheus(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        let taken = ctx.metrics().snapshot_for(request.principal.as_ref(), Some(SCRAPE_TIMEOUT));
         let response = |snapshot: Snapshot| {
             Response::ok()
                 .header("Content-Type", "text/plain; version=0.0.4; charset=utf-8")

@@ -67,11 +67,21 @@ struct Entry {
 pub(crate) struct MetricTable {
     environment: Arc<dyn Environment>,
     entries: RwLock<BTreeMap<Arc<str>, Entry>>,
+    #[cfg(feature = "http")]
+    hidden: std::sync::OnceLock<HiddenPrefixes>,
 }
+
+#[cfg(feature = "http")]
+type HiddenPrefixes = Box<dyn Fn(Option<&crate::http::Principal>) -> Vec<&'static str> + Send + Sync>;
 
 impl MetricTable {
     pub(crate) fn new(environment: Arc<dyn Environment>) -> Arc<MetricTable> {
-        Arc::new(MetricTable { environment, entries: RwLock::default() })
+        Arc::new(MetricTable {
+            environment,
+            entries: RwLock::default(),
+            #[cfg(feature = "http")]
+            hidden: std::sync::OnceLock::new(),
+        })
     }
 
     /// Removes the metrics of an exited process.
@@ -186,6 +196,30 @@ impl Metrics {
     /// Without a timeout, waits for every process.
     pub fn snapshot(&self, timeout: Option<Duration>) -> Future<Snapshot> {
         snapshot::take(&self.table, timeout)
+    }
+
+    /// Hides from each HTTP client the metrics whose names start with one of the prefixes that `hidden` returns for it. Only
+    /// the first call has an effect.
+    #[cfg(feature = "http")]
+    pub fn hide(
+        &self,
+        hidden: impl Fn(Option<&crate::http::Principal>) -> Vec<&'static str> + Send + Sync + 'static,
+    ) {
+        let _ = self.table.hidden.set(Box::new(hidden));
+    }
+
+    /// Like [`snapshot`](Self::snapshot), without the metrics that are [hidden](Self::hide) from `client`.
+    #[cfg(feature = "http")]
+    pub fn snapshot_for(
+        &self,
+        client: Option<&crate::http::Principal>,
+        timeout: Option<Duration>,
+    ) -> Future<Snapshot> {
+        let hidden = self.table.hidden.get().map(|it| it(client)).unwrap_or_default();
+        self.snapshot(timeout).map(move |mut snapshot| {
+            snapshot.0.retain(|sample| !hidden.iter().any(|prefix| sample.name.starts_with(prefix)));
+            snapshot
+        })
     }
 }
 

@@ -35,7 +35,7 @@ pub struct Sample {
 
 /// The values of all metrics, sorted by name. It serializes as a JSON object of names and numbers.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Snapshot(Vec<Sample>);
+pub struct Snapshot(pub(super) Vec<Sample>);
 
 impl Snapshot {
     /// Returns the value of the named metric.
