@@ -11,6 +11,7 @@
 //! | [`gate`] | the guard that checks each HTTP request |
 //! | [`session`] | web UI login sessions |
 //! | [`limits`] | per-principal rate limits |
+//! | [`share`] | the limit of a team on a table that all teams share |
 //! | [`cram_md5`] | authentication of agents and drivers over Apache's protocol |
 //! | [`Acls`] | access control lists, from `--acls` |
 //! | [`admission`] | the users and host privileges that a workload may have |
@@ -56,6 +57,7 @@ mod permissions;
 mod secret_cipher;
 #[cfg(feature = "server")]
 pub mod session;
+pub mod share;
 mod throttle;
 pub mod token;
 

@@ -49,6 +49,8 @@ pub(crate) enum ApiError {
     )]
     RoleLimit,
     #[error(transparent)]
+    DefaultTeam(#[from] mesos_auth::directory::accounts::AccountError),
+    #[error(transparent)]
     InvalidRole(#[from] mesos_api::roles::RoleError),
     #[error("`{}` is not the name of a Unix user", quoted(.0))]
     InvalidUser(String),
@@ -64,6 +66,8 @@ pub(crate) enum ApiError {
     Held,
     #[error("{FULL}")]
     Full,
+    #[error(transparent)]
+    Share(#[from] mesos_auth::share::ShareExceeded),
 }
 
 impl From<ApiError> for Response {
@@ -76,6 +80,7 @@ impl From<ApiError> for Response {
             Token
             | Escalation(..)
             | RootToken
+            | DefaultTeam(_)
             | Unidentified(_)
             | OtherUser { .. }
             | OtherRole(_)
@@ -89,7 +94,7 @@ impl From<ApiError> for Response {
             }
             Busy => StatusCode::TOO_MANY_REQUESTS,
             NotRegistered | WorkerUnknown => StatusCode::SERVICE_UNAVAILABLE,
-            Full => StatusCode::INSUFFICIENT_STORAGE,
+            Full | Share(_) => StatusCode::INSUFFICIENT_STORAGE,
         };
         Response::text(status, error.to_string())
     }

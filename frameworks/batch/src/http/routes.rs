@@ -68,7 +68,11 @@ impl JobScheduler {
 
     fn files(&self, Call { identity, request, .. }: &Call) -> Handled {
         identity.check_may_submit()?;
-        let reply = self.access_shipment(identity.shipping_namespace(), parse(&request.body)?);
+        let (namespace, request) = (identity.shipping_namespace(), parse(&request.body)?);
+        let reply = match identity.job_token() {
+            Some(_) => self.access_shipment_as_job(namespace, request),
+            None => self.access_shipment(namespace, request),
+        };
         Ok(Reply::Later(reply.map(|reply| response(StatusCode::OK, &reply))))
     }
 
@@ -80,9 +84,11 @@ impl JobScheduler {
             shipment.namespace = call.identity.shipping_namespace();
         }
         self.queue.check_visible(&submission.spec.dependencies, caller)?;
+        self.queue.check_inherited_files(&submission.spec)?;
         self.check_role(&submission.spec.role)?;
         self.check_not_held()?;
         self.check_room(call)?;
+        self.check_share(&call.identity.permissions, &submission.spec.role, call.request.body.len())?;
         // The agents are not tracked while the queue is empty.
         if call.ticket.is_none() && (self.cluster_name.is_none() || self.queue.is_empty()) {
             return Ok(Reply::Wait(Event::Capacity));
@@ -176,6 +182,7 @@ impl JobScheduler {
 
     fn usage(&self, Call { identity, .. }: &Call, now: Timestamp) -> Handled {
         let mut rows = self.queue.usage(now);
+        rows.retain(|it| identity.job_token().is_none_or(|token| token.role == it.role));
         rows.retain(|it| {
             it.user == identity.name()
                 || access::may_view(&identity.permissions, Some(&it.role), Some(&it.user))
@@ -197,6 +204,11 @@ impl JobScheduler {
 
     fn check_room(&mut self, call: &Call) -> Result<(), ApiError> {
         let more = Size { entries: 1, bytes: call.request.body.len() as u64 };
+        // A change can select the jobs of several teams, so it is charged to its account.
+        if call.identity.permissions.directory().is_some() {
+            let own = self.queue.size_of(call.identity.name());
+            self.pending_writes().check_share(call.identity.name(), own, more)?;
+        }
         self.pending_writes().has_room_for(more).then_some(()).ok_or(ApiError::Full)
     }
 

@@ -128,6 +128,13 @@ impl Programs {
         self.accounts.get(owner).map_or(0, |account| account.active.n_bytes)
     }
 
+    /// Returns the number of an owner's blobs and retained programs, and their size in bytes.
+    pub(super) fn stored(&self, owner: &str) -> (usize, usize) {
+        self.accounts.get(owner).map_or((0, 0), |Account { active, retained, expiries }| {
+            (active.counts.len() + retained.counts.len() + expiries.len(), active.n_bytes + retained.n_bytes)
+        })
+    }
+
     /// The caller must [acquire](Self::acquire) the program.
     pub(super) fn insert(&mut self, program: EncodedProgram) {
         for (hash, text) in program.reference.0.into_iter().zip(program.texts) {

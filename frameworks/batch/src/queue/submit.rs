@@ -1,6 +1,7 @@
 //! How jobs enter and leave the queue.
 
 use mesos_api::Timestamp;
+use mesos_api::store::Size;
 use mesos_batch_api::{
     Command, IndexSet, Job, JobId, JobSpec, NodeShare, Origin, Owner, Program, State, Submission, Submitted,
 };
@@ -133,6 +134,13 @@ impl Queue {
 
     fn new_job(&self, spec: JobSpec, owner: Owner, command: String, now: Timestamp) -> Job {
         Job { id: self.counters.job + 1, spec, owner, command, submitted_at: now, ..Job::default() }
+    }
+
+    /// Returns about what an owner's jobs take of the store, with the programs that are kept for a retry.
+    pub fn size_of(&self, owner: &str) -> Size {
+        let (used, (n_programs, program_bytes)) =
+            (self.footprints.get(owner).copied().unwrap_or_default(), self.programs.stored(owner));
+        Size { entries: (used.n_jobs + n_programs) as u64, bytes: (used.n_bytes + program_bytes) as u64 }
     }
 
     /// Checks that an owner may add so many jobs and bytes.

@@ -7,6 +7,7 @@ pub(crate) mod launch;
 mod metrics;
 pub(crate) mod revocation;
 mod settings;
+mod shares;
 pub(crate) mod shipping;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,7 +53,7 @@ pub(crate) type Calls<'a> = SchedulerCalls<'a, JobScheduler>;
 /// A call to the master that waits for pending writes.
 pub enum Effect {
     Launch(Vec<OfferId>, Vec<TaskInfo>),
-    Send { task_id: String, agent_id: String, message: ToWorker },
+    Send { task_id: String, agent_id: String, message: Box<ToWorker> },
     Kill { task_id: String, agent_id: String },
 }
 
@@ -390,7 +391,7 @@ impl JobScheduler {
                     }
                 }
                 queue::Effect::Send { task_id, agent_id, message } => {
-                    others.push(Effect::Send { task_id, agent_id, message })
+                    others.push(Effect::Send { task_id, agent_id, message: Box::new(message) })
                 }
                 queue::Effect::Kill { task_id, agent_id } => others.push(Effect::Kill { task_id, agent_id }),
             }

@@ -1,9 +1,10 @@
 //! Handlers for `/v2/apps`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::http::Method;
 use mesos_api::store::Size;
+use mesos_auth::share::ShareExceeded;
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
@@ -195,6 +196,27 @@ impl Call<'_, '_> {
         }
         if needed.entries > 0 && !self.marathon.pending_writes().has_room_for(needed) {
             return Err(ApiError::new(507, FULL));
+        }
+        self.check_shares(request, needed).map_err(|error| ApiError::new(507, error.to_string()))
+    }
+
+    /// Keeps each team that the request adds to within its share. `needed` is what the request takes of the store.
+    fn check_shares(&mut self, request: &Request, needed: Size) -> Result<(), ShareExceeded> {
+        let groups: BTreeSet<_> =
+            request.services.keys().chain(request.groups.keys()).filter_map(|id| id.first(1)).collect();
+        for group in groups {
+            let team = group.joined("/");
+            if crate::access::is_team(&self.permissions, &team) {
+                self.marathon.services.check_share(&group, request)?;
+                // The keys of services and of instances.
+                let (prefixes, store) =
+                    ([format!("{group}/"), format!("{team}_")], self.marathon.pending_writes());
+                store.check_share(
+                    &team,
+                    store.size_of(|key| prefixes.iter().any(|it| key.starts_with(it))),
+                    needed,
+                )?;
+            }
         }
         Ok(())
     }

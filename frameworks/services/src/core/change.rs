@@ -9,14 +9,14 @@ use super::{Deployment, Group, ManagedService, Services, Timestamp};
 use crate::definition::{Invalid, PathId, Service, VersionInfo};
 
 /// The range from which service ports are assigned. Load balancers identify apps by these ports.
-const SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
+pub(super) const SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
 /// The maximum number of concurrent deployments per top-level group, so that one team's stuck deployments do
 /// not block the others.
 const DEPLOYMENTS_OF_GROUP_MAX: usize = 100;
 /// The maximum number of concurrent deployments. Deletions are exempt from both limits.
 const DEPLOYMENTS_MAX: usize = 1_000;
 /// The maximum number of groups with settings plus their dependencies. They are all stored in one entry.
-const GROUPS_MAX: usize = 20_000;
+pub(super) const GROUPS_MAX: usize = 20_000;
 /// The default role of services with persistent volumes, which cannot be reserved for `*`.
 const ROLE_OF_VOLUMES: &str = "marathon";
 

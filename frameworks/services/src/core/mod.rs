@@ -59,6 +59,7 @@ mod restart;
 mod restore;
 mod rollout;
 mod schedule;
+mod shares;
 mod spread;
 mod stored;
 mod tasks;

@@ -76,6 +76,30 @@ impl<S: Hosted> PendingWrites<S> {
         self.usage.stays_below(90, more)
     }
 
+    /// Returns the size of the entries whose keys `is_own` accepts. Takes time in proportion to the whole store.
+    pub(crate) fn size_of(&self, is_own: impl Fn(&str) -> bool) -> Size {
+        self.usage.size_of(|name| name.split_once(':').is_some_and(|(_, key)| is_own(key)))
+    }
+
+    /// Returns the size of one entry.
+    pub fn size_of_key(&self, key: &str) -> Size {
+        self.usage.size_of_name(&format!("{}:{key}", self.fenced.of))
+    }
+
+    /// Checks that a team that has `own` in the store may add `more`.
+    ///
+    /// # Errors
+    ///
+    /// See [`mesos_auth::share`].
+    pub fn check_share(
+        &self,
+        team: &str,
+        own: Size,
+        more: Size,
+    ) -> Result<(), mesos_auth::share::ShareExceeded> {
+        self.usage.check_share(team, own, more)
+    }
+
     /// Returns whether there is room to launch. The limit is higher, so that terminated instances are still
     /// replaced while client writes are rejected.
     pub(crate) fn has_room_to_launch(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use mesos_api::store::{List, Size};
+use mesos_auth::share::{Share, ShareExceeded};
 
 #[derive(Default)]
 pub(super) struct Usage {
@@ -37,6 +38,33 @@ impl Usage {
             self.n_bytes += size;
             self.sizes.insert(name, size);
         }
+    }
+
+    /// Returns the size of the entries whose names `is_own` accepts.
+    pub(super) fn size_of(&self, is_own: impl Fn(&str) -> bool) -> Size {
+        let own = self.sizes.iter().filter(|(name, _)| is_own(name));
+        own.fold(Size::default(), |sum, (_, bytes)| Size {
+            entries: sum.entries + 1,
+            bytes: sum.bytes + bytes,
+        })
+    }
+
+    pub(super) fn size_of_name(&self, name: &str) -> Size {
+        self.sizes.get(name).map_or_else(Size::default, |bytes| Size { entries: 1, bytes: *bytes })
+    }
+
+    pub(super) fn check_share(&self, team: &str, own: Size, more: Size) -> Result<(), ShareExceeded> {
+        let Some(limits) = self.limits else { return Ok(()) };
+        Share { own: own.entries, used: self.sizes.len() as u64, capacity: limits.entries }.check(
+            more.entries,
+            team,
+            "entries in the store",
+        )?;
+        Share { own: own.bytes, used: self.n_bytes, capacity: limits.bytes }.check(
+            more.bytes,
+            team,
+            "bytes in the store",
+        )
     }
 
     /// Returns whether usage would stay below `percent` of the limits after adding `more`.

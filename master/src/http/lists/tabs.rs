@@ -12,6 +12,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use libprocess::http::{BodyWriter, WebSocket, WriteError};
+use mesos_auth::share::Share;
 use mesos_auth::{Permissions, Scope};
 use mesos_http::json::Object;
 
@@ -98,6 +99,14 @@ impl Tabs {
             let why = format!("{TABS_MAX} live views are open, which is this master's limit; close some");
             let _ = socket.send(serde_json::json!({ "error": why }).to_string());
             return;
+        }
+        if let Some(account) = permissions.name() {
+            let own = self.open.values().filter(|it| it.permissions.name() == Some(account)).count() as u64;
+            let share = Share { own, used: self.open.len() as u64, capacity: TABS_MAX as u64 };
+            if let Err(error) = share.check(1, account, "live views") {
+                let _ = socket.send(serde_json::json!({ "error": error.to_string() }).to_string());
+                return;
+            }
         }
         let scope = permissions.scope();
         self.open.insert(id, Tab { socket, permissions, scope, windows: BTreeMap::new() });

@@ -60,6 +60,11 @@ impl Call<'_> {
         if access::is_tenant(&self.permissions) && !is_member {
             return self.refuse();
         }
+        // A request without a body adds little, and may be the one that stops a run.
+        if let Some(team) = self.team_of(id).filter(|_| !self.request.body.is_empty()) {
+            let share = self.scheduler.check_share(&self.permissions, team, self.request.body.len());
+            share.map_err(|error| ApiError::new(507, error.to_string()))?;
+        }
         self.scheduler.jobs.get(id).map_or(Ok(()), |record| self.check_job(&record.job))
     }
 

@@ -128,6 +128,14 @@ impl Jobs {
         jobs.chain(runs).collect()
     }
 
+    /// Iterates over the store keys of a team's definitions and their runs.
+    pub(crate) fn keys_of_team(&self, team: &str) -> impl Iterator<Item = String> {
+        let ids = self.jobs.range(format!("{team}.")..format!("{team}/")).map(|(id, _)| id);
+        ids.flat_map(|id| {
+            self.runs_of(id).map(|run| format!("{RUN}{}", run.id)).chain([format!("{JOB}{id}")])
+        })
+    }
+
     pub(super) fn get(&self, id: &str) -> Option<&JobRecord> {
         self.jobs.get(id)
     }

@@ -1,0 +1,35 @@
+//! Limits each team to its [share](mesos_auth::share) of the store.
+
+use mesos_api::store::Size;
+use mesos_auth::Permissions;
+use mesos_auth::directory::teams::Level;
+use mesos_auth::share::ShareExceeded;
+
+use super::JobScheduler;
+
+impl JobScheduler {
+    /// Checks that the team that owns `role`, if any, may add a job or a definition of `n_bytes`.
+    pub(crate) fn check_share(
+        &self,
+        client: &Permissions,
+        role: &str,
+        n_bytes: usize,
+    ) -> Result<(), ShareExceeded> {
+        let directory = client.directory();
+        let Some((name, team)) = directory.as_ref().and_then(|it| it.team_of_role(role)) else {
+            return Ok(());
+        };
+        // The queue accounts by owner, because an owner's jobs share their scripts and environments.
+        let queued = team
+            .members
+            .keys()
+            .filter(|it| team.get_members(it) >= Some(Level::Member))
+            .map(|owner| self.queue.size_of(owner));
+        let defined = self.jobs.keys_of_team(name).map(|key| self.pending_writes.size_of_key(&key));
+        let own = queued.chain(defined).fold(Size::default(), |sum, it| Size {
+            entries: sum.entries + it.entries,
+            bytes: sum.bytes + it.bytes,
+        });
+        self.pending_writes.check_share(name, own, Size { entries: 1, bytes: n_bytes as u64 })
+    }
+}
