@@ -27,8 +27,8 @@ Waits until all instances are running. An instance is replaced if it or its agen
 `mesos execute` runs a command once. Exits with 1 if the instances keep crashing or miss --deadline, with 6 if the app already exists,
 and with 7 if it takes longer than --timeout.")]
 pub(crate) struct RunFlags {
-    /// App name. A name such as /shop/web places the app in the group /shop. If you are a member of one team, a name
-    /// without a slash places the app in that team.
+    /// App name. A name such as /shop/web places the app in the group /shop. A name without a slash
+    /// places the app in your default team (`mesos teams use`).
     #[arg(value_name = "NAME")]
     name: String,
     #[command(flatten)]

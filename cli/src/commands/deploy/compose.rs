@@ -20,8 +20,8 @@ const AGENT_RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Args, Debug, Clone, Default, PartialEq)]
 pub(super) struct ComposeFlags {
-    /// Name of the Compose stack. Defaults to `name` in the file, or the file's directory. If you are a member of one
-    /// team, a name without a slash places the stack in that team.
+    /// Name of the Compose stack. Defaults to `name` in the file, or the file's directory. A name without a slash
+    /// places the stack in your default team (`mesos teams use`).
     #[arg(long = "stack", value_name = "[TEAM/]NAME")]
     stack: Option<String>,
     /// Read the variables of Compose files from this file instead of `.env`. Repeatable.

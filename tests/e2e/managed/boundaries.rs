@@ -1,0 +1,82 @@
+//! The protections that apply to every feature: one team does not act on another team or on an admin.
+
+use mesos_testkit::{ManagedCluster, SOON, eventually_some};
+use serde_json::{Value, json};
+
+#[test]
+fn the_admin_of_a_team_does_not_attract_the_work_of_others() {
+    let cluster = ManagedCluster::start();
+    ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
+    let (admin, lead) = (cluster.admin(), cluster.add_person("lead", "eng", "admin"));
+    let (bob, viewer) =
+        (cluster.add_person("bob", "ops", "member"), cluster.add_person("vic", "ops", "viewer"));
+    for account in ["admin", "bob", "vic"] {
+        lead.ok(&["teams", "set-member", "eng", account]);
+    }
+    let plan = ["run", "web", "--dry_run", "--", "true"];
+    let sbatch = ["slurm", "sbatch", "--hold", "--chdir=/tmp", "--wrap", "true"];
+    for (who, id) in [(&admin, " /web"), (&bob, " /ops/web")] {
+        assert!(who.run(&plan).stdout.contains(id), "{:?}", who.run(&plan));
+        who.ok(&sbatch);
+    }
+    for command in [&plan[..], &sbatch] {
+        assert!(viewer.run(command).stderr.contains("mesos teams use"), "{:?}", viewer.run(command));
+    }
+    assert_eq!(lead.ok(&["slurm", "squeue", "-h"]), "");
+    bob.ok(&["teams", "use", "eng"]);
+    assert!(bob.run(&plan).stdout.contains(" /eng/web"));
+}
+
+#[test]
+fn a_team_fills_at_most_its_share_and_writes_to_no_terminal() {
+    let cluster = ManagedCluster::start();
+    ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
+    let (alice, bob) =
+        (cluster.add_person("alice", "eng", "member"), cluster.add_person("bob", "ops", "member"));
+    let put = |token: &str, apps: Vec<Value>| {
+        let send = || {
+            cluster.request(
+                cluster.master_port,
+                "PUT",
+                "/services/v2/apps",
+                Some(token),
+                &json!(apps).to_string(),
+            )
+        };
+        eventually_some(SOON, "the scheduler serves", || Some(send()).filter(|(status, _)| *status != 503))
+    };
+    let app = |id: String| json!({"id": id, "cmd": "echo \u{1b}]0;title\u{7}\u{9b}2J", "instances": 0});
+    let (status, why) =
+        put(&alice.token, (0..400).map(|n| app(format!("/eng/g{n}{}", "/a".repeat(30)))).collect());
+    assert!(status == 507 && why.contains("groups"), "{status} {why}");
+    assert_eq!(put(&bob.token, vec![app("/ops/web".to_owned())]).0, 200);
+
+    bob.ok(&["slurm", "sbatch", "--hold", "--chdir=/tmp", "-J", "\u{1b}]0;title\u{7}", "--wrap", "true"]);
+    for command in [&["apps", "show", "/ops/web"][..], &["apps", "show", "/ops/web", "-o", "json"], &["jobs"]]
+    {
+        let printed = cluster.admin().ok(command);
+        assert!(
+            printed.contains("]0;title") && !printed.replace('\n', "").contains(char::is_control),
+            "{printed:?}"
+        );
+    }
+}
+
+#[test]
+fn metrics_name_nothing_that_the_lists_hide() {
+    let acls = json!({"get_endpoints": [{"principals": {"values": ["bob"]}, "paths": {"values": ["/metrics/snapshot"]}}]});
+    let cluster = ManagedCluster::start_with(&[&format!("--master_flag=acls={acls}")]);
+    ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
+    let (admin, bob) = (cluster.admin(), cluster.add_person("bob", "ops", "member"));
+    admin.ok(&["quota", "set", "eng", "--limit", "cpus:1", "--yes"]);
+    admin.ok(&["execute", "--name=classified", "--command=true"]);
+    for path in ["/metrics/snapshot", "/metrics"] {
+        let names = |token: &str| {
+            let (status, text) = cluster.request(cluster.master_port, "GET", path, Some(token), "");
+            assert!(status == 200 && text.contains("uptime_secs"), "{status} {text}");
+            let text = text.replace('_', "/");
+            ["roles/eng/", "/calls/subscribe"].map(|it| text.contains(it))
+        };
+        assert_eq!((names(&admin.token), names(&bob.token)), ([true; 2], [false; 2]), "{path}");
+    }
+}
