@@ -217,6 +217,7 @@ impl Agent {
             libprocess_ip: (setup.flags.ip.map(|ip| ip.to_string()))
                 .or_else(|| std::env::var("LIBPROCESS_IP").ok().filter(|ip| !ip.is_empty())),
             own_user: crate::workload::own_user(),
+            separates_teams: setup.flags.security.http.managed.is_some(),
             java_library: crate::workload::java_library(&setup.flags.launcher),
             key: setup.security.executor_key(),
             resource_version: Vec::new(),

@@ -194,6 +194,8 @@ pub(crate) struct Settings {
     pub java_library: Option<PathBuf>,
     /// See [`own_user`].
     pub own_user: Vec<String>,
+    /// Whether the cluster is from `mesos init`.
+    pub separates_teams: bool,
     /// The key that signs executor tokens, if executor authentication is enabled.
     pub key: Option<mesos_auth::token::Key>,
     /// The version of the agent's resources. Tasks launched against another version are rejected.

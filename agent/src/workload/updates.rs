@@ -33,10 +33,6 @@ pub(crate) enum StatusUpdateError {
     /// Only the executors of a framework may report on its tasks.
     #[error("the update of task `{0}` comes from {1}, which is not an executor of its framework")]
     Sender(String, Upid),
-    /// The sender runs as a different user than the task's executor. One framework can run tasks for several
-    /// tenants.
-    #[error("the update of task `{0}` comes from an executor of another user")]
-    User(String),
     /// Executors may not report TASK_STAGING.
     #[error("an executor reports TASK_STAGING for task `{0}`, which only masters and agents may")]
     Staging(String),
@@ -81,10 +77,23 @@ impl Workload {
             ExecutorAddress::Stream { container_id } => it.container_id == *container_id,
             ExecutorAddress::Process(_) => is_at_address(it),
         };
-        if let Some(executor) = executor.filter(|it| !is_sender(it))
-            && framework.executors.values().filter(is_sender).any(|sender| sender.user != executor.user)
-        {
-            return Err(StatusUpdateError::User(task_id.to_string()));
+        // One framework can run the tasks of several tenants. Apache Mesos forwards an update for any task ID, and frameworks
+        // for a single tenant rely on that.
+        let is_foreign = match executor.filter(|it| it.has(&task_id)) {
+            Some(executor) if is_sender(&executor) => false,
+            _ if self.settings.separates_teams => true,
+            _ => executor.is_some_and(|it| {
+                framework.executors.values().filter(is_sender).any(|own| own.user != it.user)
+            }),
+        };
+        if is_foreign {
+            // It may be a retry for a task that has completed since, so it is acknowledged.
+            debug!(task = task_id.as_str(), "ignoring an update of a task that its sender does not have");
+            let event = ExecutorEvent::Acknowledged { task_id, uuid: update.uuid.unwrap_or_default() };
+            let executor_id = executor_id.unwrap_or_default();
+            let notification = ExecutorNotification { address, framework_id, executor_id, event };
+            self.effects.push(Effect::AcknowledgeIgnored(Box::new(notification)));
+            return Ok(());
         }
         if task_state::of(&update.status) == TaskState::TaskStaging {
             if let Some(container_id) = executor.map(|executor| executor.container_id.clone()) {

@@ -56,6 +56,7 @@ impl Scenario {
             libprocess_ip: None,
             java_library: None,
             own_user: vec!["mesos".into()],
+            separates_teams: false,
             key: None,
             resource_version: vec![7; 16],
         };
@@ -273,4 +274,21 @@ fn a_recovered_executor_keeps_its_user_and_so_do_the_containers_inside_it() {
     };
     assert_eq!(users(None), ["me"; 3]);
     assert_eq!(users(Some("another")), ["another"; 3]);
+}
+
+#[test]
+fn with_teams_an_executor_reports_only_on_its_own_tasks() {
+    for separates_teams in [false, true] {
+        let mut scenario = Scenario::new();
+        scenario.workload.settings.separates_teams = separates_teams;
+        scenario.run(executor_task("own", "e"), None);
+        scenario.run(executor_task("other", "f"), None);
+        scenario.register("e");
+        for (n, task) in [(1, "own"), (2, "other"), (3, "unknown")] {
+            scenario.update(task, n, TaskState::TaskGoneByOperator);
+            let is_forwarded = scenario.effects.iter().any(|it| matches!(it, Effect::Store { .. }));
+            assert_eq!(is_forwarded, task == "own" || !separates_teams, "{}", scenario.log);
+            assert!(is_forwarded || scenario.log.ends_with(&format!("confirmed {n}\n")), "{}", scenario.log);
+        }
+    }
 }

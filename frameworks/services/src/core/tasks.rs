@@ -55,6 +55,13 @@ impl Services {
         let Some(id) = self.owners.get(&instance_id).cloned() else { return self.handle_orphan(status, now) };
         let Some(managed) = self.all.get_mut(&id) else { return };
         let Some(instance) = managed.instances.get_mut(&instance_id) else { return };
+        // After a failover, the master forwards any agent's update for a task that it does not know yet.
+        if !instance.is_waiting()
+            && status.agent_id.as_ref().is_some_and(|it| it.as_str() != instance.agent_id)
+            && instance.task_mut(task_id).is_some()
+        {
+            return;
+        }
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
         let was_waiting = instance.is_waiting();
         // See `resident_tasks`: the termination is already known.
