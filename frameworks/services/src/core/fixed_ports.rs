@@ -13,13 +13,9 @@ pub(super) struct BusyMachines(Option<BTreeSet<String>>);
 impl BusyMachines {
     /// Takes the ports on the machine of a new instance.
     pub(super) fn claim(&mut self, instance: &Instance) -> Result<(), Mismatch> {
-        let is_free = self.0.as_mut().is_none_or(|it| it.insert(machine(instance)));
+        let is_free = self.0.as_mut().is_none_or(|it| it.insert(instance.machine()));
         if is_free { Ok(()) } else { Err(Mismatch::InsufficientPorts) }
     }
-}
-
-fn machine(instance: &Instance) -> String {
-    instance.agent_address.map_or_else(|| instance.host.clone(), |it| it.to_string())
 }
 
 impl Services {
@@ -35,7 +31,12 @@ impl Services {
                     .flat_map(|it| &it.ports)
                     .any(|it| fixed.contains(it))
             };
-            self.all.values().flat_map(|it| it.instances.values()).filter(holds_one).map(machine).collect()
+            self.all
+                .values()
+                .flat_map(|it| it.instances.values())
+                .filter(holds_one)
+                .map(Instance::machine)
+                .collect()
         }))
     }
 }

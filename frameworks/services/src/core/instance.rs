@@ -245,6 +245,11 @@ pub(crate) fn has_terminated(state: TaskState) -> bool {
 }
 
 impl Instance {
+    /// The address of the agent. The master has verified its IP address, whereas its hostname is only its own claim.
+    pub(crate) fn machine(&self) -> String {
+        self.agent_address.map_or_else(|| self.host.clone(), |it| it.to_string())
+    }
+
     pub(crate) fn task_id(&self, task: &Task) -> String {
         format!("{}.{}.{}", self.id, task.name, self.launches)
     }

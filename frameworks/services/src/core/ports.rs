@@ -47,7 +47,7 @@ pub(crate) fn check_address(
     let (app, task) = (service.as_app()?, instance.tasks.first()?);
     match check.port {
         Some(port) if has_own_address(app) => Some((address_of(task)?, port)),
-        Some(port) => Some((instance.host.clone(), port)),
+        Some(port) => Some((instance.machine(), port)),
         None => reachable_address(
             &assigned_ports(app.ports(), &task.ports),
             check.port_index.unwrap_or(0),
@@ -79,7 +79,7 @@ fn reachable_address(
 ) -> Option<(String, u16)> {
     let port = ports.get(at)?;
     match port.host {
-        Some(host) => Some((instance.host.clone(), host)),
+        Some(host) => Some((instance.machine(), host)),
         None => Some((address_of(task)?, port.internal_port()?)),
     }
 }

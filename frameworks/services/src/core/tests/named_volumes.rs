@@ -192,3 +192,23 @@ fn a_constraint_cannot_move_an_app_away_from_its_volume() {
     deploy(&mut world, json!([on("b", app("db", "3", &["y"]))]));
     assert_eq!(world.commands(), ["3"]);
 }
+
+#[test]
+fn an_agent_cannot_report_on_the_task_of_another_agent_or_choose_what_is_probed() {
+    let (mut world, task) = with_database();
+    let status = TaskStatus {
+        task_id: task.as_str().into(),
+        agent_id: Some("b".into()),
+        state: TaskState::TaskGoneByOperator as i32,
+        ..TaskStatus::default()
+    };
+    world.services.status(&status, world.now);
+    let managed = &world.services.all[&id("/shop/db")];
+    let mut instance = managed.instances.values().next().unwrap().clone();
+    assert!(instance.is_running());
+
+    (instance.host, instance.agent_address) = ("172.29.0.4".to_owned(), Some([10, 0, 0, 7].into()));
+    let check = serde_json::from_value(json!({"protocol": "TCP", "port": 80})).unwrap();
+    let probed = crate::core::check_address(&check, managed.service(), &instance);
+    assert_eq!(probed, Some(("10.0.0.7".to_owned(), 80)));
+}
