@@ -2,8 +2,8 @@
 //!
 //! 1. The masters share a CA and a list of cluster keys. Agents hold nothing that a master's disk reveals.
 //! 2. The leader rotates: it replaces the CA by its successor, and appends a cluster key.
-//! 3. A master that sees a new CA at a peer fetches both, by proving that it has the key of a listed master. Once
-//!    every master has them, nobody can fetch them any more.
+//! 3. A master that sees a new CA at a peer fetches both, by proving that it has the key of a master that was
+//!    listed when this rotation began. Once every master has them, nobody can fetch them any more.
 //! 4. A node trusts one CA. When that changes, it closes the connections that the old one authenticated.
 //! 5. An agent that cannot register, and sees a new CA at the masters, renews its certificate.
 //! 6. Once every master has the new keys, the leader encrypts all secrets with the new cluster key.

@@ -40,6 +40,10 @@ pub struct Directory {
     /// The number of the cluster key that encrypts the secrets. Every master has that key.
     #[prost(uint32, tag = "8")]
     pub key_generation: u32,
+    /// The generation of the last rotation that began with this directory. Its masters may fetch those keys, but no later
+    /// ones: a restored backup lists masters that were removed since.
+    #[prost(uint32, tag = "9")]
+    pub approved_generation: u32,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -62,6 +66,15 @@ pub struct Patch {
 pub struct StalePatch;
 
 impl Directory {
+    /// Returns whether the node `name` may fetch the keys of `generation`. A copy of a master's disk has its private key too, so
+    /// the keys are on offer only while another master may lack them.
+    pub fn offers_keys(&self, name: &str, generation: u32) -> bool {
+        self.approved_generation == generation
+            && self.key_generation < generation
+            && self.masters().count() > 1
+            && self.masters().any(|(listed, _)| listed == name)
+    }
+
     /// Returns the patch that turns this directory into `new`, or `None` if they have the same records.
     pub fn diff(&self, new: &Directory) -> Option<Patch> {
         let (mut put, mut remove) = (Directory::default(), Directory::default());
@@ -72,6 +85,8 @@ impl Directory {
         (put.join_tokens, remove.join_tokens) = diff(&self.join_tokens, &new.join_tokens);
         (put.secrets, remove.secrets) = diff(&self.secrets, &new.secrets);
         put.key_generation = if new.key_generation > self.key_generation { new.key_generation } else { 0 };
+        let approved = new.approved_generation;
+        put.approved_generation = if approved > self.approved_generation { approved } else { 0 };
         let empty = Directory::default();
         (put != empty || remove != empty).then_some(Patch { base: self.version, put, remove })
     }
@@ -87,6 +102,7 @@ impl Directory {
         }
         self.version += 1;
         self.key_generation = self.key_generation.max(put.key_generation);
+        self.approved_generation = self.approved_generation.max(put.approved_generation);
         patch(&mut self.accounts, &put.accounts, &remove.accounts);
         patch(&mut self.tokens, &put.tokens, &remove.tokens);
         patch(&mut self.teams, &put.teams, &remove.teams);
@@ -154,5 +170,19 @@ mod tests {
         assert_eq!(directory.apply(&patch), Ok(()));
         assert_eq!(directory.diff(&new), None);
         assert_eq!(directory.apply(&patch), Err(StalePatch));
+    }
+
+    #[test]
+    fn a_restored_directory_offers_its_masters_no_later_keys() {
+        let nodes = ["master:a", "master:stolen"].map(|name| (name.to_owned(), nodes::NodeRecord::default()));
+        let backup = Directory { nodes: nodes.into(), ..Directory::default() };
+        assert!(!backup.offers_keys("master:stolen", 1));
+        let mut rotating = backup.clone();
+        rotating
+            .apply(&backup.diff(&Directory { approved_generation: 1, ..backup.clone() }).unwrap())
+            .unwrap();
+        assert!(rotating.offers_keys("master:a", 1));
+        assert!(!rotating.offers_keys("master:a", 2) && !rotating.offers_keys("master:b", 1));
+        assert!(!Directory { key_generation: 1, ..rotating }.offers_keys("master:a", 1));
     }
 }

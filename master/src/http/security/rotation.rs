@@ -47,7 +47,9 @@ impl Master {
             }
             // A thief could join with one, and get the new keys.
             directory.join_tokens.clear();
-            shared.ok_or(NodeError::KeysNotShared)
+            let old = shared.ok_or(NodeError::KeysNotShared)?;
+            directory.approved_generation = old.generation().max(directory.key_generation) + 1;
+            Ok(old)
         });
         let (promise, response) = Promise::new();
         ctx.then(checked, move |_, checked, ctx| {
@@ -78,9 +80,7 @@ impl Master {
             let key = NodeKey::from_csr(&String::from_utf8_lossy(&request.body)).ok();
             let name =
                 key.filter(|it| it.is_for(keys.authority.anchor())).map(|it| it.name(NodeRole::Master));
-            // A copy of a master's disk has its key too, so the keys are on offer only while a master may lack them.
-            let is_needed = directory.key_generation < keys.generation() && directory.masters().count() > 1;
-            match name.filter(|name| is_needed && directory.masters().any(|(listed, _)| listed == name)) {
+            match name.filter(|name| directory.offers_keys(name, keys.generation())) {
                 Some(name) => json(&keys.files()).header(ACCOUNT_HEADER, &name),
                 None => Response::text(
                     StatusCode::FORBIDDEN,
