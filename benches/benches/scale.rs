@@ -1,4 +1,4 @@
-//! `cargo bench -p mesos-benches --bench scale [-- AGENTS… | connections]`: masters with 100,000 agents (or
+//! `cargo bench -p mesos-benches --bench scale [-- AGENTS… | connections]`: masters with 50,000 agents (or
 //! `AGENTS`) and ten tasks per agent. Needs the release binary: run `cargo build --release` first.
 //!
 //! Three masters run as separate processes. This process emulates the agents, with ten CPUs each, and runs
@@ -38,7 +38,7 @@ fn main() {
         }
         print_load();
         if parts.is_empty() {
-            bench(if is_full() { 100_000 } else { 50 })?;
+            bench(if is_full() { 50_000 } else { 50 })?;
             return connections();
         }
         parts.iter().try_for_each(|part| match part.as_str() {

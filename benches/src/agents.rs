@@ -259,28 +259,6 @@ impl Fleet {
         self.counters.n_reregistered.load(Ordering::Relaxed) == self.agents.len()
     }
 
-    /// Makes all agents report that their first `n_tasks` tasks have finished.
-    pub fn finish_tasks(&self, n_tasks: usize) {
-        for agent in &self.agents {
-            agent.call(move |agent, ctx| {
-                (0..n_tasks).for_each(|nth| agent.report(nth, TaskState::TaskFinished, ctx));
-            });
-        }
-    }
-
-    /// Makes the first agent resend TASK_RUNNING for its last task.
-    pub fn repeat_status(&self) {
-        self.agents[0].call(|agent, ctx| agent.report(agent.n_tasks - 1, TaskState::TaskRunning, ctx));
-    }
-
-    /// Makes an agent report a state change of its last task. `nth` selects the agent, round-robin.
-    pub fn change_status(&self, nth: usize) {
-        let agent = &self.agents[nth % self.agents.len()];
-        let starts = (nth / self.agents.len()).is_multiple_of(2);
-        let state = if starts { TaskState::TaskStarting } else { TaskState::TaskRunning };
-        agent.call(move |agent, ctx| agent.report(agent.n_tasks - 1, state, ctx));
-    }
-
     /// Shuts down the nodes and their agents.
     pub fn stop(self) {
         let ended: Vec<_> = self.nodes.iter().map(Node::shutdown).collect();

@@ -10,7 +10,6 @@ pub mod emulated;
 pub mod failover;
 pub mod http;
 pub mod images;
-pub mod large;
 pub mod launch;
 pub mod peers;
 pub mod pipeline;

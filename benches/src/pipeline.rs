@@ -38,11 +38,6 @@ impl Pipeline {
         Ok(Pipeline { reader: BufReader::with_capacity(256 << 10, stream), host: to })
     }
 
-    /// Returns a serialized GET request.
-    pub fn get_request(&self, path: &str) -> Vec<u8> {
-        format!("GET {path} HTTP/1.1\r\nHost: {}\r\n\r\n", self.host).into_bytes()
-    }
-
     /// Sends raw bytes.
     pub fn send(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.reader.get_mut().write_all(bytes)

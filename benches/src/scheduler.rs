@@ -81,11 +81,6 @@ impl Scheduler {
         Ok(scheduler)
     }
 
-    /// Returns the next event, starting with any buffered offers.
-    pub fn next_event(&mut self) -> io::Result<Event> {
-        self.offers.pop_front().map_or_else(|| self.read_event(), Ok)
-    }
-
     fn read_event(&mut self) -> io::Result<Event> {
         loop {
             let record = self.decoder.next_record().map_err(|error| protocol_error(error.to_string()))?;

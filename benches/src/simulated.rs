@@ -10,10 +10,9 @@ use libprocess::http::{Body, HeaderValue, Method, Request, Response, header};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Future, Id, Pid, Upid};
 use mesos_api::v1::{AgentInfo, FrameworkInfo, Offer, TaskState, TaskStatus};
-use mesos_batch::jobs;
 use mesos_driver::{Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess, refuse_for};
 use mesos_master::{Contender, Flags, PROCESS_ID, Reader, RegistryKind, Storage};
-use mesos_services::host::{HaMode, Options};
+use mesos_services::host::Options;
 use mesos_simulate::EmulatedAgent;
 use serde_json::Value;
 
@@ -61,24 +60,9 @@ impl Cluster {
         Upid::new(PROCESS_ID, self.sim.address(self.master_node))
     }
 
-    /// Starts the services scheduler in the master.
-    pub fn host_services(&mut self) -> Result<()> {
-        let host = mesos_services::Host::new(self.options(mesos_services::ID), None);
-        self.sim.spawn(self.master_node, mesos_services::ID, host)?;
-        Ok(())
-    }
-
-    /// Starts the batch queue in the master.
-    pub fn host_queue(&mut self) -> Result<()> {
-        let settings = jobs::Settings { queue: Some(Default::default()), ..jobs::Settings::DEFINITIONS_ONLY };
-        self.sim.spawn(self.master_node, jobs::ID, jobs::Host::new(self.options(jobs::ID), settings))?;
-        Ok(())
-    }
-
     fn options(&self, owner: &'static str) -> Options {
         let reader = Reader::new(self.contender.clone());
         Options {
-            ha_mode: HaMode::Embedded,
             store: reader.store(owner),
             url: String::new(),
             admit: Box::new(move |mut request: Request| {
@@ -86,7 +70,6 @@ impl Cluster {
                 request.peer_uid = Some(0);
                 reader.admit(request)
             }),
-            on_event: Box::new(|_| {}),
         }
     }
 
