@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use libprocess::{Context, Id, Node, Pid, Process, Runtime, Time, Upid};
 use mesos_api::internal::{
-    PingSlaveMessage, PongSlaveMessage, ReregisterSlaveMessage, SlaveReregisteredMessage, StatusUpdate,
-    StatusUpdateAcknowledgementMessage, StatusUpdateMessage, SubmitSchedulerRequest, SubmitSchedulerResponse,
+    PingSlaveMessage, PongSlaveMessage, ReregisterSlaveMessage, SlaveReregisteredMessage,
+    StatusUpdateAcknowledgementMessage, SubmitSchedulerRequest, SubmitSchedulerResponse,
 };
 use mesos_api::resources::Resources;
 use mesos_api::v1::{
@@ -127,29 +127,6 @@ impl Agent {
         if !std::mem::replace(&mut self.is_reregistered, true) {
             self.counters.n_reregistered.fetch_add(1, Ordering::Relaxed);
         }
-    }
-
-    /// Sends a status update for the `nth` task. Only TASK_FINISHED requires an acknowledgement.
-    fn report(&mut self, nth: usize, state: TaskState, ctx: &mut Context<Self>) {
-        let uuid = (state == TaskState::TaskFinished).then(|| ctx.uuid().as_bytes().to_vec());
-        let timestamp = ctx.now().as_secs_f64();
-        let status = TaskStatus {
-            task_id: task_id(self.n, nth),
-            state: state.into(),
-            uuid: uuid.clone(),
-            timestamp: Some(timestamp),
-            ..TaskStatus::default()
-        };
-        let update = StatusUpdate {
-            framework_id: FRAMEWORK.into(),
-            slave_id: Some(id(self.n)),
-            status,
-            timestamp,
-            uuid,
-            latest_state: Some(state.into()),
-            ..StatusUpdate::default()
-        };
-        ctx.send(&self.master, StatusUpdateMessage { update, pid: Some(ctx.upid().to_string()) });
     }
 
     fn update_acknowledged(&mut self, _: StatusUpdateAcknowledgementMessage, _: &mut Context<Self>) {

@@ -22,7 +22,6 @@ use crate::commands::frameworks::FrameworksFlags;
 use crate::commands::init::InitFlags;
 use crate::commands::jobs::JobsFlags;
 use crate::commands::join::JoinFlags;
-use crate::commands::keys::KeysFlags;
 use crate::commands::local::LocalFlags;
 use crate::commands::login::{LoginFlags, LogoutFlags};
 use crate::commands::logs::LogsFlags;
@@ -37,7 +36,6 @@ use crate::commands::reservations::ReservationsFlags;
 use crate::commands::roles::RolesFlags;
 use crate::commands::run::RunFlags;
 use crate::commands::secrets::SecretsFlags;
-use crate::commands::service::ServiceFlags;
 use crate::commands::simulate::SimulateFlags;
 use crate::commands::slurm::SlurmFlags;
 use crate::commands::status::StatusFlags;
@@ -89,11 +87,9 @@ subcommands! {
     Agent(Box<AgentFlags>),
     /// Run a single-process cluster for development.
     Local(LocalFlags),
-    /// Run the Marathon-compatible service scheduler.
-    Service(ServiceFlags),
     /// Simulate a cluster in virtual time and report allocations.
     Simulate(SimulateFlags),
-    /// Start a long-running app.
+    /// Start a long-running app, or an app that runs on a schedule.
     Run(Box<RunFlags>),
     /// List, scale, update and remove apps.
     #[command(alias = "app")]
@@ -112,7 +108,7 @@ subcommands! {
     Execute(Box<ExecuteFlags>),
     /// Queue a command or a sweep, and collect the results.
     Submit(Box<SubmitFlags>),
-    /// List and manage batch and cron jobs.
+    /// List and manage batch jobs.
     Jobs(Box<JobsFlags>),
     /// Run Slurm's commands, such as sbatch, or install links to them.
     Slurm(SlurmFlags),
@@ -183,8 +179,6 @@ subcommands! {
     Login(LoginFlags),
     /// Sign out, and revoke the stored token.
     Logout(LogoutFlags),
-    /// Generate a cluster's TLS certificates and credentials.
-    Keys(KeysFlags),
     /// Show what the actors of a master or agent are doing.
     Actors(ActorsFlags),
     /// Collect a debug bundle for troubleshooting.
@@ -221,7 +215,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Tasks", &["execute", "submit", "slurm", "logs", "exec", "attach", "files", "cp"]),
     ("Services", &["run", "apps", "deploy", "jobs", "secrets"]),
     ("Manage", &["quota", "reservations", "volumes", "maintenance", "accounts", "teams", "api"]),
-    ("Set up", &["init", "join", "nodes", "master", "agent", "service", "local", "keys"]),
+    ("Set up", &["init", "join", "nodes", "master", "agent", "local"]),
     ("Demos", &["pi", "particles", "simulate"]),
     ("Other", &["login", "logout", "contexts", "actors", "debug", "completion", "help"]),
 ];

@@ -31,7 +31,7 @@ pub(crate) struct ClusterFlags {
     /// Credential file containing {"principal":"me","secret":"…"}. Defaults to the context's credential.
     #[arg(long = "credential", value_name = "FILE")]
     credential: Option<PathBuf>,
-    /// Directory of TLS certificates and credentials created by `mesos keys init`. Defaults to the context's
+    /// Directory with the cluster's CA certificate, `authority.crt`. A master's own directory signs in as an admin. Defaults to the context's
     /// directory.
     #[arg(long = "keys", value_name = "DIR")]
     pub(crate) keys: Option<PathBuf>,

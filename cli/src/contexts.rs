@@ -87,7 +87,6 @@ impl Cluster {
         if let (Some(principal), Some(secret)) = (&self.principal, &self.secret) {
             http::install_credentials(&Account::new(principal, secret));
         }
-        // The first credential installed wins, so the ones above override the keys directory's.
         if let Some(keys) = &self.keys {
             keys::install_credentials(Some(keys), None)?;
         }

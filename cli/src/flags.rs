@@ -30,8 +30,7 @@ pub(crate) struct ListenFlags {
     /// Port to advertise to peers, if it differs from --port.
     #[arg(long = "advertise_port", value_name = "PORT")]
     pub(crate) advertise_port: Option<u16>,
-    /// Enable TLS and authentication with this directory, created by `mesos init`, `mesos join` or `mesos keys init`.
-    /// Clients then need the keys or a credential.
+    /// Enable TLS and authentication with this directory, created by `mesos init` or `mesos join`.
     #[arg(long = "keys", value_name = "DIR")]
     #[serde(skip)]
     pub(crate) keys: Option<PathBuf>,

@@ -20,7 +20,7 @@ use crate::client::{self, Client, NO_ACCOUNT};
 use crate::commands::{SHUTDOWN_TIMEOUT, reraise_sigint, signalled_with_notice};
 use crate::error::CommandError;
 use crate::http::{self, scheme};
-use crate::local_cluster::{Cluster, ClusterOptions, Security};
+use crate::local_cluster::{Cluster, ClusterOptions};
 use crate::tenancy::TenancyFlags;
 use crate::{Mesos, flags, keys};
 
@@ -33,7 +33,7 @@ pub(crate) struct FrameworkFlags {
     /// Name of the context to run on (see `mesos contexts`).
     #[arg(long = "context", value_name = "NAME")]
     context: Option<String>,
-    /// Directory of TLS certificates and credentials created by `mesos keys init`.
+    /// Directory with the cluster's CA certificate, `authority.crt`. A master's own directory signs in as an admin.
     #[arg(long = "keys", value_name = "DIR")]
     keys: Option<PathBuf>,
     /// Credential file containing {"principal":"me","secret":"…"}.
@@ -141,7 +141,7 @@ pub(crate) fn run_framework<T, E: Into<anyhow::Error>>(
                 services_user: None,
                 dns_port: None,
                 mesos: Mesos::new(),
-                security: Security::None,
+                is_secure: false,
                 access: Default::default(),
             };
             cluster.insert(Cluster::start(plan)?).masters()?

@@ -14,6 +14,7 @@ use anyhow::Context;
 use libprocess::access::AccessPolicy;
 use libprocess::{Future, Node, NodeBuilder, Promise, Tls};
 use mesos_auth::access::AccessFlags;
+use mesos_auth::directory::nodes::NodeRole;
 use mesos_detector::{HostPort, Masters};
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use tempfile::TempDir;
@@ -21,17 +22,9 @@ use tempfile::TempDir;
 use self::api_ports::ApiPorts;
 use crate::commands::agent::EXECUTORS_TIMEOUT;
 use crate::commands::{SHUTDOWN_TIMEOUT, first, start_node};
-use crate::keys::{self, Keys};
+use crate::keys::enroll::MachineNames;
+use crate::keys::{NodeKeys, renewal};
 use crate::{Mesos, schedulers as services};
-
-/// The cluster's TLS and authentication setup.
-pub(crate) enum Security {
-    None,
-    /// Generate keys in the work directory, unless it already has them.
-    NewKeys,
-    /// Use the keys in this directory.
-    Keys(PathBuf),
-}
 
 /// Configuration of an in-process cluster.
 pub(crate) struct ClusterOptions {
@@ -60,7 +53,8 @@ pub(crate) struct ClusterOptions {
     pub(crate) dns_port: Option<u16>,
     /// The extensions to run in each daemon.
     pub(crate) mesos: Mesos,
-    pub(crate) security: Security,
+    /// Whether each daemon gets its own keys in the work directory, as from `mesos init`. Needs a single master.
+    pub(crate) is_secure: bool,
     pub(crate) access: AccessFlags,
 }
 
@@ -98,7 +92,7 @@ pub(crate) struct Cluster {
     /// Resolves on the second Ctrl-C.
     force_stop: Option<Future<()>>,
     temp_dir: Option<TempDir>,
-    keys: Option<Keys>,
+    keys: Option<NodeKeys>,
     mesos: Mesos,
     /// The service scheduler's URL, or the error from binding its port.
     services: Option<anyhow::Result<String>>,
@@ -116,37 +110,20 @@ impl Cluster {
         };
         fs::create_dir_all(&work_dir)
             .with_context(|| format!("--work_dir: cannot use `{}`", work_dir.display()))?;
-        let mut agent_ips = agent_ips(plan.ip, plan.agents);
-        let hosts: Vec<_> = agent_ips.iter().map(IpAddr::to_string).collect();
-        let keys = match &plan.security {
-            Security::None => None,
-            Security::Keys(dir) => Some(Keys::open(dir)?),
-            Security::NewKeys => {
-                let dir = work_dir.join("keys");
-                let is_new = !dir.join("authority.key").exists();
-                if is_new {
-                    keys::init(&dir, &hosts)?
-                } else {
-                    keys::renew(&dir, &hosts)?
-                };
-                Some(Keys::open(&dir)?)
-            }
-        };
-        if keys.as_ref().is_some_and(|keys| !keys.name(&hosts)) {
-            agent_ips.fill(plan.ip);
-        }
-        anyhow::ensure!(
-            !keys.as_ref().is_some_and(Keys::is_managed),
-            "--keys names the keys of a node of another cluster; use --secure"
-        );
-        let tls = keys.as_ref().map(Keys::of_master).transpose()?;
+        let agent_ips = agent_ips(plan.ip, plan.agents);
+        let keys_dir = std::path::absolute(&work_dir)?;
+        let keys = plan.is_secure.then(|| NodeKeys::at(&keys_dir.join("master-keys")));
         // Clients are redirected to this name.
         let is_localhost = plan.ip == Ipv4Addr::LOCALHOST || plan.ip.is_unspecified();
         let hostname = if is_localhost { "localhost".to_owned() } else { plan.ip.to_string() };
-        let mut template = mesos_master::Flags { hostname: Some(hostname), ..mesos_master::Flags::default() };
+        let mut template =
+            mesos_master::Flags { hostname: Some(hostname.clone()), ..mesos_master::Flags::default() };
         template.security.http.access = plan.access.clone();
+        let mut tls = None;
         if let Some(keys) = &keys {
-            keys.protect_master(&mut template);
+            keys.found_cluster()?;
+            tls = Some(keys.secure_master(&mut template, None)?);
+            renewal::start_for_master(keys.clone(), Some(plan.ip), None, &template)?;
         }
         let access = template.access_policy();
         // Each master needs the addresses of all masters, so start all nodes first.
@@ -188,9 +165,9 @@ impl Cluster {
                 if single { work_dir.join("master") } else { master_dir(&work_dir, u16::try_from(n + 1)?) };
             let flags = mesos_master::Flags {
                 work_dir: Some(dir),
-                masters: if single { Vec::new() } else { all.clone() },
+                masters: if single && !plan.is_secure { Vec::new() } else { all.clone() },
                 // A single master in a temporary directory never reads its registry back, unless it restarts.
-                registry: match single && cluster.temp_dir.is_some() && !plan.restarts {
+                registry: match single && cluster.temp_dir.is_some() && !plan.restarts && !plan.is_secure {
                     true => mesos_master::RegistryKind::InMemory,
                     false => mesos_master::RegistryKind::ReplicatedLog,
                 },
@@ -237,10 +214,16 @@ impl Cluster {
             cluster.masters.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, master)) });
         }
         cluster.release_requests();
-        let all = all.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",");
-        let tls = cluster.keys.as_ref().map(Keys::of_agent).transpose()?;
+        let names = |hostname, ip: IpAddr| MachineNames {
+            hostname,
+            address: if ip.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { ip },
+        };
+        if let Some(keys) = &cluster.keys {
+            keys.vouch_for(keys, NodeRole::Master, &names(hostname, plan.ip), &all)?;
+        }
+        let listed = all.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",");
         let has_own_ips = !agent_ips.iter().skip(1).any(|ip| *ip == plan.ip);
-        let mut common = mesos_agent::Flags::new(all, &work_dir);
+        let mut common = mesos_agent::Flags::new(listed, &work_dir);
         common.isolation = plan.isolation.unwrap_or(common.isolation);
         common.resources = plan.resources.clone();
         common.port_holder = Some(api_ports.clone());
@@ -251,23 +234,32 @@ impl Cluster {
             flags.resources = task_ports::agent_resources(plan.resources.as_deref(), n - 1, plan.agents)?;
             flags.attributes = plan.attributes.clone();
             // Use a hostname that clients can resolve and that is unique per agent.
-            flags.hostname = Some(match plan.agents {
+            let hostname = match plan.agents {
                 1 => "localhost".to_owned(),
                 _ if has_own_ips => ip.to_string(),
                 _ => Ipv4Addr::from(u32::from(Ipv4Addr::LOCALHOST) + u32::from(n - 1)).to_string(),
-            });
+            };
+            flags.hostname = Some(hostname.clone());
             flags.security.http.access = plan.access.clone();
             // A few agents need no registration backoff.
             flags.registration_backoff_factor = Duration::from_millis(10).into();
-            if let Some(keys) = &cluster.keys {
-                keys.protect_agent(&mut flags);
+            let (keys, names) =
+                (NodeKeys::at(&keys_dir.join(format!("agent-{n}-keys"))), names(hostname, *ip));
+            let mut tls = None;
+            if let Some(master_keys) = &cluster.keys {
+                master_keys.enroll_agent(&keys, &names, &all)?;
+                tls = Some(keys.secure_agent(&mut flags)?);
             }
             let (address, port_file) = (SocketAddr::new(*ip, 0), flags.work_dir.with_extension("port"));
             let builder = Node::builder().delegate("slave(1)").tls(tls.clone());
             let node = listen_as_before(&builder, address, &port_file, &flags.access_policy())?;
             let agent = cluster.mesos.start_agent(&node, flags.clone())?;
+            if let Some(own) = flags.security.http.managed.as_ref().and_then(|it| it.agent_keys()) {
+                let (masters, agent) = (Masters::Listed(all.clone()), (agent.clone(), own.clone()));
+                renewal::start_for_agent(keys, masters, Some(names.hostname), names.address, agent)?;
+            }
             let address = node.address();
-            cluster.agents.push(Daemon { address, flags, tls: tls.clone(), running: Some((node, agent)) });
+            cluster.agents.push(Daemon { address, flags, tls, running: Some((node, agent)) });
         }
         // After a restart, a stored service may already have the port.
         if let (Some(Ok(url)), Some(master)) = (&mut cluster.services, first_master_url)
@@ -323,8 +315,8 @@ impl Cluster {
         }
     }
 
-    /// The cluster's keys, if it is secure.
-    pub(crate) fn keys(&self) -> Option<&Keys> {
+    /// The master's keys, if the cluster is secure.
+    pub(crate) fn keys(&self) -> Option<&NodeKeys> {
         self.keys.as_ref()
     }
 

@@ -1,6 +1,5 @@
 //! Fetches and formats the master's problems, for `mesos status` and `mesos why`.
 
-use mesos_api::problems::Workload;
 use mesos_api::views::{AgentRow, Page, ProblemRow, TaskRow};
 
 use crate::client::{Client, with_query};
@@ -17,8 +16,8 @@ const LINE_MAX: usize = 300;
 
 pub(crate) type Problem = ProblemRow<'static>;
 
-/// Returns the conditions of apps, pods and jobs that match `filter`. Older masters and Apache Mesos report none.
-pub(crate) fn conditions(client: &Client, filter: &str) -> anyhow::Result<Vec<Problem>> {
+/// Returns the conditions of apps that match `filter`. Apache Mesos reports none.
+fn conditions(client: &Client, filter: &str) -> anyhow::Result<Vec<Problem>> {
     match client
         .get_json::<Page<Problem>>(&with_query("/views/conditions", &[("filter", filter), ("rows", "1000")]))
     {
@@ -32,9 +31,9 @@ pub(crate) fn conditions(client: &Client, filter: &str) -> anyhow::Result<Vec<Pr
     }
 }
 
-/// Returns the conditions of one app, pod or job.
-pub(crate) fn conditions_of(client: &Client, workload: &Workload) -> anyhow::Result<Vec<Problem>> {
-    conditions(client, &format!("workload:\"={workload}\""))
+/// Returns the conditions of one app.
+pub(crate) fn conditions_of(client: &Client, app: &str) -> anyhow::Result<Vec<Problem>> {
+    conditions(client, &format!("workload:\"=app:{app}\""))
 }
 
 /// Returns the problem's description and detail, without its time.
@@ -95,11 +94,10 @@ pub(crate) fn stderr_of_task(client: &Client, framework: &str, id: &str) -> anyh
 
 /// Returns the last lines of a task's stderr, or none if its agent is known not to respond.
 pub(crate) fn stderr_tail(client: &Client, task: &TaskRow<'_>) -> anyhow::Result<Vec<String>> {
-    let filter = format!("id:={} not:state:disconnected,unreachable,recovering", task.agent_id);
+    let filter = format!("id:={} not:state:disconnected,unreachable,recovering,removed", task.agent_id);
     let agents: Page<AgentRow<'static>> =
         client.get_json(&with_query("/views/agents", &[("filter", &filter)]))?;
-    // Older masters reject the state `removed` in a filter.
-    if agents.rows.iter().all(|agent| agent.state == "removed") {
+    if agents.rows.is_empty() {
         return Ok(Vec::new());
     }
     let (_, end) = read_tail(&Sandbox::of_row(client, &fields(task))?, "stderr")?.unwrap_or_default();
@@ -117,18 +115,18 @@ mod tests {
     #[test]
     fn a_problem_has_its_age_stderr_command_and_runbook() {
         let problem = Problem {
-            what: "Job mail failed".into(),
+            what: "App /mail failed".into(),
             detail: Some("on a17".into()),
             since: Some(now() - 360.0),
-            command: "mesos why job:mail".into(),
-            runbook: "runbooks.md#a-job-failed".into(),
+            command: "mesos why app:/mail".into(),
+            runbook: "runbooks.md#an-app-crashes".into(),
             ..Problem::default()
         };
         assert_eq!(
             entry(&problem, &["no route".to_owned()], true),
-            "! Job mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why job:mail\n    see docs/runbooks.md#a-job-failed\n"
+            "! App /mail failed  on a17  for 6 min\n    stderr: no route\n    mesos why app:/mail\n    see docs/runbooks.md#an-app-crashes\n"
         );
         let past = Problem { state: Problem::PAST.into(), happened: Some(1), runbook: "".into(), ..problem };
-        assert_eq!(entry(&past, &[], false), "- Job mail failed  on a17  6 min ago\n");
+        assert_eq!(entry(&past, &[], false), "- App /mail failed  on a17  6 min ago\n");
     }
 }

@@ -21,7 +21,7 @@ use crate::{flags, http, keys};
 pub(crate) struct Queue(QueueClient);
 
 #[derive(Debug, thiserror::Error)]
-#[error("the leading master has no batch queue; it may be an older version, or Apache Mesos")]
+#[error("the leading master has no batch queue; it may be Apache Mesos")]
 pub(crate) struct NoQueue;
 
 /// Returns the masters of the job that this process is part of, and trusts their CA.

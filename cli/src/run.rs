@@ -119,7 +119,6 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Master(flags) => commands::master::run(flags, mesos),
         Command::Agent(flags) => commands::agent::run(flags, mesos),
         Command::Local(flags) => commands::local::run(flags, mesos),
-        Command::Service(flags) => commands::service::run(flags, mesos),
         Command::Run(flags) => commands::run::run(*flags),
         Command::Apps(flags) => commands::apps::run(*flags),
         Command::Deploy(flags) => commands::deploy::run(*flags),
@@ -163,7 +162,6 @@ fn execute(command: cli::Command, mesos: &Mesos) -> Result<ExitCode, Failure> {
         Command::Logout(flags) => commands::login::logout(flags),
         Command::Contexts(flags) => commands::contexts::run(flags),
         Command::Accounts(flags) => commands::accounts::run(flags),
-        Command::Keys(flags) => commands::keys::run(flags),
         Command::Completion { shell } => {
             // Generate into a buffer, because clap_complete panics on write errors.
             let mut text = Vec::new();

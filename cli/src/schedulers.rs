@@ -1,17 +1,16 @@
-//! Runs the service and job schedulers inside a master.
+//! Runs the service scheduler and the batch queue inside a master.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{ArgAction, Args};
-use libprocess::{Future, Node, Pid, Tls, Upid};
+use libprocess::{Future, Node, Tls, Upid};
 use mesos_api::flag::Bytes;
-use mesos_batch::jobs;
 use mesos_batch_shipping::store::{self, ShipmentStore};
 use mesos_discovery::Subnet;
 use mesos_services as services;
-use mesos_services::host::{HaMode, Options, Port};
+use mesos_services::host::{Options, Port};
 use mesos_services::{NameReplica, NameServer};
 use serde::Serialize;
 
@@ -20,17 +19,16 @@ pub(crate) const SHIPPING_SIZE: Bytes = Bytes(16 << 30);
 
 #[derive(Args, Debug, Clone, Serialize)]
 pub(crate) struct ServicesFlags {
-    /// Run the service and job schedulers (Marathon and Metronome APIs) in the leading master.
+    /// Run the service scheduler, with Marathon's API, in the leading master.
     #[arg(long = "services", default_value_t = false, action = ArgAction::Set)]
     pub(crate) services: bool,
-    /// Port of the service and job APIs. The master also serves them under /services/ and /jobs/.
+    /// Port of the services API. The master also serves it under /services/.
     #[arg(long = "services_port", default_value_t = 8080)]
     pub(crate) services_port: u16,
     /// Default role for apps, like Marathon's --mesos_role. Defaults to `*`.
     #[arg(long = "services_role", value_name = "ROLE", value_parser = role)]
     pub(crate) services_role: Option<String>,
-    /// Unix user of new apps and jobs that name none and are in no team. Defaults to `nobody` with --keys, and otherwise
-    /// to the user of this daemon.
+    /// Unix user of new apps and jobs that name none and are in no team. Without --keys, defaults to the user of this daemon.
     #[arg(long = "services_user", value_name = "USER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) services_user: Option<String>,
     /// Network for the addresses within stacks. It must not overlap any network that the agents use.
@@ -42,64 +40,25 @@ pub(crate) struct ServicesFlags {
     /// Disk space for the directories that `mesos submit` ships, and for their results. One user may take half of it.
     #[arg(long = "max_shipping_size", value_name = "SIZE", default_value_t = SHIPPING_SIZE)]
     pub(crate) max_shipping_size: Bytes,
-    #[command(flatten)]
-    #[serde(flatten)]
-    pub(crate) jobs: JobPorts,
-}
-
-/// Dedicated ports for clients that expect the job API at the root path.
-#[derive(Args, Debug, Clone, Default, Serialize)]
-pub(crate) struct JobPorts {
-    /// Serve the Metronome API on this port.
-    #[arg(long = "metronome_port", value_name = "PORT")]
-    metronome_port: Option<u16>,
-    /// Serve the Chronos API on this port.
-    #[arg(long = "chronos_port", value_name = "PORT")]
-    chronos_port: Option<u16>,
-}
-
-impl JobPorts {
-    /// Serves the job API on these ports. `listen` starts a node on a given port.
-    pub(crate) fn serve(
-        &self,
-        host: &Pid<jobs::Host>,
-        listen: impl Fn(u16) -> anyhow::Result<Node>,
-    ) -> anyhow::Result<Vec<Node>> {
-        let ports = [self.metronome_port, self.chronos_port].into_iter().flatten();
-        let nodes = ports.map(|port| {
-            let node = listen(port)?;
-            node.spawn(jobs::ID, Port(host.clone()))?;
-            Ok(node)
-        });
-        nodes.collect()
-    }
-}
-
-/// Serves the job API on the services port. Metronome's `/v1/jobs` does not collide with any Marathon path.
-pub(crate) fn serve_versions(host: &Pid<jobs::Host>, node: &Node) -> anyhow::Result<()> {
-    Ok(jobs::VERSIONS.into_iter().try_for_each(|id| node.spawn(id, Port(host.clone())).map(drop))?)
 }
 
 /// Resolves with a reason when the host of either scheduler on `node` terminates. A host restarts its
 /// scheduler, but only a restart of the daemon replaces a host.
 pub(crate) fn termination(node: &Node, has_services: bool) -> Future<String> {
-    crate::commands::first(has_services.then_some(services::ID).into_iter().chain([jobs::ID]).map(|id| {
-        node.wait(Upid::new(id, node.address())).map(move |()| format!("the actor `{id}` has terminated"))
-    }))
+    crate::commands::first(has_services.then_some(services::ID).into_iter().chain([mesos_batch::ID]).map(
+        |id| {
+            node.wait(Upid::new(id, node.address())).map(move |()| format!("the actor `{id}` has terminated"))
+        },
+    ))
 }
 
 /// Parses the value of `--services_role`.
-pub(crate) fn role(text: &str) -> Result<String, mesos_api::roles::RoleError> {
+fn role(text: &str) -> Result<String, mesos_api::roles::RoleError> {
     mesos_api::roles::validate(text).map(|()| text.to_owned())
 }
 
-/// Returns the effective `--services_user`. A task of the daemon's own user could read the daemon's keys.
-pub(crate) fn default_user(flag: Option<String>, has_keys: bool) -> Option<String> {
-    flag.or_else(|| has_keys.then(|| "nobody".to_owned()))
-}
-
 /// Starts the DNS server for apps.
-pub(crate) fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
+fn name_server(at: SocketAddr) -> anyhow::Result<NameServer> {
     let server = NameServer::start(at)
         .with_context(|| format!("cannot serve DNS at {at}; choose another --dns_port"))?;
     tracing::info!(at = %server.address(), "name server started");
@@ -119,7 +78,7 @@ pub(crate) struct ApiPort {
     pub(crate) master_url: Option<String>,
 }
 
-/// The configuration of a master that runs apps and scheduled jobs.
+/// The configuration of a master that runs apps.
 pub(crate) struct ServicesConfig {
     pub(crate) port: Option<ApiPort>,
     pub(crate) dns_address: Option<SocketAddr>,
@@ -131,14 +90,14 @@ pub(crate) struct ServicesConfig {
 pub(crate) fn queue_settings(
     flags: &mesos_master::Flags,
     tls: Option<&Tls>,
-) -> anyhow::Result<jobs::QueueSettings> {
+) -> anyhow::Result<mesos_batch::Settings> {
     let read = |file: &PathBuf| {
         std::fs::read_to_string(file).with_context(|| format!("cannot read `{}`", file.display()))
     };
     let ca = tls.and_then(|it| it.ca.as_ref()).filter(|it| it.is_file()).map(read).transpose()?;
     // A PEM bundle can include a private key, which no job may see.
     let ca = ca.filter(|pem| !pem.contains("PRIVATE KEY"));
-    Ok(jobs::QueueSettings {
+    Ok(mesos_batch::Settings {
         issues_tokens: tls.is_none_or(|it| ca.is_some() && !it.require_client_certificate),
         keyring: flags.security.http.managed.as_ref().and_then(|it| it.keyring().cloned()),
         ca,
@@ -147,42 +106,40 @@ pub(crate) fn queue_settings(
     })
 }
 
-/// Starts the batch queue on a master's node, and with a `config` also apps and scheduled jobs. The schedulers are active while
+/// Starts the batch queue on a master's node, and with a `config` also apps. The schedulers are active while
 /// that master leads, and store their state with the masters.
 pub(crate) fn start(
     node: &Node,
     master: &mesos_master::Handle,
-    queue: jobs::QueueSettings,
+    queue: mesos_batch::Settings,
     shipping_size: Bytes,
     config: Option<ServicesConfig>,
     user: Option<String>,
-) -> anyhow::Result<Pid<jobs::Host>> {
+) -> anyhow::Result<()> {
     let port = config.as_ref().and_then(|it| it.port.as_ref());
     let (url, master_url) = port.map(|it| (it.url.clone(), it.master_url.clone())).unwrap_or_default();
     let webui_url = |id: &str| Some(format!("{}/{id}", master_url.as_ref()?));
     let options = |owner: &str| {
         let reader = master.reader();
         Options {
-            ha_mode: HaMode::Embedded,
             store: reader.store(owner),
             url: url.clone(),
             admit: Box::new(move |request| reader.admit(request)),
-            on_event: Box::new(|_| {}),
         }
     };
     let shipments =
         ShipmentStore::new(master.work_dir.as_ref().map(|dir| dir.join("shipping")), *shipping_size);
     let shipments = Some(node.spawn(store::ID, shipments)?);
     let allowed_roles = queue.roles.clone();
-    let queue = jobs::QueueSettings {
-        metrics: Some(jobs::QueueMetrics::new(node.metrics())),
+    let settings = mesos_batch::Settings {
+        shipments,
+        metrics: Some(mesos_batch::QueueMetrics::new(node.metrics())),
         permissions: master.anonymous.clone(),
         ..queue
     };
-    let settings = jobs::Settings { has_definitions: config.is_some(), queue: Some(queue), shipments };
-    let jobs = jobs::Host::new(options(jobs::ID), settings).with_webui_url(webui_url(jobs::ID));
-    let jobs = node.spawn(jobs::ID, jobs.with_user(user.clone()))?;
-    let Some(ServicesConfig { port, dns_address, role, subnet }) = config else { return Ok(jobs) };
+    let jobs = mesos_batch::Host::new(Options { url: String::new(), ..options(mesos_batch::ID) }, settings);
+    node.spawn(mesos_batch::ID, jobs.with_user(user.clone()))?;
+    let Some(ServicesConfig { port, dns_address, role, subnet }) = config else { return Ok(()) };
     let names = dns_address.map(name_server).transpose()?;
     if let Some(server) = names.clone() {
         let file = master.work_dir.as_ref().map(|dir| dir.join("service-table.json"));
@@ -200,9 +157,8 @@ pub(crate) fn start(
     if let Some(ApiPort { node: port, .. }) = port {
         master.protect(&port);
         port.spawn(services::ID, Port(services.clone()))?;
-        serve_versions(&jobs, &port)?;
         port.release_requests();
         node.wait(&services).settled(move |_| drop(port.shutdown()));
     }
-    Ok(jobs)
+    Ok(())
 }

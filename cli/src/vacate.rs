@@ -13,8 +13,7 @@ use crate::output::span;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const APPS_SHOWN_MAX: usize = 20;
 
-/// Returns whether a task is tied to its agent by persistent volumes. A pod's volumes belong to its executor, but all
-/// resources of such an instance have a labelled reservation.
+/// Returns whether a task is tied to its agent by persistent volumes. Its resources then have a labelled reservation.
 fn is_resident(task: &Task) -> bool {
     task.resources.iter().any(|it: &Resource| it.reservations.iter().any(|it| it.labels.is_some()))
 }
@@ -45,7 +44,7 @@ pub(crate) fn movable_tasks(client: &Client, agents: &[Agent]) -> anyhow::Result
     Ok(service_tasks(client, agents)?.iter().filter(|(moves, _)| *moves).count())
 }
 
-/// What happens to the apps and pods on agents that leave, by ID.
+/// What happens to the apps on agents that leave, by ID.
 #[derive(Default)]
 pub(crate) struct Impact {
     /// Their instances have volumes on the agents.

@@ -9,11 +9,7 @@ scrape_configs:
     # A list of all agents, which README.md shows how to make.
     file_sd_configs: [{files: [agents.json]}]
 
-# A cluster with TLS needs these lines in both jobs. `mesos keys init` makes the files.
-#    scheme: https
-#    tls_config: {ca_file: keys/authority.crt, cert_file: keys/client.crt, key_file: keys/client.key}
-
-# A cluster from `mesos init` needs these lines instead, and agent targets that go through a master: see README.md.
+# A cluster from `mesos init` needs these lines in both jobs, and agent targets that go through a master: see README.md.
 #    scheme: https
 #    tls_config: {ca_file: authority.crt}
 #    authorization: {credentials_file: prometheus.token}

@@ -32,7 +32,7 @@ pub enum ExitReason {
     /// The connection to its node was lost. The process may still be running.
     #[error("is on a node whose connection was lost")]
     ConnectionLost,
-    /// Its node gave no reason, because it runs an older version.
+    /// Its node gave no reason.
     #[error("has exited")]
     Unknown,
 }

@@ -105,12 +105,14 @@ pub(crate) fn an_actor_moves_when_its_machine_dies() {
 
 pub(crate) fn an_actor_keeps_its_state_when_a_secure_master_restarts() {
     let (dir, port) = (tempfile::tempdir().unwrap(), kit::free_port());
-    let keys = dir.path().join("keys");
-    assert_eq!(kit::capture(kit::mesos().args(["keys", "init"]).arg(&keys)).code, Some(0));
-    let start_master = || Daemon::start(kit::master_command(port, dir.path()).arg("--keys").arg(&keys));
+    let keys = kit::OwnCertificates::new(&dir.path().join("keys"), "127.0.0.1");
+    let start_master = || Daemon::start(keys.secure(&mut kit::master_command(port, dir.path())));
     let master = start_master();
-    let _agent = Daemon::start(kit::agent_command(port, dir.path()).arg("--keys").arg(&keys));
-    let cluster = Cluster::connect(program::types(), options(port).with_keys(&keys).unwrap()).unwrap();
+    let _agent = Daemon::start(keys.secure(&mut kit::agent_command(port, dir.path())));
+    let mut options = options(port);
+    options.account = Some(mesos_auth::Account::read(&keys.file("admin.json")).unwrap());
+    options.tls = Some(libprocess::Tls::anonymous(Some(keys.file("authority.crt"))));
+    let cluster = Cluster::connect(program::types(), options).unwrap();
     let add = |actor: &ActorRef| cluster.node().ask(actor, Request::Add(1), SOON).wait(SOON);
     let old = cluster.spawn("old", Counter(0), RESOURCES).unwrap();
     assert_eq!(add(&old), Ok(1));

@@ -32,7 +32,6 @@ fn every_route_rejects_cross_site_requests() {
         (agent, "POST", "/api/v1/executor"),
         (agent, "GET", "/files/browse?path=/"),
         (services, "POST", "/v2/apps"),
-        (services, "GET", "/v1/jobs"),
     ];
     for (headers, reason) in [
         (&[("Host", "page.example")][..], "--allowed_hosts=page.example"),
@@ -75,16 +74,6 @@ fn flags_allow_a_name_jsonp_and_a_network() {
     let status = mesos().args(["status", &format!("--master=127.0.0.1:{master}")]).output().expect("it runs");
     let printed = String::from_utf8_lossy(&status.stdout);
     assert!(printed.contains("trusts 10.1.0.0/16"), "{printed}");
-}
-
-#[test]
-fn a_replaced_flag_names_its_successor() {
-    for (command, flag) in [("master", "--allow_master_changes_from"), ("service", "--allow_changes_from")] {
-        let output = mesos().args([command, &format!("{flag}=10.0.0.0/8")]).output().expect("it runs");
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert!(!output.status.success(), "{command}: {error}");
-        assert!(error.contains("--trusted_networks"), "{command}: {error}");
-    }
 }
 
 #[test]

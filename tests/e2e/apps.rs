@@ -12,9 +12,6 @@ use serde_json::{Value, json};
 /// A cluster with the service scheduler.
 struct AppsFixture {
     cluster: Local,
-    /// The API's port, on the master or on a `mesos service`.
-    port: u16,
-    base: &'static str,
 }
 
 impl AppsFixture {
@@ -22,7 +19,7 @@ impl AppsFixture {
     fn start(ports: &str) -> AppsFixture {
         let resources = format!("--resources=cpus:4;mem:4096;disk:1000;ports:[{ports}]");
         let cluster = Local::start(&[&resources, &format!("--services_port={}", free_port())]);
-        AppsFixture { port: cluster.port, cluster, base: "/services" }
+        AppsFixture { cluster }
     }
 
     /// Runs `mesos WORDS`. Returns the exit code and the combined stdout and stderr.
@@ -31,9 +28,6 @@ impl AppsFixture {
         // `apps update` would take it as a change. Apps get their user from the scheduler.
         command.env_remove("MESOS_USER");
         command.args(words).env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
-        if self.base.is_empty() {
-            command.env("MESOS_SERVICE", format!("127.0.0.1:{}", self.port));
-        }
         capture(command.stdin(Stdio::null())).into_trimmed()
     }
 
@@ -47,9 +41,9 @@ impl AppsFixture {
 
     /// Sends JSON to a path below `/v2/`. Returns the status and the body.
     fn send(&self, method: &str, path: &str, body: &Value) -> (u16, String) {
-        let (path, json) = (format!("{}/v2/{path}", self.base), [("Content-Type", "application/json")]);
+        let (path, json) = (format!("/services/v2/{path}"), [("Content-Type", "application/json")]);
         let body = if body.is_null() { String::new() } else { body.to_string() };
-        mesos_testkit::request(self.port, method, &path, &json, body.as_bytes()).expect("a response")
+        mesos_testkit::request(self.cluster.port, method, &path, &json, body.as_bytes()).expect("a response")
     }
 
     /// Like `send`, but asserts that the `PUT` succeeds.
@@ -60,7 +54,7 @@ impl AppsFixture {
 
     /// Returns the ports of an app's instances.
     fn ports(&self, app: &str) -> Vec<u16> {
-        let tasks = get_json(self.port, &format!("{}/v2/apps/{app}/tasks", self.base));
+        let tasks = get_json(self.cluster.port, &format!("/services/v2/apps/{app}/tasks"));
         let ports =
             tasks["tasks"].as_array().into_iter().flatten().filter_map(|task| task["ports"][0].as_u64());
         ports.map(|port| u16::try_from(port).expect("a port")).collect()
@@ -177,7 +171,7 @@ fn misspelled_fields_and_lost_output_are_errors() {
         "unknown field `usr`",
     );
     let full = std::fs::File::create("/dev/full").expect("/dev/full");
-    let master = format!("--master=127.0.0.1:{}", world.port);
+    let master = format!("--master=127.0.0.1:{}", world.cluster.port);
     let listed = mesos_testkit::mesos()
         .args(["agents", "-o", "json", &master])
         .stdout(full)
@@ -199,9 +193,7 @@ fn deploy_applies_definition_files() {
     let mut web = app("/shop/web");
     web["dependencies"] = json!(["/shop/db"]);
     web["tasksRunning"] = 3.into();
-    let sleeps = json!({"name": "sleeps", "exec": {"command": {"shell": "sleep 1000"}}, "resources": {"cpus": 0.1, "mem": 32}});
-    let pod = json!({"id": "/pair", "containers": [sleeps], "scaling": {"kind": "fixed", "instances": 1}});
-    let groups = json!({"id": "/", "apps": [app("/cron")], "groups": [{"id": "/shop", "apps": [app("/shop/db"), web]}], "pods": [pod]});
+    let groups = json!({"id": "/", "apps": [app("/cron"), app("/pair")], "groups": [{"id": "/shop", "apps": [app("/shop/db"), web]}], "pods": []});
     write("groups.json", &groups);
     write("wrong.json", &json!({"id": "web", "cmd": "x", "instances": -1}));
     world.check(&["deploy", &path("wrong.json")], 2, "app web: /instances: invalid value");
@@ -209,7 +201,7 @@ fn deploy_applies_definition_files() {
     let groups = path("groups.json");
     world.check(&["deploy", &groups, "--dry-run"], 8, "+ /cron ");
     let text = world.check(&["deploy", &groups], 0, "/shop/web: 1 running");
-    assert!(text.contains("/pair: 1 of 1 running"), "{text}");
+    assert!(text.contains("/pair: 1 running"), "{text}");
     let text = world.check(&["deploy", &groups], 0, "/shop/web  unchanged");
     assert!(text.contains("/pair      unchanged"), "{text}");
 
@@ -222,15 +214,14 @@ fn deploy_applies_definition_files() {
     world.check(&["deploy", &folder, "--prune=/shop", "--yes"], 0, "/shop/web: removed");
     world.check(&["apps", "-o", "name"], 0, "/cron\n/pair\n/shop/db");
 
-    world.check(&["apps", "update", "pair", "--cpus=1"], 2, "/pair is a pod");
     world.check(
         &["apps", "update", "pair", "--min_healthy=0secs", "--shutdown_delay=0secs"],
         0,
         "/pair  changes",
     );
-    world.check(&["apps", "restart", "pair"], 0, "/pair: 1 of 1 running");
-    world.check(&["apps", "scale", "pair", "0"], 0, "/pair: 0 of 0 running");
-    world.check(&["apps", "rollback", "pair"], 0, "scaling.instances: 0 → 1");
+    world.check(&["apps", "restart", "pair"], 0, "/pair: 1 running");
+    world.check(&["apps", "scale", "pair", "0"], 0, "/pair: ");
+    world.check(&["apps", "rollback", "pair"], 0, "instances: 0 → 1");
     world.check(&["apps", "show", "pair"], 0, "pair.instance-");
     world.check(&["apps", "remove", "pair", "--yes"], 0, "/pair: removed");
 }
@@ -268,23 +259,9 @@ pub(super) fn resolved(port: u16, name: &str, kind: &str) -> String {
 fn dns_resolves_an_app_wherever_it_runs() {
     let (port, dns_port) = (free_port(), free_port());
     let resources = "--resources=cpus:4;mem:4096;disk:1000;ports:[29300-29399]";
-    let cluster = Local::start(&[resources, "--services=false"]);
-    let world = AppsFixture { cluster, port, base: "" };
-    let service = || {
-        let service = Daemon::start(mesos_testkit::mesos().args([
-            "service",
-            "--ip=127.0.0.1",
-            &format!("--master=127.0.0.1:{}", world.cluster.port),
-            &format!("--port={port}"),
-            &format!("--dns_port={dns_port}"),
-            "--logging_level=ERROR",
-        ]));
-        eventually(SOON, "the scheduler is registered", || {
-            get_json(port, "/v2/info")["frameworkId"].is_string()
-        });
-        service
-    };
-    let mut running = service();
+    let flags = [format!("--services_port={port}"), format!("--dns_port={dns_port}")];
+    let world = AppsFixture { cluster: Local::start(&[resources, &flags[0], &flags[1]]) };
+    eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
     let mut events = endpoints(port);
     assert_eq!(events(), json!([]), "there is no app yet");
     let command = serves("here");
@@ -305,9 +282,10 @@ fn dns_resolves_an_app_wherever_it_runs() {
     while at(events()) != first {}
 
     // DNS records survive a scheduler restart, and follow the instance when it moves.
-    running.signal("-KILL");
-    running.wait(SOON);
-    let _running = service();
+    assert_eq!(world.send("DELETE", "leader", &Value::Null).0, 200);
+    let is_connected = || get_json(world.cluster.port, "/frameworks")["frameworks"][0]["connected"] == true;
+    eventually(SOON, "the scheduler stops", || !is_connected());
+    eventually(SOON, "the scheduler restarts", is_connected);
     assert_eq!(found("_cluster-50._tcp.marathon.mesos", "SRV"), first);
     let mut events = endpoints(port);
     assert_eq!(at(events()), first);
@@ -398,7 +376,7 @@ fn a_compose_project_is_deployed_run_and_pruned() {
 #[test]
 fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
     let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
-    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let apps = AppsFixture { cluster };
     let directory = tempfile::tempdir().unwrap();
     let after = |service: &str, condition: &str| json!({"command": "exec sleep 1000", "depends_on": {service: {"condition": condition}}});
     let file = json!({"name": "s", "services": {"migrate": {"command": "exit 1"},
@@ -409,7 +387,7 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
 
     apps.check(&["apps", "remove", "/s/migrate", "--yes"], 6, "/s/server waits for /s/migrate");
     let (status, text) =
-        mesos_testkit::request(apps.port, "DELETE", "/services/v2/apps/s/migrate", &[], b"").unwrap();
+        mesos_testkit::request(apps.cluster.port, "DELETE", "/services/v2/apps/s/migrate", &[], b"").unwrap();
     assert!(status == 409 && text.contains("/s/server waits for /s/migrate"), "{status} {text}");
     apps.check(&["apps", "scale", "/s/migrate", "0", "--yes"], 6, "/s/server waits for /s/migrate");
     let pruned = json!({"name": "s", "services": {"server": {"command": "exec sleep 1000"}}});
@@ -438,7 +416,7 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
 #[test]
 fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
     let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
-    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let apps = AppsFixture { cluster };
     let directory = tempfile::tempdir().unwrap();
     let deploy = |migration: &str, server: &str, code| {
         let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
@@ -451,8 +429,9 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
         .unwrap();
         apps.check(&["deploy", directory.path().to_str().unwrap(), "--yes"], code, "/s/migrate");
     };
-    let get =
-        |name: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/apps/s/{name}"))["app"].take();
+    let get = |name: &str| {
+        mesos_testkit::get_json(apps.cluster.port, &format!("/services/v2/apps/s/{name}"))["app"].take()
+    };
     deploy("true", "exec sleep 1001", 0);
     let (version, before) = (get("migrate")["version"].take(), get("server"));
     let version = version.as_str().unwrap();
@@ -464,7 +443,7 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
         let headers = [("Content-Type", "application/json"), ("Mesos-Extensions", "1")];
         let ask = |method, path: &str, body: &str| {
             mesos_testkit::request(
-                apps.port,
+                apps.cluster.port,
                 method,
                 &format!("/services/v2/{path}"),
                 &headers,
@@ -483,7 +462,7 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
         eventually(SOON, "it is blocked", || apps.run(&["apps"]).1.contains("blocked"));
         roll_back();
         eventually(SOON, "the rollback ends", || {
-            mesos_testkit::get_json(apps.port, "/services/v2/deployments") == json!([])
+            mesos_testkit::get_json(apps.cluster.port, "/services/v2/deployments") == json!([])
         });
         let after = get("server");
         assert!(
@@ -513,8 +492,8 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
 #[test]
 fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
     let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
-    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
-    let get = |path: &str| mesos_testkit::get_json(apps.port, &format!("/services/v2/{path}"));
+    let apps = AppsFixture { cluster };
+    let get = |path: &str| mesos_testkit::get_json(apps.cluster.port, &format!("/services/v2/{path}"));
     let deploy = |migration: &str, server: &str| {
         let once = json!({"lifecycle": {"restart": "no"}, "update": {}});
         let waits = json!({"lifecycle": {"conditions": {"/db/migrate": "completed"}}, "update": {}});
@@ -633,7 +612,7 @@ fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
         "--resources=cpus:2;mem:2048",
         &format!("--services_port={}", free_port()),
     ]);
-    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let apps = AppsFixture { cluster };
     let directory = tempfile::tempdir().unwrap();
     std::fs::set_permissions(&directory, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
     let [file, needed, started] = ["web.json", "needed", "started"].map(|name| directory.path().join(name));
@@ -670,7 +649,7 @@ fn a_compose_command_runs_on_an_agent_without_isolation() {
         "--resources=cpus:1;mem:512;disk:2000",
         &format!("--services_port={}", free_port()),
     ]);
-    let apps = AppsFixture { port: cluster.port, cluster, base: "/services" };
+    let apps = AppsFixture { cluster };
     let directory = tempfile::tempdir().unwrap();
     let deploy = |target: &str, code, expected| {
         let service = json!({"command": "cp c a/data/", "configs": ["c"], "volumes": [format!("v:{target}")], "mem_limit": "200m"});

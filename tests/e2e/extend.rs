@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Daemon, SOON, agent_command, eventually, free_port, get_json, master_command, post, program, request,
+    Daemon, SOON, agent_command, eventually, free_port, get_json, master_command, post, program,
 };
 use serde_json::json;
 
@@ -48,23 +48,7 @@ fn custom_policies_replace_the_built_in_ones() {
     agent.signal("-USR1");
     agent.wait(SOON);
 
-    let service_port = free_port();
-    let service = |binary: &Path| {
-        let mut service = program(binary);
-        service.args(["service", &format!("--master=127.0.0.1:{port}"), &format!("--port={service_port}")]);
-        service.arg(format!("--work_dir={}", dir.path().join("service").display()));
-        service
-    };
-    let mut scheduler = Daemon::start(service(&example).arg("--authenticate_http_readwrite"));
-    let list_apps = |headers| request(service_port, "GET", "/v2/apps", headers, b"").map(|it| it.0);
-    eventually(SOON, "the scheduler knows the user", || list_apps(&[("X-User", "web")]) == Some(200));
-    assert_eq!(list_apps(&[]), Some(401));
-    scheduler.signal("-TERM");
-    scheduler.wait(SOON);
-
-    let plain_service = service(Path::new(env!("CARGO_BIN_EXE_mesos")));
-    for mut plain in [agent_command(port, dir.path()), master_command(free_port(), dir.path()), plain_service]
-    {
+    for mut plain in [agent_command(port, dir.path()), master_command(free_port(), dir.path())] {
         let log = dir.path().join("errors");
         let status = Daemon::start(plain.stderr(File::create(&log).expect("a log"))).wait(SOON);
         let errors = fs::read_to_string(&log).expect("a log");

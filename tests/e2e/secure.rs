@@ -1,9 +1,8 @@
-//! A cluster secured with `mesos keys init`: TLS between all components, and authentication.
+//! TLS and authentication without `mesos init`: with the operator's own certificates and accounts, and in `mesos local`.
 
-use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use mesos_testkit::{Daemon, SOON, address_list, capture, eventually, free_port, mesos};
+use mesos_testkit::{Daemon, OwnCertificates, SOON, address_list, capture, eventually, free_port, mesos};
 
 fn text(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
@@ -22,7 +21,7 @@ fn curl(words: &[&str]) -> String {
 
 struct Secure {
     masters: String,
-    keys: String,
+    keys: OwnCertificates,
     running: Vec<Daemon>,
     dir: tempfile::TempDir,
 }
@@ -31,9 +30,7 @@ impl Secure {
     /// Three masters and an agent.
     fn start(more: &[(&str, &str)]) -> Secure {
         let dir = tempfile::tempdir().expect("a directory");
-        let keys = dir.path().join("keys").display().to_string();
-        let (code, made) = run(&["keys", "init", &keys]);
-        assert_eq!(code, Some(0), "{made}");
+        let keys = OwnCertificates::new(&dir.path().join("keys"), "127.0.0.1");
         let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
         let masters = address_list(&ports);
         let mut cluster = Secure { masters, keys, running: Vec::new(), dir };
@@ -55,17 +52,16 @@ impl Secure {
 
     fn daemon(&mut self, kind: &str, port: u16, flags: &[&str], environment: &[(&str, &str)]) {
         let mut command = mesos();
-        command.env_remove("MESOS_SERVICES_USER");
         let dir = self.dir.path().join(format!("{kind}-{port}"));
         command.args([kind, "--ip=127.0.0.1", "--logging_level=WARNING"]).args(flags);
         command.args([format!("--port={port}"), format!("--work_dir={}", dir.display())]);
-        command.arg(format!("--keys={}", self.keys)).envs(environment.iter().copied());
+        self.keys.secure(&mut command).envs(environment.iter().copied());
         self.running.push(Daemon::start(&mut command));
     }
 
     fn run(&self, words: &[&str]) -> (Option<i32>, String) {
-        let (master, keys) = (format!("--master={}", self.masters), format!("--keys={}", self.keys));
-        run(&[words, &[&master, &keys]].concat())
+        let (master, [keys, credential]) = (format!("--master={}", self.masters), self.keys.client_flags());
+        run(&[words, &[&master, &keys, &credential]].concat())
     }
 
     fn first(&self) -> &str {
@@ -96,7 +92,7 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     assert_eq!(code, Some(0), "{said}");
     let (_, said) = cluster.run(&["logs", "command"]);
     assert!(said.contains("hello"), "{said}");
-    let flags = [format!("--master={}", cluster.masters), format!("--keys={}", cluster.keys)];
+    let flags = [&[format!("--master={}", cluster.masters)][..], &cluster.keys.client_flags()].concat();
     let long = ["execute", "--name=long", "--command=sleep 600"];
     let _long = Daemon::start(mesos().args(long).args(&flags).stdout(Stdio::null()));
     eventually(SOON, "the task runs", || cluster.run(&["tasks", "long"]).1.contains("running"));
@@ -106,14 +102,12 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
     assert!(said.contains("inside"), "{said}");
 
     // curl trusts the master only with the cluster's CA certificate.
-    let ca = format!("{}/authority.crt", cluster.keys);
+    let ca = cluster.keys.file("authority.crt").display().to_string();
     let health = format!("https://{}/health", cluster.first());
     assert_eq!(curl(&["--cacert", &ca, "-o", "/dev/null", "-w", "%{http_code}", &health]), "200");
     assert!(curl(&[&health]).contains("certificate"), "curl does not trust this CA");
     let state = format!("https://{}/state", cluster.first());
-    let client = |kind: &str| format!("{}/client.{kind}", cluster.keys);
-    let (certificate, key) = (client("crt"), client("key"));
-    let as_admin = ["--cacert", &ca, "--location", "--cert", &certificate, "--key", &key, &state];
+    let as_admin = ["--cacert", &ca, "--location-trusted", "--user", "admin:secret", &state];
     let actual = curl(&as_admin);
     assert!(actual.contains("activated_slaves"), "{actual:?}");
     let actual = curl(&["--cacert", &ca, "--location", &state]);
@@ -124,7 +118,7 @@ fn masters_an_agent_and_frameworks_work_together_over_tls() {
 
 #[test]
 fn wrong_or_missing_keys_are_reported_immediately() {
-    let cluster = Secure::start(&[("LIBPROCESS_SSL_REQUIRE_CLIENT_CERT", "true")]);
+    let cluster = Secure::start(&[]);
     let master = format!("--master={}", cluster.masters);
     for command in ["agents", "masters"] {
         let (code, said) = run(&[command, &master]);
@@ -134,30 +128,15 @@ fn wrong_or_missing_keys_are_reported_immediately() {
     let (code, said) = run(&["execute", "--command=true", &master]);
     assert_eq!(code, Some(4), "a driver would try for ever: {said}");
     assert!(said.contains("--keys"), "a driver would try for ever: {said}");
-    let other = cluster.dir.path().join("other").display().to_string();
-    assert_eq!(run(&["keys", "init", &other]).0, Some(0));
-    let (code, said) = run(&["agents", &master, &format!("--keys={other}")]);
+    let [other, _] = OwnCertificates::new(&cluster.dir.path().join("other"), "127.0.0.1").client_flags();
+    let (code, said) = run(&["agents", &master, &other]);
     assert_eq!(code, Some(5), "{said}");
     assert!(said.contains("unknown CA"), "{said}");
     let (code, said) = run(&["agents", &master, "--keys=/nowhere"]);
     assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("mesos keys init"), "{said}");
-    // The right CA certificate, but a client certificate from another CA.
-    let mixed = Path::new(&other);
-    std::fs::copy(Path::new(&cluster.keys).join("authority.crt"), mixed.join("authority.crt"))
-        .expect("copied");
-    let (code, said) = run(&["agents", &master, &format!("--keys={other}")]);
-    assert_eq!(code, Some(4), "{said}");
-    assert!(said.contains("certificate"), "{said}");
-    let (code, said) = run(&["keys", "init", &other]);
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains("mesos keys renew"), "{said}");
-    let (code, said) = run(&["keys", "renew", &cluster.keys, "--host=m7"]);
-    assert_eq!(code, Some(0), "{said}");
-    assert!(said.contains("localhost"), "{said}");
-    assert!(said.contains("m7"), "{said}");
-    let (code, said) = cluster.run(&["agents"]);
-    assert_eq!(code, Some(0), "{said}");
+    assert!(said.contains("mesos login"), "{said}");
+    let (code, said) = run(&["agents", &master, &cluster.keys.client_flags()[0]]);
+    assert_eq!(code, Some(4), "the CA alone authenticates nobody: {said}");
 }
 
 #[test]
@@ -167,20 +146,52 @@ fn changing_services_requires_authentication() {
         ("MESOS_SERVICES_PORT", "0"),
         ("MESOS_SWITCH_USER", "false"),
     ]);
-    let [ca, certificate, key] =
-        ["authority.crt", "client.crt", "client.key"].map(|file| format!("{}/{file}", cluster.keys));
+    let ca = cluster.keys.file("authority.crt").display().to_string();
     let apps = format!("https://{}/services/v2/apps", cluster.first());
     let ask = |more: &[&str]| {
-        let all = ["--cacert", &ca, "--location", "-H", "Content-Type: application/json", &apps];
+        let all = ["--cacert", &ca, "--location-trusted", "-H", "Content-Type: application/json", &apps];
         curl(&[&all[..], more].concat())
     };
     let app = ["-d", r#"{"id":"web","cmd":"exec sleep 600","cpus":0.1,"mem":32}"#];
     let text = ask(&app);
     assert!(text.contains("401"), "{text:?}");
-    let account = ["--cert", &*certificate, "--key", &key];
+    let account = ["--user", "admin:secret"];
     eventually(SOON, "the scheduler serves", || ask(&account).contains(r#""apps":"#));
     let created = ask(&[&account[..], &app].concat());
     assert!(created.contains(r#""id":"/web""#), "{created}");
-    assert!(created.contains(r#""user":"nobody""#), "the master's user could read the keys: {created}");
     eventually(SOON, "the app runs", || ask(&account).contains(r#""tasksRunning":1"#));
+}
+
+#[test]
+fn a_secure_local_cluster_has_accounts_and_restarts_with_them() {
+    let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
+    let here = dir.path().display();
+    let start = || {
+        let flags = [format!("--port={port}"), format!("--work_dir={here}")];
+        let local = ["local", "--secure", "--agents=2", "--services_port=0", "--logging_level=ERROR"];
+        Daemon::start(mesos().args(local).args(flags).stdout(Stdio::null()))
+    };
+    let as_admin =
+        |words: &[&str]| capture(mesos().env("XDG_CONFIG_HOME", dir.path()).args(words)).into_combined();
+    let (ca, token) =
+        (format!("{here}/master-keys/authority.crt"), format!("{here}/master-keys/admin.token"));
+    for round in 0..2 {
+        let mut local = start();
+        let login = ["login", &format!("127.0.0.1:{port}"), "--ca", &ca, "--token_file", &token];
+        eventually(SOON, "the admin signs in", || as_admin(&login).0 == Some(0));
+        eventually(SOON, "both agents are registered", || {
+            as_admin(&["agents"]).1.matches("active").count() == 2
+        });
+        if round == 0 {
+            assert_eq!(as_admin(&["accounts", "add", "alice", "--admin", "--tokens-only"]).0, Some(0));
+        }
+        assert!(as_admin(&["accounts"]).1.contains("alice"));
+        let actual = curl(&["--cacert", &ca, &format!("https://127.0.0.1:{port}/state")]);
+        assert!(actual.contains("401"), "{actual:?}");
+        let (code, said) = as_admin(&["execute", "--command=true"]);
+        assert_eq!(code, Some(0), "{said}");
+        local.signal("-TERM");
+        local.wait(SOON);
+    }
+    assert_eq!(run(&["local", "--secure", "--masters=3"]).0, Some(2));
 }

@@ -12,13 +12,12 @@ use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Address, Pid, Time};
 use mesos_agent::Agent;
 use mesos_api::v1::{AgentId, FrameworkInfo};
-use mesos_batch::jobs;
 use mesos_detector::Masters;
 use mesos_driver::{SchedulerOptions, SchedulerProcess};
 use mesos_master::{Contender, Flags, Master, MemoryDisk, OperatorRequest, Reader, Storage};
 use mesos_services as services;
 use mesos_services::Host;
-use mesos_services::host::{HaMode, Options};
+use mesos_services::host::Options;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -207,23 +206,20 @@ impl SimulatedCluster {
         let options = |owner, peer_uid| {
             let reader = Reader::new(contender.clone());
             Options {
-                ha_mode: HaMode::Embedded,
                 store: reader.store(owner),
                 url: String::new(),
                 admit: Box::new(move |mut request: Request| {
                     request.peer_uid = peer_uid;
                     reader.admit(request)
                 }),
-                on_event: Box::new(|_| {}),
             }
         };
         self.sim.spawn(*node, services::ID, Host::new(options(services::ID, None), None)).expect("a process");
         if self.has_queue {
-            let settings =
-                jobs::Settings { queue: Some(Default::default()), ..jobs::Settings::DEFINITIONS_ONLY };
+            let settings = mesos_batch::Settings::default();
             // The client is root, who may submit for any user.
-            let host = jobs::Host::new(options(jobs::ID, Some(0)), settings);
-            self.sim.spawn(*node, jobs::ID, host).expect("a process");
+            let host = mesos_batch::Host::new(options(mesos_batch::ID, Some(0)), settings);
+            self.sim.spawn(*node, mesos_batch::ID, host).expect("a process");
         }
     }
 

@@ -753,13 +753,8 @@ impl Process for Container {
                 if !settings.tracker.adopt(&config.id, pid) {
                     return None;
                 }
-                let legacy = || {
-                    LaunchRecord::of_legacy_container(
-                        &settings.tracker.processes(&config.id),
-                        &config.sandbox,
-                    )
-                };
-                let record = LaunchRecord::recover(pid).unwrap_or_else(legacy);
+                // The record is gone only if the process has just exited.
+                let record = LaunchRecord::recover(pid).unwrap_or_default();
                 isolation.resume(&ContainerConfig { account: record.account.clone(), ..(*config).clone() });
                 Some((pid, record))
             });

@@ -91,9 +91,8 @@ pub(crate) fn start(
 /// Attaches to the terminal that is served in `directory`. Blocks briefly.
 ///
 /// The output starts `offset` bytes after the terminal's first byte, but at most 1 MiB before its last. Without an
-/// offset, or if an older version started the terminal, it starts with the next byte.
+/// offset, it starts with the next byte.
 pub fn attach(directory: &Path, offset: Option<u64>) -> io::Result<(Input, Output)> {
-    let offset = offset.filter(|_| directory.join(RESUME_SOCKET).exists());
     let name = if offset.is_some() { RESUME_SOCKET } else { SOCKET };
     let mut socket = UnixStream::connect(socket_path(&File::open(directory)?, name))?;
     if let Some(offset) = offset {

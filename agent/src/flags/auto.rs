@@ -86,8 +86,7 @@ impl Flags {
         ]
     }
 
-    /// An image chooses its own user, so root must not have every capability by default. Earlier versions of
-    /// `mesos init` wrote such a list of isolators without a bounding set, and ran images as `nobody`.
+    /// An image chooses its own user, so root must not have every capability by default.
     fn bound_root_in_images(&mut self) {
         let has = |isolator: &str| self.isolation.split(',').any(|name| name.trim() == isolator);
         if has("docker/runtime")

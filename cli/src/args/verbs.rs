@@ -17,7 +17,7 @@ const REMOVES: &[&str] = &["del", "delete", "destroy", "drop", "purge", "remove"
 const STOPS: &[&str] =
     &["abort", "cancel", "end", "evict", "kill", "pause", "shutdown", "stop", "suspend", "terminate"];
 const CREATES: &[&str] = &["add", "create", "launch", "new", "reserve", "run", "submit"];
-const NO_KILL: &str = "only its framework can kill a task: see `mesos apps restart`, `mesos apps scale`, `mesos jobs stop` and \
+const NO_KILL: &str = "only its framework can kill a task: see `mesos apps restart`, `mesos apps scale`, `mesos jobs cancel` and \
                        `mesos frameworks teardown`";
 
 /// Hints, as (command or `None` for any, verbs, text).
@@ -41,8 +41,17 @@ const ADVICE: &[(Option<&str>, &[&str], &str)] = &[
     (Some("agents"), STOPS, "use `mesos agents drain AGENT`"),
     (Some("frameworks"), REMOVES, "use `mesos frameworks teardown FRAMEWORK`"),
     (Some("frameworks"), STOPS, "use `mesos frameworks teardown FRAMEWORK`"),
-    (Some("jobs"), REMOVES, "use `mesos jobs remove NAME`"),
-    (Some("jobs"), STOPS, "use `mesos jobs cancel ID`, or `mesos jobs stop NAME` for a scheduled job"),
+    (Some("jobs"), REMOVES, "use `mesos jobs cancel ID`, or `mesos apps remove APP` for a scheduled app"),
+    (
+        Some("jobs"),
+        STOPS,
+        "use `mesos jobs cancel ID`, or `mesos apps restart APP` for the run of a scheduled app",
+    ),
+    (
+        Some("jobs"),
+        &["add", "create", "new", "submit"],
+        "use `mesos submit`, or `mesos run NAME --cron=…` for a schedule",
+    ),
     (Some("secrets"), &["get", "inspect", "show"], "only tasks receive the value of a secret"),
     (Some("volumes"), REMOVES, "use `mesos volumes destroy AGENT VOLUME`"),
     (None, &["log", "logs"], "use `mesos logs`"),

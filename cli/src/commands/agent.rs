@@ -8,7 +8,6 @@ use std::time::Duration;
 use clap::Args;
 use libprocess::Tls;
 use mesos_api::flag;
-use mesos_auth::directory::nodes::NodeRole;
 use mesos_detector::Masters;
 use tokio::signal::unix::SignalKind;
 
@@ -16,7 +15,7 @@ use super::{
     SHUTDOWN_TIMEOUT, first, interrupted, node_builder, signalled, start_node, wait_for, when_port_is_free,
 };
 use crate::flags::{ListenFlags, LogFlags};
-use crate::keys::{Keys, NodeKeys, renewal};
+use crate::keys::{NodeKeys, renewal};
 use crate::{Mesos, advertise, logging, notify};
 
 #[derive(Args, Debug, Clone)]
@@ -71,13 +70,9 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     }
     let interrupted = interrupted()?;
     let retired = signalled(vec![SignalKind::user_defined1()])?;
-    let tls = match &listen.keys {
-        Some(dir) => {
-            let keys = Keys::open(dir)?;
-            keys.protect_agent(&mut agent);
-            agent.security.http.managed = NodeKeys::at(dir).identity(NodeRole::Agent, None)?;
-            Some(keys.of_agent()?)
-        }
+    let keys = listen.keys.as_deref().map(NodeKeys::open).transpose()?;
+    let tls = match &keys {
+        Some(keys) => Some(keys.secure_agent(&mut agent)?),
         None => Tls::from_env()?.map(crate::keys::admit_executors),
     };
     agent.resolve_isolation()?;
@@ -97,15 +92,6 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let node = when_port_is_free(mesos_agent::RELEASE_TIMEOUT, || {
         start_node(node_builder(&listen, port, "slave(1)", tls.clone()), &access)
     })?;
-    // A master that rejects the certificate answers only that it cannot connect to the agent.
-    if let Some(dir) = &listen.keys
-        && let Some(command) = Keys::open(dir)?.renewal_for(node.address().ip())
-    {
-        tracing::warn!(
-            "the certificate lacks this agent's IP address. If the masters cannot connect to the agent, run \
-             `{command}` on the machine that has authority.key, and copy daemon.* here"
-        );
-    }
     agent.ip = listen.ip;
     agent.external_log_file = agent.external_log_file.or(log_file);
     agent.others = flag::shown(&log);
@@ -115,7 +101,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     let agent_keys = agent.security.http.managed.as_ref().and_then(|it| it.agent_keys()).cloned();
     let agent = mesos.start_agent(&node, agent)?;
     tracing::info!(version = mesos_http::VERSION, address = %node.address(), master, "agent started");
-    if let Some((keys, agent_keys)) = NodeKeys::of_daemon(&listen).zip(agent_keys) {
+    if let Some((keys, agent_keys)) = keys.zip(agent_keys) {
         renewal::start_for_agent(
             keys.clone(),
             master.parse()?,

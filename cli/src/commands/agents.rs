@@ -159,7 +159,6 @@ fn describe_workload(client: &Client, agents: &[Agent]) -> anyhow::Result<String
     }
     let mut frameworks = BTreeSet::new();
     for agent in busy {
-        // Older masters reject the state `disconnected`, so name the states that do not count.
         let ended = "finished,failed,killed,error,lost,dropped,unreachable,gone,unknown";
         let filter = format!("agent_id:={} not:state:{ended}", agent.id);
         let found: Tasks =

@@ -46,7 +46,7 @@ enum ContextsCommand {
         /// File that contains a token, instead of a principal and secret.
         #[arg(long = "token-file", value_name = "FILE", conflicts_with = "principal")]
         token_file: Option<PathBuf>,
-        /// Directory of TLS certificates and credentials created by `mesos keys init`.
+        /// Directory with the cluster's CA certificate, `authority.crt`. A master's own directory signs in as an admin.
         #[arg(long = "keys", value_name = "DIR")]
         keys: Option<PathBuf>,
         /// Color of the context's name in prompts: red, yellow, green, blue, magenta or cyan.

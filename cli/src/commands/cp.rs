@@ -28,7 +28,7 @@ dangling symlinks and names that are not UTF-8, are listed on stderr; the rest i
 
 To copy into a sandbox: mesos exec web -- sh -c 'cat > file' < file")]
 pub(crate) struct CpFlags {
-    /// Task name or ID, app:NAME, pod:NAME or job:NAME, and a path in its sandbox.
+    /// Task name, ID or app:NAME, and a path in its sandbox.
     #[arg(value_name = "TASK:PATH")]
     from: String,
     /// Local destination file or directory. Use `-` for stdout.

@@ -63,7 +63,7 @@ The bundle contains the cluster state, flags, metrics before and after, the mess
 why frameworks get no offers, log tails, and the latest events. Secrets and environments are omitted, but it names hosts,
 tasks and commands. A daemon that does not respond is skipped. Anything that could not be collected is listed in `missing.txt`.")]
 pub(crate) struct DebugFlags {
-    /// Agents to include, as a `mesos agents` filter, app:NAME, pod:NAME or job:NAME. Agents that are not active are picked first.
+    /// Agents to include, as a `mesos agents` filter, or app:NAME. Agents that are not active are picked first.
     #[arg(value_name = "FILTER")]
     filter: Vec<String>,
     /// How long to record events.

@@ -26,7 +26,7 @@ On a terminal, the command gets a pseudo-TTY. Exits with the command's exit code
 141 if stdout is closed. Each of these kills the command. If the agent crashes, a command outside Docker sees the end of its input
 and runs until the agent is back, so have it verify an upload before it uses the upload.")]
 pub(crate) struct ExecFlags {
-    /// Name or ID of a running task, app:NAME, pod:NAME or job:NAME.
+    /// Name or ID of a running task, or app:NAME.
     #[arg(value_name = "TASK")]
     task: String,
     /// Command and arguments. Defaults to a shell. Flags of `mesos` must come before it.

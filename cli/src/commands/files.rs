@@ -20,7 +20,7 @@ use crate::terminal::TaskOutput;
 
 Exits with 3 if there is no such task or file.")]
 pub(crate) struct FilesFlags {
-    /// Task name or ID, app:NAME, pod:NAME or job:NAME, and optionally a path in its sandbox.
+    /// Task name, ID or app:NAME, and optionally a path in its sandbox.
     #[arg(value_name = "TASK[:PATH]")]
     file: String,
     #[command(flatten)]

@@ -54,18 +54,15 @@ pub(crate) fn run(flags: InitFlags) -> anyhow::Result<ExitCode> {
     // Comes last: if the master's keys are only missing, the agent must not be told to leave its cluster.
     setup.check_authority(keys.read("authority.crt").ok().filter(|_| keys.has_cluster()).as_deref())?;
     let masters = [setup.master_address()?];
-    keys.ensure_cluster_keys()?;
-    keys.ensure_private_key()?;
-    let authority = keys.cluster_keys(None)?.authority;
-    keys.sign_own(&authority, &[])?;
+    let authority = keys.found_cluster()?;
     setup.start_master(&masters)?;
     // Only lists the master in the directory. It signs its own certificates.
-    setup.enroll_locally(Master, &masters)?;
+    keys.vouch_for(&keys, Master, &setup.names, &masters)?;
     outln!("master {} is running, at https://{}", setup.names.hostname, masters[0]);
-    setup.add_local_agent(&masters, authority.anchor().pem())?;
+    setup.add_local_agent(&masters)?;
 
     let http = keys.client()?;
-    bootstrap_admin(&http, &listed, authority.anchor().pem())?;
+    bootstrap_admin(&http, &listed, &authority)?;
     let token = |role| JoinToken::create(&http, &masters, role, Duration::from_secs(3600), Vec::new());
     let (for_agents, for_masters) = (token(Agent)?, token(Master)?);
     keys.mark_joined()?;

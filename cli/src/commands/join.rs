@@ -64,7 +64,7 @@ pub(crate) fn run(flags: JoinFlags) -> anyhow::Result<ExitCode> {
         if flags.master { add_master(&setup, &mut masters)? } else { setup.start_agent(&masters)? }
     }
     if flags.master {
-        setup.add_local_agent(&masters, &authority)?;
+        setup.add_local_agent(&masters)?;
         if let Err(error) = warn_of_differing_flags(&setup, &masters) {
             eprintln!("mesos: warning: could not compare the flags of the masters: {error:#}");
         }

@@ -202,13 +202,18 @@ pub(crate) fn delete_token(context: &str) -> anyhow::Result<()> {
 
 /// Creates the account `admin` unless it exists, and signs this user in to it. `http` presents a master's certificate.
 pub(crate) fn bootstrap_admin(http: &HttpClient, masters: &Masters, ca_pem: &str) -> anyhow::Result<()> {
+    store(None, masters, ca_pem, &admin_token(http, masters)?).map(drop)
+}
+
+/// Like [`bootstrap_admin`], but returns a token instead of signing in.
+pub(crate) fn admin_token(http: &HttpClient, masters: &Masters) -> anyhow::Result<String> {
     let client = Client::with_http(masters, http.clone())?;
     if !client.get_json::<Vec<AccountRow>>("/accounts")?.iter().any(|account| account.name == "admin") {
         client.request("POST", "/accounts/admin", &NewAccount { admin: true, ..NewAccount::default() })?;
     }
     let issued =
         client.request("POST", "/accounts/admin/tokens", &NewToken { lifetime_secs: ADMIN_TOKEN_SECS })?;
-    store(None, masters, ca_pem, &client.parse::<IssuedToken>(&issued)?.token).map(drop)
+    Ok(client.parse::<IssuedToken>(&issued)?.token)
 }
 
 pub(crate) fn logout(flags: LogoutFlags) -> anyhow::Result<ExitCode> {

@@ -8,12 +8,11 @@ use anyhow::Context;
 use clap::Args;
 use libprocess::Tls;
 use mesos_api::flag;
-use mesos_auth::directory::nodes::NodeRole;
 use mesos_detector::HostPort;
 
 use super::{SHUTDOWN_TIMEOUT, first, interrupted, node_builder, start_node, wait_for};
 use crate::flags::{ListenFlags, LogFlags};
-use crate::keys::{Keys, NodeKeys, renewal};
+use crate::keys::{NodeKeys, renewal};
 use crate::schedulers::ServicesFlags;
 use crate::{Mesos, notify, schedulers as services};
 
@@ -62,14 +61,9 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     master.others.extend(flag::shown(&listen));
     master.others.insert("port".to_owned(), port.to_string());
     let masters = master.masters.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-    let tls = match &listen.keys {
-        Some(dir) => {
-            let keys = Keys::open(dir)?;
-            keys.protect_master(&mut master);
-            master.security.http.managed =
-                NodeKeys::at(dir).identity(NodeRole::Master, certificate_lifetime)?;
-            Some(keys.of_master()?)
-        }
+    let keys = listen.keys.as_deref().map(NodeKeys::open).transpose()?;
+    let tls = match &keys {
+        Some(keys) => Some(keys.secure_master(&mut master, certificate_lifetime)?),
         None => Tls::from_env()?,
     };
     if let Some(own) = tls.as_ref().and_then(|it| it.identity.as_ref()).filter(|_| listen.keys.is_none()) {
@@ -93,11 +87,13 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     let access = master.access_policy();
     master.security.http.access.log(master.security.authenticates_all());
     let listen = listen.facing(&master.masters, &access)?;
-    match NodeKeys::of_daemon(&listen) {
-        Some(keys) => renewal::start_for_master(keys, &listen, certificate_lifetime, &master)?,
+    match keys {
+        Some(keys) => {
+            renewal::start_for_master(keys, listen.advertise_ip.or(listen.ip), certificate_lifetime, &master)?
+        }
         None => anyhow::ensure!(
             certificate_lifetime.is_none(),
-            "--certificate_lifetime has no effect without the --keys of `mesos init` or `mesos join`"
+            "--certificate_lifetime has no effect without --keys"
         ),
     }
     // Requests wait until all actors exist. Clients take a 404 to mean that a feature or an object is absent.
@@ -105,9 +101,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
         start_node(node_builder(listen, port, delegate, tls.clone()).hold_requests(true), &access)
     };
     let own_node = held_node(&listen, port, mesos_master::PROCESS_ID)?;
-    // A managed master assigns the default users itself, at launch.
-    let has_plain_keys = listen.keys.is_some() && master.security.http.managed.is_none();
-    let user = services::default_user(services.services_user, has_plain_keys);
+    let user = services.services_user;
     let queue = services::queue_settings(&master, tls.as_ref())?;
     let tls_hostname = master.hostname.clone().filter(|host| tls.is_some() && !host.contains(':'));
     let master = mesos.start_master(&own_node, master)?;
@@ -129,17 +123,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
             role: services.services_role,
             subnet: services.services_subnet,
         };
-        let jobs =
-            services::start(&own_node, &master, queue, services.max_shipping_size, Some(config), user)?;
-        let guarded = |port| {
-            let node = held_node(&listen, port, mesos_batch::jobs::ID)?;
-            master.protect(&node);
-            Ok(node)
-        };
-        for node in services.jobs.serve(&jobs, guarded)? {
-            node.release_requests();
-            own_node.wait(&jobs).settled(move |_| drop(node.shutdown()));
-        }
+        services::start(&own_node, &master, queue, services.max_shipping_size, Some(config), user)?;
     } else {
         services::start(&own_node, &master, queue, services.max_shipping_size, None, user)?;
     }

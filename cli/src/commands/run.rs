@@ -20,6 +20,7 @@ use crate::tenancy;
   mesos run web --image=nginx:1 --publish=8000:80 --instances=3
   mesos run /shop/db --image=postgres:18 --port=5432 --env=POSTGRES_PASSWORD=x --mem=1G --volume=db:/var/lib/postgresql
   mesos run api --check=/health --port=8080 -- ./api --listen=8080
+  mesos run report --cron='0 6 * * MON-FRI' --time_zone=Europe/Berlin -- ./report
 
 Each instance has 1 CPU and 128 MB of memory, unless --cpus and --mem say otherwise.
 

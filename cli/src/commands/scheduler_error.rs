@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
-/// An error response in the format of Marathon and Metronome.
+/// An error response in Marathon's format.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct SchedulerError {

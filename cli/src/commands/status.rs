@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args};
 use mesos_api::views::{FrameworkRow, Page, ResourceUsage, Summary};
-use serde_json::Value;
 
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::apps::{Services, id};
-use crate::commands::jobs::job_names;
 use crate::commands::masters::explain_no_leader;
 use crate::error::CommandError;
 use crate::lists::{joined, or_empty};
@@ -30,7 +28,7 @@ const SETTLING_QUIET_SECS: f64 = 2.0;
   mesos status >/dev/null || page-oncall
 
 Exits with 0 if the cluster is healthy, with 8 if it has problems, and with 5 if no master answers or leads.
-Exits with 3 if the filter names an app, pod or job that does not exist.
+Exits with 3 if the filter names an app that does not exist.
 An event that is more than a minute old is listed with `-`, and does not count.
 Right after an election, the answer can take up to 15 seconds.")]
 pub(crate) struct StatusFlags {
@@ -67,41 +65,24 @@ pub(crate) fn run(flags: StatusFlags) -> anyhow::Result<ExitCode> {
     Ok(if report.current().is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_PROBLEMS) })
 }
 
-/// Fails if `filter` names an app, pod or job that does not exist, and so would appear to be healthy.
+/// Fails if `filter` names an app that does not exist, and so would appear to be healthy.
 fn check_workloads(client: &Client, filter: &str, problems: &[Problem]) -> anyhow::Result<()> {
     for term in filter.replace('"', "").split_whitespace() {
-        let Some((kind @ ("app" | "pod" | "job"), names)) = term.split_once(':') else { continue };
+        let Some(names) = term.strip_prefix("app:") else { continue };
         for name in names.split(',') {
             if name.is_empty() {
-                return Err(CommandError::Usage(format!("`{term}` needs a name, as in `{kind}:web`")).into());
+                return Err(CommandError::Usage(format!("`{term}` needs a name, as in `app:web`")).into());
             }
             let mut reported = problems.iter().filter_map(|it| it.workload.as_deref()?.split_once(':'));
             if !reported.any(|(_, id)| selects(name, id))
-                && !workload_ids(client, kind)?.iter().any(|id| selects(name, id))
+                && !Services::of(client).apps()?.iter().any(|app| selects(name, id(app)))
             {
-                let hint = if kind == "job" {
-                    "`mesos jobs` lists them"
-                } else {
-                    "use the full ID, such as /shop/web"
-                };
-                return Err(CommandError::NotFound(format!("no {kind} `{name}`; {hint}")).into());
+                let why = format!("no app `{name}`; use the full ID, such as /shop/web");
+                return Err(CommandError::NotFound(why).into());
             }
         }
     }
     Ok(())
-}
-
-/// Returns the IDs that the filter key `kind` can select. `app` also selects pods.
-fn workload_ids(client: &Client, kind: &str) -> anyhow::Result<Vec<String>> {
-    if kind == "job" {
-        return job_names(client);
-    }
-    let services = Services::locate(client)?;
-    let mut definitions: Vec<Value> = services.get_json("/pods")?;
-    if kind == "app" {
-        definitions.extend(services.apps()?);
-    }
-    Ok(definitions.iter().map(|it| id(it).to_owned()).collect())
 }
 
 /// Returns whether a filter value such as `web`, `=/web`, `shop/` or `w*` selects `id` in the master's views.

@@ -235,9 +235,7 @@ impl VolumeArgs {
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the cluster")]
     fn destroy_named(&self, client: &Client, agent: &Agent) -> anyhow::Result<bool> {
         let (host, id) = (&agent.host, &self.id);
-        match Services::locate(client)
-            .and_then(|it| it.ask("DELETE", &with_query("/volumes", &[("id", id)]), None))
-        {
+        match Services::of(client).ask("DELETE", &with_query("/volumes", &[("id", id)]), None) {
             Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
                 return Ok(false);
             }

@@ -6,7 +6,7 @@ use anyhow::Context;
 use libprocess::Tls;
 use mesos_api::error::with_causes;
 use mesos_auth::authority::{self, Anchor};
-use mesos_auth::directory::nodes::{CertificateRequest, CertificateResponse, NodeCredential};
+use mesos_auth::directory::nodes::{CertificateRequest, CertificateResponse, NodeCredential, NodeRole};
 use mesos_client::{Error, HttpClient};
 use mesos_detector::HostPort;
 use serde::Deserialize;
@@ -14,6 +14,7 @@ use serde::Deserialize;
 use super::NodeKeys;
 use crate::client::classify;
 use crate::error::CommandError;
+use crate::setup::token::JoinToken;
 
 /// How long a request is retried while the masters elect a leader or are busy.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -126,6 +127,34 @@ impl NodeKeys {
         let response =
             send_to_any(&self.anonymous_client()?, masters, "POST", "/master/nodes/certificate", &body)?;
         serde_json::from_str(&response).context("the master's response is not a certificate")
+    }
+
+    /// Requests a certificate for `node`, a daemon on this master's machine, with a token that this master creates.
+    pub(crate) fn vouch_for(
+        &self,
+        node: &NodeKeys,
+        role: NodeRole,
+        names: &MachineNames,
+        masters: &[HostPort],
+    ) -> anyhow::Result<CertificateResponse> {
+        let (http, hosts) = (self.client()?, vec![names.address.to_string(), names.hostname.clone()]);
+        let token = JoinToken::create(&http, masters, role, Duration::from_secs(300), hosts)?;
+        let response =
+            node.request_certificate(masters, NodeCredential::JoinToken(role, token.secret.clone()), names)?;
+        token.revoke(&http)?;
+        Ok(response)
+    }
+
+    /// Completes the keys of an `agent` on this master's machine.
+    pub(crate) fn enroll_agent(
+        &self,
+        agent: &NodeKeys,
+        names: &MachineNames,
+        masters: &[HostPort],
+    ) -> anyhow::Result<()> {
+        agent.write("authority.crt", self.read("authority.crt")?)?;
+        agent.ensure_private_key()?;
+        agent.store(&self.vouch_for(agent, NodeRole::Agent, names, masters)?)
     }
 
     /// Stores the keys of a response, and then its certificate.

@@ -1,4 +1,4 @@
-//! The keys directory of one daemon of a managed cluster.
+//! The keys directory of one daemon.
 //!
 //! | file | contents |
 //! | --- | --- |
@@ -9,6 +9,7 @@
 //! | `joined` | empty; marks the daemon's setup as complete |
 
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,11 +21,11 @@ use mesos_auth::authority::{Anchor, Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::{KeyFiles, NodeRole};
 use mesos_auth::keyring::{AgentKeys, ClusterKeys, DaemonKeys, Keyring};
 use mesos_client::HttpClient;
+use nix::ifaddrs::getifaddrs;
 use rcgen::KeyPair;
 
-use super::make;
-use crate::flags::ListenFlags;
 use crate::output::now;
+use crate::output_file::write_durably;
 
 /// The default of `--certificate_lifetime`.
 const CERTIFICATE_LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -38,9 +39,15 @@ impl NodeKeys {
         NodeKeys(dir.to_owned())
     }
 
-    /// Returns a daemon's `--keys`, if they are a node's.
-    pub(crate) fn of_daemon(listen: &ListenFlags) -> Option<NodeKeys> {
-        listen.keys.as_deref().map(NodeKeys::at).filter(NodeKeys::has_certificate)
+    /// Opens a daemon's `--keys`.
+    pub(crate) fn open(dir: &Path) -> anyhow::Result<NodeKeys> {
+        let keys = NodeKeys(std::path::absolute(dir)?);
+        ensure!(
+            keys.has_certificate(),
+            "`{}` has no keys that this user can read; `mesos init` and `mesos join` create them",
+            keys.0.display()
+        );
+        Ok(keys)
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -79,11 +86,11 @@ impl NodeKeys {
         fs::read_to_string(&path).with_context(|| format!("could not read `{}`", path.display()))
     }
 
-    /// Replaces a file. Creates the directory, with mode 0700, if it is missing.
+    /// Replaces a file, with mode 0600 unless it is a certificate. Creates the directory, with mode 0700, if it is missing.
     pub(crate) fn write(&self, file: &str, contents: impl AsRef<[u8]>) -> anyhow::Result<()> {
         let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0);
         created.with_context(|| format!("could not create `{}`", self.0.display()))?;
-        make::write(&self.0, file, contents)
+        write_durably(&self.0.join(file), if file.ends_with(".crt") { 0o644 } else { 0o600 }, contents)
     }
 
     pub(super) fn certificate(&self) -> anyhow::Result<NodeCertificate> {
@@ -91,16 +98,37 @@ impl NodeKeys {
             .with_context(|| format!("`{}/node.crt` is damaged", self.0.display()))
     }
 
-    /// Loads the identity of a daemon. Returns `None` if this is not a node's directory. A master issues certificates for
-    /// `lifetime`.
-    pub(crate) fn identity(
+    /// Gives a master this identity, and makes it authenticate everyone. It issues certificates for `lifetime`.
+    pub(crate) fn secure_master(
         &self,
-        role: NodeRole,
+        flags: &mut mesos_master::Flags,
         lifetime: Option<Duration>,
-    ) -> anyhow::Result<Option<Managed>> {
-        if !self.has_certificate() {
-            return Ok(None);
-        }
+    ) -> anyhow::Result<Tls> {
+        let security = &mut flags.security;
+        security.http.managed = Some(self.identity(NodeRole::Master, lifetime)?);
+        security.authenticate_agents = true;
+        security.authenticate_frameworks = true;
+        security.authenticate_http_frameworks = true;
+        security.http.authenticate_http_readonly = true;
+        security.http.authenticate_http_readwrite = true;
+        Ok(self.tls().with_env()?)
+    }
+
+    /// Gives an agent this identity, and makes it authenticate everyone.
+    pub(crate) fn secure_agent(&self, flags: &mut mesos_agent::Flags) -> anyhow::Result<Tls> {
+        let security = &mut flags.security;
+        security.http.managed = Some(self.identity(NodeRole::Agent, None)?);
+        security.authenticate_http_executors = true;
+        security.http.authenticate_http_readonly = true;
+        security.http.authenticate_http_readwrite = true;
+        Ok(super::admit_executors(self.tls().with_env()?))
+    }
+
+    pub(super) fn tls(&self) -> Tls {
+        Tls::new(self.0.join("node.crt"), self.0.join("node.key"), self.0.join("authority.crt"))
+    }
+
+    fn identity(&self, role: NodeRole, lifetime: Option<Duration>) -> anyhow::Result<Managed> {
         let name = self.certificate()?.name;
         ensure!(
             NodeRole::of(&name) == Some(role),
@@ -116,7 +144,7 @@ impl NodeKeys {
                 DaemonKeys::Master(Keyring::new(self.cluster_keys(lifetime)?, store))
             }
         };
-        Ok(Some(Managed { name, keys, directory: Default::default() }))
+        Ok(Managed { name, keys, directory: Default::default() })
     }
 
     /// Generates the node's private key, unless it exists.
@@ -128,8 +156,17 @@ impl NodeKeys {
         }
     }
 
+    /// Completes the keys of a cluster's first master. Returns the CA certificate, as PEM.
+    pub(crate) fn found_cluster(&self) -> anyhow::Result<String> {
+        self.ensure_cluster_keys()?;
+        self.ensure_private_key()?;
+        let authority = self.cluster_keys(None)?.authority;
+        self.sign_own(&authority, &[])?;
+        Ok(authority.anchor().pem().to_owned())
+    }
+
     /// Generates the CA and the cluster key, unless an interrupted `mesos init` or the operator has put them here.
-    pub(crate) fn ensure_cluster_keys(&self) -> anyhow::Result<()> {
+    fn ensure_cluster_keys(&self) -> anyhow::Result<()> {
         if self.has_cluster() {
             return Ok(());
         }
@@ -175,8 +212,7 @@ impl NodeKeys {
 
     /// Issues a master's own certificate, for this machine's names and `hosts`.
     pub(crate) fn sign_own(&self, authority: &Authority, hosts: &[String]) -> anyhow::Result<()> {
-        let (key, hosts) =
-            (NodeKey::from_csr(&self.csr(authority.anchor())?)?, make::with_local_names(hosts)?);
+        let (key, hosts) = (NodeKey::from_csr(&self.csr(authority.anchor())?)?, with_local_names(hosts)?);
         self.store_certificate(
             &authority.issue(&key, NodeRole::Master, &hosts, now() as u64)?,
             authority.anchor().pem(),
@@ -190,15 +226,31 @@ impl NodeKeys {
 
     /// A client of the masters that presents the node's certificate.
     pub(crate) fn client(&self) -> anyhow::Result<HttpClient> {
-        client_of_masters(Tls::new(
-            self.0.join("node.crt"),
-            self.0.join("node.key"),
-            self.0.join("authority.crt"),
-        ))
+        client_of_masters(self.tls())
     }
 }
 
 /// An agent on a master's machine has a certificate for the same address, and must not see a join token.
 pub(super) fn client_of_masters(tls: Tls) -> anyhow::Result<HttpClient> {
     Ok(HttpClient::new().with_tls(&Tls { rejected_servers: Some(mesos_auth::peers::AGENT_PREFIX), ..tls })?)
+}
+
+/// Returns this host's names and addresses, followed by `hosts`.
+fn with_local_names(hosts: &[String]) -> anyhow::Result<Vec<String>> {
+    let name = nix::unistd::gethostname()?.to_string_lossy().into_owned();
+    let addresses = getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|it| IpAddr::from(it.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|it| it.ip().into()))
+    });
+    // Link-local addresses are useless to other hosts.
+    let is_link_local = |ip: &IpAddr| matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local());
+    let addresses = addresses.filter(|ip| !is_link_local(ip)).map(|ip| ip.to_string());
+    let mut all: Vec<String> = Vec::new();
+    for host in ["localhost".to_owned(), name].into_iter().chain(addresses).chain(hosts.iter().cloned()) {
+        if !all.contains(&host) {
+            all.push(host);
+        }
+    }
+    Ok(all)
 }

@@ -12,7 +12,6 @@ use mesos_detector::{HostPort, Masters};
 
 use super::NodeKeys;
 use super::enroll::{MachineNames, current_authority, members};
-use crate::flags::ListenFlags;
 use crate::output::now;
 
 /// The certificate is polled, because a timer would miss a suspend or a step of the clock.
@@ -23,7 +22,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// certificate, so that a quorum can form after all certificates have expired.
 pub(crate) fn start_for_master(
     keys: NodeKeys,
-    listen: &ListenFlags,
+    ip: Option<IpAddr>,
     lifetime: Option<Duration>,
     flags: &mesos_master::Flags,
 ) -> anyhow::Result<()> {
@@ -39,7 +38,7 @@ pub(crate) fn start_for_master(
         flags.security.http.access.allowed_hosts.iter().filter_map(|it| it.parse::<HostPort>().ok());
     let named = aliases.chain(flags.masters.iter().filter(|it| is_local(it)).cloned());
     let mut hosts: Vec<_> = named.map(|it| it.host().to_owned()).chain(flags.hostname.clone()).collect();
-    hosts.extend(listen.advertise_ip.or(listen.ip).map(|ip| ip.to_string()));
+    hosts.extend(ip.map(|ip| ip.to_string()));
     // On a full disk, the master starts with its previous certificate. The thread retries, and logs the error.
     let is_due = keys.sign_own(&keyring.get().authority, &hosts).is_err();
     super::sharing::start(keys.clone(), keyring.clone(), managed.directory.clone(), flags.masters.clone())?;

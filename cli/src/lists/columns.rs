@@ -148,10 +148,9 @@ pub(crate) static EVENTS: List<EventRow<'static>> = List {
     columns: &[
         column("AGE", |row| age(Some(row.at))),
         column("WHAT", |row| row.kind.to_string()),
-        column("NAME", |row| match (&row.app, &row.job) {
-            (Some(app), _) => format!("app:{app}"),
-            (_, Some(job)) => format!("job:{job}"),
-            _ => row.name.to_string(),
+        column("NAME", |row| match &row.app {
+            Some(app) => format!("app:{app}"),
+            None => row.name.to_string(),
         }),
         column("STATE", |row| row.state.to_string()),
         column("FRAMEWORK", |row| or_empty(&row.framework)),

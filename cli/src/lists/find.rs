@@ -1,13 +1,11 @@
 //! Resolves user-supplied names to rows.
 
-use anyhow::Context;
-use mesos_api::views::{FrameworkRow, Page};
-use mesos_detector::HostPort;
+use mesos_api::views::Page;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::columns::{Object, text};
-use super::{FRAMEWORKS, List, PAGE_SIZE, joined};
+use super::{List, PAGE_SIZE, joined};
 use crate::client::{Client, with_query};
 use crate::error::CommandError;
 
@@ -114,20 +112,4 @@ pub(crate) fn find_all<T: DeserializeOwned>(
     }
     let rows = rows.into_iter().map(|row| serde_json::from_value(Value::Object(row)));
     Ok(rows.collect::<Result<_, _>>()?)
-}
-
-/// Returns the API address of a connected `mesos service`. `kind` is `job` or `service`, for error messages.
-pub(crate) fn find_scheduler(client: &Client, framework: &str, kind: &str) -> anyhow::Result<HostPort> {
-    let framework: FrameworkRow<'_> = match find(&FRAMEWORKS, client, framework, "state:connected") {
-        Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
-            let why = format!(
-                "no {kind} scheduler runs on this cluster; start masters with --services, or `mesos service`"
-            );
-            return Err(CommandError::NotFound(why).into());
-        }
-        found => found?,
-    };
-    let url = framework.url.unwrap_or_default();
-    let address = url.split_once("://").map_or(&*url, |(_, address)| address).trim_end_matches('/');
-    address.parse().with_context(|| format!("`{url}` is not the address of a {kind} scheduler"))
 }

@@ -14,7 +14,7 @@ pub(crate) use columns::{
     AGENTS, EVENTS, FRAMEWORKS, List, MASTERS, OFFERS, Object, ROLES, TASKS, age, amount, column, fields,
     float, or_empty, percent, text,
 };
-pub(crate) use find::{find, find_all, find_scheduler};
+pub(crate) use find::{find, find_all};
 use follow::{wait_until, watch};
 use mesos_api::views::Page;
 use serde::Serialize;

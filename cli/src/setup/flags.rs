@@ -35,7 +35,7 @@ pub(crate) struct SetupFlags {
     /// Port of the agent.
     #[arg(long = "agent_port", value_name = "PORT", default_value_t = 5051, value_parser = clap::value_parser!(u16).range(1..))]
     agent_port: u16,
-    /// Port of the master's service and job APIs. Defaults to 5080. An existing master keeps its port.
+    /// Port of the master's services API. Defaults to 5080. An existing master keeps its port.
     #[arg(long = "services_port", value_name = "PORT")]
     services_port: Option<u16>,
     /// Another flag for the master, such as cluster=prod. Repeatable.

@@ -19,11 +19,10 @@ use daemon::Daemon;
 use flags::SetupFlags;
 use layout::Layout;
 use libprocess::access::{AccessPolicy, Senders};
-use mesos_auth::directory::nodes::{CertificateResponse, NodeCredential, NodeRole, is_host};
+use mesos_auth::directory::nodes::{NodeRole, is_host};
 use mesos_detector::HostPort;
 use nix::sys::stat::{Mode, umask};
 use settings::Settings;
-use token::JoinToken;
 
 use crate::error::CommandError;
 use crate::keys::enroll::MachineNames;
@@ -151,30 +150,13 @@ impl Setup {
         Ok(())
     }
 
-    /// Requests a certificate for a daemon on a master's machine, with a token that this master creates.
-    pub(crate) fn enroll_locally(
-        &self,
-        role: NodeRole,
-        masters: &[HostPort],
-    ) -> anyhow::Result<CertificateResponse> {
-        let http = self.layout.keys(NodeRole::Master).client()?;
-        let hosts = vec![self.names.address.to_string(), self.names.hostname.clone()];
-        let token = JoinToken::create(&http, masters, role, Duration::from_secs(300), hosts)?;
-        let credential = NodeCredential::JoinToken(role, token.secret.clone());
-        let response = self.layout.keys(role).request_certificate(masters, credential, &self.names)?;
-        token.revoke(&http)?;
-        Ok(response)
-    }
-
     /// Adds an agent to a master's machine, unless it has one.
-    pub(crate) fn add_local_agent(&self, masters: &[HostPort], authority: &str) -> anyhow::Result<()> {
+    pub(crate) fn add_local_agent(&self, masters: &[HostPort]) -> anyhow::Result<()> {
         let keys = self.layout.keys(NodeRole::Agent);
         if keys.has_joined() {
             return Daemon::new(&self.layout, NodeRole::Agent).start();
         }
-        keys.write("authority.crt", authority)?;
-        keys.ensure_private_key()?;
-        keys.store(&self.enroll_locally(NodeRole::Agent, masters)?)?;
+        self.layout.keys(NodeRole::Master).enroll_agent(&keys, &self.names, masters)?;
         self.start_agent(masters)
     }
 

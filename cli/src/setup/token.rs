@@ -35,7 +35,7 @@ impl JoinToken {
         Ok(JoinToken { masters, fingerprint: mesos_auth::authority::fingerprint(&authority)?, secret })
     }
 
-    pub(super) fn revoke(&self, http: &HttpClient) -> anyhow::Result<()> {
+    pub(crate) fn revoke(&self, http: &HttpClient) -> anyhow::Result<()> {
         let path = format!("/master/nodes/revoke?id={}", join_token_id(&self.secret));
         send_to_any(http, &self.masters, "POST", &path, "").map(drop)
     }

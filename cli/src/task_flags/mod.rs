@@ -1,4 +1,4 @@
-//! The flags that `mesos run`, `execute`, `submit` and `jobs add` have in common.
+//! The flags that `mesos run`, `execute` and `submit` have in common.
 
 mod size;
 mod volume;
@@ -113,7 +113,7 @@ impl TaskFlags {
         Ok(resources)
     }
 
-    /// Sets the command, resources and variables in an app or in a job's `run` object, which have the same fields.
+    /// Sets the command, resources and variables in an app.
     pub(crate) fn apply(&self, definition: &mut Map<String, Value>, has_image: bool) -> anyhow::Result<()> {
         if let Some(line) = self.shell_line(has_image) {
             definition.remove("args");

@@ -89,14 +89,6 @@ impl VolumeFlag {
         }
     }
 
-    /// Adds the volume to a job's `run` object.
-    pub(crate) fn add_to_job(&self, run: &mut Map<String, Value>) -> Result<(), CommandError> {
-        match self {
-            VolumeFlag::Persistent { name, .. } => Err(only_for_apps(name)),
-            _ => self.add_to_app(run),
-        }
-    }
-
     /// Adds the volume to an app's `container` object. It replaces a mount at the same target, but never a persistent
     /// volume.
     pub(crate) fn add_to_app(&self, container: &mut Map<String, Value>) -> Result<(), CommandError> {
@@ -158,6 +150,5 @@ mod tests {
         assert!(matches!("/data".parse::<VolumeFlag>(), Err(VolumeError::Syntax)));
         let named: VolumeFlag = "data:/data".parse().unwrap();
         assert!(matches!(named.to_messages(), Err(CommandError::Usage(_))));
-        assert!(matches!(named.add_to_job(&mut Map::new()), Err(CommandError::Usage(_))));
     }
 }

@@ -211,7 +211,7 @@ fn rewind_lines(text: &[u8], mut ends: usize) -> Result<usize, usize> {
 }
 
 impl Stream {
-    /// Returns the size of the rotation counter, after waiting for a rotation in progress. Daemons and older agents
+    /// Returns the size of the rotation counter, after waiting for a rotation in progress. Daemons and Apache's agents
     /// write no counter, so the size stays 0.
     #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the logger")]
     fn read_sequence(&self, sandbox: &Sandbox) -> anyhow::Result<u64> {

@@ -58,25 +58,25 @@ struct ClassicAgent {
     pid: String,
 }
 
-/// Returns whether `word` names the tasks of an app, pod or job: `app:web`, `pod:shop`, `job:mail`.
+/// Returns whether `word` names the tasks of an app, as `app:web` does.
 pub(crate) fn is_workload(word: &str) -> bool {
-    matches!(word.split_once(':'), Some(("app" | "pod" | "job", _)))
+    word.starts_with("app:")
 }
 
-/// Splits `TASK:PATH`, where the task may be `app:web` or `job:mail`. Returns `None` without a path.
+/// Splits `TASK:PATH`, where the task may be `app:web`. Returns `None` without a path.
 pub(crate) fn split_path<'a>(client: &Client, text: &'a str) -> anyhow::Result<Option<(&'a str, &'a str)>> {
     let Some((first, rest)) = text.split_once(':') else { return Ok(None) };
     if !is_workload(text) || rest.is_empty() {
         return Ok(Some((first, rest)));
     }
     let split = rest.split_once(':').map(|(name, path)| (&text[..first.len() + 1 + name.len()], path));
-    // A task may itself be called `app`, `pod` or `job`.
+    // A task may itself be called `app`.
     let is_task = tasks(client, first)?.iter().any(|task| task.is_named(first))
         && tasks(client, split.map_or(text, |(owner, _)| owner))?.is_empty();
     Ok(if is_task { Some((first, rest)) } else { split })
 }
 
-/// Returns the matching active tasks, or else the most recent terminated one. For an app or job whose tasks
+/// Returns the matching active tasks, or else the most recent terminated one. For an app whose tasks
 /// are all still starting, returns both, because a crash loop leaves its output in the terminated task.
 pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> {
     let page = |filter: &str| -> anyhow::Result<Vec<Task>> {
@@ -94,12 +94,12 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
         let mut tasks = page(&format!("{filter} not:state:{TERMINAL_STATES}"))?;
         if tasks.iter().all(Task::is_starting) {
             let terminated = page(&format!("{filter} state:{TERMINAL_STATES}"))?;
-            tasks.extend(last_terminated(&terminated).cloned());
+            tasks.extend(terminated.into_iter().next());
         }
         tasks.reverse();
         return Ok(tasks);
     }
-    // The ID of an app or pod wins over a task's name, which any framework can choose.
+    // The ID of an app wins over a task's name, which any framework can choose.
     if filter.starts_with('/') {
         let instances = tasks(client, &format!("app:{filter}"))?;
         if !instances.is_empty() {
@@ -129,17 +129,6 @@ pub(crate) fn tasks(client: &Client, filter: &str) -> anyhow::Result<Vec<Task>> 
     Ok(tasks)
 }
 
-/// Returns the newest task of `newest_first`, or the task of the same pod instance that failed. The other
-/// containers of a pod are killed after that failure, so they terminate last but do not show the cause.
-fn last_terminated(newest_first: &[Task]) -> Option<&Task> {
-    let newest = newest_first.first()?;
-    // The ID ends with the incarnation, which tells the launches of a resident instance apart.
-    let is_same_launch = |task: &Task| {
-        task.executor_id == newest.executor_id && task.id.rsplit('.').next() == newest.id.rsplit('.').next()
-    };
-    newest_first.iter().find(|task| task.state == "failed" && is_same_launch(task)).or(Some(newest))
-}
-
 /// Narrows the master's substring matches for the bare words of `filter`. An exact name or ID wins over partial matches.
 fn retain_best_matches(tasks: &mut Vec<Task>, filter: &str) {
     let unquoted = filter.split('"').step_by(2).flat_map(str::split_whitespace);
@@ -166,7 +155,7 @@ pub(crate) fn one(client: &Client, wanted: &str) -> anyhow::Result<Task> {
     only(tasks(client, wanted)?, wanted, "task")
 }
 
-/// Returns the only task in `found`. The instances of an app or job are interchangeable, so the first running
+/// Returns the only task in `found`. The instances of an app are interchangeable, so the first running
 /// instance stands for all of them.
 pub(crate) fn only(mut found: Vec<Task>, wanted: &str, what: &str) -> anyhow::Result<Task> {
     match &found[..] {

@@ -1,10 +1,9 @@
-//! How a scheduler reports problems of its apps and jobs to `mesos status`. Not part of Apache Mesos.
+//! How a scheduler reports problems of its apps to `mesos status`. Not part of Apache Mesos.
 //!
 //! A framework opts in with [`label`]. The leading master then sends its driver a [`ProblemRequest`] every second, and
 //! each [`ProblemReport`] replaces the previous report. Nothing is stored, so a lost message or a failover needs no repair.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use libprocess::Message;
 use serde::{Deserialize, Serialize};
@@ -18,7 +17,7 @@ pub const PROBLEMS_MAX: usize = 500;
 const TEXT_MAX: usize = 400;
 const LABEL_KEY: &str = "mesos.reports_problems";
 
-/// The framework label that asks for [`ProblemRequest`]s. `workloads` names what the scheduler runs, such as `jobs`.
+/// The framework label that asks for [`ProblemRequest`]s. `workloads` names what the scheduler runs, such as `services`.
 pub fn label(workloads: &str) -> Label {
     Label { key: LABEL_KEY.to_owned(), value: Some(workloads.to_owned()) }
 }
@@ -44,7 +43,7 @@ pub struct ProblemRequest {
 #[derive(Debug, Clone, Serialize, Deserialize, Message)]
 #[message(name = "mesos.ProblemReport")]
 pub struct ProblemReport {
-    /// At most one problem of each kind for each workload.
+    /// At most one problem of each kind for each app.
     pub problems: Vec<WorkloadProblem>,
 }
 
@@ -54,9 +53,10 @@ impl ProblemReport {
         problems.sort_by_key(|it| it.grace_secs);
         problems.truncate(PROBLEMS_MAX);
         for it in &mut problems {
-            let (Workload::App(name) | Workload::Pod(name) | Workload::Job(name)) = &mut it.workload;
-            for text in
-                [name, &mut it.summary, &mut it.detail].into_iter().chain(&mut it.task_id).chain(&mut it.user)
+            for text in [&mut it.app, &mut it.summary, &mut it.detail]
+                .into_iter()
+                .chain(&mut it.task_id)
+                .chain(&mut it.user)
             {
                 *text = text.chars().take(TEXT_MAX).map(|c| if c == '\n' { ' ' } else { c }).collect();
             }
@@ -65,28 +65,7 @@ impl ProblemReport {
     }
 }
 
-/// What a problem is about. Displayed as an argument of `mesos why`, such as `app:/shop/web`.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Workload {
-    /// An app, by its absolute ID.
-    App(String),
-    /// A pod, by its absolute ID.
-    Pod(String),
-    /// A job, by its name.
-    Job(String),
-}
-
-impl fmt::Display for Workload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Workload::App(id) => write!(f, "app:{id}"),
-            Workload::Pod(id) => write!(f, "pod:{id}"),
-            Workload::Job(id) => write!(f, "job:{id}"),
-        }
-    }
-}
-
-/// How a workload differs from what is wanted.
+/// How an app differs from what is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Condition {
     /// Instances exit or cannot be launched.
@@ -103,10 +82,6 @@ pub enum Condition {
     DeploymentStuck,
     /// Persistent volumes were lost.
     DataLost,
-    /// The latest run of a job failed.
-    JobFailed,
-    /// A scheduled run did not start.
-    JobOverdue,
     /// A stable address does not work on some agents.
     AddressFailing,
 }
@@ -122,18 +97,16 @@ impl Condition {
             Condition::Degraded => "degraded",
             Condition::DeploymentStuck => "deployment_stuck",
             Condition::DataLost => "data_lost",
-            Condition::JobFailed => "job_failed",
-            Condition::JobOverdue => "job_overdue",
             Condition::AddressFailing => "address_failing",
         }
     }
 }
 
-/// A problem of one app, pod or job.
+/// A problem of one app.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct WorkloadProblem {
-    /// The subject of `summary`.
-    pub workload: Workload,
+    /// The app's absolute ID. It is the subject of `summary`.
+    pub app: String,
     /// Selects the runbook.
     pub condition: Condition,
     /// Continues the workload's name to a sentence, such as `is crash-looping`.
@@ -157,9 +130,9 @@ pub struct WorkloadProblem {
 
 impl WorkloadProblem {
     /// Creates an ongoing problem without a grace period.
-    pub fn new(workload: Workload, condition: Condition, summary: &str, detail: String) -> WorkloadProblem {
+    pub fn new(app: String, condition: Condition, summary: &str, detail: String) -> WorkloadProblem {
         WorkloadProblem {
-            workload,
+            app,
             condition,
             summary: summary.to_owned(),
             detail,
@@ -179,13 +152,12 @@ mod tests {
 
     #[test]
     fn a_report_is_bounded_and_has_one_line_for_each_text() {
-        let job = Workload::Job("a\nb".to_owned());
-        let urgent = WorkloadProblem::new(job, Condition::JobFailed, "failed", "é".repeat(1000));
+        let urgent = WorkloadProblem::new("a\nb".to_owned(), Condition::Crashing, "failed", "é".repeat(1000));
         let mut problems = vec![WorkloadProblem { grace_secs: 9, ..urgent.clone() }; PROBLEMS_MAX];
         problems.push(urgent);
         let problems = ProblemReport::bounded(problems).problems;
         assert_eq!((problems.len(), problems[0].grace_secs), (PROBLEMS_MAX, 0));
-        assert_eq!(problems[0].workload.to_string(), "job:a b");
+        assert_eq!(problems[0].app, "a b");
         assert_eq!(problems[0].detail, "é".repeat(TEXT_MAX));
     }
 }

@@ -21,30 +21,16 @@ pub struct AccessFlags {
     /// visitor's browser.
     #[arg(long, default_value_t = false, action = ArgAction::Set)]
     pub jsonp: bool,
-    /// Replaced by --trusted_networks.
-    #[arg(long, alias = "allow_changes_from", hide = true, value_parser = replaced)]
-    #[serde(skip)]
-    allow_master_changes_from: Option<String>,
 }
 
-/// An invalid value of one of the [`AccessFlags`].
+/// An invalid value of `--allowed_hosts`.
 #[derive(Debug, thiserror::Error)]
-enum InvalidValue {
-    #[error(
-        "expected a host name with an optional port, such as mesos.example.org or proxy.example.org:8443"
-    )]
-    Site,
-    #[error("--trusted_networks has replaced this flag")]
-    Replaced,
-}
+#[error("expected a host name with an optional port, such as mesos.example.org or proxy.example.org:8443")]
+struct InvalidHost;
 
-fn site(text: &str) -> Result<String, InvalidValue> {
+fn site(text: &str) -> Result<String, InvalidHost> {
     let is_valid = |c: char| c.is_ascii_alphanumeric() || ".-_:[]".contains(c);
-    if text.is_empty() || !text.chars().all(is_valid) { Err(InvalidValue::Site) } else { Ok(text.to_owned()) }
-}
-
-fn replaced(_: &str) -> Result<String, InvalidValue> {
-    Err(InvalidValue::Replaced)
+    if text.is_empty() || !text.chars().all(is_valid) { Err(InvalidHost) } else { Ok(text.to_owned()) }
 }
 
 impl AccessFlags {

@@ -220,7 +220,7 @@ impl Accounts {
         now: Time,
         check: impl FnOnce() -> Option<T>,
     ) -> Result<Option<T>, Duration> {
-        // Secrets as long as the ones from `mesos keys` cannot be brute-forced. Exempting them keeps an
+        // Secrets of this length cannot be brute-forced. Exempting them keeps an
         // attacker from locking out other clients on the same host.
         let is_long =
             self.secret_of(principal).is_some_and(|secret| secret.as_bytes().len() >= STRONG_SECRET_LEN);

@@ -1,7 +1,7 @@
 //! The messages between masters and detectors.
 
 use libprocess::{Address, Message, Upid};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 
 use crate::Lineage;
 
@@ -25,14 +25,8 @@ pub struct LeaderIs {
     pub masters: Vec<String>,
     /// The window, in milliseconds, over which agents and drivers should spread their registrations.
     pub spread_ms: u64,
-    /// The lineage of `term`. `None` from a master that has no group yet, or that runs an older version.
-    #[serde(deserialize_with = "appended")]
+    /// The lineage of `term`. `None` from a master that has no group yet.
     pub lineage: Option<Lineage>,
-}
-
-/// Decodes a last field that older versions do not send. bincode reports the missing bytes as an error.
-fn appended<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Lineage>, D::Error> {
-    Ok(Option::deserialize(deserializer).unwrap_or(None))
 }
 
 /// A detector's reply to a [`LeaderIs`] of a superseded lineage. Anyone may watch a master, so the master only
@@ -98,10 +92,6 @@ mod tests {
         let written = "17636f6e74656e6465724031302e302e302e313a35303530fb2c0101146d61737465724031302e302e302e313a35303530016d0168\
                        0106683a3530353019";
         check(&leader_is, &format!("{written}00"));
-        let mut first_version = Vec::new();
-        leader_is.encode(&mut first_version).unwrap();
-        first_version.pop();
-        assert_eq!(LeaderIs::decode(&first_version).unwrap(), leader_is);
         let lineage = Some(Lineage { cluster: 9, generation: 2 });
         check(&LeaderIs { lineage, ..leader_is }, &format!("{written}010902"));
         check(&WatchLeader {}, "");

@@ -18,11 +18,11 @@ pub struct ServiceTable {
     pub subnet: Subnet,
     /// The addresses of the cluster's agents, including agents without instances.
     pub agents: BTreeSet<IpAddr>,
-    /// Apps and pods by their absolute IDs, such as `/shop/web`.
+    /// Apps by their absolute IDs, such as `/shop/web`.
     pub services: BTreeMap<String, Service>,
 }
 
-/// The addresses of an app or pod.
+/// The addresses of an app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Service {

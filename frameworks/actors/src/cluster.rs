@@ -67,8 +67,8 @@ impl<T: AsRef<str>> From<T> for ActorOptions {
 }
 
 impl Cluster {
-    /// [Connects](Self::connect) to the masters in `MESOS_MASTER`, with the [keys](ConnectOptions::with_keys) in the directory
-    /// `MESOS_KEYS` if that is set. Without `MESOS_MASTER`, runs all actors [in this process](Self::in_process).
+    /// [Connects](Self::connect) to the masters in `MESOS_MASTER`. Without that variable,
+    /// runs all actors [in this process](Self::in_process).
     ///
     /// # Errors
     ///
@@ -76,11 +76,7 @@ impl Cluster {
     pub fn from_env(types: ActorTypes) -> Result<Cluster, ConnectError> {
         let types = types.run_if_executor();
         let Some(masters) = std::env::var_os("MESOS_MASTER") else { return Cluster::in_process(types) };
-        let mut options = ConnectOptions::new(&masters.to_string_lossy())?;
-        if let Some(keys) = std::env::var_os("MESOS_KEYS") {
-            options = options.with_keys(keys)?;
-        }
-        Cluster::connect(types, options)
+        Cluster::connect(types, ConnectOptions::new(&masters.to_string_lossy())?)
     }
 
     /// Registers this program as a framework. Each actor then runs as a task, in a process of its own.

@@ -1,14 +1,21 @@
 //! Batch work: commands that run to completion.
 //!
+//! - [`queue`], [`plan`] and [`history`]: the batch queue of `mesos submit` and `sbatch`, which [`Host`] runs in a master.
 //! - [`execute`]: runs tasks until they terminate (`mesos execute`).
-//! - [`jobs`]: runs jobs on a schedule or after other jobs, with the APIs of Metronome and Chronos (`mesos jobs`).
 
 pub mod execute;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod history;
 mod http;
-pub mod jobs;
 pub mod plan;
 pub mod queue;
 mod scheduler;
+
+pub use self::scheduler::{QueueMetrics, Settings};
+
+/// The ID of the process that hosts the queue, its principal, and the path prefix of its API.
+pub const ID: &str = "jobs";
+
+/// The process that hosts the queue.
+pub type Host = mesos_services::host::Host<scheduler::JobScheduler>;

@@ -15,14 +15,6 @@ pub enum Outcome {
     Aborted(Option<String>),
 }
 
-impl Outcome {
-    /// Returns whether another scheduler has subscribed with the same framework ID. Apache's protocol has no code for
-    /// this error, only a fixed text.
-    pub fn is_failed_over(&self) -> bool {
-        matches!(self, Outcome::Aborted(Some(reason)) if reason == "Framework failed over")
-    }
-}
-
 /// Blocks threads until a driver terminates.
 pub(super) struct OutcomeReceiver {
     receiver: Mutex<Receiver<Outcome>>,

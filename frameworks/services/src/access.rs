@@ -1,4 +1,4 @@
-//! Who may see and run an app, pod or job. The rules are the master's rules for its tasks: teams match the role, and ACL
+//! Who may see and run an app or a job. The rules are the master's rules for its tasks: teams match the role, and ACL
 //! files match the user.
 
 use std::borrow::Cow;
@@ -12,7 +12,7 @@ use mesos_auth::directory::teams::Level;
 use mesos_auth::{Action, Permissions};
 
 use crate::core::needs_of;
-use crate::definition::{App, PathId, Service};
+use crate::definition::{App, PathId};
 
 static SCHEDULER_USER: LazyLock<String> = LazyLock::new(mesos_driver::user);
 
@@ -114,17 +114,16 @@ pub fn check_run(permissions: &Permissions, role: Option<&str>, user: Option<&st
     is_allowed.then_some(()).ok_or_else(|| Denied::User(user.into_owned()))
 }
 
-/// Like [`check_run`], for all [users](App::users) of an app. In a team, Docker needs a privilege instead of root.
-///
-/// # Errors
-///
-/// The errors of [`check_run`].
-pub fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied> {
-    let role = app.role.as_deref();
-    if role.is_some_and(|role| is_team(permissions, role)) {
-        return check_run(permissions, role, app.user.as_deref());
+/// Like [`check_run`], for an app. Docker also needs root, because its daemon can mount any host path. In a team, it needs a
+/// privilege instead.
+pub(crate) fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied> {
+    let role = app.role();
+    check_run(permissions, role, app.user.as_deref())?;
+    let is_docker = app.container.as_ref().is_some_and(|it| it.kind != "MESOS" && it.docker.is_some());
+    if is_docker && !role.is_some_and(|role| is_team(permissions, role)) {
+        check_run(permissions, role, Some("root"))?;
     }
-    app.users().into_iter().try_for_each(|user| check_run(permissions, role, user))
+    Ok(())
 }
 
 /// Runs the master's admission check on a definition, so that a client gets an error instead of failing tasks.
@@ -133,9 +132,9 @@ pub fn check_run_app(permissions: &Permissions, app: &App) -> Result<(), Denied>
 ///
 /// `Admission` if the team lacks a user or privilege, even if the client is a cluster admin. `Secret` if the
 /// definition refers to a secret that its team does not have.
-pub fn admit(permissions: &Permissions, service: &Service) -> Result<(), Denied> {
+pub fn admit(permissions: &Permissions, service: &App) -> Result<(), Denied> {
     let Some(directory) = permissions.directory() else { return Ok(()) };
-    for secret in service.secrets().values() {
+    for secret in service.secrets.values() {
         let name = SecretName::for_role(&secret.source, service.role().unwrap_or("*"))?;
         if !directory.secrets.contains_key(name.as_str()) {
             return Err(SecretError::NotFound(name).into());
@@ -146,15 +145,16 @@ pub fn admit(permissions: &Permissions, service: &Service) -> Result<(), Denied>
         // Outside teams, the image defines the user.
         check_run(permissions, Some(role), Some("root"))?;
     }
-    Ok(needs_of(service).iter().try_for_each(|needs| match directory.team_of_role(role) {
+    let needs = &needs_of(service);
+    Ok(match directory.team_of_role(role) {
         Some((name, team)) => admit_to_team(name, team, needs),
         // Outside teams the master trusts the scheduler, so only this check limits an account from an ACL file.
         None => admission::admit(permissions, role, needs),
-    })?)
+    }?)
 }
 
-pub(crate) fn may_view_service(permissions: &Permissions, service: &Service) -> bool {
-    service.users().into_iter().all(|user| may_view(permissions, service.role(), user))
+pub(crate) fn may_view_service(permissions: &Permissions, service: &App) -> bool {
+    may_view(permissions, service.role(), service.user.as_deref())
 }
 
 /// Returns whether the client may see a group's settings.
@@ -176,13 +176,9 @@ pub enum Audience {
 
 impl Audience {
     /// The clients that may see all of `services`. Without a service the owner is unknown, so this fails closed.
-    pub(crate) fn of<'a>(services: impl IntoIterator<Item = &'a Service>) -> Audience {
-        let mut tasks = BTreeSet::new();
-        for service in services {
-            for user in service.users() {
-                tasks.insert((service.role().map(str::to_owned), user.map(str::to_owned)));
-            }
-        }
+    pub(crate) fn of<'a>(services: impl IntoIterator<Item = &'a App>) -> Audience {
+        let tasks: BTreeSet<_> =
+            services.into_iter().map(|app| (app.role.clone(), app.user.clone())).collect();
         if tasks.is_empty() { Audience::Unrestricted } else { Audience::Tasks(tasks) }
     }
 
@@ -220,12 +216,8 @@ mod tests {
         (Permissions::named(Some(Arc::new(acls)), Some("alice")), shared)
     }
 
-    fn app(role: &str, user: Option<&str>) -> Service {
-        Service::App(Box::new(App {
-            role: Some(role.to_owned()),
-            user: user.map(str::to_owned),
-            ..App::default()
-        }))
+    fn app(role: &str, user: Option<&str>) -> App {
+        App { role: Some(role.to_owned()), user: user.map(str::to_owned), ..App::default() }
     }
 
     #[test]

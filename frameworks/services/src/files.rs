@@ -6,16 +6,16 @@ use serde_json::{Map, Value};
 
 use super::api::{ApiError, GroupReader};
 use super::core::Timestamp;
-use super::definition::{self, IgnoredField, Invalid, PathId, PathIdError, RequestBudget, Service};
+use super::definition::{self, App, IgnoredField, Invalid, NO_PODS, PathId, PathIdError, RequestBudget};
 
-/// Why a document does not define valid apps and pods.
+/// Why a document does not define valid apps.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum DocumentError {
     #[error("{id} is defined twice")]
     Duplicate { id: PathId },
-    #[error("pod {name}: {}", ApiError::from(.why.clone()).text())]
-    Pod { name: String, why: Invalid },
+    #[error("{name} is a pod, but {NO_PODS}")]
+    Pod { name: String },
     #[error("app {name}: {}", ApiError::from(.why.clone()).text())]
     App { name: String, why: Invalid },
     #[error("group {id}: {why}")]
@@ -29,7 +29,7 @@ pub enum DocumentError {
 /// What has been read from a document.
 #[derive(Default)]
 struct Contents {
-    services: BTreeMap<PathId, Option<Service>>,
+    services: BTreeMap<PathId, Option<App>>,
     ignored: Vec<IgnoredField>,
 }
 
@@ -40,9 +40,8 @@ pub fn ignored_fields(document: Value) -> Vec<IgnoredField> {
     contents.ignored
 }
 
-/// Returns the apps and pods in `document` by ID, with all defaults filled in. The document may be one
-/// definition, a list, a group, or a response from `/v2/apps`, `/v2/pods` or `/v2/groups`. A definition with
-/// `containers` is a pod.
+/// Returns the apps in `document` by ID, with all defaults filled in. The document may be one
+/// definition, a list, a group, or a response from `/v2/apps` or `/v2/groups`.
 ///
 /// # Errors
 ///
@@ -50,7 +49,7 @@ pub fn ignored_fields(document: Value) -> Vec<IgnoredField> {
 pub fn apps_in(document: Value) -> Result<BTreeMap<String, Value>, DocumentError> {
     let mut contents = Contents::default();
     read(document, &mut contents)?;
-    let written = |(id, app): (PathId, Option<Service>)| {
+    let written = |(id, app): (PathId, Option<App>)| {
         let mut app = serde_json::to_value(app?).ok()?;
         // These two fields are assigned by the scheduler that the document came from.
         let fields = app.as_object_mut()?;
@@ -99,7 +98,7 @@ pub fn seconds_of(time: &str) -> Option<f64> {
     Timestamp::parse(time).map(|moment| moment.0 as f64 / 1000.0)
 }
 
-fn add(id: PathId, service: Service, contents: &mut Contents) -> Result<(), DocumentError> {
+fn add(id: PathId, service: App, contents: &mut Contents) -> Result<(), DocumentError> {
     match contents.services.insert(id.clone(), Some(service)) {
         Some(_) => Err(DocumentError::Duplicate { id }),
         None => Ok(()),
@@ -118,15 +117,11 @@ fn read(document: Value, contents: &mut Contents) -> Result<(), DocumentError> {
             }
             let name = object.get("id").and_then(Value::as_str).unwrap_or("without an id").to_owned();
             let mut budget = RequestBudget::default();
-            let (id, service) = if object.contains_key("containers") {
-                let (id, pod) = definition::read_pod_within(object, &PathId::root(), &mut budget)
-                    .map_err(|why| DocumentError::Pod { name, why })?;
-                (id, Service::Pod(Box::new(pod)))
-            } else {
-                let (id, app) = definition::read_within(object, &PathId::root(), &mut budget)
-                    .map_err(|why| DocumentError::App { name, why })?;
-                (id, Service::App(Box::new(app)))
-            };
+            if object.contains_key("containers") {
+                return Err(DocumentError::Pod { name });
+            }
+            let (id, service) = definition::read_within(object, &PathId::root(), &mut budget)
+                .map_err(|why| DocumentError::App { name, why })?;
             contents.ignored.extend(budget.ignored);
             add(id, service, contents)
         }
@@ -175,6 +170,10 @@ mod tests {
         let inner = json!({"id": "shop", "apps": [{"id": "web"}]});
         assert!(ids(inner).unwrap_err().to_string().starts_with("group /shop: /apps/0/: AppDefinition must"));
         assert!(ids(json!(7)).is_err());
+        assert_eq!(
+            ids(json!({"id": "p", "containers": []})),
+            Err(DocumentError::Pod { name: "p".to_owned() })
+        );
     }
 
     #[test]

@@ -102,8 +102,8 @@ fn start_queued(marathon: &mut Marathon, calls: &mut Calls<'_>) {
 /// Returns an instance's scheduler-side checks, with their intervals in seconds.
 fn checks(managed: &ManagedService, instance: &Instance) -> Vec<(Key, u32, Probe, CheckKind)> {
     let service = managed.of(instance);
-    let (Some(app), Some(task)) = (service.as_app(), instance.tasks.first()) else { return Vec::new() };
-    let task_id = instance.task_id(task);
+    let app = &**service;
+    let task_id = instance.task_id();
     let scheme = |protocol: &str| if protocol == "HTTPS" { "https" } else { "http" };
     let health = app.health_checks.iter().enumerate().filter(|(_, check)| !check.is_on_agent());
     let health = health.filter_map(|(n, check)| {

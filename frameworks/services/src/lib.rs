@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `definition` | app and pod definitions, and their validation |
+//! | `definition` | app definitions, and their validation |
 //! | `core` | the sans-I/O state machine for launches, kills, rolling upgrades and rollbacks |
 //! | `scheduler` | the actor that connects the state machine to the cluster |
 //! | `host` | runs the scheduler, persists its state and routes requests to it |
@@ -10,7 +10,7 @@
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `table_sync` | sends the service table to the master |
 //! | `access` | who may see and run a workload; shared with jobs |
-//! | `recurrence` | cron expressions and repeating intervals; shared with jobs |
+//! | `recurrence` | cron expressions with a time zone |
 //! | `api` | Marathon's HTTP API |
 //! | `responses`, `rollout` | response bodies of that API, shared with the CLI |
 //! | `files` | definition files, for the CLI |
@@ -39,4 +39,4 @@ pub const ID: &str = "services";
 /// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
 pub type Host = crate::host::Host<scheduler::Marathon>;
 
-pub use self::core::once::{app_task, satisfies_constraints};
+pub use self::core::constraints::satisfies_constraints;

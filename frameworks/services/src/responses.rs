@@ -9,12 +9,12 @@ use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use crate::definition::{App, Pod};
+use crate::definition::App;
 
 /// An element of `GET /v2/addresses`. Not part of Marathon's API.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ServiceAddresses {
-    /// The ID of the app or pod.
+    /// The ID of the app.
     pub id: String,
     /// The ports that answer on every agent.
     pub ports: Vec<mesos_discovery::PublishedPort>,
@@ -31,9 +31,6 @@ pub struct ServiceAddresses {
 pub struct AppRow {
     /// App ID, such as `/shop/web`.
     pub id: String,
-    /// Whether the row is a pod. Its resources are then the sum over its containers.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_pod: bool,
     /// `unknown`, `canary`, `paused`, `blocked`, `crashing`, `waiting`, `deploying`, `suspended`, `disconnected`, `unreachable`, `starting`, `unhealthy` or `running`.
     pub state: String,
     /// The progress of one instance that waits for its image, such as `pulling nginx:1: 12.0 of 72.3 MB, 1 of 7 layers`.
@@ -56,7 +53,7 @@ pub struct AppRow {
     pub cpus: f64,
     /// Megabytes of memory per instance.
     pub mem: f64,
-    /// The app's image or command, or the names of the pod's containers.
+    /// The app's image or command.
     pub runs: String,
     /// In the state `blocked`, the ID of the failed service in an earlier step of the deployment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -214,27 +211,21 @@ pub struct Deployment {
     pub id: String,
     /// Sorted IDs of the apps in any step.
     pub affected_apps: Vec<String>,
-    /// Sorted IDs of the pods in any step.
-    pub affected_pods: Vec<String>,
     /// The actions of the step in progress.
     pub current_actions: Vec<DeploymentAction>,
-    /// Marathon's remaining fields: `version`, `steps`, `currentStep` and `totalSteps`.
+    /// Marathon's remaining fields: `version`, `affectedPods`, `steps`, `currentStep` and `totalSteps`.
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
 
-/// An action on one app or pod.
+/// An action on one app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct DeploymentAction {
-    /// `Start`, `Stop`, `Scale` or `Restart`, followed by `Application` or `Pod`.
+    /// `Start`, `Stop`, `Scale` or `Restart`, followed by `Application`.
     pub action: String,
-    /// App ID, unless the target is a pod.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub app: Option<String>,
-    /// Pod ID, unless the target is an app.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub pod: Option<String>,
+    /// App ID.
+    pub app: String,
     /// An array with the latest readiness check response of each instance.
     pub readiness_check_results: Value,
 }
@@ -242,17 +233,16 @@ pub struct DeploymentAction {
 /// The body of `GET /v2/queue`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Queue {
-    /// One item per app or pod that has instances to launch.
+    /// One item per app that has instances to launch.
     pub queue: Vec<QueueItem>,
 }
 
-/// An app or pod with instances that wait to be launched.
+/// An app with instances that wait to be launched.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct QueueItem {
-    /// The definition, unless it is a pod.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub app: Option<App>,
+    /// The definition.
+    pub app: App,
     /// Number of instances to launch.
     pub count: usize,
     /// Backoff after failures.
@@ -262,7 +252,7 @@ pub struct QueueItem {
     /// The latest declined offer of each agent. Present with `embed=lastUnusedOffers`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_unused_offers: Option<Vec<UnusedOffer>>,
-    /// Marathon's remaining fields: `pod`, `role` and `processedOffersSummary`.
+    /// Marathon's remaining fields: `role` and `processedOffersSummary`.
     #[serde(flatten)]
     pub other: Map<String, Value>,
 }
@@ -311,57 +301,6 @@ pub struct OfferResource {
     /// Marathon's remaining fields: `ranges` or `set`.
     #[serde(flatten)]
     pub other: Map<String, Value>,
-}
-
-/// The body of `GET /v2/pods/{id}::status`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct PodStatus {
-    /// Whether a restore awaits review. The instances are then from the backup, and none is known to run.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_held: bool,
-    /// The definition.
-    pub spec: Pod,
-    /// Never [`PodState::Staging`].
-    pub status: PodState,
-    /// The most recent failure, while the pod is degraded.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub message: Option<String>,
-    /// The launched instances.
-    pub instances: Vec<PodInstance>,
-    /// Marathon's remaining fields: `id`, `terminationHistory` and timestamps.
-    #[serde(flatten)]
-    pub other: Map<String, Value>,
-}
-
-impl PodStatus {
-    /// The number of instances that the definition asks for.
-    pub fn desired_instances(&self) -> usize {
-        self.spec.scaling.instances
-    }
-}
-
-/// One instance of a pod.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub struct PodInstance {
-    /// Derived from the states of its containers.
-    pub status: PodState,
-    /// Marathon's remaining fields: `id`, `containers`, `networks`, placement and timestamps.
-    #[serde(flatten)]
-    pub other: Map<String, Value>,
-}
-
-/// The state of a pod or of one of its instances.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum PodState {
-    /// A container has not started yet.
-    Staging,
-    /// Everything is running and healthy.
-    Stable,
-    /// Instances are missing, or a container is unhealthy.
-    Degraded,
-    /// It is being killed or deleted.
-    Terminal,
 }
 
 /// The parts of `GET /v2/info` that the CLI reads.

@@ -1,11 +1,11 @@
-//! The body of `GET /v2/rollouts/{id}`: how far an app or pod is from its definition. Not part of Marathon's API.
+//! The body of `GET /v2/rollouts/{id}`: how far an app is from its definition. Not part of Marathon's API.
 
 use std::fmt;
 
 use mesos_api::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The progress of the latest change to an app or pod.
+/// The progress of the latest change to an app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct RolloutStatus {

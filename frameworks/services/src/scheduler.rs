@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use libprocess::http::{BodyWriter, Request, Response};
+use libprocess::http::BodyWriter;
 use mesos_api::clock::StepDetector;
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
@@ -26,7 +26,7 @@ use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
 use crate::core::MasterLimits;
 use crate::host::{
-    DeferredEffect, Difference, Entry, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
+    DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
 
 /// The interval for time-driven work, such as backoff expiry and unreachable timeouts.
@@ -84,7 +84,6 @@ impl Listener {
 impl Hosted for Marathon {
     const ID: &'static str = super::ID;
     const FRAMEWORK: &'static str = "marathon";
-    const HAS_JSON_PING: bool = true;
     const CAPABILITIES: &'static [Type] = &[
         Type::MultiRole,
         Type::PartitionAware,
@@ -95,7 +94,7 @@ impl Hosted for Marathon {
         Type::SharedResources,
     ];
     const PATHS: &'static [(&'static str, &'static str)] = &[
-        ("/v2", "Marathon's API: apps, pods, groups, deployments."),
+        ("/v2", "Marathon's API: apps, groups, deployments."),
         ("/metrics", "Service metrics in Marathon's format."),
         ("/metrics/prometheus", "Service metrics in Prometheus's text format."),
         ("/logging", "Shows and sets the log level."),
@@ -212,20 +211,14 @@ impl Hosted for Marathon {
         }
     }
 
-    fn answer(
-        &mut self,
-        calls: &mut Calls<'_>,
-        path: &str,
-        request: Request,
-        permissions: Permissions,
-    ) -> Response {
+    fn receive(&mut self, calls: &mut Calls<'_>, exchange: Exchange) {
         // In a cluster from `mesos init`, the directory allows this scheduler everything that it needs.
-        if let Some(limits) =
-            self.services.settings.limits.as_mut().filter(|_| permissions.directory().is_none())
+        if let Some(limits) = &mut self.services.settings.limits
+            && exchange.permissions.directory().is_none()
         {
-            limits.permissions = Some(permissions.of_principal(Some(Self::ID)));
+            limits.permissions = Some(exchange.permissions.of_principal(Some(Self::ID)));
         }
-        super::api::answer(self, calls, path, request, permissions)
+        exchange.answer_now(self, calls, super::api::answer);
     }
 }
 

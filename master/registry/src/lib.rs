@@ -27,5 +27,5 @@ pub use registrar::{
 pub use state::{
     AGENT_DRAINING, AgentAdminState, ByAge, DIRECTORY, Drain, Entries, FrameworkOwner, InvalidRegistry,
     MachineKey, MachineRename, Machines, Marked, Operation, PendingRestore, Prune, QUOTA_V2, QuotaError,
-    Quotas, RESTORE, Refused, Registry, RegistryOperation, STORE, StoreChange, WeightError, Weights,
+    Quotas, Refused, Registry, RegistryOperation, STORE, StoreChange, WeightError, Weights,
 };

@@ -1,4 +1,4 @@
-//! Polls schedulers for the problems of their apps and jobs. See [`mesos_api::problems`].
+//! Polls schedulers for the problems of their apps. See [`mesos_api::problems`].
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -38,7 +38,7 @@ impl Report {
 
     /// Replaces the problems. Returns whether the views change.
     fn replace(&mut self, problems: Vec<WorkloadProblem>, now: Time) -> bool {
-        let key = |it: &WorkloadProblem| (it.workload.clone(), it.condition, it.progress);
+        let key = |it: &WorkloadProblem| (it.app.clone(), it.condition, it.progress);
         let known: BTreeMap<_, _> = self.problems.iter().map(|(it, since)| (key(it), *since)).collect();
         let with_start = |problem: WorkloadProblem| {
             let since = known.get(&key(&problem)).copied().unwrap_or(now);
@@ -106,7 +106,7 @@ impl Master {
 
 #[cfg(test)]
 mod tests {
-    use mesos_api::problems::{Condition, Workload};
+    use mesos_api::problems::Condition;
 
     use super::*;
 
@@ -114,7 +114,7 @@ mod tests {
     fn a_problem_keeps_its_start_until_there_is_progress() {
         let at = |secs| Time::default() + Duration::from_secs(secs);
         let waiting = |detail: &str, progress| {
-            let app = Workload::App("/web".to_owned());
+            let app = "/web".to_owned();
             vec![WorkloadProblem {
                 progress,
                 ..WorkloadProblem::new(app, Condition::Waiting, "waits", detail.to_owned())

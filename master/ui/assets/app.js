@@ -10,16 +10,16 @@ import { Overview } from './pages/overview.js'
 
 const pages = [
   [['', 'Overview', 'problems', 'o'], ['map', 'Map', '', 'm']],
-  [['apps', 'Apps', '', 'p'], ['queue', 'Batch jobs', '', 'q'], ['jobs', 'Scheduled jobs', '', ''], ['deployments', 'Deployments', '', 'd']],
+  [['apps', 'Apps', '', 'p'], ['queue', 'Batch jobs', '', 'q'], ['deployments', 'Deployments', '', 'd']],
   [['agents', 'Agents', 'agents', 'a'], ['tasks', 'Tasks', 'tasks', 't'], ['frameworks', 'Frameworks', 'frameworks', 'f'], ['roles', 'Roles', 'roles', 'r'], ['offers', 'Offers', 'offers', 's']],
   [['maintenance', 'Maintenance', 'machines', ''], ['masters', 'Masters', 'masters', ''], ['events', 'Events', '', 'e'], ['actors', 'Actors', '', ''], ['flags', 'Flags', '', '']],
 ]
 
 /** On a phone, these pages are links below the search field. The others are only in the menu. */
-const primary = ['', 'apps', 'queue', 'jobs']
+const primary = ['', 'apps', 'queue']
 
 /** The detail page of each list. */
-const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', jobs: 'job', queue: 'batch-job' }
+const details = { agents: 'agent', tasks: 'task', frameworks: 'framework', apps: 'app', queue: 'batch-job' }
 const files = new Set([...pages.flat().map(([to]) => to), 'log', 'login', 'sandbox'])
 /** The route's module in `pages/`, which is loaded lazily. */
 const fileOf = ([name = '', id]) => id && details[name] || (files.has(name) ? name : undefined)

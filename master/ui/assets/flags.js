@@ -4,7 +4,7 @@ import { useState } from './vendor/hooks.mjs'
 import { html } from './parts.js'
 import { plural } from './words.js'
 
-/** `flags` is the response of `/flags`. Older daemons do not report which flags were changed. */
+/** `flags` is the response of `/flags`. Apache's daemons do not report which flags were changed. */
 export function FlagTable({ flags: { flags, changed } }) {
   const [shows, show] = useState(false)
   const names = Object.keys(flags)

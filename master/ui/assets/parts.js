@@ -207,8 +207,8 @@ export const NoAgents = () => html`<${Empty} title="No agents are registered.">I
 /** Quotes a word for a shell. */
 export const quoted = text => /^[\w:/.,=@%+-]*$/.test(text) ? text : `'${text.replaceAll("'", `'\\''`)}'`
 
-/** The filter for the tasks and events of an app or job, including its terminated tasks. */
-export const ownerFilter = (kind, id) => `${kind}:${/\s/.test(id) ? `"${id}"` : id}`
+/** The filter for the tasks and events of an app, including its terminated tasks. */
+export const ownerFilter = id => `app:${/\s/.test(id) ? `"${id}"` : id}`
 
 export function OwnerLinks({ filter }) {
   const link = (page, text) => html`<a class="within" href=${address(page, { filter })}>${text}</a>`

@@ -1,4 +1,4 @@
-// Lists of problems: all of them on the overview, and those of one app or job on its page.
+// Lists of problems: all of them on the overview, and those of one app on its page.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
 import { useView } from './live.js'
@@ -11,7 +11,7 @@ const TAIL_BYTES = 4096
 
 export const rowsOf = view => [...view?.rows.entries() ?? []].sort(([a], [b]) => a - b).map(([, row]) => row)
 
-/** The conditions of apps and jobs that match `filter`, including those that are too recent to be problems. */
+/** The conditions of apps that match `filter`, including those that are too recent to be problems. */
 export const useConditions = filter => rowsOf(useView({ view: 'conditions', filter, rows: 500 }))
 
 async function stderrOf({ task_id, framework_id }) {

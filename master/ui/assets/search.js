@@ -1,7 +1,6 @@
 // The part of the global search that asks the schedulers. It is loaded on first use.
 
 import { openApp } from './pages/apps.js'
-import { openJob } from './pages/jobs.js'
 import { EVER, linkTo, nameOfState, ownerOf, stateOf } from './queue/jobs.js'
 import { request } from './services.js'
 
@@ -19,16 +18,14 @@ async function batchJobs(text, matches) {
   const query = async (filter, limit) => (await request('/queue/query', 'POST', { filter, limit, ended_since: EVER, is_summary: true, is_newest_first: true })).jobs
   const [exact, recent] = await Promise.all([query(/^\d{1,9}$/.test(text) ? { jobs: [{ id: Number(text) }] } : { names: [text] }, ROWS), query({}, RECENT_JOBS)])
   const byId = new Map([...exact, ...recent.filter(({ job }) => matches(job.spec.name))].map(view => [view.job.id, view]))
-  return [...byId.values()].filter(({ job }) => job.spec.origin !== 'scheduled')
+  return [...byId.values()]
     .map(view => [linkTo(view.job), view.job.spec.name, `job ${view.job.id} · ${nameOfState(stateOf(view))} · ${ownerOf(view.job)}`])
 }
-
-const scheduledJobs = async (_, matches) => (await request('/jobs')).filter(job => matches(job.id)).map(job => [openJob(job), job.id, job.description])
 
 /** Returns `groups` as `[title, [[href, name, note]]]`, and the first `error`. A scheduler that is not enabled has no matches. */
 export async function findWorkloads(text) {
   const matches = name => name.toLowerCase().includes(text.toLowerCase())
-  const sources = Object.entries({ apps, 'scheduled jobs': scheduledJobs, 'batch jobs': batchJobs })
+  const sources = Object.entries({ apps, 'batch jobs': batchJobs })
   const results = await Promise.allSettled(sources.map(([, find]) => find(text, matches)))
   return { groups: sources.map(([title], n) => [title, results[n].value ?? []]), error: results.find(({ reason }) => reason && reason.status !== 404)?.reason.message }
 }

@@ -1,10 +1,10 @@
-// Client for the APIs of the service and job schedulers.
+// Client for the APIs of the service scheduler and the batch queue.
 
 import { useEffect, useState } from './vendor/hooks.mjs'
 import { messageOf, noResponse, usePermissions } from './actions/change.js'
 import { poll, useConnection, useDocument } from './live.js'
 
-const prefixOf = path => path.startsWith('/queue/') ? '/jobs' : path.startsWith('/jobs') ? '/jobs/v1' : '/services/v2'
+const prefixOf = path => path.startsWith('/queue/') ? '/jobs' : '/services/v2'
 
 /** Sends a request to the scheduler that serves `path`. Throws the scheduler's error message. */
 export async function request(path, method = 'GET', body) {
@@ -41,17 +41,8 @@ export function useTeam() {
   return teams?.find?.(team => team.is_default)?.name
 }
 
-export const isPod = service => 'containers' in service
-
-/** The path of an app or a pod, or of its `subresource`. */
-export const pathOf = (service, subresource) =>
-  `/${isPod(service) ? 'pods' : 'apps'}${service.id.split('/').map(encodeURIComponent).join('/')}${subresource ? `${isPod(service) ? '::' : '/'}${subresource}` : ''}`
-
-export const scaleOf = service => isPod(service) ? service.scaling?.instances : service.instances
-export const scaled = (service, instances) => isPod(service) ? { ...service, scaling: { ...service.scaling, instances } } : { ...service, instances }
-
-/** The IDs of the apps and pods that a deployment changes. */
-export const affectedBy = ({ affectedApps, affectedPods }) => [...affectedApps, ...affectedPods]
+/** The path of an app, or of its `subresource`. */
+export const pathOf = ({ id }, subresource) => `/apps${id.split('/').map(encodeURIComponent).join('/')}${subresource ? `/${subresource}` : ''}`
 
 /** Converts a timestamp such as 2015-09-25T15:13:48.343Z to Unix time. */
 export const at = time => time ? Date.parse(time) / 1000 : undefined
@@ -61,9 +52,9 @@ const statusFields = ['tasks', 'tasksStaged', 'tasksRunning', 'tasksHealthy', 't
 /** An app's definition, without the status fields that the scheduler adds. */
 export const definition = app => Object.fromEntries(Object.entries(app).filter(([name]) => !statusFields.includes(name)))
 
-/** The persistent volumes of an app or a pod, as `files (10 MB)`. */
-export const volumesOf = service => ((isPod(service) ? service.volumes : service.container?.volumes) ?? [])
-  .filter(it => it.persistent).map(it => `${it.containerPath ?? it.name} (${it.persistent.size} MB)`)
+/** The persistent volumes of an app, as `files (10 MB)`. */
+export const volumesOf = service => (service.container?.volumes ?? [])
+  .filter(it => it.persistent).map(it => `${it.containerPath} (${it.persistent.size} MB)`)
 
 /** The fields that differ, as `[path, old, new]`. */
 export function differences(old, now, path = '') {

@@ -1,8 +1,9 @@
-"""Tests deployments with marathon-python while the service scheduler is killed and restarted.
+"""Tests deployments with marathon-python while the master with the service scheduler is killed and restarted.
 
-Usage: services.py PATH-OF-MESOS MASTER FOLDER
+Usage: services.py PATH-OF-MESOS FOLDER
 """
 
+import atexit
 import collections.abc
 import http.client
 import json
@@ -28,19 +29,24 @@ from marathon.models.group import MarathonGroup
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mixed"))
 from ports import free_port
 
-MESOS, MASTER, FOLDER = sys.argv[1:]
+MESOS, FOLDER = sys.argv[1:]
 SOON = 30
 
 
-PORT, DNS_PORT = free_port(), free_port()
+PORT, DNS_PORT, MASTER_PORT = free_port(), free_port(), free_port()
+MASTER = f"127.0.0.1:{MASTER_PORT}"
+
+
+def daemon(name, *flags):
+    log = open(f"{FOLDER}/{name}.log", "ab")
+    process = subprocess.Popen([MESOS, name, "--ip=127.0.0.1", f"--work_dir={FOLDER}/{name}", *flags], stdout=log, stderr=log)
+    atexit.register(process.kill)
+    return process
 
 
 def start():
-    log = open(f"{FOLDER}/service.log", "ab")
-    process = subprocess.Popen(
-        [MESOS, "service", f"--master={MASTER}", f"--port={PORT}", f"--dns_port={DNS_PORT}", "--ip=127.0.0.1", f"--work_dir={FOLDER}/services"],
-        stdout=log, stderr=log)
-    until("the scheduler answers", lambda: urllib.request.urlopen(f"http://127.0.0.1:{PORT}/ping").read() == b"pong")
+    process = daemon("master", f"--port={MASTER_PORT}", "--services", f"--services_port={PORT}", f"--dns_port={DNS_PORT}")
+    until("the scheduler answers", lambda: urllib.request.urlopen(f"http://127.0.0.1:{PORT}/v2/deployments").status == 200)
     return process
 
 
@@ -90,8 +96,8 @@ def refusals():
         ("PUT", "/v2/groups", {"apps": "none"}, 400, "/apps"),
         ("PUT", "/v2/groups/none", {"version": "2015-09-25T15:13:48.343Z"}, 404, None),
         ("PATCH", "/v2/groups/none", {"enforceRole": True}, 404, None),
-        ("POST", "/v2/pods", {"id": "/bad", "containers": []}, 422, "/containers"),
-        ("PUT", "/v2/pods/none", {"id": "/none"}, 404, None),
+        ("POST", "/v2/pods", {"id": "/bad", "containers": []}, 422, None),
+        ("PUT", "/v2/pods/none", {"id": "/none"}, 422, None),
         ("POST", "/v2/tasks/delete", {"ids": ["none"]}, 400, None),
         ("POST", "/v2/apps/none/restart", None, 404, None),
         ("DELETE", "/v2/apps/none", None, 404, None),
@@ -106,34 +112,6 @@ def refusals():
     assert call("DELETE", "/v2/apps/good")[0] == 200
     until("it is gone", lambda: call("GET", "/v2/apps/good")[0] == 404)
     print("ok: what is wrong is refused, and changes nothing")
-
-
-def pods():
-    """Tests that the containers of a pod can reach each other."""
-    small = {"cpus": 0.1, "mem": 32}
-    def pod(text):
-        server = {"name": "server", "resources": small, "endpoints": [{"name": "web"}],
-                  "exec": {"command": {"shell": f"echo {text} > version; exec python3 -m http.server $ENDPOINT_WEB"}},
-                  "healthCheck": {"http": {"endpoint": "web", "path": "/version"}, "intervalSeconds": 1, "delaySeconds": 0}}
-        reader = {"name": "reader", "resources": small, "exec": {"command": {"shell": "sleep 1000"}}}
-        return {"id": "/pod", "containers": [server, reader], "scaling": {"instances": 2}}
-    assert call("HEAD", "/v2/pods")[0] == 200
-    status, created = call("POST", "/v2/pods", pod("one"))
-    assert status == 201 and created["containers"][0]["name"] == "server", created
-    def serves(text):
-        status = call("GET", "/v2/pods/pod::status")[1]
-        endpoints = [(it["agentHostname"], it["containers"][0]["endpoints"][0]["allocatedHostPort"]) for it in status["instances"]]
-        read = lambda at: urllib.request.urlopen(f"http://{at[0]}:{at[1]}/version").read().decode().strip()
-        return status["status"] == "STABLE" and not call("GET", "/v2/deployments")[1] and [read(it) for it in endpoints] == [text] * 2
-    until("the pod serves", lambda: serves("one"))
-    assert call("PUT", "/v2/pods/pod", pod("two"))[0] == 200
-    until("it is replaced", lambda: serves("two"))
-    instance = call("GET", "/v2/pods/pod::status")[1]["instances"][0]["id"]
-    assert call("DELETE", f"/v2/pods/pod::instances/{instance}")[1]["id"] == instance
-    until("it is repaired", lambda: serves("two") and instance not in json.dumps(call("GET", "/v2/pods/pod::status")[1]["instances"]))
-    assert call("DELETE", "/v2/pods/pod")[0] == 202
-    until("it is gone", lambda: call("GET", "/v2/pods/pod")[0] == 404)
-    print("ok: a pod is created, replaced, repaired and deleted")
 
 
 def volumes():
@@ -180,6 +158,8 @@ def resolved(name):
 
 def main():
     service = start()
+    agent = daemon("agent", f"--master={MASTER}", f"--port={free_port()}", "--hostname=127.0.0.1",
+                   "--resources=cpus:4;mem:4096;disk:1024;ports:[31200-31300]")
     client = MarathonClient(f"http://127.0.0.1:{PORT}")
     assert client.ping() == b'"pong"' and client.get_info().name == "marathon"
 
@@ -252,8 +232,9 @@ def main():
     except NotFoundError:
         print("ok: groups are replaced and deleted")
     refusals()
-    pods()
     volumes()
+    agent.send_signal(signal.SIGUSR1)
+    agent.wait(SOON)
     service.send_signal(signal.SIGTERM)
     assert service.wait(SOON) == 0
 

@@ -1,8 +1,7 @@
 //! The queue in a plain master, and the identity of its clients.
 
 use mesos_testkit::{
-    Cluster, ManagedCluster, SOON, binary, capture, eventually, eventually_some, get, get_json, post,
-    shared_dir,
+    Cluster, ManagedCluster, SOON, binary, capture, eventually, eventually_some, get_json, post, shared_dir,
 };
 use serde_json::{Value, json};
 
@@ -11,7 +10,6 @@ use super::Site;
 #[test]
 fn a_plain_master_registers_the_queue_on_first_use_and_ignores_a_claimed_user() {
     let cluster = Cluster::start();
-    assert_eq!(get(cluster.port, "/jobs/info").unwrap().0, 404);
     assert_eq!(get_json(cluster.port, "/frameworks")["frameworks"], json!([]));
 
     let program = json!({"command": {"argv": ["true"]}, "directory": "/"});

@@ -3,10 +3,8 @@
 use std::process::Stdio;
 
 use mesos_testkit::{
-    Daemon, SOON, address_list, eventually, free_port, get, mesos, post, wait_for_no_problems,
-    wait_for_problem,
+    Daemon, SOON, address_list, eventually, free_port, mesos, wait_for_no_problems, wait_for_problem,
 };
-use serde_json::json;
 
 #[test]
 #[ignore = "needs libfaketime: cargo xtask privileged"]
@@ -41,19 +39,22 @@ fn a_schedule_continues_after_the_date_is_corrected() {
     let _agent = Daemon::start(daemon("agent", free_port()).arg(format!("--master={masters}")));
     wait_for_problem(&masters, "is 365 days behind");
 
-    eventually(SOON, "jobs are served", || {
-        get(port, "/jobs/v1/jobs").is_some_and(|(status, _)| status == 200)
-    });
-    let job = json!({ "name": "tick", "command": format!("echo >> {}", path("runs")), "schedule": "R//PT2S", "disk": 0 });
-    let headers = [("Content-Type", "application/json")];
-    let response = post(port, "/jobs/v1/scheduler/iso8601", &headers, job.to_string().as_bytes());
-    assert_eq!(response, Some((204, String::new())));
+    let mut create = mesos();
+    create.args(["run", "tick", "--cron=* * * * *", &format!("--master={masters}"), "--"]);
+    assert!(create.arg(format!("echo >> {}", path("runs"))).output().expect("it runs").status.success());
     let n_runs = || std::fs::read(path("runs")).map_or(0, |lines| lines.len());
-    eventually(SOON, "the job runs", || n_runs() > 0);
-
+    // Skips a minute at a time, so that the test does not wait for the schedule.
+    let await_runs = |mut offset_secs: u64| {
+        let before = n_runs();
+        eventually(SOON, "the schedule starts runs", || {
+            offset_secs += 60;
+            set_clock(&format!("+{offset_secs}"));
+            n_runs() > before + 2
+        });
+    };
+    await_runs(365 * 86_400);
+    await_runs(0);
     set_clock("+0");
-    let before = n_runs();
-    eventually(SOON, "the job keeps running", || n_runs() > before + 2);
     wait_for_no_problems(&masters);
     eventually(SOON, "the leader's age follows the corrected clock", || {
         let status = mesos().args(["status", &format!("--master={masters}")]).output().expect("it runs");

@@ -36,12 +36,12 @@ fn an_app_names_its_tasks() {
 #[test]
 fn a_failure_that_nobody_watched_is_in_the_history() {
     let cluster = Local::start(&["--resources=cpus:4;mem:2048"]);
-    wait_for_output(&cluster, &["jobs", "add", "mail", "--command=echo bounced; exit 3"], "mail");
+    wait_for_output(&cluster, &["run", "mail", "--cron=@yearly", "--", "echo bounced; exit 3"], "mail");
     wait_for_output(&cluster, &["jobs", "run", "mail"], "mail");
-    wait_for_output(&cluster, &["tasks", "job:mail"], "failed");
-    wait_for_output(&cluster, &["files", "job:mail:stdout"], "bounced");
-    let events = wait_for_output(&cluster, &["events", "--since=1h", "job:mail"], "status 3");
-    for expected in ["job:mail", "staging", "has no earlier events"] {
+    wait_for_output(&cluster, &["tasks", "app:mail"], "failed");
+    wait_for_output(&cluster, &["files", "app:mail:stdout"], "bounced");
+    let events = wait_for_output(&cluster, &["events", "--since=1h", "app:mail"], "status 3");
+    for expected in ["app:/mail", "staging", "has no earlier events"] {
         assert!(events.contains(expected), "{events}");
     }
 }

@@ -64,8 +64,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     assert_eq!(fs::metadata(dir.join("backup")).expect("a file").permissions().mode() & 0o777, 0o600);
     deploy(app("/web", &v2));
     deploy(db.clone());
-    run(port, &dir, &["jobs", "add", "report", &format!("--command={job}")], 0);
-    run(port, &dir, &["jobs", "run", "report"], 0);
+    run(port, &dir, &["submit", "--detach", "--chdir=/tmp", "--", &job], 0);
     eventually_is(SOON, "the newer tasks run", [0, 1, 1, 0, 1], running);
 
     restore(port, &dir);
@@ -81,8 +80,7 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
         assert!(output.contains("unknown") && !output.contains(" running"), "{output}");
     }
     let diff = run(port, &dir, &["masters", "diff"], 8);
-    for line in
-        ["kill     task db.", "kill     task report_", "replace  task web.", "keep     volume db#data"]
+    for line in ["kill     task db.", "kill     task batch.", "replace  task web.", "keep     volume db#data"]
     {
         assert!(diff.contains(line), "{line}: {diff}");
     }
@@ -98,50 +96,26 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
 }
 
 #[test]
-fn the_outcomes_and_logs_of_jobs_survive_a_restore_and_a_restart() {
+fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
     let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
     let dir = temporary.path().to_owned();
-    let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
-    let mut cluster = Cluster { port, master: start(&dir), agent: agent(port, &dir), dir: temporary };
+    let start = || master(port, &dir, &["--services", &format!("--services_port={}", free_port())]);
+    let mut cluster = Cluster { port, master: start(), agent: agent(port, &dir), dir: temporary };
     cluster.wait_for_agents(1);
-    let run_job = |name: &str, command: &str| {
-        run(port, &dir, &["jobs", "add", name, &format!("--command=cd {}; {command}", dir.display())], 0);
-        run(port, &dir, &["jobs", "run", name], 0);
-    };
-    let job = |name: &str| get_json(port, &format!("/jobs/v1/jobs/{name}?embed=activeRuns&embed=history"));
-    let wait_for_run =
-        |name| eventually(SOON, "it runs", || job(name)["activeRuns"][0]["status"] == "ACTIVE");
-    let wait_for_success =
-        || eventually(SOON, "it succeeded", || job("db.dump")["history"]["successCount"] == 1);
-
-    run_job("db.dump", "until [ -e go ]; do sleep 0.1; done");
-    wait_for_run("db.dump");
-    run(port, &dir, &["masters", "backup", "backup"], 0);
-    fs::write(dir.join("go"), "").expect("written");
-    wait_for_success();
-    restore(port, &dir);
-    crash(&mut cluster.master);
-    cluster.master = start(&dir.join("new"));
-    cluster.wait_for_agents(1);
-    wait_for_problem(&cluster.address(), "A restore awaits your review");
-    let accepted = run(port, &dir, &["masters", "accept", "--yes"], 0);
-    assert!(accepted.contains("keep     job db.dump"), "{accepted}");
-    wait_for_success();
-    wait_for_no_problems(&cluster.address());
-
-    // This time, the framework stays active on the agent.
-    run_job("long", &unique_sleep());
-    wait_for_run("long");
-    run_job("mail", "echo bounced >&2; exit 3");
+    // This keeps the framework active on the agent.
+    run(port, &dir, &["run", "web", "--cpus=0.1", "--", &unique_sleep()], 0);
+    run(port, &dir, &["run", "mail", "--cpus=0.1", "--cron=@yearly", "--", "echo bounced >&2; exit 3"], 0);
+    run(port, &dir, &["jobs", "run", "mail"], 0);
     wait_for_problem(&cluster.address(), "stderr: bounced");
     eventually(SOON, "the update is acknowledged", || {
-        get_json(port, "/state")["frameworks"][0]["completed_tasks"].to_string().contains("mail_")
+        get_json(port, "/state")["frameworks"][0]["completed_tasks"].to_string().contains("mail.instance")
     });
     crash(&mut cluster.master);
-    cluster.master = start(&dir.join("new"));
+    cluster.master = start();
     wait_for_problem(&cluster.address(), "stderr: bounced");
-    assert!(run(port, &dir, &["logs", "job:mail"], 0).contains("bounced"));
-    run_job("mail", "true");
+    assert!(run(port, &dir, &["logs", "app:mail"], 0).contains("bounced"));
+    run(port, &dir, &["apps", "update", "mail", "--", "true"], 0);
+    run(port, &dir, &["jobs", "run", "mail"], 0);
     wait_for_no_problems(&cluster.address());
 }
 

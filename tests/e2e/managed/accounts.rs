@@ -165,18 +165,17 @@ fn an_account_that_leaves_the_credentials_file_is_locked_out() {
         command.current_dir(&dir);
         command
     };
-    assert_eq!(capture(in_dir().args(["keys", "init", "keys"])).code, Some(0));
+    let keys = mesos_testkit::OwnCertificates::new(&dir.path().join("keys"), "127.0.0.1");
     let alice = json!({ "principal": "alice", "secret": "s" });
     fs::write(dir.path().join("keys/accounts.json"), json!({ "credentials": [alice] }).to_string()).unwrap();
     fs::write(dir.path().join("alice"), alice.to_string()).unwrap();
     fs::copy(dir.path().join("keys/authority.crt"), dir.path().join("authority.crt")).unwrap();
-    let _master = Daemon::start(in_dir().args([
+    let _master = Daemon::start(keys.secure(in_dir().args([
         "master",
         "--ip=127.0.0.1",
         &format!("--port={port}"),
-        "--keys=keys",
         "--registry=in_memory",
-    ]));
+    ])));
     eventually(SOON, "a client without a certificate is served", || {
         capture(in_dir().args([
             "agents",

@@ -31,8 +31,6 @@ fn refusals_lead_to_commands() {
     }
     let (status, body) = cluster.request(cluster.master_port, "GET", "/state", None, "");
     assert!(status == 401 && body.contains("`mesos login`"), "{status} {body}");
-    let service = viewer.run(&["service", "--port=0"]);
-    assert!(service.stderr.contains("`mesos deploy`"), "{service:?}");
     eventually(SOON, "the agent names `mesos join`", || {
         fs::read_to_string(path("keyless.log")).unwrap().contains("`mesos join TOKEN`")
     });

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesos_testkit::managed::{ManagedCluster, Person};
 use mesos_testkit::{SOON, capture, eventually_is};
-use serde_json::json;
 
 /// The prefix of all values. Its length is a multiple of 3, so its Base64 is a prefix of theirs.
 const MARKER: &str = "correcthorse";
@@ -30,7 +29,7 @@ fn set(person: &Person, suffix: &str, flags: &[&str]) {
 }
 
 #[test]
-fn apps_pods_and_jobs_get_the_current_value_and_no_file_or_endpoint_has_it() {
+fn apps_and_scheduled_runs_get_the_current_value_and_no_file_or_endpoint_has_it() {
     let (cluster, alice) = cluster_with_member();
     let admin = cluster.admin();
     set(&alice, "old", &[]);
@@ -38,26 +37,17 @@ fn apps_pods_and_jobs_get_the_current_value_and_no_file_or_endpoint_has_it() {
     let (print, binding) = ("echo \"got ${DB#*-}.\"", "--secret_env=DB=eng/db");
     let serve = format!("{print}; exec sleep 600");
     alice.ok(&["run", "/eng/web", "--cpus=0.1", binding, "--", &serve]);
-    let pod = json!({
-        "id": "/eng/pod", "secrets": {"db": {"source": "/eng/db"}}, "environment": {"DB": {"secret": "db"}},
-        "containers": [{"name": "main", "resources": {"cpus": 0.1, "mem": 64}, "exec": {"command": {"shell": serve}}}],
-    });
-    let file = cluster.dir.path().join("pod.json");
-    fs::write(&file, pod.to_string()).unwrap();
-    alice.ok(&["deploy", file.to_str().unwrap(), "--yes"]);
     let files_with =
         |text: &str| capture(Command::new("grep").args(["-rlF", text]).arg(cluster.dir.path())).stdout;
     let outputs_with = |text: &str| files_with(text).lines().filter(|path| path.ends_with("/stdout")).count();
-    eventually_is(SOON, "the app and the pod have the value", 2, || outputs_with("got old."));
-    for task in ["eng_web", "eng_pod"] {
-        let printed = || alice.run(&["exec", task, "--", "sh", "-c", print]).into_trimmed();
-        eventually_is(SOON, "a session has its task's variables", (0, "got old.".to_owned()), printed);
-    }
+    eventually_is(SOON, "the app has the value", 1, || outputs_with("got old."));
+    let printed = || alice.run(&["exec", "eng_web", "--", "sh", "-c", print]).into_trimmed();
+    eventually_is(SOON, "a session has its task's variables", (0, "got old.".to_owned()), printed);
 
-    alice.ok(&["jobs", "add", "eng.report", binding, "--command", print]);
+    alice.ok(&["run", "report", "--cron=@yearly", binding, "--", print]);
     set(&alice, "new", &["--roll"]);
-    alice.ok(&["jobs", "run", "eng.report"]);
-    eventually_is(SOON, "the app, the pod and the job have the new value", 3, || outputs_with("got new."));
+    alice.ok(&["jobs", "run", "report"]);
+    eventually_is(SOON, "the app and the run have the new value", 2, || outputs_with("got new."));
 
     admin.ok(&["masters", "backup", cluster.dir.path().join("backup").to_str().unwrap()]);
     let get = |path: &str| {
@@ -96,12 +86,8 @@ fn only_members_change_or_use_the_secrets_of_a_team() {
         assert_eq!(response.0, status, "{method} {path}: {response:?}");
     }
     let assert_refused = |person: &Person, team: &str, why: &str| {
-        let (app, job, binding) = (format!("/{team}/web"), format!("{team}.job"), "--secret_env=DB=eng/db");
-        for args in [
-            &["execute", binding, "--command=true"][..],
-            &["run", &app, binding, "--", "true"],
-            &["jobs", "add", &job, binding, "--command=true"],
-        ] {
+        let (app, binding) = (format!("/{team}/web"), "--secret_env=DB=eng/db");
+        for args in [&["execute", binding, "--command=true"][..], &["run", &app, binding, "--", "true"]] {
             let (code, text) = person.run(args).into_trimmed();
             assert!(code != 0 && text.contains(why), "{args:?}: {code} {text}");
         }

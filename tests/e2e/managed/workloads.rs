@@ -1,4 +1,4 @@
-//! The apps, pods, jobs and commands of teams.
+//! The apps and commands of teams.
 
 use std::io::{BufRead, Lines};
 use std::net::SocketAddr;
@@ -9,17 +9,13 @@ use mesos_testkit::{ManagedCluster, Person, SOON, eventually};
 use serde_json::{Value, json};
 
 const APPS: &str = "/services/v2/apps";
-const PODS: &str = "/services/v2/pods";
 const GROUPS: &str = "/services/v2/groups";
-const JOBS: &str = "/jobs/v1/jobs";
 
 fn start() -> ManagedCluster {
     let cluster = ManagedCluster::start();
-    for path in [APPS, JOBS] {
-        eventually(SOON, "the scheduler serves", || {
-            send(&cluster, &cluster.admin(), "GET", path, &Value::Null).0 == 200
-        });
-    }
+    eventually(SOON, "the scheduler serves", || {
+        send(&cluster, &cluster.admin(), "GET", APPS, &Value::Null).0 == 200
+    });
     cluster
 }
 
@@ -51,18 +47,9 @@ fn with(mut definition: Value, name: &str, value: Value) -> Value {
     definition
 }
 
-/// An app that fits no agent, so that it stays in the queue and in a deployment. The same goes for `pod` and `job`.
+/// An app that fits no agent, so that it stays in the queue and in a deployment.
 fn app(id: &str) -> Value {
     json!({"id": id, "cmd": "true", "cpus": 100, "mem": 32})
-}
-
-fn pod(id: &str) -> Value {
-    let container = json!({"name": "main", "exec": {"command": {"shell": "true"}}, "resources": {"cpus": 100, "mem": 32}});
-    json!({"id": id, "containers": [container]})
-}
-
-fn job(id: &str) -> Value {
-    json!({"id": id, "run": {"cmd": "true", "cpus": 100, "mem": 32, "disk": 0}})
 }
 
 #[test]
@@ -71,7 +58,6 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
     let admin = cluster.admin();
     // Workloads that are older than the team are not the team's.
     create(&cluster, &admin, APPS, &app("/eng/hidden"));
-    create(&cluster, &admin, JOBS, &job("eng.hidden"));
     cluster.add_team("eng");
     cluster.add_team("hidden");
     let viewer = cluster.add_person("vera", "eng", "viewer");
@@ -81,7 +67,6 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
     assert_eq!(send(&cluster, &admin, "PUT", APPS, &json!([app("/hidden/both"), app("/eng/both")])).0, 200);
     for team in ["hidden", "eng"] {
         create(&cluster, &admin, GROUPS, &json!({"id": format!("/{team}/empty")}));
-        create(&cluster, &admin, PODS, &pod(&format!("/{team}/shown-pod")));
         create(
             &cluster,
             &admin,
@@ -92,14 +77,7 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
                 json!({"network": {"extraHosts": {"db": "192.0.2.1"}}}),
             ),
         );
-        create(&cluster, &admin, JOBS, &job(&format!("{team}.shown")));
-        create(&cluster, &admin, &format!("{JOBS}/{team}.shown/runs"), &Value::Null);
     }
-    assert_eq!(
-        send(&cluster, &admin, "DELETE", &format!("{PODS}/hidden/shown-pod?force=true"), &Value::Null).0,
-        202
-    );
-    create(&cluster, &admin, PODS, &pod("/hidden/pod"));
     create(&cluster, &admin, APPS, &app("/eng/last"));
     for stream in streams {
         let mut lines = stream.map(|line| line.expect("the stream is open"));
@@ -108,27 +86,8 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
         assert!(!line.contains("hidden"), "{line}");
     }
 
-    let services = [
-        "apps",
-        "pods",
-        "pods/::status",
-        "groups",
-        "deployments",
-        "queue",
-        "endpoints",
-        "addresses",
-        "views/apps",
-    ];
-    let jobs = [
-        "v1/jobs",
-        "v1/queue",
-        "v0/scheduled-jobs",
-        "scheduler/jobs",
-        "scheduler/jobs/search",
-        "scheduler/graph/csv",
-    ];
-    let services = services.iter().map(|path| format!("/services/v2/{path}"));
-    for path in services.chain(jobs.iter().map(|path| format!("/jobs/{path}"))) {
+    let services = ["apps", "groups", "deployments", "queue", "endpoints", "addresses", "views/apps"];
+    for path in services.map(|path| format!("/services/v2/{path}")) {
         let [of_admin, of_viewer] =
             [&admin, &viewer].map(|who| send(&cluster, who, "GET", &path, &Value::Null).1);
         assert!(of_admin.contains("hidden"), "{path}: {of_admin}");
@@ -137,10 +96,7 @@ fn lists_and_streams_show_only_the_workloads_of_the_team() {
     for path in [
         "/services/v2/apps/hidden/shown/versions",
         "/services/v2/apps/eng/hidden",
-        "/services/v2/pods/hidden/pod::status",
         "/services/v2/groups/hidden/empty",
-        "/jobs/v1/jobs/hidden.shown/runs",
-        "/jobs/scheduler/job/stat/eng.hidden",
     ] {
         assert_eq!(
             [&admin, &viewer].map(|who| send(&cluster, who, "GET", path, &Value::Null).0),
@@ -158,16 +114,11 @@ fn a_member_cannot_reach_beyond_the_team() {
     let (admin, alice) = (cluster.admin(), cluster.add_person("alice", "eng", "member"));
     create(&cluster, &admin, APPS, &app("/ops/hidden"));
     create(&cluster, &admin, APPS, &app("/db-eng"));
-    create(&cluster, &admin, JOBS, &job("ops.report"));
 
     let web = |name, value| with(app("/eng/web"), name, value);
     let publishes = |port: u16| json!({"network": {"ports": [{"published": port}]}});
     let host_path = json!([{"hostPath": "/data", "containerPath": "data", "mode": "RO"}]);
     let mounting_app = web("container", json!({"type": "MESOS", "volumes": host_path}));
-    let mut mounting_pod = with(pod("/eng/pod"), "volumes", json!([{"name": "data", "host": "/data"}]));
-    mounting_pod["containers"][0]["volumeMounts"] = json!([{"name": "data", "mountPath": "data"}]);
-    let mut mounting_job = job("eng.nightly");
-    mounting_job["run"]["volumes"] = host_path;
     for (method, path, body, expected) in [
         ("POST", APPS, app("/web"), 403),
         ("POST", APPS, app("/eng/../ops/web"), 403),
@@ -180,30 +131,22 @@ fn a_member_cannot_reach_beyond_the_team() {
         ("POST", APPS, web("extensions", publishes(25)), 422),
         ("POST", APPS, web("extensions", publishes(cluster.master_port)), 422),
         ("POST", APPS, mounting_app.clone(), 403),
-        ("POST", PODS, mounting_pod.clone(), 403),
         ("DELETE", GROUPS, Value::Null, 403),
         ("PUT", GROUPS, json!({"scaleBy": 0}), 403),
         ("PUT", GROUPS, json!({"groups": []}), 403),
         ("POST", GROUPS, json!({"id": "/ops"}), 403),
-        ("POST", JOBS, job("nightly"), 403),
-        ("POST", JOBS, job("ops.report"), 403),
-        ("POST", JOBS, with(job("eng.nightly"), "dependencies", json!([{"id": "ops.report"}])), 403),
-        ("POST", JOBS, mounting_job.clone(), 403),
     ] {
         let (status, text) = send(&cluster, &alice, method, path, &body);
         assert_eq!((status, text.contains("hidden")), (expected, false), "{method} {path} {body}: {text}");
     }
 
     admin.ok(&["teams", "allow", "eng", "host-path=/data", "--yes"]);
-    for (path, body) in [(APPS, mounting_app), (PODS, mounting_pod), (JOBS, mounting_job)] {
-        create(&cluster, &alice, path, &body);
-    }
+    create(&cluster, &alice, APPS, &mounting_app);
     admin.ok(&["teams", "disallow", "eng", "host-path=/data", "--yes"]);
     let scale = |n: u32| {
         send(&cluster, &alice, "PUT", &format!("{APPS}/eng/web?force=true"), &json!({"instances": n})).0
     };
     assert_eq!([scale(2), scale(0)], [403, 200]);
-    assert_eq!(admin.run(&["service", "--port=0"]).code, Some(2));
 }
 
 #[test]
@@ -224,34 +167,24 @@ fn the_commands_of_a_member_run_in_the_team_without_flags() {
     assert_eq!(alice.ok(&["execute", "--command=id -u"]), uid);
     let command = format!("test $(id -u) = {uid} && echo as-the-team; exec sleep 600");
     alice.ok(&["run", "web", "--cpus=0.1", "--", &command]);
-    alice.ok(&["jobs", "add", "eng.nightly", "--command", &command]);
-    create(&cluster, &alice, &format!("{JOBS}/eng.nightly/runs"), &Value::Null);
-    for task in ["web.eng", "/eng/web", "eng.nightly"] {
+    alice.ok(&["run", "nightly", "--cron=@yearly", "--", &command]);
+    alice.ok(&["jobs", "run", "nightly"]);
+    for task in ["web.eng", "/eng/web", "/eng/nightly"] {
         eventually(SOON, task, || alice.run(&["logs", task]).stdout.contains("as-the-team"));
     }
 
-    for (id, owner) in [
-        ("ops_db.instance-1f3c9ab2-77de-4d61-9e0f-000000000000._app.1", "app:/ops/db"),
-        ("ops.report_20160715130259A34HX.1", "job:ops.report"),
-    ] {
-        let resources = [("cpus", 0.1), ("mem", 128.0)]
-            .map(|(name, value)| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}}));
-        let forged = json!({"name": "ops.report", "task_id": {"value": id}, "resources": resources, "command": {"value": "true"}});
-        alice.ok(&["execute", &format!("--task={forged}")]);
-        for view in ["tasks", "events"] {
-            let finds = |filter: &str| {
-                send(
-                    &cluster,
-                    &cluster.admin(),
-                    "GET",
-                    &format!("/views/{view}?filter={filter}"),
-                    &Value::Null,
-                )
+    let (id, owner) = ("ops_db.instance-1f3c9ab2-77de-4d61-9e0f-000000000000._app.1", "app:/ops/db");
+    let resources = [("cpus", 0.1), ("mem", 128.0)]
+        .map(|(name, value)| json!({"name": name, "type": "SCALAR", "scalar": {"value": value}}));
+    let forged = json!({"name": "ops.report", "task_id": {"value": id}, "resources": resources, "command": {"value": "true"}});
+    alice.ok(&["execute", &format!("--task={forged}")]);
+    for view in ["tasks", "events"] {
+        let finds = |filter: &str| {
+            send(&cluster, &cluster.admin(), "GET", &format!("/views/{view}?filter={filter}"), &Value::Null)
                 .1
                 .contains(id)
-            };
-            eventually(SOON, id, || finds("ops.report"));
-            assert!(!finds(owner), "{view} of {owner}");
-        }
+        };
+        eventually(SOON, id, || finds("ops.report"));
+        assert!(!finds(owner), "{view} of {owner}");
     }
 }

@@ -1,4 +1,4 @@
-//! Authorization of service changes, in a master and in `mesos service`.
+//! Authorization of service changes.
 
 use super::*;
 
@@ -31,11 +31,8 @@ fn wait_for(port: u16) {
 fn check_groups(port: u16) {
     wait_for(port);
     let app = |id: &str| json!({"id": id, "cmd": "true"});
-    let container =
-        json!({"name": "a", "exec": {"command": {"shell": "true"}}, "resources": {"cpus": 1, "mem": 32}});
     for (who, method, path, body, expected) in [
         ("unknown", "GET", "/v2/apps", json!({}), 401),
-        ("unknown", "POST", "/v1/jobs", json!({}), 401),
         ("alice", "POST", "/v2/apps", app("/shop/eu/web"), 201),
         ("alice", "POST", "/v2/apps", app("/shopping/web"), 403),
         ("alice", "POST", "/v2/apps", app("/shop/../web"), 403),
@@ -49,8 +46,6 @@ fn check_groups(port: u16) {
         ("alice", "PATCH", "/v2/groups/bank", json!({"enforceRole": true}), 403),
         ("alice", "POST", "/v2/groups", json!({"id": "/empty"}), 403),
         ("alice", "DELETE", "/v2/groups/bank", json!({}), 403),
-        ("admin", "POST", "/v2/pods", json!({"id": "/pod", "containers": [container]}), 201),
-        ("alice", "DELETE", "/v2/pods/pod::instances", json!([]), 403),
         ("alice", "DELETE", "/v2/apps/shop/eu/web?force=true", json!({}), 200),
         ("alice", "DELETE", "/v2/leader", json!({}), 403),
         ("admin", "DELETE", "/v2/leader", json!({}), 200),
@@ -122,52 +117,9 @@ fn an_app_is_not_removed_if_its_volumes_would_stay() {
 fn a_scheduler_that_the_acls_lock_out_says_so() {
     let acls = json!({"register_frameworks": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
     let (_master, port) = lone_master(&[&format!("--acls={acls}")]);
-    let job = json!({"id": "j", "run": {"cmd": "true", "cpus": 1, "mem": 32, "disk": 0}}).to_string();
+    let app = json!({"id": "web", "cmd": "true"}).to_string();
     eventually(SOON, "the API names the cause", || {
-        // The scheduler registers once it has something to run.
-        request(port, "POST", "/v1/jobs", &[JSON], job.as_bytes());
-        request(port, "POST", "/v1/jobs/j/runs", &[JSON], b"")
-            .is_some_and(|(_, body)| body.contains("`jobs` in ACLs) keeps failing: Not authorized"))
+        request(port, "POST", "/v2/apps", &[JSON], app.as_bytes())
+            .is_some_and(|(_, body)| body.contains("allow the principal `services` in register_frameworks"))
     });
-}
-
-#[test]
-fn standalone_schedulers_have_their_own_credentials() {
-    let (dir, master) = (tempfile::tempdir().expect("a directory"), free_port());
-    let _master = mesos_testkit::master(master, dir.path());
-    let flags = accounts(dir.path());
-    let start = || {
-        let (mut service, port) = (mesos(), free_port());
-        service.args(["service", &format!("--port={port}"), &format!("--master=127.0.0.1:{master}")]);
-        let service = Daemon::start(service.args(&flags).arg("--logging_level=ERROR").stdout(Stdio::null()));
-        wait_for(port);
-        (service, port)
-    };
-    let _works = start();
-    // The standby proxies requests with their credentials.
-    let (_standby, port) = start();
-    check_groups(port);
-}
-
-#[test]
-fn keys_protect_a_scheduler() {
-    let dir = tempfile::tempdir().expect("a directory");
-    assert!(mesos().args(["keys", "init"]).arg(dir.path()).output().expect("it runs").status.success());
-    let (keys, master, port) = (format!("--keys={}", dir.path().display()), free_port(), free_port());
-    let _master = Daemon::start(master_command(master, dir.path()).arg(&keys));
-    let flags = [keys, format!("--port={port}"), format!("--master=127.0.0.1:{master}")];
-    let _service =
-        Daemon::start(mesos().args(["service", "--logging_level=ERROR"]).args(flags).stdout(Stdio::null()));
-    let curl = |path: &str, flags: &str| {
-        let mut curl = std::process::Command::new("curl");
-        curl.current_dir(dir.path()).args(["-s", "-m10", "--cacert", "authority.crt", "-w%{http_code}"]);
-        let done = curl.args(flags.split(' ')).arg(format!("https://127.0.0.1:{port}{path}")).output();
-        String::from_utf8_lossy(&done.expect("curl runs").stdout).into_owned()
-    };
-    let (person, agent) = ("--cert client.crt --key client.key", "--cert daemon.crt --key daemon.key");
-    eventually(SOON, "it is registered", || curl("/v2/info", person).contains(r#""frameworkId":""#));
-    for (who, status) in [(&*format!("{person} -uadmin:wrong"), "401"), (agent, "403"), (person, "201")] {
-        let answer = curl("/v2/groups", &format!(r#"{who} -d {{"id":"shop"}}"#));
-        assert!(answer.ends_with(status), "{who}: {answer}");
-    }
 }

@@ -12,29 +12,16 @@ fn marathons_clients_neither_see_nor_remove_extensions() {
     let (_master, port) = lone_master(&[]);
     eventually(SOON, "the scheduler answers", || get_json(port, "/v2/apps")["apps"].is_array());
     let app = json!({"id": "/shop/web", "cmd": "x"});
-    let pod = json!({"id": "/shop/pod", "containers": [{"name": "a", "exec": {"command": {"shell": "x"}}}]});
-    for (path, mut definition) in [("/v2/apps", app.clone()), ("/v2/pods", pod.clone())] {
-        definition["extensions"] = json!({"update": {"deadlineSeconds": 777}});
-        assert_eq!(send_extended(port, "POST", path, &definition).0, 201);
-    }
+    let mut extended = app.clone();
+    extended["extensions"] = json!({"update": {"deadlineSeconds": 777}});
+    assert_eq!(send_extended(port, "POST", "/v2/apps", &extended).0, 201);
     let replace = "/v2/apps/shop/web?force=true&partialUpdate=false";
     assert_eq!(send(port, "PUT", replace, &app).0, 200);
-    assert_eq!(send(port, "PUT", "/v2/pods/shop/pod?force=true", &pod).0, 200);
-    assert_eq!(
-        send(port, "PUT", "/v2/groups/shop?force=true", &json!({"apps": [app], "pods": [pod]})).0,
-        200
-    );
+    assert_eq!(send(port, "PUT", "/v2/groups/shop?force=true", &json!({"apps": [app]})).0, 200);
     let has_extensions = |(_, body): (u16, String)| body.contains("deadlineSeconds");
-    for path in [
-        "/v2/apps",
-        "/v2/apps/shop/web",
-        "/v2/groups",
-        "/v2/apps/shop/*",
-        "/v2/groups/apps",
-        "/v2/pods",
-        "/v2/pods/::status",
-        "/v2/queue",
-    ] {
+    for path in
+        ["/v2/apps", "/v2/apps/shop/web", "/v2/groups", "/v2/apps/shop/*", "/v2/groups/apps", "/v2/queue"]
+    {
         assert!(has_extensions(send_extended(port, "GET", path, &Value::Null)), "{path}");
         assert!(!has_extensions(send(port, "GET", path, &Value::Null)), "{path}");
     }

@@ -130,16 +130,8 @@ fn local_cluster_waits_for_the_children_of_shells_until_a_second_interrupt() {
         port,
         &json!({"id": "app", "cmd": command("app"), "cpus": 0.1, "taskKillGracePeriodSeconds": 600}),
     );
-    let pod = json!({"id": "pod", "containers": [{
-        "name": "db",
-        "resources": {"cpus": 0.1, "mem": 64},
-        "exec": {"command": {"shell": command("pod")}},
-        "lifecycle": {"killGracePeriodSeconds": 300},
-    }]});
-    let headers = [("Content-Type", "application/json")];
-    let created = mesos_testkit::post(port, "/services/v2/pods", &headers, pod.to_string().as_bytes());
-    assert!(matches!(created, Some((201, _))), "{created:?}");
-    eventually(SOON, "both tasks run", || ["app", "pod"].iter().all(|name| dir.path().join(name).exists()));
+    create(port, &json!({"id": "db", "cmd": command("db"), "cpus": 0.1, "taskKillGracePeriodSeconds": 300}));
+    eventually(SOON, "both tasks run", || ["app", "db"].iter().all(|name| dir.path().join(name).exists()));
 
     local.signal("-INT");
     eventually(SOON, "the children outlive their shells", || mesos_testkit::sleepers(&sleep).len() == 2);

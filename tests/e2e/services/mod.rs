@@ -119,7 +119,6 @@ fn new_leader_resumes_a_deployment() {
     let proxy = masters.services_ports[(first + 1) % 3];
     eventually(SOON, "a standby passes requests on", || {
         get_json(proxy, "/v2/leader")["leader"] == format!("127.0.0.1:{}", masters.services_ports[first])
-            && get_json(proxy, "/v1/jobs") == json!([])
     });
     assert_eq!(get(proxy, "/v2/events").expect("an answer").0, 302);
     let foreign = request(proxy, "POST", "/v2/apps", &[("Origin", "http://example.org")], b"{}");
@@ -188,54 +187,6 @@ fn frameworks_keep_entries_with_the_masters() {
     assert_eq!(status, 200, "{answer}");
     let seen = waiting.join().expect("an answer");
     assert_eq!(seen["entries"], json!({"a/y": {"version": version(&answer), "value": "4"}}));
-}
-
-#[test]
-fn standby_scheduler_takes_over() {
-    let mut cluster = Cluster::start();
-    let start = |port: u16| {
-        let mut service = mesos();
-        service.args(["service", "--ip=127.0.0.1", "--logging_level=WARNING"]);
-        service.args([format!("--port={port}"), format!("--master={}", cluster.address())]);
-        Daemon::start(service.stdout(Stdio::null()))
-    };
-    let (one, other) = (free_port(), free_port());
-    let mut first = start(one);
-    let app = json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.1, "mem": 32, "instances": 2});
-    eventually(SOON, "the first one works", || {
-        request(one, "POST", "/v2/apps", &[JSON], app.to_string().as_bytes())
-            .is_some_and(|(status, _)| status == 201)
-    });
-    let running = |port: u16| get_json(port, "/v2/apps/web")["app"]["tasksRunning"] == 2;
-    eventually(SOON, "the app runs", || running(one));
-    let mut second = start(other);
-    eventually(SOON, "the second one sends listeners to the first", || {
-        get(other, "/v2/events").is_some_and(|(status, _)| status == 302)
-    });
-    assert_eq!(send(other, "PUT", "/v2/apps/web", &json!({"instances": 2})).0, 200);
-    assert!(running(other));
-    assert_eq!(get_json(other, "/v2/leader")["leader"], format!("127.0.0.1:{one}"));
-    assert_eq!(request(other, "POST", "/v2/apps/none/restart", &[], b"").expect("an answer").0, 404);
-
-    first.signal("-KILL");
-    first.wait(SOON);
-    eventually(SOON, "the second one takes over", || running(other));
-    // The first scheduler restarts, and the second exits.
-    let mut first = start(one);
-    eventually(SOON, "the first one stands by", || get(one, "/v2/events").is_some_and(|(it, _)| it == 302));
-    second.signal("-TERM");
-    assert!(second.wait(SOON).success());
-    eventually(SOON, "the first one works again", || running(one));
-    let state = get_json(cluster.port, "/state");
-    let frameworks = state["frameworks"].as_array().cloned().unwrap_or_default();
-    let marathon = frameworks.iter().find(|it| it["name"] == "marathon");
-    assert_eq!(marathon.and_then(|it| Some(it["tasks"].as_array()?.len())), Some(2));
-    assert_eq!(send(one, "DELETE", "/v2/apps/web", &json!({})).0, 200);
-    eventually(SOON, "the app has ended", || get_json(one, "/v2/apps")["apps"] == json!([]));
-    first.signal("-TERM");
-    first.wait(SOON);
-    cluster.agent.signal("-USR1");
-    cluster.agent.wait(SOON);
 }
 
 #[test]

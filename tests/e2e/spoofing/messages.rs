@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use libprocess::{Message, Upid};
-use mesos_api::problems::{Condition, ProblemReport, ProblemRequest, Workload, WorkloadProblem};
+use mesos_api::problems::{Condition, ProblemReport, ProblemRequest, WorkloadProblem};
 use mesos_api::schema::{Field, Kind, Label, Schema};
 use mesos_api::v1::agent::{Call, call};
 use mesos_api::v1::{CommandInfo, ContainerId};
@@ -142,8 +142,7 @@ impl KnownIds {
                     .expect("encoded");
             }
             "mesos.ProblemReport" => {
-                let problem =
-                    WorkloadProblem::new(Workload::App("/x".into()), Condition::Crashing, "x", String::new());
+                let problem = WorkloadProblem::new("/x".into(), Condition::Crashing, "x", String::new());
                 ProblemReport { problems: vec![problem] }.encode(&mut out).expect("encoded");
             }
             // A container nested in the task's container.

@@ -30,9 +30,9 @@ before(async () => {
   await services('/apps', { ...sleeps, id: '/shop/web', instances: 3, labels: { team: 'shop' } })
   await services('/apps', { ...sleeps, id: '/shop/db', cmd: `echo ready $((6 * 7)); ${sleeps.cmd}` })
   await services('/apps', { ...sleeps, id: '/greedy', cpus: 1000 })
-  await cluster.mesos('jobs', 'add', 'backup', '--cron=30 6 29 2 *', '--time_zone=Europe/Berlin', '--command=echo saved $((6 * 7)) files')
-  await cluster.mesos('jobs', 'add', 'report', '--after=backup', '--command=echo page $((6 * 7)) is missing >&2; exit 1')
-  await cluster.mesos('jobs', 'run', 'backup')
+  await cluster.mesos('run', 'backup', '--cpus=0.1', '--cron=30 6 29 2 *', '--time_zone=Europe/Berlin', '--', 'echo saved $((6 * 7)) files')
+  await cluster.mesos('run', 'report', '--cpus=0.1', '--cron=@yearly', '--', 'echo page $((6 * 7)) is missing >&2; exit 1')
+  await cluster.mesos('jobs', 'run', 'backup', 'report')
   await running('/shop/web', 3)
   await running('/shop/db', 1)
 })
@@ -49,12 +49,12 @@ const heading = (page, name) => page.getByRole('heading', { level: 1, name, exac
 const pages = {
   apps: ['#/apps', 'Apps', '/shop/web'], app: [at('/shop/web'), '/shop/web', '3 of 3'], versions: [at('/shop/web', '/versions'), '/shop/web', 'current'],
   definition: [at('/shop/web', '/definition'), '/shop/web', '"instances": 3'], 'why-app': [at('/greedy', '/why'), '/greedy', 'Insufficient CPUs'], deployments: ['#/deployments', 'Deployments', '/greedy'],
-  jobs: ['#/jobs', 'Scheduled jobs', /^failed$/], job: ['#/jobs/backup', 'backup', /^succeeded$/],
-  'failed-job': ['#/jobs/report', 'report', 'page 42 is missing'], 'app-problems': ['#/', '2 problems', 'needs 1000 CPUs; the largest agent has'],
+  scheduled: [at('/backup'), '/backup', '1 succeeded'],
+  'failed-run': [at('/report'), '/report', 'page 42 is missing'], 'app-problems': ['#/', '2 problems', 'needs 1000 CPUs; the largest agent has'],
 }
 
 for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], ['dark', 390]]) {
-  test(`the pages of apps and jobs are accessible in the ${scheme} theme with ${width} px`, async () => {
+  test(`the pages of apps are accessible in the ${scheme} theme with ${width} px`, async () => {
     const page = await open(browser, cluster, '', { scheme, width })
     const findings = []
     for (const [name, [hash, title, shown]] of Object.entries(pages)) {
@@ -74,13 +74,13 @@ for (const [scheme, width] of [['light', 1400], ['dark', 1400], ['light', 390], 
 }
 
 for (const width of [1400, 390]) {
-  test(`the problem and the log of an app or job are two clicks from the overview, with ${width} px`, async () => {
+  test(`the problem and the log of an app are two clicks from the overview, with ${width} px`, async () => {
     const page = await open(browser, cluster, '', { width })
     for (const [list, link, shown] of [
       ['Apps', '/greedy', page.locator('.problems').getByText('needs 1000 CPUs')],
       ['Apps', 'Logs of /shop/db', page.getByRole('log').getByText('ready 42')],
-      ['Scheduled jobs', 'report', page.locator('.problems').getByText('page 42 is missing')],
-      ['Scheduled jobs', 'Logs of report', page.getByRole('log').getByText('page 42 is missing')],
+      ['Apps', '/report', page.locator('.problems').getByText('page 42 is missing')],
+      ['Apps', 'Logs of /report', page.getByRole('log').getByText('page 42 is missing')],
     ]) {
       await page.getByRole('link', { name: /^Overview/ }).click()
       await page.getByRole('heading', { name: 'Resources' }).waitFor()
@@ -90,7 +90,7 @@ for (const width of [1400, 390]) {
       await shown.waitFor()
       assert.doesNotMatch(await page.locator('main').innerText(), /offer/i)
     }
-    for (const [text, title] of [['greed', '/greedy'], ['backup', 'backup']]) {
+    for (const [text, title] of [['greed', '/greedy'], ['backup', '/backup']]) {
       await page.getByLabel('Search everything').fill(text)
       await page.keyboard.press('Enter')
       await heading(page, title)
@@ -173,22 +173,16 @@ test('dialogs name the persistent volumes whose data is lost', async () => {
   await page.context().close()
 })
 
-test('a job is run manually, its log is one click away, and it is removed', async () => {
-  await cluster.mesos('jobs', 'add', 'count', '--command=echo counted $((6 * 7))')
-  const page = await open(browser, cluster, '#/jobs')
-  const dialog = page.locator('dialog[open]')
-  await page.getByRole('link', { name: 'count', exact: true }).click()
-  await page.getByText('This job has not run yet.').waitFor()
+test('a scheduled app is run manually, and its log is one click away', async () => {
+  await cluster.mesos('run', 'count', '--cpus=0.1', '--cron=@yearly', '--', 'echo counted $((6 * 7))')
+  const page = await open(browser, cluster, at('/count'))
+  await page.getByText('It waits for its next run.').waitFor()
   await page.getByRole('button', { name: 'Run now' }).click()
-  await dialog.getByRole('button', { name: 'Run now' }).click()
-  await page.getByRole('row', { name: /succeeded/ }).getByRole('link', { name: /^Logs of/ }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Run now' }).click()
+  await page.getByText('1 succeeded').waitFor()
+  await page.getByRole('link', { name: 'Logs', exact: true }).click()
   await page.getByText('counted 42').waitFor()
   assert.deepEqual(page.complaints, [])
-  await page.goBack()
-  await page.getByRole('button', { name: 'Remove' }).click()
-  await dialog.getByRole('textbox').fill('count')
-  await dialog.getByRole('button', { name: 'Remove' }).click()
-  await page.getByText('No such job.').waitFor()
   await page.context().close()
 })
 
@@ -210,7 +204,7 @@ test('the app page reports a failed upgrade, and promotes a canary', async () =>
   await services('/apps/canary?force=true', {}, 'DELETE')
 })
 
-test('the task page kills an app instance and a job run', async () => {
+test('the task page kills an app instance', async () => {
   const page = await open(browser, cluster)
   const dialog = page.getByRole('dialog')
   const first = async filter => (await cluster.get(`/views/tasks?filter=${encodeURIComponent(filter)}`)).rows[0]
@@ -232,9 +226,6 @@ test('the task page kills an app instance and a job run', async () => {
   await running('/worker', 1)
   await kill('worker', true)
   assert.equal((await services('/apps/worker')).app.instances, 0)
-  await cluster.mesos('jobs', 'add', 'slow', `--command=${sleeps.cmd}`)
-  await fetch(`http://${await cluster.leader()}/jobs/v1/jobs/slow/runs`, { method: 'POST', headers: { 'Content-Type': 'application/json' }, body: '{}' })
-  await kill('slow')
   assert.deepEqual(page.complaints, [])
   await page.context().close()
 })
@@ -262,12 +253,12 @@ test('an app links to its logs and past events, and its task page offers no tear
   await page.context().close()
 })
 
-test('a pod that cannot start has a page, where a change overrides its deployment', async () => {
-  await services('/pods', { id: '/pair', containers: [{ name: 'main', exec: { command: { shell: 'true' } }, resources: { cpus: 1000, mem: 32 } }] })
+test('an app that cannot start has a page, where a change overrides its deployment', async () => {
+  await services('/apps', { ...sleeps, id: '/pair', cpus: 1000 })
   const page = await open(browser, cluster, '#/deployments')
   const dialog = page.getByRole('dialog')
   await page.getByRole('link', { name: '/pair', exact: true }).click()
-  await page.locator('.problems').getByText('Pod /pair is waiting').waitFor()
+  await page.locator('.problems').getByText('App /pair is waiting').waitFor()
   await page.getByRole('link', { name: 'in progress' }).waitFor()
   await page.getByRole('button', { name: 'Scale…' }).click()
   await dialog.getByLabel('Instances').fill('0')
@@ -275,7 +266,7 @@ test('a pod that cannot start has a page, where a change overrides its deploymen
   await dialog.getByRole('alert').getByText('Another deployment is in progress').waitFor()
   await dialog.getByLabel('Override').check()
   await dialog.getByRole('button', { name: 'Scale' }).click()
-  await until('it is scaled', async () => (await services('/pods/pair')).scaling.instances === 0)
+  await until('it is scaled', async () => (await services('/apps/pair')).app.instances === 0)
   assert.deepEqual(page.complaints.filter(it => !it.includes('409')), [])
   await page.context().close()
 })

@@ -1,4 +1,4 @@
-//! Fuzzes the APIs of services, scheduled jobs and the batch queue with request sequences, under time, stack and memory limits.
+//! Fuzzes the APIs of services and the batch queue with request sequences, under time, stack and memory limits.
 #![cfg_attr(fuzzing, no_main)]
 
 use mesos_batch::fuzzing::CountingAllocator;

@@ -155,27 +155,30 @@ fn an_executor_on_the_bridge_reaches_an_agent_with_tls() {
     let directory = tempfile::tempdir().expect("a directory");
     let (here, port) = (directory.path().display(), free_port());
     sh(&format!("chmod 755 {here}"));
-    assert!(
-        mesos().args(["keys", "init", &format!("{here}/keys")]).output().expect("it runs").status.success()
-    );
+    let keys = mesos_testkit::OwnCertificates::new(&directory.path().join("keys"), "10.214.0.31");
     let command = |line: String| {
         let mut command = mesos();
-        command.args(line.split(' ')).arg(format!("--keys={here}/keys"));
+        command.args(line.split(' '));
         command
     };
     let master = format!("--master=10.214.0.31:{port}");
-    let _master = Daemon::start(&mut command(format!(
+    let _master = Daemon::start(keys.secure(&mut command(format!(
         "master --ip=10.214.0.31 --port={port} --work_dir={here}/m --services"
-    )));
-    let _agent = Daemon::start(&mut command(format!(
+    ))));
+    let _agent = Daemon::start(keys.secure(&mut command(format!(
         "agent {master} --ip=10.214.0.31 --port={} --work_dir={here}/a {ISOLATION} --network_bridge_pool=10.233.0.0/21",
-        free_port()
-    )));
+        free_port()))));
     let app = json!({ "id": "/web", "cmd": SERVE, "cpus": 0.1, "mem": 32, "networks": [{ "mode": "container/bridge" }],
         "container": { "type": "MESOS", "portMappings": [{ "containerPort": 80, "hostPort": 31_075 }] } });
     std::fs::write(format!("{here}/app.json"), app.to_string()).expect("written");
-    let succeeds =
-        |line: &str| command(format!("{line} {master}")).output().expect("it runs").status.success();
+    let succeeds = |line: &str| {
+        command(format!("{line} {master}"))
+            .args(keys.client_flags())
+            .output()
+            .expect("it runs")
+            .status
+            .success()
+    };
     eventually(SOON, "the app is deployed", || succeeds(&format!("deploy {here}/app.json --yes --no-wait")));
     eventually(SOON, "it answers", || answers("10.214.0.31:31075"));
     // The deployment locks the app until its instance is stable.

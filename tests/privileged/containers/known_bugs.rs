@@ -68,17 +68,11 @@ fn a_sandbox_path_in_an_image_leads_to_the_persistent_volume_at_that_path() {
         "container": { "type": "MESOS", "docker": { "image": "test:1" }, "volumes": [
             { "containerPath": "data", "mode": "RW", "persistent": { "size": 10 } },
             { "containerPath": "/db", "mode": "RW", "hostPath": "data" }] } });
-    let pod = json!({ "id": "/pod", "volumes": [{ "name": "data", "persistent": { "size": 10 } }],
-        "containers": [{ "name": "db", "resources": { "cpus": 0.1, "mem": 32 },
-            "image": { "kind": "DOCKER", "id": "test:1" }, "exec": { "command": { "shell": script } },
-            "volumeMounts": [{ "name": "data", "mountPath": "/db" }] }] });
-    for (path, body) in [("/v2/apps", app), ("/v2/pods", pod)] {
-        let headers = [("Content-Type", "application/json")];
-        eventually_is(SOON, path, Some(201), || {
-            post(services, path, &headers, body.to_string().as_bytes()).map(|it| it.0)
-        });
-    }
-    eventually_is(SOON, "both volumes have the file", 2, || {
+    eventually_is(SOON, "the app is accepted", Some(201), || {
+        post(services, "/v2/apps", &[("Content-Type", "application/json")], app.to_string().as_bytes())
+            .map(|it| it.0)
+    });
+    eventually_is(SOON, "the volume has the file", 1, || {
         files_named("row", directory.join("agent/volumes")).len()
     });
     agent.signal("-USR1");
@@ -254,83 +248,28 @@ fn a_file_that_is_deleted_from_the_fetcher_cache_is_fetched_again() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn the_users_of_images_can_write_to_the_volumes_of_their_pod() {
-    let (directory, port, services) = (shared_dir(), free_port(), free_port());
-    let directory = directory.path();
-    let mut containers = [("69", "kept"), ("70", "kept"), ("71", "shared"), ("72", "shared")].map(|(user, volume)| {
+fn the_users_of_two_images_can_write_to_the_volume_of_their_group() {
+    let (test, images) = ("users_of_two_images", shared_dir());
+    let source = json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "common" } });
+    let members = ["71", "72"].map(|user| {
         let image = TestImage { config: json!({ "config": { "User": user } }), ..TestImage::new() };
-        image.save(&directory.join(format!("user:{user}.tar")));
-        json!({ "name": format!("c{user}"), "resources": { "cpus": 0.1, "mem": 32 },
-            "image": { "kind": "DOCKER", "id": format!("user:{user}") },
-            "exec": { "command": { "shell": format!("trap 'sleep 3.5; touch /db/saved{user}; exit' TERM; touch /db/row{user}; while sleep 1; do :; done") } },
-            "lifecycle": { "killGracePeriodSeconds": if volume == "kept" { 60 } else { 0 } },
-            "volumeMounts": [{ "name": volume, "mountPath": "/db" }] })
+        image.save(&images.path().join(format!("user:{user}.tar")));
+        let mut member = task(user, &format!("touch /db/row{user} && echo end; sleep 1000"));
+        member.container = described(json!({
+            "mesos": { "image": { "type": "DOCKER", "docker": { "name": format!("user:{user}") } } },
+            "volumes": [{ "mode": "RW", "container_path": "/db", "source": source }],
+        }));
+        member
     });
-    let _master = Daemon::start(
-        master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
-    );
-    let flags = [
-        "--isolation=filesystem/linux,docker/runtime",
-        &format!("--docker_registry={}", directory.display()),
-    ];
-    let mut agent = Daemon::start(agent_command(port, directory).args(flags));
-    containers[3]["exec"]["command"]["shell"] = "touch /db/row72".into();
-    let pod = json!({ "id": "/pod", "containers": containers,
-        "volumes": [{ "name": "kept", "persistent": { "size": 10 } }, { "name": "shared" }] });
-    let headers = [("Content-Type", "application/json")];
-    eventually_is(SOON, "the pod is accepted", Some(201), || {
-        post(services, "/v2/pods", &headers, pod.to_string().as_bytes()).map(|it| it.0)
+    let registry = format!("--docker_registry={}", images.path().display());
+    let (cluster, _) = cluster_with(test, &|agent| {
+        _ = agent.args(["--isolation=filesystem/linux,docker/runtime", &registry])
     });
-    // When a container finishes, the agent updates the pod's resources. The volume must keep its owner.
-    for (name, below) in [
-        ("row69", "agent/volumes"),
-        ("row70", "agent/volumes"),
-        ("row71", "agent/slaves"),
-        ("row72", "agent/slaves"),
-    ] {
-        eventually_is(SOON, name, false, || files_named(name, directory.join(below)).is_empty());
+    let framework = Framework::start(cluster.port);
+    framework.launch_group(members.into());
+    for user in ["71", "72"] {
+        assert_eq!(until_end(&cluster, user), "end\n");
     }
-    agent.signal("-USR1");
-    agent.wait(SOON);
-    assert_eq!(
-        files_named("saved70", directory.join("agent/volumes")).len(),
-        1,
-        "a shutdown honours the grace period"
-    );
-}
-
-#[test]
-#[ignore = "needs root: cargo xtask privileged"]
-fn a_sidecar_without_an_image_shares_the_volume_of_its_pod_after_a_restart() {
-    let (directory, port, services) = (shared_dir(), free_port(), free_port());
-    let directory = directory.path();
-    let image = TestImage { config: json!({ "config": { "User": "70" } }), ..TestImage::new() };
-    image.save(&directory.join("test:1.tar"));
-    let _master = Daemon::start(
-        master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
-    );
-    let flags = [
-        "--isolation=filesystem/linux,docker/runtime",
-        &format!("--docker_registry={}", directory.display()),
-    ];
-    let mut agent = Daemon::start(agent_command(port, directory).args(flags));
-    // The first run fails, so that the pod is launched again on a volume with data.
-    let script = "[ -e /db/first ] || { touch /db/first; exit 1; }; touch /db/second; sleep 1000";
-    let resources = json!({ "cpus": 0.1, "mem": 32 });
-    let pod = json!({ "id": "/pod", "user": "nobody", "volumes": [{ "name": "db", "persistent": { "size": 10 } }], "containers": [
-        { "name": "sidecar", "resources": resources, "volumeMounts": [{ "name": "db", "mountPath": "db" }],
-          "exec": { "command": { "shell": "until [ -e db/second ]; do sleep 0.1; done; touch db/seen; sleep 1000" } } },
-        { "name": "db", "resources": resources, "volumeMounts": [{ "name": "db", "mountPath": "/db" }], "user": "70",
-          "image": { "kind": "DOCKER", "id": "test:1" }, "exec": { "command": { "shell": script } } }] });
-    let headers = [("Content-Type", "application/json")];
-    eventually_is(SOON, "the pod is accepted", Some(201), || {
-        post(services, "/v2/pods", &headers, pod.to_string().as_bytes()).map(|it| it.0)
-    });
-    eventually_is(SOON, "both containers write after the restart", false, || {
-        files_named("seen", directory.join("agent/volumes")).is_empty()
-    });
-    agent.signal("-USR1");
-    agent.wait(SOON);
 }
 
 #[test]

@@ -165,18 +165,18 @@ fn images_with_one_user_need_nothing_and_errors_name_what_is_missing() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn a_pod_on_the_host_network_switches_users_and_keeps_its_volume() {
+fn an_app_on_the_host_network_switches_users_and_keeps_its_volume() {
     let laptop = Laptop::start("nobody:200000:65536\n", "666");
     // The first start fills the volume and fails. The second start serves the volume.
     let script = format!(
         "[ -e /data/db ] || {{ cp -a /db /data; exit 1; }}; exec su db -c 'exec httpd -f -p 127.0.0.1:{} -h /data/db'",
         laptop.task_port
     );
-    let pod = json!({ "id": "/db", "volumes": [{ "name": "data", "persistent": { "size": 10 } }], "containers": [{
-        "name": "db", "resources": { "cpus": 0.1, "mem": 64 }, "image": { "kind": "DOCKER", "id": laptop.image("root") },
-        "exec": { "command": { "shell": script } }, "volumeMounts": [{ "name": "data", "mountPath": "/data" }] }] });
+    let volumes = json!([{ "containerPath": "/data", "mode": "RW", "persistent": { "size": 10 } }]);
+    let app = json!({ "id": "/db", "cmd": script, "cpus": 0.1, "mem": 64,
+        "container": { "type": "MESOS", "docker": { "image": laptop.image("root") }, "volumes": volumes } });
     let file = laptop.home.path().join("db.json");
-    fs::write(&file, pod.to_string()).expect("a file");
+    fs::write(&file, app.to_string()).expect("a file");
     let (code, output) =
         laptop.run(&["deploy", "--yes", "--no-wait", &file.to_string_lossy()]).into_combined();
     assert_eq!(code, Some(0), "{output}");
@@ -186,13 +186,12 @@ fn a_pod_on_the_host_network_switches_users_and_keeps_its_volume() {
 
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
-fn exec_enters_a_pod_on_the_bridge() {
+fn exec_enters_an_app_on_the_bridge() {
     let laptop = Laptop::start("nobody:200000:65536\n", "666");
-    let pod = json!({ "id": "/db", "networks": [{ "mode": "container/bridge" }], "containers": [{
-        "name": "db", "resources": { "cpus": 0.1, "mem": 64 }, "image": { "kind": "DOCKER", "id": laptop.image("root") },
-        "user": "db", "exec": { "command": { "shell": "exec httpd -f -p 8000 -h /db" } } }] });
+    let app = json!({ "id": "/db", "cmd": "exec httpd -f -p 8000 -h /db", "user": "db", "cpus": 0.1, "mem": 64,
+        "networks": [{ "mode": "container/bridge" }], "container": { "type": "MESOS", "docker": { "image": laptop.image("root") } } });
     let file = laptop.home.path().join("db.json");
-    fs::write(&file, pod.to_string()).expect("a file");
+    fs::write(&file, app.to_string()).expect("a file");
     let (code, output) =
         laptop.run(&["deploy", "--yes", "--timeout=1mins", &file.to_string_lossy()]).into_combined();
     assert_eq!(code, Some(0), "{output}");

@@ -295,7 +295,6 @@ impl Nemesis<'_> {
             service_processes(self.cluster).contains_key(&pid),
             "an app was killed before the operator agreed"
         );
-        self.workload.record_restore();
         cli_succeeds(&["masters", "accept", "--yes"]);
         wait_for("the newest app is killed", || {
             ensure!(!service_processes(self.cluster).contains_key(&pid), "it runs");

@@ -5,7 +5,7 @@
 //! | store | no acknowledged write is lost, no rejected write is applied, and no read is stale |
 //! | apps | the last acknowledged definition is in effect, and exactly its processes run |
 //! | databases | a database never runs twice at once, and always starts with the same volume |
-//! | jobs | no run starts twice, every acknowledged run starts or fails, and the schedule continues |
+//! | scheduled app | no run starts twice, every run ends, and a later run starts |
 //! | batch jobs | every acknowledged job or gang completes under its own ID, and never runs twice at once |
 //! | array | every step has exactly one result |
 
@@ -24,7 +24,7 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, MASTERS, Outcome, apply, get, items, request, wait_for, wait_until_quiet};
-use crate::machine::{Machine, shell};
+use crate::machine::Machine;
 use crate::queue::BatchJobs;
 use crate::{SeededRng, log};
 
@@ -32,7 +32,6 @@ use crate::{SeededRng, log};
 pub(crate) const FIRST_MARKER: u64 = 100_000;
 /// Each database's name and marker, and whether it runs beside a master.
 const DATABASES: [(&str, u64, bool); 2] = [("orders", 900_001, false), ("users", 900_002, true)];
-const POD_MARKERS: [u64; 2] = [900_003, 900_004];
 const ARRAY_STEPS: u64 = 100;
 
 pub(crate) trait Client: Send {
@@ -81,7 +80,7 @@ impl Workload {
             spawn(Box::new(Store::new("x")), 300),
             spawn(Box::new(Store::new("y")), 400),
             spawn(Box::new(Apps::new()), 4000),
-            spawn(Box::new(Jobs::new(dir)), 3000),
+            spawn(Box::new(Runs::new(dir)), 3000),
             spawn(Box::new(BatchJobs::new(dir)), 2000),
         ];
         Workload { dir: dir.to_owned(), clients, pause, array }
@@ -90,11 +89,6 @@ impl Workload {
     /// No client sends a request until the guard is dropped.
     pub(crate) fn pause(&self) -> RwLockWriteGuard<'_, ()> {
         self.pause.write()
-    }
-
-    /// A restored scheduler cannot know which runs started after the backup, so those runs may start again.
-    pub(crate) fn record_restore(&self) {
-        shell(&format!("echo restore >> {}/runs", self.dir.display()));
     }
 
     /// Stops the clients, checks all invariants, and checks that nothing remains when everything is deleted.
@@ -110,9 +104,6 @@ impl Workload {
         check_array(&self.dir, &mut self.array);
 
         apply("DELETE", "/services/v2/groups/?force=true", &Value::Null);
-        for job in ["manual", "tick"] {
-            apply("DELETE", &format!("/jobs/v1/jobs/{job}?stopCurrentJobRuns=true"), &Value::Null);
-        }
         wait_for("no process or reservation remains", || {
             let left = service_processes(cluster);
             ensure!(left.is_empty(), "{left:?}");
@@ -218,11 +209,6 @@ struct Apps {
 
 impl Apps {
     fn new() -> Apps {
-        let containers = POD_MARKERS.map(|marker| {
-            let exec = json!({ "command": { "shell": format!("exec sleep {marker}") } });
-            json!({ "name": format!("c{marker}"), "exec": exec, "resources": { "cpus": 0.1, "mem": 32 } })
-        });
-        apply("POST", "/services/v2/pods", &json!({ "id": "/pod", "containers": containers }));
         Apps { possible: std::array::from_fn(|_| vec![None]), n_changes: 0 }
     }
 }
@@ -247,7 +233,7 @@ impl Client for Apps {
     fn check(&self, cluster: &Cluster) -> String {
         wait_for("exactly the defined services run", || {
             let apps = get("/services/v2/apps")?;
-            let mut wanted = [POD_MARKERS, DATABASES.map(|(_, marker, _)| marker)].concat();
+            let mut wanted = DATABASES.map(|(_, marker, _)| marker).to_vec();
             for (n, possible) in self.possible.iter().enumerate() {
                 let id = format!("/app{n}");
                 let defined =
@@ -268,54 +254,44 @@ impl Client for Apps {
     }
 }
 
-/// Starts runs of the job `manual`. The job `tick` has a schedule. Neither is retried.
-struct Jobs {
-    /// A line for each start: the job and the run's ID.
+/// Starts runs of a scheduled app.
+struct Runs {
+    /// A line with the task ID of each start.
     starts: PathBuf,
-    acknowledged: Vec<String>,
 }
 
-impl Jobs {
-    fn new(dir: &Path) -> Jobs {
+impl Runs {
+    const START: &str = "/services/v2/rollouts/report/run";
+
+    fn new(dir: &Path) -> Runs {
         let starts = dir.join("runs");
-        let record = |job| format!("echo {job} $MESOS_JOB_RUN_ID >> {}", starts.display());
-        let run = json!({ "cmd": record("manual") + "; sleep 3", "cpus": 0.1, "mem": 32, "disk": 0 });
-        apply("POST", "/jobs/v1/jobs", &json!({ "id": "manual", "run": run }));
-        let tick = json!({
-            "name": "tick", "command": record("tick"), "schedule": "R//PT3S", "retries": 0, "cpus": 0.1, "mem": 32, "disk": 0,
-        });
-        apply("POST", "/jobs/v1/scheduler/iso8601", &tick);
-        Jobs { starts, acknowledged: Vec::new() }
+        let cmd = format!("echo $MESOS_TASK_ID >> {}; sleep 3", starts.display());
+        let lifecycle = json!({ "restart": "no", "schedule": { "cron": "@yearly" } });
+        let app = json!({ "id": "report", "cmd": cmd, "cpus": 0.1, "mem": 32, "extensions": { "lifecycle": lifecycle } });
+        apply("POST", "/services/v2/apps", &app);
+        Runs { starts }
     }
 }
 
-impl Client for Jobs {
+impl Client for Runs {
     fn step(&mut self, _: &mut SeededRng) {
-        if let Outcome::Done(run) = request("POST", "/jobs/v1/jobs/manual/runs", &Value::Null) {
-            self.acknowledged.push(format!("manual {}", run["id"].as_str().expect("an ID")));
-        }
+        request("POST", Runs::START, &Value::Null);
     }
 
     fn check(&self, _: &Cluster) -> String {
-        let n_ticks = || lines(self.starts.clone()).iter().filter(|line| line.starts_with("tick")).count();
-        let before = n_ticks();
-        let job = wait_for("the schedule continues, and all other runs end", || {
-            ensure!(n_ticks() >= before + 2, "tick has the runs {}", get("/jobs/v1/jobs/tick/runs")?);
-            let runs = get("/jobs/v1/jobs/manual/runs")?;
-            ensure!(runs == json!([]), "{runs}");
-            get("/jobs/v1/jobs/manual?embed=history")
+        let before = lines(self.starts.clone()).len();
+        wait_for("another run starts", || {
+            request("POST", Runs::START, &Value::Null);
+            ensure!(lines(self.starts.clone()).len() > before, "{}", get("/services/v2/views/apps")?);
+            Ok(())
         });
-        let starts = lines(self.starts.clone());
-        for between_restores in starts.split(|line| line == "restore") {
-            let mut seen = BTreeSet::new();
-            assert_eq!(between_restores.iter().find(|run| !seen.insert(*run)), None, "a run started twice");
-        }
-        let not_started: Vec<_> = self.acknowledged.iter().filter(|run| !starts.contains(run)).collect();
-        let n_failed = job["history"]["failureCount"].as_u64().expect("a count");
-        assert!(
-            not_started.len() as u64 <= n_failed,
-            "{n_failed} runs failed, but {not_started:?} never started"
-        );
+        wait_for("it ends", || {
+            let view = get("/services/v2/views/apps?filter=report")?;
+            ensure!(view["rows"][0]["schedule"]["is_active"] == false, "{view}");
+            Ok(())
+        });
+        let (starts, mut seen) = (lines(self.starts.clone()), BTreeSet::new());
+        assert_eq!(starts.iter().find(|run| !seen.insert(*run)), None, "a run started twice");
         format!("{} runs", starts.len())
     }
 }

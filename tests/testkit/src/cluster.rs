@@ -389,7 +389,8 @@ pub fn master_with_long_agent_timeout(port: u16, dir: &Path) -> Daemon {
     Daemon::start(pinging_master(port, dir).arg("--max_agent_ping_timeouts=60"))
 }
 
-fn pinging_master(port: u16, dir: &Path) -> Command {
+/// Returns the command for a master that pings its agents every second.
+pub fn pinging_master(port: u16, dir: &Path) -> Command {
     let mut command = mesos();
     command.args([
         "master",

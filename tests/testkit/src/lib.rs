@@ -6,6 +6,8 @@
 #![allow(clippy::disallowed_methods, reason = "a test waits with a deadline")]
 
 #[cfg(feature = "cluster")]
+mod certificates;
+#[cfg(feature = "cluster")]
 mod cluster;
 #[cfg(feature = "cluster")]
 mod defaults;
@@ -17,6 +19,8 @@ pub mod framework;
 pub mod managed;
 mod wait;
 
+#[cfg(feature = "cluster")]
+pub use certificates::OwnCertificates;
 #[cfg(feature = "cluster")]
 pub use cluster::*;
 #[cfg(feature = "cluster")]

@@ -189,18 +189,7 @@ impl Images {
                 pulled
             };
             let found = if fresh { None } else { store.find(&reference) };
-            // An upgrade must not make a cached image depend on its registry.
-            let outdated = |error: PullError| {
-                let Some(image) = store.find_outdated(&reference).filter(|_| !fresh) else {
-                    return Err(error);
-                };
-                let warning =
-                    format!("using the image that an earlier version cached: {}", with_causes(&error));
-                tracing::warn!("{warning}");
-                progress.log(&warning);
-                Ok(image)
-            };
-            let image = Arc::new(found.map_or_else(pull, Ok).or_else(outdated)?);
+            let image = Arc::new(found.map_or_else(pull, Ok)?);
             in_use.add(&image);
             Ok(image)
         });

@@ -23,10 +23,8 @@ use crate::digest::{NAME_LENGTH, hash, hash_of};
 
 /// The most layers that an image may have for the kernel to mount it.
 pub(super) const LAYERS_MAX: usize = 128;
-/// The version of the store's contents. An image of another version is pulled again. Version 1, which had no such field,
-/// unpacked each layer on its own and kept only a part of the image's config.
+/// The version of the store's contents. An image of another version is pulled again.
 const FORMAT: u32 = 2;
-const NOBODY: &str = "65534:65534";
 
 /// The content of `images/NAME`.
 #[derive(Serialize, Deserialize)]
@@ -94,13 +92,6 @@ impl Store {
     pub(super) fn find(&self, reference: &Reference) -> Option<Image> {
         let ImageRecord { format, image } = read(&self.image(reference)).ok()?;
         (format == FORMAT && image.layers.iter().all(|name| self.has(name))).then_some(image)
-    }
-
-    /// Returns an image that was stored in version 1. Its `User` was not recorded, and must not default to root.
-    pub(super) fn find_outdated(&self, reference: &Reference) -> Option<Image> {
-        let ImageRecord { format, mut image } = read(&self.image(reference)).ok()?;
-        NOBODY.clone_into(&mut image.runtime.user);
-        (format < FORMAT && image.layers.iter().all(|name| self.has(name))).then_some(image)
     }
 
     /// Pulls an image into the store, blocking until done. The credentials in `accounts` take precedence over
@@ -304,19 +295,6 @@ mod tests {
         fn drop(&mut self) {
             self.shell("umount -l mnt");
         }
-    }
-
-    #[test]
-    fn an_outdated_image_is_a_fallback_that_does_not_run_as_root() {
-        let directory = tempfile::tempdir().unwrap();
-        let store = Store::new(ImageSettings::in_directory(directory.path()));
-        let reference = "app:1".parse().unwrap();
-        fs::create_dir_all(store.settings.store.join("images")).unwrap();
-        fs::write(store.image(&reference), r#"{"layers":["a"],"runtime":{}}"#).unwrap();
-        assert_eq!(store.find_outdated(&reference), None, "a layer is missing");
-        fs::create_dir_all(store.layer("a")).unwrap();
-        assert_eq!(store.find(&reference), None);
-        assert_eq!(store.find_outdated(&reference).unwrap().runtime.user, NOBODY);
     }
 
     /// CVE-2023-25153

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use rustix::fs::{MemfdFlags, SealFlags, fcntl_add_seals, memfd_create};
 use serde::{Deserialize, Serialize};
@@ -47,23 +47,6 @@ impl LaunchRecord {
         let mut files = fs::read_dir(format!("/proc/{pid}/fd")).ok()?.flatten().map(|entry| entry.path());
         let file = files.find(|file| fs::read_link(file).is_ok_and(|target| target == name))?;
         serde_json::from_slice(&fs::read(file).ok()?).ok()
-    }
-
-    /// Approximates the record of a container that was launched before agents kept records, so that its checks keep
-    /// passing after an upgrade. Up to two launchers, with one variable each, precede the program in `processes`.
-    pub(crate) fn of_legacy_container(processes: &[u32], sandbox: &Path) -> LaunchRecord {
-        let read = |pid: &u32| -> BTreeMap<String, String> {
-            let bytes = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-            let text = String::from_utf8_lossy(&bytes);
-            let variables = text.split('\0').filter_map(|variable| variable.split_once('='));
-            variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-        };
-        let environment = processes.iter().take(3).map(read).find(|it| it.len() > 1).unwrap_or_default();
-        let sandbox_in_image = environment.get("MESOS_SANDBOX").map(PathBuf::from).filter(|it| it != sandbox);
-        let in_image = processes.get(1).filter(|_| sandbox_in_image.is_some());
-        let directory = in_image.and_then(|pid| fs::read_link(format!("/proc/{pid}/cwd")).ok());
-        let directory = directory.unwrap_or_else(|| sandbox.to_owned());
-        LaunchRecord { environment, directory, sandbox_in_image, ..LaunchRecord::default() }
     }
 }
 

@@ -112,7 +112,7 @@ pub(crate) fn attach_volumes(
         // Close the volume to other tenants, like a sandbox. Root's volumes stay open, because programs in
         // images switch to their own users.
         let closed = match (settings.separates_teams, volume.is_shared()) {
-            // The volume is reachable only through its mounts, and a pod's containers may have different users.
+            // The volume is reachable only through its mounts, and the tasks of a group may have different users.
             (true, false) if is_hidden => 0,
             (true, true) if is_hidden && is_named => 0,
             (true, false) => 0o077,

@@ -16,7 +16,6 @@ use crate::client::{Client, known, percent_encode};
 use crate::commands::scheduler_error::SchedulerError;
 use crate::error::CommandError;
 use crate::http;
-use crate::lists::find_scheduler;
 
 /// Retry count for a scheduler that is still starting.
 const STARTUP_RETRIES: usize = 40;
@@ -25,11 +24,11 @@ const STARTUP_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const CANDIDATES_MAX: usize = 10;
 /// The context of an error for a successful response that the scheduler would not send.
 pub(super) const NOT_A_SCHEDULER: &str =
-    "unexpected response; check that the server is a Mesos master with --services, or a `mesos service`";
+    "unexpected response; check that the server is a Mesos master with --services";
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SchedulerFlags {
-    /// Address of a standalone `mesos service`, if the masters run without --services.
+    /// Send requests for apps to this address, such as a master's --services_port, instead of to the leading master.
     #[arg(long = "service", value_name = "HOST:PORT")]
     service: Option<HostPort>,
 }
@@ -72,11 +71,9 @@ impl SchedulerFlags {
 }
 
 impl Services {
-    /// Locates the scheduler: in the leading master, or else a registered `mesos service`.
-    pub(crate) fn locate(client: &Client) -> anyhow::Result<Services> {
-        let is_embedded = http::send(&client.leader()?, "GET", "/services/v2/info", "")?.status != 404;
-        let own = if is_embedded { None } else { Some(find_scheduler(client, "marathon", "service")?) };
-        Ok(Services { client: client.clone(), own })
+    /// Returns the scheduler in the leading master.
+    pub(crate) fn of(client: &Client) -> Services {
+        Services { client: client.clone(), own: None }
     }
 
     /// Sends `GET /v2{path}`.
@@ -113,9 +110,7 @@ impl Services {
         let why = match &reply {
             Some(reply) => text(reply),
             None if response.status == 404 => {
-                format!(
-                    "{at} runs no service scheduler; start the masters with --services, or point --service at a `mesos service`"
-                )
+                format!("{at} runs no service scheduler; start the masters with --services")
             }
             None => response.body.trim().to_owned(),
         };
@@ -154,14 +149,12 @@ impl Services {
 
     /// Finds the app with this ID, or else the only app with this name in any group.
     pub(crate) fn find(&self, name: &str) -> anyhow::Result<App> {
-        App::parse(Services::select(&self.apps()?, name)?)
+        App::parse(self.find_json(name)?)
     }
 
-    /// Like [`Services::find`], for the definition of an app or a pod.
-    pub(crate) fn find_app_or_pod(&self, name: &str) -> anyhow::Result<Value> {
-        let mut all = self.apps()?;
-        all.extend(self.get_json::<Vec<Value>>("/pods")?);
-        Services::select(&all, name)
+    /// Like [`Services::find`], for the app's JSON.
+    pub(crate) fn find_json(&self, name: &str) -> anyhow::Result<Value> {
+        Services::select(&self.apps()?, name)
     }
 
     fn select(apps: &[Value], name: &str) -> anyhow::Result<Value> {
@@ -192,11 +185,6 @@ impl Services {
     }
 }
 
-/// Returns whether a definition describes a pod (several colocated containers).
-pub(crate) fn is_pod(definition: &Value) -> bool {
-    definition["containers"].is_array()
-}
-
 pub(crate) fn id(app: &Value) -> &str {
     app["id"].as_str().unwrap_or_default()
 }
@@ -206,16 +194,9 @@ pub(crate) fn path_of(id: &str) -> String {
     format!("/apps/{}", percent_encode(id.trim_matches('/')))
 }
 
-pub(crate) fn path_of_pod(id: &str) -> String {
-    format!("/pods/{}", percent_encode(id.trim_matches('/')))
-}
-
-/// Returns the API path of a subresource of an app or pod, such as `versions`.
+/// Returns the API path of a subresource of an app, such as `versions`.
 pub(crate) fn subresource(definition: &Value, name: &str) -> String {
-    match is_pod(definition) {
-        true => format!("{}::{name}", path_of_pod(id(definition))),
-        false => format!("{}/{name}", path_of(id(definition))),
-    }
+    format!("{}/{name}", path_of(id(definition)))
 }
 
 pub(super) fn is_missing(error: &anyhow::Error) -> bool {

@@ -1,4 +1,4 @@
-//! Warnings about the persistent volumes of apps and pods.
+//! Warnings about the persistent volumes of apps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -6,7 +6,6 @@ use std::path::Path;
 use mesos_services::definition::extensions::volumes::name_label;
 use serde_json::Value;
 
-use super::api::is_pod;
 use crate::error::CommandError;
 use crate::output::megabytes;
 
@@ -20,14 +19,11 @@ pub(crate) fn deleted_with(definition: &Value) -> Option<String> {
 
 /// Lists the definition's persistent volumes, e.g. `logs at /var/log (10 MB)`. `None` if it has none.
 pub(crate) fn persistent_volumes(definition: &Value) -> Option<String> {
-    let (volumes, name) = match is_pod(definition) {
-        true => (&definition["volumes"], "name"),
-        false => (&definition["container"]["volumes"], "containerPath"),
-    };
+    let volumes = &definition["container"]["volumes"];
     let persistent = volumes.as_array()?.iter().filter(|volume| volume["persistent"].is_object());
     let shown = persistent.map(|volume| {
         let size = megabytes(volume["persistent"]["size"].as_f64().unwrap_or_default());
-        let path = volume[name].as_str().unwrap_or_default();
+        let path = volume["containerPath"].as_str().unwrap_or_default();
         match definition["labels"][name_label(path)].as_str() {
             Some(name) => format!("{name} at {path} ({size})"),
             None => format!("{path} ({size})"),
@@ -42,15 +38,8 @@ pub(crate) fn warnings<'a>(definitions: impl Iterator<Item = &'a Value>) -> Stri
     definitions.filter_map(|it| Some(format!("; {}: {}", super::api::id(it), deleted_with(it)?))).collect()
 }
 
-/// Returns a warning if the data of an image is likely to miss the persistent volumes of its app or pod.
+/// Returns a warning if the data of an image is likely to miss the persistent volumes of its app.
 pub(crate) fn outside_the_image(definition: &Value) -> Option<String> {
-    if is_pod(definition) {
-        let is_kept =
-            |mount: &&Value| persistent(&definition["volumes"]).any(|it| it["name"] == mount["name"]);
-        let containers = items(&definition["containers"]).filter(|it| it["image"].is_object());
-        let mut mounts = containers.flat_map(|it| items(&it["volumeMounts"])).filter(is_kept);
-        return mounts.find_map(|it| relative(&it["mountPath"])).map(|path| in_sandbox(path, "mountPath"));
-    }
     let volumes = &Some(&definition["container"]).filter(|it| it["docker"].is_object())?["volumes"];
     let kept = || persistent(volumes).filter_map(|it| relative(&it["containerPath"]));
     let mapped = || items(volumes).filter_map(|it| relative(&it["hostPath"]));
@@ -65,10 +54,6 @@ pub(crate) fn outside_the_image(definition: &Value) -> Option<String> {
 
 /// Returns the name of each mounted persistent or named volume, with the path at which a program sees it.
 fn mounts(definition: &Value) -> BTreeSet<(&str, &str)> {
-    let of_pod = items(&definition["containers"])
-        .flat_map(|it| items(&it["volumeMounts"]))
-        .filter(|mount| persistent(&definition["volumes"]).any(|it| it["name"] == mount["name"]))
-        .filter_map(|it| it["name"].as_str().zip(it["mountPath"].as_str()));
     let volumes = &definition["container"]["volumes"];
     let is_kept = |path: &&str| {
         persistent(volumes)
@@ -78,7 +63,7 @@ fn mounts(definition: &Value) -> BTreeSet<(&str, &str)> {
     let of_app = items(volumes)
         .filter_map(|it| relative(&it["hostPath"]).filter(is_kept).zip(it["containerPath"].as_str()));
     let named = named_mounts(definition).filter_map(|(path, it)| Some((it["name"].as_str()?, path.as_str())));
-    of_pod.chain(of_app).chain(named).collect()
+    of_app.chain(named).collect()
 }
 
 fn named_mounts(app: &Value) -> impl Iterator<Item = (&String, &Value)> {
@@ -220,7 +205,6 @@ mod tests {
     fn moving_a_mount_gets_a_warning() {
         let definitions = |path: &str| {
             [
-                json!({"containers": [{"volumeMounts": [{"name": "db", "mountPath": path}]}], "volumes": [{"name": "db", "persistent": {}}]}),
                 json!({"container": {"volumes": [{"containerPath": "db", "persistent": {}}, {"containerPath": path, "hostPath": "db"}]}}),
                 json!({"extensions": {"volumes": {path: {"name": "db"}}}}),
             ]
@@ -275,25 +259,18 @@ mod tests {
         assert!(!warns(json!([at("/data")])));
         assert!(!warns(json!([at("data"), {"containerPath": "/data", "hostPath": "./data/db"}])));
         assert!(warns(json!([{"containerPath": "/data", "hostPath": "data"}])));
-        for (path, expected) in [("data", true), ("/data", false)] {
-            let container = json!({"image": {}, "volumeMounts": [{"name": "db", "mountPath": path}]});
-            let pod = json!({"containers": [container], "volumes": [{"name": "db", "persistent": {}}]});
-            assert_eq!(outside_the_image(&pod).is_some(), expected);
-        }
     }
 
     #[test]
-    fn only_persistent_volumes_of_apps_and_pods_are_named() {
+    fn only_persistent_volumes_of_apps_are_named() {
         let host = json!({"containerPath": "etc", "hostPath": "/etc"});
         let all = [
             json!({"id": "/web", "container": {"volumes": [host]}}),
             json!({"id": "/db", "container": {"volumes": [host, {"containerPath": "files", "persistent": {"size": 10}}]}}),
-            json!({"id": "/pod", "containers": [], "volumes": [{"name": "tmp"}, {"name": "log", "persistent": {"size": 5}}]}),
         ];
         assert_eq!(
             warnings(all.iter()),
-            "; /db: the data in its persistent volumes will be deleted: files (10 MB) of each instance\
-             ; /pod: the data in its persistent volumes will be deleted: log (5 MB) of each instance"
+            "; /db: the data in its persistent volumes will be deleted: files (10 MB) of each instance"
         );
     }
 }

@@ -1,6 +1,7 @@
 //! Flags that define an app.
 
 use clap::{ArgAction, Args};
+use mesos_services::definition::extensions::lifecycle::Restart;
 use serde_json::{Map, Value, json};
 
 use super::publish::{PublishFlag, publish, set_published};
@@ -47,6 +48,13 @@ pub(crate) struct DefinitionFlags {
     /// replaced.
     #[arg(long = "check", value_name = "PATH")]
     check: Option<String>,
+    /// Run only on this schedule: minute, hour, day, month and day of week, as in crontab(5); or @hourly, @daily, @weekly,
+    /// @monthly or @yearly. A run is skipped while the previous run is active. `mesos jobs run` starts one now.
+    #[arg(long = "cron", value_name = "CRON")]
+    cron: Option<String>,
+    /// Time zone for --cron, such as Europe/Berlin. Defaults to UTC, or to the app's current time zone.
+    #[arg(long = "time_zone", value_name = "ZONE")]
+    time_zone: Option<String>,
 }
 
 #[derive(Debug, Clone)]
@@ -124,7 +132,21 @@ impl DefinitionFlags {
         if !self.task.volumes.is_empty() {
             stop_writer_first(app);
         }
+        if let Some(cron) = &self.cron {
+            self.schedule(cron, object(object(app, "extensions")?, "lifecycle")?)?;
+        }
         self.task.secrets.apply_to_app(app)
+    }
+
+    fn schedule(&self, cron: &str, lifecycle: &mut Map<String, Value>) -> anyhow::Result<()> {
+        if lifecycle.get("schedule").is_none_or(Value::is_null) {
+            lifecycle.insert("schedule".to_owned(), json!({}));
+            lifecycle.insert("restart".to_owned(), json!(Restart::No));
+        }
+        let schedule = object(lifecycle, "schedule")?;
+        schedule.insert("cron".to_owned(), cron.into());
+        schedule.extend(self.time_zone.as_deref().map(|zone| ("timeZone".to_owned(), zone.into())));
+        Ok(())
     }
 
     fn connect(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 use mesos_services::definition::extensions::lifecycle::Restart;
-use mesos_services::responses::{Deployment, DeploymentStarted, PodState, PodStatus, Queue, Task};
+use mesos_services::responses::{Deployment, DeploymentStarted, Queue, Task};
 use mesos_services::rollout::{FailureOutcome, FailureReason, RolloutState, RolloutStatus, rollback_id};
 use serde_json::Value;
 
-use super::api::{App, Services, is_missing, path_of, path_of_pod};
+use super::api::{App, Services, is_missing, path_of};
 use super::plan::needs_replacing;
 use super::{definition, rollout, why};
 use crate::client::percent_encode;
@@ -81,16 +81,14 @@ impl StartedChange {
         })
     }
 
-    /// Apps and pods that this command leaves unchanged, each with the earlier deployment that still affects it, if any.
+    /// Apps that this command leaves unchanged, each with the earlier deployment that still affects it, if any.
     pub(crate) fn unchanged<'a>(
         services: &Services,
         ids: impl Iterator<Item = &'a str>,
     ) -> anyhow::Result<Vec<StartedChange>> {
         let deployments: Vec<Deployment> = services.get_json("/deployments")?;
         let started = |id: &str| {
-            let found = deployments
-                .iter()
-                .find(|it| it.affected_apps.iter().chain(&it.affected_pods).any(|it| it == id));
+            let found = deployments.iter().find(|it| it.affected_apps.iter().any(|it| it == id));
             let deployment = found.map(|it| it.id.clone()).unwrap_or_default();
             StartedChange {
                 deployment,
@@ -102,23 +100,6 @@ impl StartedChange {
             }
         };
         Ok(ids.map(started).collect())
-    }
-
-    /// Looks up a pod's deployment, which the response does not name. If there is none, it has already
-    /// finished.
-    pub(crate) fn of_pod(services: &Services, id: String) -> anyhow::Result<StartedChange> {
-        let deployments: Vec<Deployment> = services.get_json("/deployments")?;
-        let found = deployments.into_iter().find(|it| it.affected_pods.contains(&id));
-        Ok(StartedChange {
-            deployment: found.map(|it| it.id).unwrap_or_default(),
-            version: Some(
-                rollout::status(services, &id)?.map(|it| it.version.to_string()).unwrap_or_default(),
-            ),
-            apps: vec![id],
-            retried: None,
-            was_rolled_back: false,
-            is_removal: false,
-        })
     }
 
     /// Ends the backoff of an unchanged app whose deployment is in a crash loop. The cause, such as a missing secret, may have
@@ -243,25 +224,6 @@ fn is_transient(error: &anyhow::Error) -> bool {
     )
 }
 
-struct Pod {
-    text: String,
-    is_stable: bool,
-}
-
-/// Returns a pod's status, or `None` if the pod does not exist.
-fn pod(services: &Services, id: &str) -> anyhow::Result<Option<Pod>> {
-    let status = match services.get_json::<PodStatus>(&format!("{}::status", path_of_pod(id))) {
-        Ok(status) if status.status == PodState::Terminal => return Ok(None),
-        Ok(status) => status,
-        Err(error) if is_missing(&error) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let n_stable = status.instances.iter().filter(|it| it.status == PodState::Stable).count();
-    let message = status.message.as_ref().map(|message| format!("; {message}")).unwrap_or_default();
-    let text = format!("{n_stable} of {} running{message}", status.desired_instances());
-    Ok(Some(Pod { text, is_stable: status.status == PodState::Stable }))
-}
-
 /// Polls the apps being deployed and updates the progress display. Once every unfinished deployment needs a decision,
 /// returns these deployments. `idle` caches the apps that are not worth polling while others are busy.
 fn poll_progress(
@@ -276,7 +238,7 @@ fn poll_progress(
     let (mut busy, mut held) = (BTreeSet::new(), BTreeSet::new());
     let mut queue = None;
     for deployment in &deployments {
-        for app in deployment.current_actions.iter().filter_map(|it| it.app.as_ref().or(it.pod.as_ref())) {
+        for app in deployment.current_actions.iter().map(|it| &it.app) {
             if idle.contains(app) || busy.len() == APPS_SHOWN_MAX {
                 continue;
             }
@@ -354,16 +316,14 @@ fn outcome(
 ) -> anyhow::Result<()> {
     let app = match services.app(name) {
         Ok(app) => app,
+        Err(error) if is_missing(&error) && started.is_removal => {
+            return Ok(_ = print(&format!("{name}: removed\n")));
+        }
         Err(error) if is_missing(&error) => {
-            return match pod(services, name)? {
-                Some(pod) if !pod.is_stable => Err(anyhow::anyhow!("{name}: {}", pod.text)),
-                Some(pod) => Ok(_ = print(&format!("{name}: {}\n", pod.text))),
-                None if started.is_removal => Ok(_ = print(&format!("{name}: removed\n"))),
-                None => Err(CommandError::Conflict(format!(
-                    "{name}: the change was accepted, but its outcome is unknown: the app has been removed since, or you may not view it"
-                ))
-                .into()),
-            };
+            let why = format!(
+                "{name}: the change was accepted, but its outcome is unknown: the app has been removed since, or you may not view it"
+            );
+            return Err(CommandError::Conflict(why).into());
         }
         Err(error) => return Err(error),
     };

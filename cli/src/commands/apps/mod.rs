@@ -1,5 +1,4 @@
-//! `mesos run`, `apps` and `deploy`: manage long-running services. The service scheduler runs inside the
-//! masters or as a standalone `mesos service`.
+//! `mesos run`, `apps` and `deploy`: manage long-running services.
 //!
 //! | module | purpose |
 //! | --- | --- |
@@ -35,8 +34,8 @@ use clap::{ArgAction, Args, Subcommand};
 use mesos_services::responses::AppRow;
 use serde_json::Value;
 
+use self::api::subresource;
 pub(crate) use self::api::{SchedulerFlags, Services, id, path_of};
-use self::api::{is_pod, path_of_pod, subresource};
 use self::define::DefinitionFlags;
 use self::follow::StartedChange;
 use self::plan::Plan;
@@ -49,7 +48,7 @@ use crate::output::{counted, outln};
 #[derive(Args, Debug, Clone)]
 #[command(args_conflicts_with_subcommands = true, subcommand_precedence_over_arg = true)]
 #[command(after_help = "Examples:
-  mesos apps                                 list apps and pods with their instance counts
+  mesos apps                                 list apps with their instance counts
   mesos apps show web                        show an app's instances and versions
   mesos apps scale web 5                     scale to five instances
   mesos apps update web --image=web:2        a rolling upgrade
@@ -160,7 +159,7 @@ impl DeploymentFlags {
     }
 
     pub(crate) fn wait(&self, services: &Services, all: Vec<StartedChange>) -> anyhow::Result<ExitCode> {
-        // A standalone scheduler can be used without access to the masters.
+        // With --service, the masters may be out of reach.
         let client = services.client.clone().without_leader_wait();
         if super::masters::is_restore_pending(&client).unwrap_or(false) {
             eprintln!("stored, but not deployed until the restore is accepted; see `mesos masters diff`");
@@ -177,8 +176,7 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
         Some(AppsCommand::Scale { name, instances, go }) => change(&name, &go, |services, app| {
             // Marathon itself has no views.
             refuse_if_blocked(&list::row(services, id(app)).unwrap_or_default())?;
-            let scaling = if is_pod(app) { &mut app["scaling"] } else { app };
-            scaling["instances"] = instances.into();
+            app["instances"] = instances.into();
             Ok(())
         }),
         Some(AppsCommand::Update { definition, policy, .. })
@@ -200,12 +198,7 @@ pub(crate) fn run(flags: AppsFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn update(app: &mut Value, definition: &DefinitionFlags, policy: &PolicyFlags) -> anyhow::Result<()> {
-    if !is_pod(app) {
-        app.as_object_mut().map_or(Ok(()), |app| definition.apply(app))?;
-    } else if !definition.is_empty() {
-        let why = format!("{} is a pod; change it with `mesos deploy FILE` or `mesos apps scale`", id(app));
-        return Err(CommandError::Usage(why).into());
-    }
+    app.as_object_mut().map_or(Ok(()), |app| definition.apply(app))?;
     policy.apply(app);
     Ok(())
 }
@@ -226,7 +219,7 @@ fn change(
     change: impl FnOnce(&Services, &mut Value) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let app = services.find_app_or_pod(name)?;
+    let app = services.find_json(name)?;
     let old = definition(&app)?;
     let mut new = old.clone();
     change(&services, &mut new)?;
@@ -259,9 +252,9 @@ fn definition(app: &Value) -> anyhow::Result<Value> {
     Ok(apps.remove(id(app)).unwrap_or_default())
 }
 
-/// Looks up apps and pods, and returns their definitions and their rows in the list.
+/// Looks up apps, and returns their definitions and their rows in the list.
 fn find_all(services: &Services, names: &[String]) -> anyhow::Result<(Vec<Value>, Vec<AppRow>)> {
-    let apps = names.iter().map(|name| services.find_app_or_pod(name)).collect::<Result<Vec<_>, _>>()?;
+    let apps = names.iter().map(|name| services.find_json(name)).collect::<Result<Vec<_>, _>>()?;
     let rows = apps.iter().map(|app| list::row(services, id(app))).collect::<Result<_, _>>()?;
     Ok((apps, rows))
 }
@@ -285,7 +278,7 @@ fn restart(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
 
 fn promote(name: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let app = services.find_app_or_pod(name)?;
+    let app = services.find_json(name)?;
     go.change.confirm(&format!("{}: the old instances will be replaced", id(&app)), false)?;
     let started = StartedChange::unchanged(&services, [id(&app)].into_iter())?;
     services.ask("POST", &go.path(&format!("{}/promote", rollout::path_of(id(&app)))), None)?;
@@ -295,7 +288,7 @@ fn promote(name: &str, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
 
 fn rollback(name: &str, version: Option<String>, go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
     let services = go.services()?;
-    let app = services.find_app_or_pod(name)?;
+    let app = services.find_json(name)?;
     let id = id(&app);
     let version = match version {
         Some(version) => version,
@@ -350,10 +343,6 @@ fn remove(names: &[String], go: &DeploymentFlags) -> anyhow::Result<ExitCode> {
         outln!("{deleted}");
     }
     let all = start_each(&apps, "removed", |app| {
-        if is_pod(app) {
-            services.ask("DELETE", &go.path(&path_of_pod(id(app))), None)?;
-            return StartedChange::of_pod(&services, id(app).to_owned()).map(StartedChange::removal);
-        }
         let said = services.ask("DELETE", &go.path(&path_of(id(app))), None)?;
         StartedChange::of(said, vec![id(app).to_owned()]).map(StartedChange::removal)
     })?;

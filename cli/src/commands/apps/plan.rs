@@ -7,7 +7,6 @@ use mesos_services::definition::extensions::lifecycle::Lifecycle;
 use mesos_services::definition::extensions::process::Process;
 use serde_json::{Value, json};
 
-use super::api::is_pod;
 use super::{data, policy};
 use crate::output::{counted, megabytes, number};
 
@@ -109,7 +108,7 @@ impl Plan {
         wanted.collect()
     }
 
-    /// Returns the IDs and definitions of the apps and pods to remove.
+    /// Returns the IDs and definitions of the apps to remove.
     pub(crate) fn removals(&self) -> impl Iterator<Item = (&str, &Value)> {
         self.steps.iter().filter_map(|step| match &step.kind {
             StepKind::Remove(old) => Some((&*step.id, old)),
@@ -117,7 +116,7 @@ impl Plan {
         })
     }
 
-    /// Returns the IDs of the apps and pods whose instances are replaced.
+    /// Returns the IDs of the apps whose instances are replaced.
     pub(crate) fn replaced(&self) -> impl Iterator<Item = &str> {
         self.steps
             .iter()
@@ -125,17 +124,13 @@ impl Plan {
             .map(|step| &*step.id)
     }
 
-    /// Returns the IDs of the unchanged apps and pods.
+    /// Returns the IDs of the unchanged apps.
     pub(crate) fn unchanged(&self) -> impl Iterator<Item = &str> {
         self.steps.iter().filter(|step| matches!(step.kind, StepKind::Unchanged)).map(|step| &*step.id)
     }
 
     pub(crate) fn contains(&self, id: &str) -> bool {
         self.steps.iter().any(|step| step.id == id)
-    }
-
-    pub(crate) fn is_new(&self, id: &str) -> bool {
-        self.steps.iter().any(|step| step.id == id && matches!(step.kind, StepKind::New(_)))
     }
 
     /// Returns whether the plan needs confirmation: it removes something, updates several running apps, or gives a
@@ -253,9 +248,7 @@ fn excerpt(text: &str, start: usize) -> String {
 
 /// Returns a definition's instance count.
 fn wanted(definition: &Value) -> f64 {
-    let instances =
-        if is_pod(definition) { &definition["scaling"]["instances"] } else { &definition["instances"] };
-    instances.as_f64().unwrap_or_default()
+    definition["instances"].as_f64().unwrap_or_default()
 }
 
 fn instances(definition: &Value) -> String {
@@ -268,10 +261,6 @@ fn scope(definition: &Value) -> &'static str {
 
 /// `3 instances of nginx:1, each with cpus 0.5 and 128 MB`
 fn described(app: &Value) -> String {
-    if let Some(containers) = app["containers"].as_array() {
-        let names: Vec<_> = containers.iter().filter_map(|it| it["name"].as_str()).collect();
-        return format!("{}, each with the containers {}", instances(app), names.join(", "));
-    }
     let image = app["container"]["docker"]["image"].as_str();
     let image = image.map(|image| format!(" of {image}")).unwrap_or_default();
     let amount = |name: &str| app[name].as_f64().unwrap_or_default();
@@ -331,9 +320,7 @@ fn change(old: &Value, mut new: Value) -> StepKind {
     if fields.is_empty() {
         return StepKind::Unchanged;
     }
-    let keeps_instances = |path: &str| {
-        matches!(path, "instances" | "scaling.instances") || path.starts_with("extensions.update")
-    };
+    let keeps_instances = |path: &str| path == "instances" || path.starts_with("extensions.update");
     let replaces = !fields.iter().all(|field| keeps_instances(&field.path));
     StepKind::Change { old, new, fields, replaces }
 }

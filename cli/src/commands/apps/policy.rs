@@ -39,7 +39,7 @@ impl PolicyFlags {
         *self == PolicyFlags::default()
     }
 
-    /// Applies the given flags to the definition of an app or pod, leaving the rest of its policy unchanged.
+    /// Applies the given flags to the definition of an app, leaving the rest of its policy unchanged.
     pub(crate) fn apply(&self, definition: &mut Value) {
         let seconds = |duration: Option<Duration>| duration.map(|it| it.as_secs_f64());
         let fields = [
@@ -67,8 +67,7 @@ pub(super) fn insert_default(definition: &mut Value) {
     if is_set(definition) {
         return;
     }
-    let list = |name: &str| definition[name].as_array().into_iter().flatten();
-    let checks = list("healthChecks").chain(list("containers").map(|it| &it["healthCheck"]));
+    let checks = definition["healthChecks"].as_array().into_iter().flatten();
     let mut policy = UpdatePolicy::default();
     let longest =
         checks.filter_map(|it| it["gracePeriodSeconds"].as_f64()).fold(policy.deadline_seconds, f64::max);
@@ -81,10 +80,7 @@ pub(crate) fn unchecked_port(app: &Value) -> Option<String> {
     let has = |list: &Value| list.as_array().is_some_and(|it| !it.is_empty());
     let default = UpdatePolicy::default().min_healthy_seconds;
     let secs = app["extensions"]["update"]["minHealthySeconds"].as_f64().unwrap_or(default);
-    let mut containers = app["containers"].as_array().into_iter().flatten();
-    let is_checked = has(&app["healthChecks"])
-        || has(&app["readinessChecks"])
-        || containers.any(|it| it["healthCheck"].is_object());
+    let is_checked = has(&app["healthChecks"]) || has(&app["readinessChecks"]);
     (has(&app["extensions"]["network"]["ports"]) && !is_checked && secs <= default).then(|| {
 format!("no health check, so an upgrade loses requests if it takes over {secs} s to listen; add `healthcheck` or --check")
 })

@@ -1,4 +1,4 @@
-//! Fetches and formats the progress of a change to an app or pod.
+//! Fetches and formats the progress of a change to an app.
 
 use mesos_services::responses::Info;
 use mesos_services::rollout::{Failure, FailureOutcome, FailureReason, Fault, RolloutState, RolloutStatus};

@@ -17,15 +17,15 @@ pub(super) fn describe(status: &ScheduleStatus) -> String {
 
 /// Returns the apps that have a schedule.
 pub(crate) fn apps(client: &Client) -> anyhow::Result<Vec<AppRow>> {
-    match Services::locate(client).and_then(|services| list::rows(&services, "")) {
+    match list::rows(&Services::of(client), "") {
         Ok(rows) => Ok(rows.into_iter().filter(|it| it.schedule.is_some()).collect()),
-        // The cluster may run only a job scheduler.
+        // The masters may run without --services.
         Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }
 
 /// Starts a run of the app `id` now.
-pub(crate) fn start_run(client: &Client, id: &str) -> anyhow::Result<()> {
-    Services::locate(client)?.ask("POST", &format!("{}/run", rollout::path_of(id)), None).map(drop)
+pub(crate) fn start_run(services: &Services, id: &str) -> anyhow::Result<()> {
+    services.ask("POST", &format!("{}/run", rollout::path_of(id)), None).map(drop)
 }

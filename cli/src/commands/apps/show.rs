@@ -1,12 +1,12 @@
-//! `mesos apps show web`: an app or pod with its instances and versions.
+//! `mesos apps show web`: an app with its instances and versions.
 
 use std::process::ExitCode;
 
-use mesos_services::responses::{AppRow, PodInstance, PodStatus, ServiceAddresses, Task, Versions};
+use mesos_services::responses::{AppRow, ServiceAddresses, Task, Versions};
 use mesos_services::rollout::{RolloutState, RolloutStatus};
 use mesos_services::seconds_of;
 
-use super::api::{App, Services, id, is_pod, subresource};
+use super::api::{Services, id, subresource};
 use super::list::{row, running};
 use super::rollout;
 use crate::output::{Rows, megabytes, now, number, print, span};
@@ -17,33 +17,18 @@ const VERSIONS: usize = 5;
 const SKEW_SECS: f64 = 60.0;
 
 pub(crate) fn run(services: &Services, name: &str, form: Option<&str>) -> anyhow::Result<ExitCode> {
-    let found = services.find_app_or_pod(name)?;
+    let found = services.find_json(name)?;
     let id = id(&found);
-    let json =
-        if is_pod(&found) { services.get(&subresource(&found, "status"))? } else { services.app(id)?.json };
+    let app = services.app(id)?;
     if let Some(form @ ("json" | "jsonl" | "name")) = form {
-        print(&if form == "name" { format!("{id}\n") } else { format!("{json}\n") });
+        print(&if form == "name" { format!("{id}\n") } else { format!("{}\n", app.json) });
         return Ok(ExitCode::SUCCESS);
     }
     let (row, rollout) = (row(services, id)?, rollout::status(services, id)?.unwrap_or_default());
-    let versions = subresource(&found, "versions");
-    let (instances, last_failure, versions): (Vec<_>, _, Vec<String>) = if is_pod(&found) {
-        let pod: PodStatus = serde_json::from_value(json)?;
-        (
-            pod.instances.iter().map(|it| pod_instance(it, &row)).collect(),
-            pod.message,
-            services.get_json(&versions)?,
-        )
-    } else {
-        let app = App::parse(json)?;
-        let failure = app.status.last_task_failure.as_ref();
-        let failure = failure.map(|it| format!("{}, on {}: {}", ago(&it.timestamp), it.host, it.message));
-        (
-            app.tasks().iter().map(|task| instance(task, &row)).collect(),
-            failure,
-            services.get_json::<Versions>(&versions)?.versions,
-        )
-    };
+    let versions = services.get_json::<Versions>(&subresource(&found, "versions"))?.versions;
+    let instances: Vec<_> = app.tasks().iter().map(|task| instance(task, &row)).collect();
+    let failure = app.status.last_task_failure.as_ref();
+    let last_failure = failure.map(|it| format!("{}, on {}: {}", ago(&it.timestamp), it.host, it.message));
     let addresses = super::addresses::of(services, &[id].into())?.pop();
     print(&facts(&row, &rollout, addresses, last_failure));
     if !instances.is_empty() {
@@ -80,7 +65,7 @@ fn facts(
     last_failure: Option<String>,
 ) -> String {
     let mut facts = vec![
-        (if row.is_pod { "pod" } else { "app" }, row.id.clone()),
+        ("app", row.id.clone()),
         ("state", row.state.clone()),
         ("running", format!("{} of {}", running(row), number(row.instances as f64))),
         ("runs", row.runs.clone()),
@@ -105,21 +90,6 @@ fn facts(
     facts.extend(last_failure.map(|it| ("last failure", it)));
     let rows: Vec<_> = facts.into_iter().map(|(name, value)| vec![name.to_owned(), value]).collect();
     Rows::new(vec![("", false), ("", false)], false).lines(&rows)
-}
-
-fn pod_instance(instance: &PodInstance, pod: &AppRow) -> Vec<String> {
-    let text =
-        |name: &str| instance.other.get(name).and_then(|it| it.as_str()).unwrap_or_default().to_owned();
-    let state = if pod.is_held {
-        "unknown".to_owned()
-    } else if pod.disconnected_agents.contains(&text("agentId")) {
-        "disconnected".to_owned()
-    } else {
-        format!("{:?}", instance.status).to_ascii_lowercase()
-    };
-    let age = seconds_of(&text("statusSince")).map_or("–".to_owned(), |at| span(now() - at));
-    let version = text("specReference").rsplit('/').next().unwrap_or_default().to_owned();
-    vec![state, age, text("agentHostname"), version, text("id")]
 }
 
 fn instance(task: &Task, app: &AppRow) -> Vec<String> {

@@ -2,16 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use mesos_api::problems::Workload;
 use mesos_api::views::Page;
 use mesos_api::views::why::WhyResponse;
-use mesos_services::responses::{
-    Deployment, Info, Offer, PodState, PodStatus, Queue, QueueItem, TaskFailure,
-};
+use mesos_services::responses::{Deployment, Info, Offer, Queue, QueueItem, TaskFailure};
 use mesos_services::{definition, seconds_of};
 use serde_json::{Value, json};
 
-use super::api::{App, Services, path_of_pod};
+use super::api::{App, Services};
 use super::list::row;
 use super::rollout;
 use crate::client::with_query;
@@ -38,8 +35,7 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
     let item = item(&queue, app.id());
     let short = answer(services, &app, item)?;
     // With --service, the masters may be out of reach.
-    let mut problems =
-        conditions_of(&services.client, &Workload::App(app.id().to_owned())).unwrap_or_default();
+    let mut problems = conditions_of(&services.client, app.id()).unwrap_or_default();
     problems.extend(reservation_shortfalls(services, &app).unwrap_or_default());
     let mut document = json!({ "app": app.json, "queue": item, "problems": problems });
     let mut text = format!("{short}\n");
@@ -79,16 +75,6 @@ fn reservation_shortfalls(services: &Services, app: &App) -> anyhow::Result<Vec<
     Ok(page.rows.into_iter().filter(|problem| links.iter().any(|link| *link == problem.link)).collect())
 }
 
-/// Describes a pod in one sentence.
-pub(crate) fn pod_state(services: &Services, id: &str) -> anyhow::Result<String> {
-    let pod: PodStatus = services.get_json(&format!("{}::status", path_of_pod(id)))?;
-    if pod.is_held {
-        return Ok(format!("Pod {id} {HELD}"));
-    }
-    let n_stable = pod.instances.iter().filter(|it| it.status == PodState::Stable).count();
-    Ok(format!("Pod {id} has {n_stable} of {} instances up.", pod.desired_instances()))
-}
-
 /// Returns the main reason an app is waiting, if it is in the launch queue.
 pub(crate) fn short_summary(queue: &Queue, app: &str) -> Option<String> {
     let item = item(queue, app)?;
@@ -106,7 +92,7 @@ pub(crate) fn short_summary(queue: &Queue, app: &str) -> Option<String> {
 
 /// Returns an app's entry in the launch queue.
 fn item<'a>(queue: &'a Queue, app: &str) -> Option<&'a QueueItem> {
-    queue.queue.iter().find(|item| item.app.as_ref().is_some_and(|it| it.id == app))
+    queue.queue.iter().find(|item| item.app.id == app)
 }
 
 fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::Result<String> {
@@ -176,7 +162,7 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
     }
     let deployments: Vec<Deployment> = services.get_json("/deployments")?;
     let ahead = deployments.iter().find(|it| it.affected_apps.contains(&app.spec.id)).map(|deployment| {
-        let apps = deployment.current_actions.iter().filter_map(|it| it.app.as_deref());
+        let apps = deployment.current_actions.iter().map(|it| it.app.as_str());
         apps.filter(|it| *it != name).collect::<Vec<_>>().join(", ")
     });
     Ok(match ahead.filter(|ahead| !ahead.is_empty()) {
@@ -194,7 +180,7 @@ fn answer(services: &Services, app: &App, item: Option<&QueueItem>) -> anyhow::R
 
 /// Returns a row for each reason offers were declined: agent count, reason, and details.
 fn reasons(item: &QueueItem) -> Vec<Vec<String>> {
-    let Some(app) = &item.app else { return Vec::new() };
+    let app = &item.app;
     let mut agents: BTreeMap<&str, Vec<&Offer>> = BTreeMap::new();
     for unused in item.last_unused_offers.iter().flatten() {
         agents.entry(unused.reason.first().map_or("", String::as_str)).or_default().push(&unused.offer);

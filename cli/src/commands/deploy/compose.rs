@@ -111,10 +111,6 @@ fn features(client: &Client, mut n_retries: usize) -> anyhow::Result<ClusterFeat
     loop {
         match client.get_json::<ClusterFeatures>("/features") {
             Ok(features) if features.agents == 0 && n_retries > 0 => n_retries -= 1,
-            // Older masters do not know the features of their agents.
-            Err(error) if matches!(error.downcast_ref(), Some(CommandError::NotFound(_))) => {
-                return Ok(ClusterFeatures::default());
-            }
             result => return result,
         }
         std::thread::sleep(AGENT_RETRY_INTERVAL);

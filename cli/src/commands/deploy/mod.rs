@@ -17,7 +17,7 @@ use serde_json::{Value, json};
 use self::compose::ComposeFlags;
 use self::stateful::Stateful;
 use crate::client::percent_encode;
-use crate::commands::apps::api::{Services, id, is_pod, path_of, path_of_pod};
+use crate::commands::apps::api::{Services, id, path_of};
 use crate::commands::apps::follow::StartedChange;
 use crate::commands::apps::plan::Plan;
 use crate::commands::apps::{DeploymentFlags, rollout};
@@ -204,9 +204,7 @@ fn remove_other_roles(app: &mut Value, allowed: &[Option<&str>]) -> BTreeSet<Str
     if !is_allowed(&app["role"]) {
         removed.extend(app.as_object_mut().and_then(|app| app.remove("role")));
     }
-    let at = if is_pod(app) { "/scheduling/placement" } else { "" };
-    if let Some(Value::Object(fields)) = app.pointer_mut(at)
-        && let Some(Value::Array(roles)) = fields.get_mut("acceptedResourceRoles")
+    if let Some(Value::Array(roles)) = app.get_mut("acceptedResourceRoles")
         && !roles.is_empty()
     {
         removed.extend(roles.extract_if(.., |role| *role != "*" && !is_allowed(role)));
@@ -272,7 +270,7 @@ fn check_removals(plan: &Plan, services: &Services, go: &DeploymentFlags) -> any
         return Ok(());
     }
     let deployments: Vec<Deployment> = services.get_json("/deployments")?;
-    let mut affected = deployments.iter().flat_map(|it| it.affected_apps.iter().chain(&it.affected_pods));
+    let mut affected = deployments.iter().flat_map(|it| &it.affected_apps);
     let Some(id) = affected.find(|id| plan.removals().any(|(removed, _)| removed == *id)) else {
         return Ok(());
     };
@@ -283,14 +281,14 @@ fn check_removals(plan: &Plan, services: &Services, go: &DeploymentFlags) -> any
 
 /// Has the scheduler check the plan's definitions without applying them.
 fn validate(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyhow::Result<()> {
-    let (pods, apps): (Vec<_>, Vec<_>) = plan.wanted().into_iter().partition(is_pod);
+    let apps = plan.wanted();
     let with_id = |(id, settings): (&str, &Value)| {
         let mut group = settings.clone();
         group["id"] = id.into();
         group
     };
     let groups: Vec<_> = plan.groups().filter(|(id, _)| *id != "/").map(with_id).collect();
-    let all = json!({ "apps": apps, "pods": pods, "groups": groups });
+    let all = json!({ "apps": apps, "groups": groups });
     services.ask("PUT", &go.path("/groups?partialUpdate=true&dryRun=true"), Some(&all)).map(drop)
 }
 
@@ -298,8 +296,8 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
     if go.change.dry_run {
         return Ok(ExitCode::SUCCESS);
     }
-    let (pods, apps): (Vec<_>, Vec<_>) = plan.wanted().into_iter().partition(is_pod);
-    if !pods.is_empty() || plan.groups().next().is_some() {
+    let apps = plan.wanted();
+    if plan.groups().next().is_some() {
         // This takes several requests. Validate all definitions first, so that an invalid one cannot leave
         // the plan half applied.
         validate(plan, services, go)?;
@@ -315,20 +313,7 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
         let path = path_of_change("/apps?partialUpdate=false");
         all.push(StartedChange::of(services.ask("PUT", &path, Some(&apps.into()))?, ids)?);
     }
-    // Each pod is a separate deployment.
-    for pod in pods {
-        let id = id(&pod).to_owned();
-        let (method, path) =
-            if plan.is_new(&id) { ("POST", "/pods".to_owned()) } else { ("PUT", path_of_pod(&id)) };
-        services.ask(method, &path_of_change(&path), Some(&pod))?;
-        all.push(StartedChange::of_pod(services, id)?);
-    }
-    for (id, old) in plan.removals() {
-        if is_pod(old) {
-            services.ask("DELETE", &go.path(&path_of_pod(id)), None)?;
-            all.push(StartedChange::of_pod(services, id.to_owned())?.removal());
-            continue;
-        }
+    for (id, _) in plan.removals() {
         let said = services.ask("DELETE", &go.path(&path_of(id)), None)?;
         all.push(StartedChange::of(said, vec![id.to_owned()])?.removal());
     }
@@ -340,11 +325,10 @@ fn execute_plan(plan: &Plan, services: &Services, go: &DeploymentFlags) -> anyho
     go.wait(services, all)
 }
 
-/// Returns the current app and pod definitions, normalized by [`apps_in`].
+/// Returns the current app definitions, normalized by [`apps_in`].
 pub(crate) fn running(services: &Services) -> anyhow::Result<BTreeMap<String, Value>> {
     let mut running = BTreeMap::new();
-    let pods = services.get("/pods")?;
-    for app in services.apps()?.into_iter().chain(pods.as_array().cloned().unwrap_or_default()) {
+    for app in services.apps()? {
         // Another scheduler may accept definitions that this version cannot parse.
         match apps_in(app.clone()) {
             Ok(apps) => running.extend(apps),

@@ -24,7 +24,7 @@ pub(super) fn is_export(document: &Value) -> bool {
     match document {
         Value::Array(list) => list.iter().any(is_export),
         Value::Object(fields) => {
-            let mut nested = ["app", "apps", "pods", "groups"].iter().filter_map(|key| fields.get(*key));
+            let mut nested = ["app", "apps", "groups"].iter().filter_map(|key| fields.get(*key));
             document["version"].is_string() || nested.any(is_export)
         }
         _ => false,

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{ArgAction, Args, Subcommand};
-use mesos_batch_api::{Action, Dependency, JobId, JobRef, JobView, Origin, Refusal, State};
+use mesos_batch_api::{Action, Dependency, JobId, JobRef, JobView, Refusal, State};
 use serde::Serialize;
 
 use super::JobRow;
@@ -180,9 +180,9 @@ pub(super) static QUEUED: List<JobRow> = List {
     ],
 };
 
-/// Returns the rows of the submitted jobs. The runs of scheduled jobs are listed under their definitions instead.
+/// Returns the rows of the submitted jobs.
 pub(super) fn rows(queue: &QueueSession, has_all: bool) -> anyhow::Result<Vec<JobRow>> {
-    Ok(queue.list(has_all, |view| view.job.spec.origin != Origin::Scheduled)?.iter().map(row).collect())
+    Ok(queue.list(has_all)?.iter().map(row).collect())
 }
 
 fn row(view: &JobView) -> JobRow {

@@ -17,7 +17,7 @@ use super::{first, on_signals, wait_for};
 use crate::client::Client;
 use crate::commands::status;
 use crate::http::scheme;
-use crate::local_cluster::{Cluster, ClusterOptions, Security, stored_size};
+use crate::local_cluster::{Cluster, ClusterOptions, stored_size};
 use crate::output::outln;
 use crate::{Mesos, flags, keys, logging};
 
@@ -79,12 +79,9 @@ pub(crate) struct LocalFlags {
     /// Isolators of each agent; see `mesos agent --help`. With posix/cpu,posix/mem, tasks are ordinary processes.
     #[arg(long = "isolation", value_name = "NAME,…", default_value = mesos_agent::AUTO)]
     isolation: String,
-    /// Enable TLS and authentication, with keys generated in the work directory.
+    /// Enable TLS, accounts and teams, as `mesos init` does. The keys are kept in the work directory.
     #[arg(long = "secure", default_value_t = false, action = clap::ArgAction::Set, conflicts_with = "chaos")]
     secure: bool,
-    /// Like --secure, but use this directory created by `mesos keys init`.
-    #[arg(long = "keys", value_name = "DIR", conflicts_with = "chaos")]
-    keys: Option<PathBuf>,
     #[command(flatten)]
     access: AccessFlags,
     /// Kill and restart random masters and agents while repeatedly computing π, using this random seed. Exits
@@ -111,7 +108,7 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
     let (second_signal, interrupted_again) = Promise::new();
     on_signals(crate::framework::stop_signals(), vec![first_signal, second_signal])?;
     if !flags.access.trusted_networks.is_empty() {
-        flags.access.log(flags.secure || flags.keys.is_some());
+        flags.access.log(flags.secure);
     }
     if flags.work_dir.is_none() && flags.chaos.is_none() && !flags.quiet {
         eprintln!(
@@ -125,6 +122,10 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         anyhow::bail!(
             "the cluster in --work_dir was created with --masters={stored}. Omit --masters, or choose another directory"
         );
+    }
+    if flags.secure && masters > 1 {
+        let why = "--secure needs a single master; `mesos init` and `mesos join` set up a secure cluster with several";
+        return Err(crate::error::CommandError::Usage(why.to_owned()).into());
     }
     let services_port = flags.services_port.unwrap_or(if flags.port == 0 { 0 } else { 8080 });
     let mut cluster = Cluster::start(ClusterOptions {
@@ -143,15 +144,12 @@ pub(crate) fn run(flags: LocalFlags, mesos: &Mesos) -> anyhow::Result<ExitCode> 
         dns_port: flags.dns_port,
         mesos: mesos.clone(),
         access: flags.access,
-        security: match (flags.keys, flags.secure) {
-            (Some(dir), _) => Security::Keys(dir),
-            (None, true) => Security::NewKeys,
-            (None, false) => Security::None,
-        },
+        is_secure: flags.secure,
     })?;
     cluster.force_stop_on(interrupted_again);
     if let Some(made) = cluster.keys() {
         keys::install_credentials(Some(made.dir()), None)?;
+        made.write("admin.token", super::login::admin_token(&made.client()?, &cluster.masters()?)?)?;
     }
     outln!("{}", describe(&cluster, agents));
     match cluster.services() {
@@ -221,7 +219,10 @@ fn describe(cluster: &Cluster, n_agents: u16) -> String {
     };
     match (cluster.keys(), cluster.master_addresses().first()) {
         (Some(keys), Some(master)) => {
-            format!("{text}\ntry: mesos agents --master={master} --keys={}", keys.dir().display())
+            let dir = keys.dir().display();
+            format!(
+                "{text}\nsign in: mesos login {master} --ca={dir}/authority.crt --token_file={dir}/admin.token"
+            )
         }
         _ => text,
     }

@@ -1,9 +1,8 @@
 //! `mesos masters diff` and `mesos masters accept`: the operator's review of a restore.
 //!
-//! The comparison runs here, on a fresh backup and the leader's state. It therefore covers a `mesos service` that is
-//! down or unreachable.
+//! The comparison runs here, on a fresh backup and the leader's state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -16,7 +15,7 @@ use mesos_api::v1::master::call;
 use mesos_api::v1::master::response::GetState;
 use mesos_api::v1::{AgentId, MachineId};
 use mesos_master::{MachineKey, PendingRestore, Registry};
-use mesos_services::host::{Consequence, Difference};
+use mesos_services::host::{Consequence, Difference, LoadError, RestorePlan};
 
 use super::backup::download;
 use crate::change::ChangeFlags;
@@ -105,6 +104,8 @@ pub(super) fn accept(flags: &ChangeFlags, force: bool) -> anyhow::Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
+type Planner = fn(List, &GetState, Timestamp) -> Result<RestorePlan, LoadError>;
+
 impl Review {
     /// Returns `None` if no restore is pending.
     fn fetch(client: &Client) -> anyhow::Result<Option<Review>> {
@@ -114,19 +115,20 @@ impl Review {
         let state = client.ask(call::Type::GetState)?.get_state.ok_or_else(|| client.not_a_master())?;
         let mut differences = compare_agents(registry, pending, &state);
         let (mut writes, mut planned) = (Vec::new(), BTreeSet::new());
-        // The masters' own schedulers may have started their first task after the backup.
-        let mut stores: BTreeMap<_, _> =
-            [mesos_services::ID, mesos_batch::jobs::ID].map(|id| (id.to_owned(), List::default())).into();
-        stores.extend(registry.stores().map(|(owner, entries)| (owner.clone(), entries.list(""))));
-        for (owner, list) in &stores {
-            for plan in [mesos_services::Host::plan_restore, mesos_batch::jobs::Host::plan_restore] {
-                let plan = plan(owner, list.clone(), &state, now())
-                    .with_context(|| format!("cannot read the stored state of `{owner}`"))?;
-                differences.extend(plan.differences);
-                planned.extend(plan.framework_id);
-                if plan.writes != Transaction::default() {
-                    writes.push((owner.clone(), plan.writes));
-                }
+        let schedulers: [(&str, Planner); 2] = [
+            (mesos_services::ID, mesos_services::Host::plan_restore),
+            (mesos_batch::ID, mesos_batch::Host::plan_restore),
+        ];
+        for (owner, plan) in schedulers {
+            // A scheduler without entries may have started its first task after the backup.
+            let stored =
+                registry.stores().find(|(name, _)| *name == owner).map(|(_, entries)| entries.list(""));
+            let plan = plan(stored.unwrap_or_default(), &state, now())
+                .with_context(|| format!("cannot read the stored state of `{owner}`"))?;
+            differences.extend(plan.differences);
+            planned.extend(plan.framework_id);
+            if plan.writes != Transaction::default() {
+                writes.push((owner.to_owned(), plan.writes));
             }
         }
         for info in state.get_frameworks.iter().flat_map(|it| &it.frameworks).map(|it| &it.framework_info) {

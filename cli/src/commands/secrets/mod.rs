@@ -30,7 +30,7 @@ use crate::prompt;
   mesos secrets list                         list the secrets of your teams
   mesos secrets set eng/db                   prompt for the value, or read it from stdin
   mesos secrets set eng/tls --file key.pem --roll
-                                             also restart the apps and pods that use it
+                                             also restart the apps that use it
   mesos secrets remove eng/db
 
 Only tasks receive the value of a secret; see --secret_env and --secret_mount in `mesos run --help`.")]
@@ -66,7 +66,7 @@ struct SetFlags {
     /// File with the exact value. Defaults to stdin, where a single line of text loses its line ending.
     #[arg(long = "file", value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Replace the instances of the apps and pods that use the secret, with a rolling restart.
+    /// Replace the instances of the apps that use the secret, with a rolling restart.
     #[arg(long = "roll", default_value_t = false, action = ArgAction::Set)]
     roll: bool,
     #[command(flatten)]
@@ -98,7 +98,7 @@ pub(crate) fn run(flags: SecretsFlags) -> anyhow::Result<ExitCode> {
         Some(SecretsCommand::Remove { name, change }) => {
             let client = change.client()?;
             // Only a hint: the cluster need not run a service scheduler.
-            let users = Services::locate(&client).and_then(|it| users_of(&name, &it)).unwrap_or_default();
+            let users = users_of(&name, &Services::of(&client)).unwrap_or_default();
             let users =
                 if users.is_empty() { "that use it".to_owned() } else { format!("of {}", ids(&users)) };
             change.confirm(&format!("{name} will be removed, and new tasks {users} will fail"), true)?;
@@ -124,7 +124,7 @@ fn set(SetFlags { name, file, roll, deployment }: &SetFlags) -> anyhow::Result<E
     outln!("{name}: set");
     match (*roll, users.is_empty()) {
         (true, false) => return restart(&users, &services, deployment),
-        (true, true) => outln!("no app or pod uses it"),
+        (true, true) => outln!("no app uses it"),
         (false, false) => {
             outln!("running instances of {} keep the old value; --roll replaces them", ids(&users))
         }
@@ -163,10 +163,9 @@ fn without_line_ending(value: &[u8]) -> &[u8] {
     }
 }
 
-/// Returns the definitions of the apps and pods that refer to a secret.
+/// Returns the definitions of the apps that refer to a secret.
 fn users_of(name: &SecretName, services: &Services) -> anyhow::Result<Vec<Value>> {
     let mut all = services.apps()?;
-    all.extend(services.get_json::<Vec<Value>>("/pods")?);
     all.retain(|definition| {
         let secrets = definition["secrets"].as_object().into_iter().flat_map(|it| it.values());
         secrets.filter_map(|it| it["source"].as_str()?.parse::<SecretName>().ok()).any(|it| it == *name)

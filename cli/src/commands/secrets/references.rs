@@ -40,12 +40,6 @@ impl SecretReferenceFlags {
         self.add_sources_and_env(app)
     }
 
-    /// Adds the secrets to the `run` object of a job's definition.
-    pub(crate) fn apply_to_job(&self, run: &mut Map<String, Value>) -> anyhow::Result<()> {
-        self.add_volumes(run);
-        self.add_sources_and_env(run)
-    }
-
     /// The key in `secrets` is the variable or path, so that binding it to another secret drops the old source.
     fn add_sources_and_env(&self, definition: &mut Map<String, Value>) -> anyhow::Result<()> {
         for (variable, name) in &self.secret_env {

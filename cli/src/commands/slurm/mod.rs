@@ -47,7 +47,7 @@ const COMMANDS: &[(&str, Main)] = &[
 const UNSUPPORTED: [(&str, &str); 4] = [
     ("sattach", "`mesos jobs logs`"),
     ("sbcast", "a shared directory or `mesos submit`"),
-    ("scrontab", "`mesos jobs add`"),
+    ("scrontab", "`mesos run --cron`"),
     ("strigger", "`mesos events`"),
 ];
 

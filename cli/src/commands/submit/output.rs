@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use mesos_batch_api::{Job, JobRef, JobRow, Origin, State};
+use mesos_batch_api::{Job, JobRef, JobRow, State};
 
 use super::results::{local_directory, open_if_present};
 use super::shipping::{has_stale_output, runs_in_copy};
@@ -31,12 +31,6 @@ pub(crate) fn print_output(queue: &QueueSession, selected: &JobRef, follows: boo
     if let (Some(array), None) = (&view.job.spec.array, index) {
         let (id, first) = (view.job.id, array.indices.first().unwrap_or(1));
         bail!(CommandError::Usage(format!("job {id} is an array; name one task, such as {id}_{first}")));
-    }
-    if view.job.spec.origin == Origin::Scheduled {
-        bail!(CommandError::Usage(format!(
-            "this is a scheduled job; use `mesos logs job:{}`",
-            view.job.spec.name
-        )));
     }
     let mut reader = Reader::new(queue, &view.job, index.unwrap_or(1));
     loop {

@@ -53,7 +53,7 @@ impl std::fmt::Display for Inputs {
 struct Header {
     #[serde(flatten)]
     inputs: Inputs,
-    /// Text, because older releases wrote strides, which the JSON of an `IndexSet` cannot have.
+    /// The task indices, as for `--array`.
     steps: String,
 }
 

@@ -6,12 +6,11 @@ mod workload;
 use std::process::ExitCode;
 
 use clap::{ArgAction, Args};
-use mesos_api::problems::Workload;
 use mesos_api::views::why::{About, Reason, RoleShare, Suggestion, WhyResponse};
 
 use crate::client::{Client, ClusterFlags, with_query};
 use crate::commands::apps::SchedulerFlags;
-use crate::commands::apps::why::{explain, pod_state};
+use crate::commands::apps::why::explain;
 use crate::commands::jobs::queued;
 use crate::commands::jobs::session::{QueueSession, is_not_found};
 use crate::error::CommandError;
@@ -24,7 +23,6 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
   mesos why role:eng               why role eng gets no offers
   mesos why a31                    why agent a31 is not used
   mesos why app:/web               why an app has fewer instances than it should have
-  mesos why job:report             why a job failed or is overdue
   mesos why 12                     why job 12 waits, its place in the queue and its expected start
   mesos why backup                 why that task failed; task:backup if a framework has its name
   mesos why spark -w               print the explanation whenever it changes, until Ctrl-C
@@ -32,7 +30,7 @@ use crate::output::{Rows, WatchFrame, number, print, watch, wrapped};
 
 Exits with 0 whenever it prints an explanation, even one that reports a problem.")]
 pub(crate) struct WhyFlags {
-    /// A framework, role:NAME, app:NAME, pod:NAME, job:NAME, a job ID, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
+    /// A framework, role:NAME, app:NAME, job:NAME, a job ID, an agent, a task, or a resource request such as `cpus:64;mem:1024`.
     #[arg(value_name = "SUBJECT")]
     of: String,
     /// Consider only this agent.
@@ -56,10 +54,8 @@ pub(crate) fn why(client: &Client, of: &str) -> anyhow::Result<WhyResponse> {
 }
 
 pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
-    if let Some(agent) = flags
-        .on
-        .as_ref()
-        .filter(|_| ["app:", "pod:", "job:", "task:"].iter().any(|it| flags.of.starts_with(it)))
+    if let Some(agent) =
+        flags.on.as_ref().filter(|_| ["app:", "job:", "task:"].iter().any(|it| flags.of.starts_with(it)))
     {
         return Err(CommandError::Usage(format!(
             "the agent `{agent}` has no effect for an app, a job or a task"
@@ -69,12 +65,6 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
     let subject = flags.of.strip_prefix("agent:").unwrap_or(&flags.of);
     let asked = with_query("/views/why", &[("of", subject), ("on", flags.on.as_deref().unwrap_or_default())]);
-    let absolute = |name: &str| format!("/{}", name.trim_matches('/'));
-    let explain_pod = |name: &str| {
-        let id = absolute(name);
-        let state = pod_state(&flags.at.of(client.clone()), &id);
-        workload::explain(&client, &Workload::Pod(id), state, flags.output.is_some())
-    };
     let explain_queued = |job: &str| {
         let text = queued::explain(&QueueSession::of(&client), job, flags.output.is_some())?;
         anyhow::Ok((text.clone(), text))
@@ -85,14 +75,8 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
             let why = match explain(&flags.at.of(client.clone()), app) {
                 Ok(why) => why,
                 Err(error) => {
-                    return workload::explain(
-                        &client,
-                        &Workload::App(absolute(app)),
-                        Err(error),
-                        flags.output.is_some(),
-                    )
-                    // `app:` also names a pod, as it does in `mesos logs`.
-                    .or_else(|error| explain_pod(app).map_err(|_| error));
+                    let id = format!("/{}", app.trim_matches('/'));
+                    return workload::explain(&client, &id, error, flags.output.is_some());
                 }
             };
             let document = format!("{}\n", why.document);
@@ -104,8 +88,7 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
         }
         let is_json = flags.output.is_some();
         if let Some(name) = flags.of.strip_prefix("job:") {
-            return workload::explain_job(&client, name, is_json)
-                .or_else(|error| if is_not_found(&error) { explain_queued(name) } else { Err(error) });
+            return explain_queued(name);
         }
         let mut unknown_job = None;
         // A number such as 0003 is the end of a framework's ID.
@@ -118,9 +101,6 @@ pub(crate) fn run(flags: WhyFlags) -> anyhow::Result<ExitCode> {
                 Err(error) if error.is::<crate::queue::NoQueue>() => {}
                 explained => return explained,
             }
-        }
-        if let Some(name) = flags.of.strip_prefix("pod:") {
-            return explain_pod(name);
         }
         if let Some(name) = flags.of.strip_prefix("task:") {
             let none =

@@ -85,12 +85,9 @@ pub struct TaskRow<'a> {
     /// Task name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub name: Option<Cow<'a, str>>,
-    /// The app or pod that the task belongs to, such as `/shop/web`.
+    /// The app that the task belongs to, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<Cow<'a, str>>,
-    /// The job that the task belongs to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job: Option<Cow<'a, str>>,
     /// The task state in lower case without its prefix, such as `running`. `TASK_GONE_BY_OPERATOR` is `gone`.
     /// An active task is `disconnected` while its agent is.
     pub state: Cow<'a, str>,
@@ -275,8 +272,8 @@ pub struct MasterRow<'a> {
     pub heard_secs_ago: Option<f64>,
 }
 
-/// A row of `/views/problems`: a condition that needs an operator. `/views/conditions` has the rows of apps, pods and
-/// jobs, including conditions that are still too recent to be problems.
+/// A row of `/views/problems`: a condition that needs an operator. `/views/conditions` has the rows of apps,
+/// including conditions that are still too recent to be problems.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct ProblemRow<'a> {
     /// Position by severity; 0 is the most severe.
@@ -300,13 +297,13 @@ pub struct ProblemRow<'a> {
     pub see: Cow<'a, str>,
     /// CLI command that shows more.
     pub command: Cow<'a, str>,
-    /// A stable name for this kind of problem, such as `crashing`. Empty from older masters.
+    /// A stable name for this kind of problem, such as `crashing`.
     #[serde(default)]
     pub kind: Cow<'a, str>,
-    /// The runbook's page and anchor, relative to the documentation. Empty from older masters.
+    /// The runbook's page and anchor, relative to the documentation.
     #[serde(default)]
     pub runbook: Cow<'a, str>,
-    /// The affected app, pod or job, as [`Workload`](crate::problems::Workload) displays it.
+    /// The affected app, as an argument of `mesos why`, such as `app:/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub workload: Option<Cow<'a, str>>,
     /// The task whose stderr may show the cause.
@@ -340,12 +337,9 @@ pub struct EventRow<'a> {
     /// Human-readable cause of the new state.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Cow<'a, str>>,
-    /// The app or pod that the task belongs to, such as `/shop/web`.
+    /// The app that the task belongs to, such as `/shop/web`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<Cow<'a, str>>,
-    /// The job that the task belongs to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub job: Option<Cow<'a, str>>,
     /// Name of the task's framework.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub framework: Option<Cow<'a, str>>,

@@ -22,7 +22,7 @@ use crate::{AccountToken, token};
 const IDENTIFIERS: &str = "account action address admin agent_id container_id frameworkId framework_id hostname id ids instances \
                            level master name node path privilege role slaveId task_id team user users";
 /// The fields that are searched for more identifiers.
-const CONTAINERS: &str = "apps disk filter groups jobs machine_ids machines persistence pods quota_configs quota_request \
+const CONTAINERS: &str = "apps disk filter groups jobs machine_ids machines persistence quota_configs quota_request \
                           reservations resources schedule spec volume volumes weight_infos windows";
 /// Reads that hand out the whole registry, or that change something.
 const AUDITED_READS: [&str; 4] = ["/masters/backup", "/logging/toggle", "profiler/start", "profiler/stop"];

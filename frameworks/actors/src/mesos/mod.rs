@@ -7,7 +7,6 @@ mod executor;
 mod key;
 mod scheduler;
 
-use std::path::Path;
 use std::time::Duration;
 
 pub(crate) use executor::run_if_executor;
@@ -64,17 +63,6 @@ impl ConnectOptions {
             timeout: Duration::from_secs(15),
             failover_timeout: Duration::from_secs(120),
         })
-    }
-
-    /// Uses the client certificate and the credential in a directory created by `mesos keys init`.
-    ///
-    /// # Errors
-    ///
-    /// Fails if `client.json` is unreadable or malformed.
-    pub fn with_keys(self, directory: impl AsRef<Path>) -> Result<ConnectOptions, ConnectError> {
-        let file = |name| directory.as_ref().join(name);
-        let tls = Tls::new(file("client.crt"), file("client.key"), file("authority.crt")).with_env()?;
-        Ok(ConnectOptions { account: Some(Account::read(&file("client.json"))?), tls: Some(tls), ..self })
     }
 }
 

@@ -97,8 +97,6 @@ pub enum Origin {
     Sbatch,
     /// `srun` or `salloc`.
     Interactive,
-    /// A run of a job definition: `mesos jobs add`, Metronome or Chronos.
-    Scheduled,
 }
 
 /// Resources and placement. A field is `None` unless the user set it, because Slurm's environment variables depend on that.

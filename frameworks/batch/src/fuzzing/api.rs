@@ -1,19 +1,18 @@
-//! Runs the services and jobs schedulers in a simulation, with an in-memory store and no master.
+//! Runs the service scheduler and the queue in a simulation, with an in-memory store and a master that never answers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::time::Duration;
 
-use libprocess::Future;
 use libprocess::http::{Body, Method};
 use libprocess::sim::{Seed, SimNode, Simulation};
+use libprocess::{Context, Future, Process, Upid};
 use mesos_api::store::{CHANGE_MAX, Entry, List, NAME_MAX, Query, Store, StoreError, Transaction, Version};
 use mesos_auth::{Acls, Permissions};
+use mesos_detector::{CONTENDER, Leader, LeaderIs, WatchLeader};
 use mesos_services as services;
 use mesos_services::definition::length_of;
-use mesos_services::host::{HaMode, Options};
-
-use crate::jobs;
+use mesos_services::host::Options;
 
 /// An in-memory store that enforces the same name and write size limits as the masters' store.
 #[derive(Default)]
@@ -46,6 +45,31 @@ impl Store for MemoryStore {
     }
 }
 
+/// Tells the schedulers that the master on their node leads.
+struct Contender;
+
+impl Process for Contender {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(|_: &mut Contender, from: &Upid, _: WatchLeader, ctx: &mut Context<Self>| {
+            let leader = Leader {
+                pid: Upid::new("master", ctx.address()),
+                id: "m".to_owned(),
+                hostname: String::new(),
+            };
+            let contender = ctx.upid().clone();
+            let reply = LeaderIs {
+                contender,
+                term: 1,
+                leader: Some(leader),
+                masters: Vec::new(),
+                spread_ms: 0,
+                lineage: None,
+            };
+            ctx.send(from.clone(), reply);
+        });
+    }
+}
+
 pub(super) struct Api {
     pub(super) store: Arc<MemoryStore>,
     /// ACLs for the anonymous client. They take effect at the next restart.
@@ -63,21 +87,20 @@ impl Api {
         let mut simulation = Simulation::new(Seed(1));
         simulation.log_nothing();
         let node = simulation.node(([10, 0, 0, 1], 8080).into());
+        simulation.spawn(node, CONTENDER, Contender).expect("the id is free");
         let options = || {
             let acls = acls.clone();
             Options {
-                ha_mode: HaMode::Standalone("master@10.0.0.2:5050".parse().expect("it names a master"), None),
                 store: store.clone(),
                 url: String::new(),
                 admit: Box::new(move |request| {
                     Future::ready(Ok((request, Permissions::named(acls.clone(), None))))
                 }),
-                on_event: Box::new(|_| {}),
             }
         };
         simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
-        let settings = jobs::Settings { queue: Some(Default::default()), ..jobs::Settings::DEFINITIONS_ONLY };
-        simulation.spawn(node, jobs::ID, jobs::Host::new(options(), settings)).expect("the id is free");
+        let settings = crate::Settings::default();
+        simulation.spawn(node, crate::ID, crate::Host::new(options(), settings)).expect("the id is free");
         simulation.settle();
         Api { store, acls, simulation, node }
     }
@@ -92,9 +115,9 @@ impl Api {
     }
 
     /// Sends a request and returns the response's status and body. Paths under `/v2` go to the services
-    /// scheduler, all others to the jobs scheduler.
+    /// scheduler, all others to the queue.
     pub(super) fn send(&mut self, method: Method, path: &str, body: String) -> (u16, String) {
-        let host = if path.starts_with("/v2") { services::ID } else { jobs::ID };
+        let host = if path.starts_with("/v2") { services::ID } else { crate::ID };
         let (sender, answers) = mpsc::channel();
         let answer = self.simulation.request(self.node, method, &format!("/{host}{path}"), body);
         answer.settled(move |answer| _ = sender.send(answer));

@@ -5,25 +5,21 @@ use mesos_services::definition::length_of;
 use serde_json::{Value, json};
 
 /// Paths that together return all stored state.
-pub(super) const READS: [&str; 10] = [
+pub(super) const READS: [&str; 6] = [
     "/queue/usage",
-    "/v2/groups?embed=group.groups&embed=group.apps.tasks&embed=group.pods",
+    "/v2/groups?embed=group.groups&embed=group.apps.tasks",
     "/v2/apps?embed=apps.taskStats",
-    "/v2/pods/::status",
     "/v2/deployments",
     "/v2/queue",
     "/v2/views/apps",
-    "/v1/jobs?embed=schedules&embed=activeRuns&embed=history",
-    "/v1/scheduler/jobs",
-    "/v1/scheduler/graph/csv",
 ];
 
 /// The approximate maximum number of bytes that one mutation adds.
 const GROWTH_MAX: usize = 1 << 17;
 const COUNTS: [usize; 10] = [1, 2, 3, 16, 31, 65, 101, 400, 1001, 5000];
 /// Strings are made of a prefix and a repeated piece.
-const PREFIXES: [&str; 8] = ["", "", "", "/", "(?i)", "R/", "0 0 ", "PT"];
-const PIECES: [&str; 24] = [
+const PREFIXES: [&str; 6] = ["", "", "", "/", "(?i)", "0 0 "];
+const PIECES: [&str; 23] = [
     "0-4294967295",
     "1-9999999",
     "a",
@@ -47,13 +43,11 @@ const PIECES: [&str; 24] = [
     "a==b,",
     "LIKE",
     "PST",
-    "9999-12-30T00:00:00Z/P9999Y",
 ];
-const FIELDS: [&str; 16] = [
+const FIELDS: [&str; 12] = [
     "id",
     "apps",
     "groups",
-    "pods",
     "dependencies",
     "version",
     "scaleBy",
@@ -61,14 +55,10 @@ const FIELDS: [&str; 16] = [
     "ports",
     "ipAddress",
     "networks",
-    "parents",
-    "owner",
-    "schedules",
     "container",
     "extra",
 ];
-const PARAMETERS: [&str; 9] =
-    ["label", "embed", "filter", "sort", "force", "dryRun", "partialUpdate", "arguments", "any"];
+const PARAMETERS: [&str; 7] = ["label", "embed", "filter", "sort", "force", "dryRun", "partialUpdate"];
 
 pub(super) struct Generator<'a> {
     input: std::slice::Iter<'a, u8>,
@@ -127,25 +117,12 @@ impl<'a> Generator<'a> {
                 "labels": {"a": "b"}, "env": {"A": "1"}, "portDefinitions": [{"port": 0}], "healthChecks": [{}],
             })
         };
-        let pod = json!({
-            "id": "/g/pod", "networks": [{"name": "n"}],
-            "containers": [{"name": "c", "exec": {"command": {"shell": "x"}}, "endpoints": [{"name": "e"}]}],
-            "volumes": [{"name": "v", "persistent": {"size": 1, "constraints": [["path", "LIKE", ".*"]]}}],
-        });
         let group = json!({
             "id": "/g", "dependencies": ["/db"], "apps": [app("a")], "groups": [{"id": "h", "apps": [app("b")]}],
         });
-        let schedule = json!({"id": "s", "cron": "0 */5 * * *", "timezone": "Australia/Lord_Howe"});
-        let placement = json!({"constraints": [{"attribute": "rack", "operator": "LIKE", "value": "r.*"}]});
-        let job = json!({
-            "id": "j", "schedules": [schedule],
-            "run": {"cmd": "x", "cpus": 1, "mem": 32, "disk": 0, "placement": placement},
-        });
-        let chronos = json!({
-            "name": "j", "command": "x", "schedule": "R//PT1S", "epsilon": "PT1M", "owner": "o",
-            "constraints": [["rack", "LIKE", "r.*"]],
-        });
-        match self.below(20) {
+        let schedule = json!({"cron": "0 */5 * * *", "timeZone": "Australia/Lord_Howe"});
+        let scheduled = json!({"id": "/g/j", "cmd": "x", "extensions": {"lifecycle": {"restart": "no", "schedule": schedule}}});
+        match self.below(13) {
             0 => (Method::POST, "/v2/apps", app("/g/a")),
             1 => (Method::PUT, "/v2/apps", json!([app("/g/a"), {"id": "/db", "cmd": "x"}])),
             2 => (Method::PUT, "/v2/apps/g/a", app("/g/a")),
@@ -153,27 +130,10 @@ impl<'a> Generator<'a> {
             5 => (Method::PUT, "/v2/groups", json!({"id": "/g"})),
             6 => (Method::PUT, "/v2/groups/g", json!({"scaleBy": 2})),
             7 => (Method::PUT, "/v2/groups", json!({"version": "2100-01-01T00:00:00.000Z"})),
-            8 => (Method::POST, "/v2/pods", pod),
-            9 => (
-                Method::DELETE,
-                self.pick(&["/v2/groups/g", "/v2/apps/db", "/v2/pods/g/pod", "/v1/jobs/j"]),
-                Value::Null,
-            ),
-            10 => (Method::POST, "/v2/tasks/delete", json!({"ids": ["a"]})),
-            11 | 12 => (Method::POST, "/v0/scheduled-jobs", job),
-            13 => (Method::PUT, "/v1/jobs/j/schedules/s", schedule),
-            14 => (Method::POST, "/v1/jobs/j/runs", json!({"env": {"A": "1"}, "placement": placement})),
-            15 | 16 => (Method::POST, "/v1/scheduler/iso8601", chronos),
-            17 => (
-                Method::POST,
-                "/v1/scheduler/dependency",
-                json!({"name": "k", "command": "x", "parents": ["j"]}),
-            ),
-            _ => {
-                let paths =
-                    ["/v2/apps", "/v2/groups", "/v2/views/apps", "/v1/jobs", "/v1/scheduler/jobs/search"];
-                (Method::GET, self.pick(&paths), Value::Null)
-            }
+            8 | 9 => (Method::POST, "/v2/apps", scheduled),
+            10 => (Method::DELETE, self.pick(&["/v2/groups/g", "/v2/apps/db"]), Value::Null),
+            11 => (Method::POST, "/v2/tasks/delete", json!({"ids": ["a"]})),
+            _ => (Method::GET, self.pick(&["/v2/apps", "/v2/groups", "/v2/views/apps"]), Value::Null),
         }
     }
 

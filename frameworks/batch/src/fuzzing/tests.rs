@@ -45,11 +45,10 @@ impl Api {
         serde_json::from_str(&self.check(&format!("GET {path}"), Value::Null, 200)).unwrap()
     }
 
-    /// Returns the IDs of all apps, followed by the IDs of all pods.
+    /// Returns the IDs of all apps.
     fn ids(&mut self) -> String {
-        let lists = [self.get("/v2/apps")["apps"].take(), self.get("/v2/pods")];
-        let ids = lists.iter().flat_map(|list| list.as_array().unwrap()).map(|it| it["id"].as_str().unwrap());
-        ids.collect::<Vec<_>>().join(" ")
+        let apps = self.get("/v2/apps")["apps"].take();
+        apps.as_array().unwrap().iter().map(|it| it["id"].as_str().unwrap()).collect::<Vec<_>>().join(" ")
     }
 }
 
@@ -62,14 +61,6 @@ fn app(id: &str) -> Value {
     json!({"id": id, "cmd": "x", "instances": 0})
 }
 
-fn pod(id: &str) -> Value {
-    json!({"id": id, "scaling": {"instances": 0}, "containers": [{"name": "c", "exec": {"command": {"shell": "x"}}}]})
-}
-
-fn job(id: &str) -> Value {
-    json!({"id": id, "run": {"cmd": "x", "cpus": 1, "mem": 32, "disk": 0}})
-}
-
 fn costly_constraints() -> Value {
     json!({"constraints": [["hostname", "LIKE", format!("(?i){}", r"[\s\S]".repeat(400))]]})
 }
@@ -79,7 +70,6 @@ fn oversized_requests_are_rejected_and_not_stored() {
     let chain =
         (0..300).map(|n| with(app(&format!("/a{}", n + 1)), json!({"dependencies": [format!("/a{n}")]})));
     let pattern = |n| with(app(&format!("/a{n}")), json!({"constraints": [["a", "LIKE", format!("r{n}")]]}));
-    let chronos = json!({"name": "a", "command": "x", "schedule": "R//PT1H"});
     let deep: Vec<_> = (0..1000).map(|n| json!({"id": format!("/x{n}{}", "/a".repeat(30))})).collect();
     let mut api = Api::new();
     for (request, body, status, why) in [
@@ -97,9 +87,6 @@ fn oversized_requests_are_rejected_and_not_stored() {
         ("PUT /v2/apps", chain.collect(), 422, "200 steps"),
         ("PUT /v2/apps", (0..1100).map(pattern).collect(), 422, "together exceed"),
         ("PUT /v2/apps", json!(vec![json!([]); 200_001]), 413, "200000 objects"),
-        ("POST /v1/jobs", job(&"a".repeat(600)), 422, "200 bytes"),
-        ("POST /v1/jobs", with(job("a"), json!({"description": "a".repeat(300_000)})), 422, "longer than"),
-        ("POST /v1/scheduler/iso8601", with(chronos, costly_constraints()), 400, "with (?i)"),
     ] {
         let answer = api.check(request, body, status);
         assert!(answer.contains(why), "{request}: {}", quoted(&answer));
@@ -123,25 +110,14 @@ fn a_client_is_authorized_before_its_definition_is_read() {
     api.check("PUT /v2/apps/bank/a", invalid.clone(), 403);
     api.check("PUT /v2/apps", json!([invalid]), 403);
     api.check("PUT /v2/groups/bank", json!({"apps": [invalid]}), 403);
-    api.check("POST /v2/pods", invalid, 403);
     api.check("POST /v2/apps", with(app("/shop/a"), json!({"user": "daemon"})), 201);
     limit_to(&mut api, "run_tasks", "users", &["nobody"]);
     api.check("PATCH /v2/groups/shop", json!({"enforceRole": true}), 403);
     api.check("PUT /v2/groups/shop", json!({"dependencies": ["/never"]}), 403);
     limit_to(&mut api, "run_tasks", "users", &[]);
-    for path in ["/v2/apps", "/v1/jobs", "/v1/scheduler/iso8601"] {
+    for path in ["/v2/apps", "/queue/submit"] {
         assert_eq!(api.send(Method::POST, path, "no JSON".to_owned()).0, 403, "{path}");
     }
-}
-
-#[test]
-fn a_deep_group_that_an_older_release_stored_is_dropped() {
-    let mut api = Api::new();
-    let groups = json!({"groups": {"/a".repeat(5000): {}, "/shop": {}}, "removed": []});
-    api.store.entries().insert("services:groups".to_owned(), groups.to_string());
-    api.restart();
-    let root = api.get("/v2/groups");
-    assert_eq!((&root["groups"][0]["id"], &root["groups"][1]), (&json!("/shop"), &Value::Null));
 }
 
 #[test]
@@ -163,7 +139,7 @@ fn a_deployment_may_exceed_the_store_write_limit() {
 
 #[test]
 fn a_put_of_a_group_deletes_only_apps_that_its_lists_leave_out() {
-    let (all, pods) = ("/s/d/db /s/d/e/x /s/web", "/s/cache /s/d/pod");
+    let all = "/s/d/db /s/d/e/x /s/web";
     for (body, apps) in [
         (json!({}), all),
         (json!({"apps": null, "pods": []}), all),
@@ -176,9 +152,8 @@ fn a_put_of_a_group_deletes_only_apps_that_its_lists_leave_out() {
     ] {
         let mut api = Api::new();
         api.check("PUT /v2/apps", all.split(' ').map(app).collect(), 200);
-        pods.split(' ').for_each(|id| _ = api.check("POST /v2/pods", pod(id), 201));
         api.check("PUT /v2/groups/s", body.clone(), 200);
-        assert_eq!(api.ids(), format!("{apps} {pods}"), "{body}");
+        assert_eq!(api.ids(), apps, "{body}");
     }
 }
 
@@ -187,16 +162,14 @@ fn nothing_is_deleted_as_a_side_effect() {
     let mut api = Api::new();
     api.check("POST /v2/apps", app("/s/busy"), 201);
     let then = json!({"version": serde_json::from_str::<Value>(&api.check("POST /v2/apps", app("/s/web"), 201)).unwrap()["version"]});
-    api.check("POST /v2/pods", pod("/s/pod"), 201);
     api.check("POST /v2/apps", app("/s/later"), 201);
-    api.check("PUT /v2/apps", json!([app("/s/pod")]), 422);
     api.check("PUT /v2/groups/s", json!({"id": "/", "groups": []}), 422);
     api.check("PUT /v2/groups/s", then.clone(), 200);
-    assert_eq!(api.ids(), "/s/busy /s/web /s/pod");
+    assert_eq!(api.ids(), "/s/busy /s/web");
     (0..25).for_each(|n| _ = api.check("PUT /v2/apps/s/busy", json!({"cmd": format!("x{n}")}), 200));
     let text = api.check("PUT /v2/groups/s", then, 404);
     assert!(text.contains("/s/busy"), "{text:?}");
-    assert_eq!(api.ids(), "/s/busy /s/web /s/pod");
+    assert_eq!(api.ids(), "/s/busy /s/web");
 }
 
 #[test]
@@ -230,7 +203,6 @@ fn a_service_and_a_group_never_share_an_id() {
     api.check("POST /v2/apps", app("/shop/web"), 201);
     for (request, body) in [
         ("POST /v2/apps", app("/shop")),
-        ("POST /v2/pods", pod("/shop")),
         ("POST /v2/apps", app("/shop/web/a/b")),
         ("POST /v2/groups", json!({"id": "/shop/web/a"})),
         ("PUT /v2/apps", json!([app("/a"), app("/a/b")])),
@@ -248,13 +220,13 @@ fn a_service_and_a_group_never_share_an_id() {
 #[test]
 fn a_group_version_shows_the_definitions_of_its_time() {
     let mut api = Api::new();
-    api.check("PUT /v2/groups/g", json!({"apps": [app("a"), app("sub/b")], "pods": [pod("p")]}), 200);
+    api.check("PUT /v2/groups/g", json!({"apps": [app("a"), app("sub/b")]}), 200);
     let at = api.get("/v2/groups/g/versions")[0].as_str().unwrap().to_owned();
     let apps = [with(app("a"), json!({"cmd": "y"})), app("new")];
     api.check("PUT /v2/groups/g", json!({"apps": apps, "groups": []}), 200);
     let old = api.get(&format!("/v2/groups/g/versions/{at}"));
     assert!(old["version"] == at && old["apps"][0]["cmd"] == "x" && old["apps"][1].is_null(), "{old}");
-    assert!(old["pods"][0]["id"] == "/g/p" && old["groups"][0]["apps"][0]["id"] == "/g/sub/b", "{old}");
+    assert!(old["groups"][0]["apps"][0]["id"] == "/g/sub/b", "{old}");
     assert_eq!(api.get(&format!("/v2/groups/versions/{at}"))["groups"][0], old);
     api.check(&format!("GET /v2/groups/other/versions/{at}"), Value::Null, 404);
 }
@@ -272,7 +244,6 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
     let mut api = Api::new();
     let defaults = json!({"storeUrls": [], "taskRateLimit": null, "tasksRunning": 1, "ipAddress": null});
     api.check("POST /v2/apps?force=False", with(app("/a"), defaults), 201);
-    api.check("POST /v1/jobs", job("a"), 201);
     let docker = |more| json!({"container": {"docker": with(json!({"image": "i"}), more)}});
     for (request, body, status, name) in [
         ("DELETE /v2/apps/a?dryRun=true", Value::Null, 400, "dryRun"),
@@ -285,12 +256,9 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
         ("PUT /v2/apps/a", json!({"id": "/b"}), 422, "/id"),
         ("PUT /v2/apps/a", json!({"healthChecks": [{"protocl": "TCP"}]}), 422, "/healthChecks/0/protocl"),
         ("PUT /v2/apps/a", docker(json!({"network": "NONE"})), 422, "/container/docker/network"),
-        ("POST /v2/pods", with(pod("/p"), json!({"legacySharedCgroups": true})), 422, "/legacySharedCgroups"),
         ("PUT /v2/groups", json!({"groups": [{"id": "g", "scaleBy": 2}]}), 422, "/groups/0/scaleBy"),
         ("PUT /v2/groups/none", json!({"scaleBy": 2}), 404, "/none"),
         ("POST /v2/tasks/delete", json!({"ids": [], "wipe": true}), 422, "/wipe"),
-        ("DELETE /v1/jobs/a?dryRun=true", Value::Null, 400, "dryRun"),
-        ("POST /v1/jobs/a/schedules", json!({"cron": "* * * * *", "enable": false}), 422, "enable"),
     ] {
         let answer = api.check(request, body, status);
         assert!(answer.contains(name), "{request}: {answer}");
@@ -300,17 +268,22 @@ fn fields_and_parameters_are_honoured_or_refused_by_name() {
     api.check("PUT /v2/apps/a", answered, 200);
     let answered = api.get("/v2/groups");
     api.check("PUT /v2/groups", answered, 200);
-    assert!(api.get("/v1/jobs/a?historySummary=true")["historySummary"].is_object());
 }
 
 #[test]
-fn listed_jobs_have_metronomes_form_and_keep_their_day_match() {
+fn pods_are_refused_by_name() {
     let mut api = Api::new();
-    let schedules = json!([{"id": "both", "cron": "0 6 8-14 * 5"}, {"id": "either", "cron": "0 6 8-14 * 5", "dayMatch": "EITHER"}]);
-    api.check("POST /v1/jobs", with(job("a"), json!({"schedules": schedules})), 201);
-    let listed = api.get("/v1/jobs?embed=activeRuns&embed=schedules")[0].take();
-    assert!(listed["activeRuns"].is_null() && listed["run"]["mem"].is_u64(), "{listed}");
-    assert_ne!(listed["schedules"][0]["nextRunAt"], listed["schedules"][1]["nextRunAt"]);
-    api.check("PUT /v1/jobs/a", listed.clone(), 200);
-    assert_eq!(api.get("/v1/jobs/a?embed=schedules"), listed);
+    let pod = json!({"id": "/p", "containers": [{"name": "c", "exec": {"command": {"shell": "x"}}}]});
+    assert_eq!(
+        [api.get("/v2/pods"), api.get("/v2/pods/::status"), api.get("/v2/groups")["pods"].take()],
+        [json!([]), json!([]), json!([])]
+    );
+    for (request, body, status) in [
+        ("POST /v2/pods", pod.clone(), 422),
+        ("GET /v2/pods/p", Value::Null, 404),
+        ("PUT /v2/groups", json!({"apps": [app("a")], "pods": [pod]}), 422),
+    ] {
+        assert!(api.check(request, body, status).contains("pods are not supported"), "{request}");
+    }
+    assert_eq!(api.stored_bytes(), 0);
 }

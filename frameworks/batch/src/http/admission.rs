@@ -92,7 +92,7 @@ impl Identity {
         mesos_api::roles::validate(&role)?;
         // A job must not get resources that a framework of its owner could not get. The master also rejects the whole
         // framework if it subscribes to a role that is forbidden to it.
-        let scheduler = self.permissions.of_principal(Some(crate::jobs::ID));
+        let scheduler = self.permissions.of_principal(Some(crate::ID));
         let is_allowed =
             [&self.permissions, &scheduler].iter().all(|it| it.allow(Action::RegisterFramework, Some(&role)));
         if is_allowed { Ok(role) } else { Err(ApiError::Role(role)) }

@@ -192,7 +192,7 @@ impl JobScheduler {
 
     /// The master would reject the whole framework for a role that it does not allow, or for too many roles.
     fn check_role(&self, role: &str) -> Result<(), ApiError> {
-        let allowed = self.settings.queue.as_ref().map_or(&[][..], |it| &it.roles);
+        let allowed = &self.settings.roles;
         if role != "*" && !allowed.is_empty() && allowed.iter().all(|it| it != role) {
             return Err(ApiError::UnknownRole(role.to_owned()));
         }

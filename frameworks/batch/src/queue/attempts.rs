@@ -75,10 +75,6 @@ impl Queue {
         }
         let Some(slot) = self.slots.get_mut(&id) else { return };
         slot.workers[n].is_unreachable = is_unreachable;
-        if is_alive && slot.is_plain && slot.is_terminating() && status.reason() == Reason::Reconciliation {
-            // A kill is lost if it is sent while the scheduler is disconnected.
-            self.effects.push(slot.workers[n].kill());
-        }
         self.expire_leases(id, now);
     }
 
@@ -102,7 +98,7 @@ impl Queue {
     }
 
     fn accept_report(&mut self, id: SlotId, n: usize, mut report: Report, now: Timestamp) {
-        let Some(slot) = self.slots.get_mut(&id).filter(|slot| !slot.is_plain) else { return };
+        let Some(slot) = self.slots.get_mut(&id) else { return };
         validate::trim_report(&mut report);
         let (mut outcomes, unusable) = (std::mem::take(&mut report.outcomes), report.unusable.take());
         slot.clients.keep_alive(&std::mem::take(&mut report.clients.keys));
@@ -171,8 +167,6 @@ impl Queue {
             (_, Reason::ContainerLimitation | Reason::ContainerLimitationDisk) => {
                 (State::Failed, 0, nix::libc::SIGKILL)
             }
-            (TaskState::TaskFinished, _) if slot.is_plain => (State::Completed, 0, 0),
-            (TaskState::TaskFailed | TaskState::TaskError, _) if slot.is_plain => (State::Failed, 1, 0),
             (TaskState::TaskKilled, _) if is_overdue && slot.workers[n].n_silent_ticks > SILENT_TICKS_MAX => {
                 (State::Timeout, 0, nix::libc::SIGKILL)
             }
@@ -228,7 +222,7 @@ impl Queue {
     }
 
     fn is_overdue(&self, id: SlotId, now: Timestamp) -> bool {
-        self.slots.get(&id).filter(|slot| slot.is_released && !slot.is_plain).is_some_and(|slot| {
+        self.slots.get(&id).filter(|slot| slot.is_released).is_some_and(|slot| {
             let limit = self.job(slot.job).and_then(|job| job.spec.time_limit_secs);
             limit.is_some_and(|secs| now.secs_since(slot.busy_since) > secs)
         })

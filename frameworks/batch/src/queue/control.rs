@@ -14,7 +14,7 @@ use super::record::Backoff;
 use super::selection::Selection;
 use super::slot::{Slot, SlotId, Stop};
 use super::submit::stored_size;
-use super::tasks::{SINGLE, one, union};
+use super::tasks::union;
 use super::{Caller, InvalidRequest, Queue, QueueError, validate};
 
 /// The maximum number of undelivered signals for one slot.
@@ -84,14 +84,6 @@ impl Queue {
         }
         self.propagate(now);
         Ok(result)
-    }
-
-    /// Cancels the job of a [plain task](Self::submit_task).
-    pub fn cancel_task(&mut self, task_id: &str, now: Timestamp) {
-        if let Some(id) = self.job_of_task(task_id) {
-            self.cancel(id, &one(SINGLE), None, now);
-            self.propagate(now);
-        }
     }
 
     /// Pages that cancel or hold go from the newest job to the oldest. Otherwise the jobs of later pages would start, on
@@ -178,14 +170,10 @@ impl Queue {
 
     fn is_unsupported(&self, id: JobId, action: &Action, selects_tasks: bool) -> bool {
         self.jobs.get(&id).is_some_and(|record| match action {
-            Action::Signal { .. } => {
-                self.slots_of(record).any(|it| it.is_plain || it.signals.len() >= SIGNALS_MAX)
-            }
-            // All tasks of an array share their settings, and a scheduled run has the settings of its definition.
+            Action::Signal { .. } => self.slots_of(record).any(|it| it.signals.len() >= SIGNALS_MAX),
+            // All tasks of an array share their settings.
             Action::Update(update) => {
-                selects_tasks
-                    || record.payload.program().is_none()
-                    || (update.running_max.is_some() && record.job.spec.array.is_none())
+                selects_tasks || (update.running_max.is_some() && record.job.spec.array.is_none())
             }
             _ => false,
         })

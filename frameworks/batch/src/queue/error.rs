@@ -32,8 +32,6 @@ pub enum InvalidRequest {
     Nul,
     #[error("an interactive job cannot be an array")]
     InteractiveArray,
-    #[error("only the scheduler submits scheduled runs; use `mesos jobs add`")]
-    ScheduledOrigin,
     #[error("no job is selected; give an ID, a user, a name, a role or a state")]
     EmptyFilter,
     #[error("job {0} would depend on itself")]
@@ -44,8 +42,6 @@ pub enum InvalidRequest {
         "job {0} is in another team or role, so this job cannot get its files; run `mesos jobs wait {0}` first"
     )]
     FilesOfOtherRole(JobId),
-    #[error("job {0} is a scheduled run, which has no steps")]
-    NoSteps(JobId),
     #[error("job {0} is an array; select one task, as in {0}_1")]
     NotOneTask(JobId),
     #[error("the job cannot be encoded: {0}")]

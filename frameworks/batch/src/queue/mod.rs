@@ -95,8 +95,6 @@ pub struct Queue {
 
     /// The slot and the node index of each Mesos task.
     workers: BTreeMap<String, (SlotId, usize)>,
-    /// The jobs that run as plain Mesos tasks, by task ID.
-    plain_tasks: BTreeMap<String, JobId>,
     /// By owner and idempotency key.
     keys: BTreeMap<(String, String), JobId>,
     /// The keys of ended jobs, oldest first.
@@ -119,7 +117,7 @@ pub struct Queue {
     effects: Vec<Effect>,
 }
 
-/// Returns whether a Mesos task is a worker, as opposed to a [plain task](Queue::submit_task).
+/// Returns whether a Mesos task is a worker of the queue.
 pub fn is_worker(task_id: &str) -> bool {
     parse_worker_id(task_id).is_some()
 }
@@ -170,9 +168,9 @@ impl Queue {
         workers.map(|worker| (&*worker.node.task_id, &*worker.node.agent_id))
     }
 
-    /// Returns the roles of the jobs that have not ended.
+    /// Returns `*` and the roles of the jobs that have not ended.
     pub fn roles(&self) -> BTreeSet<&str> {
-        self.roles.keys().map(String::as_str).collect()
+        self.roles.keys().map(String::as_str).chain(["*"]).collect()
     }
 
     /// Returns whether all jobs have ended and all workers have exited.
@@ -190,11 +188,6 @@ impl Queue {
         self.jobs.values().map(|record| &record.job)
     }
 
-    /// Returns the job of a [plain task](Self::submit_task), unless it has ended.
-    pub fn job_of_task(&self, task_id: &str) -> Option<JobId> {
-        self.plain_tasks.get(task_id).copied()
-    }
-
     /// Decodes the program of a job that has not ended, or that can still be retried.
     pub fn program(&self, id: JobId) -> Option<Program> {
         self.programs.read(self.program_ref(id)?)
@@ -206,7 +199,7 @@ impl Queue {
     }
 
     fn program_ref(&self, id: JobId) -> Option<&programs::ProgramRef> {
-        self.jobs.get(&id).map_or_else(|| self.programs.retained(id), |record| record.payload.program())
+        self.jobs.get(&id).map_or_else(|| self.programs.retained(id), |record| Some(&record.program))
     }
 
     /// Notes a change to the stored part of a job.

@@ -326,7 +326,6 @@ impl Queue {
             return Err(QueueError::Ended { id, state, message: row.unwrap_or_default().message });
         }
         let record = self.jobs.get_mut(&id).ok_or(QueueError::Unknown(id))?;
-        record.payload.program().ok_or(InvalidRequest::NoSteps(id))?;
         record.keep_alive(now);
         let running = record.slots.iter().find_map(|id| {
             let slot = self.slots.get(id)?;

@@ -15,31 +15,12 @@ use super::tasks::{self, Tasks};
 /// A pending interactive job is cancelled once its client has not asked for it for this long.
 const ABANDON_SECS: u64 = 30;
 
-/// What a job runs.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Payload {
-    /// Workers run this program.
-    Program(ProgramRef),
-    /// The caller builds a Mesos task with this ID.
-    Task(String),
-}
-
-impl Payload {
-    pub(super) fn program(&self) -> Option<&ProgramRef> {
-        match self {
-            Payload::Program(program) => Some(program),
-            Payload::Task(_) => None,
-        }
-    }
-}
-
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Record {
     pub(super) job: Job,
     /// The idempotency key.
     pub(super) key: String,
-    pub(super) payload: Payload,
+    pub(super) program: ProgramRef,
     pub(super) tasks: Tasks,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) conditions: Conditions,
@@ -84,11 +65,11 @@ pub(super) struct Backoff {
 }
 
 impl Record {
-    pub(super) fn new(job: Job, key: String, payload: Payload, tasks: Tasks) -> Record {
+    pub(super) fn new(job: Job, key: String, program: ProgramRef, tasks: Tasks) -> Record {
         Record {
             job,
             key,
-            payload,
+            program,
             tasks,
             conditions: Conditions::default(),
             slots: BTreeSet::new(),

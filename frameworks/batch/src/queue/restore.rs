@@ -10,19 +10,19 @@ use mesos_batch_api::JobId;
 use mesos_services::host::{Consequence, Difference, Inventory};
 
 use super::slot::{LEASE_MARGIN_MS, Slot, SlotId};
-use super::{Queue, is_worker, parse_worker_id};
+use super::{Queue, parse_worker_id};
 
 /// More IDs than a queue is expected to assign between two backups. Job IDs still fit 31 bits after 200 restores.
 const SKIPPED_IDS: u64 = 10_000_000;
 
 impl Queue {
-    /// Returns what a queue that was restored from a backup will do when it resumes, except to plain tasks. The caller must
+    /// Returns what a queue that was restored from a backup will do when it resumes. The caller must
     /// store the changed entries before that.
     pub fn compare(&mut self, inventory: &Inventory<'_>) -> Vec<Difference> {
         let all = inventory.tasks.values().chain(&inventory.terminated);
         self.prepare_restore(all.filter_map(|task| parse_worker_id(task.task_id.as_str())));
         let mut differences = Vec::new();
-        for (id, task) in inventory.tasks.iter().filter(|(id, _)| is_worker(id)) {
+        for (id, task) in &inventory.tasks {
             let detail = match self.workers.get(*id).and_then(|(id, _)| self.slots.get(id)) {
                 None => "its attempt is not in the backup",
                 Some(slot) if slot.is_condemned => "its job may have advanced since the backup",
@@ -34,7 +34,7 @@ impl Queue {
             !slot.is_condemned
                 && slot.workers.iter().all(|it| inventory.tasks.contains_key(&*it.node.task_id))
         };
-        for record in self.jobs.values().filter(|record| record.payload.program().is_some()) {
+        for record in self.jobs.values() {
             if !record.tasks.pending.is_empty() || !self.slots_of(record).all(survives) {
                 let detail = "it had not ended at the time of the backup, and may run again";
                 differences.push(Consequence::Start.of(format!("job {}", record.job.id), detail));

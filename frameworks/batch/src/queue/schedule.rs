@@ -2,10 +2,10 @@
 
 use mesos_api::Timestamp;
 use mesos_batch_api::protocol::Launch;
-use mesos_batch_api::{IndexSet, JobId, JobRow, NodeShare, Program, State};
+use mesos_batch_api::{IndexSet, JobId, JobRow, NodeShare, State};
 
 use super::dependencies::Change;
-use super::record::{Payload, Record};
+use super::record::Record;
 use super::slot::{KILL_AFTER_SECS, PREFETCH_MS, Slot, SlotId, Stop, Worker};
 use super::tasks::one;
 use super::{Effect, Queue, WORKER_PREFIX};
@@ -193,9 +193,7 @@ impl Queue {
     fn launch(&mut self, mut placement: Placement, now: Timestamp) {
         let Some(record) = self.jobs.get(&placement.job) else { return };
         let job = record.job.clone();
-        let program =
-            record.payload.program().map_or_else(|| Some(Program::default()), |it| self.programs.read(it));
-        let Some(program) = program else {
+        let Some(program) = self.programs.read(&record.program) else {
             return self.fail_pending(job.id, "its stored program is corrupt", now);
         };
         let Some(slot) = self.open_slot(job.id, &mut placement.nodes, now) else { return };
@@ -206,18 +204,15 @@ impl Queue {
     }
 
     /// Assigns a job's next task to a new slot, and sets the task IDs of `nodes`.
-    pub(super) fn open_slot(&mut self, job: JobId, nodes: &mut [NodeShare], now: Timestamp) -> Option<&Slot> {
+    fn open_slot(&mut self, job: JobId, nodes: &mut [NodeShare], now: Timestamp) -> Option<&Slot> {
         let lease_ms = self.lease_ms();
         let record = self.jobs.get_mut(&job)?;
         let index = record.ready(now).first()?;
         record.tasks.pending.remove(index);
         self.counters.slot += 1;
-        let (id, spec, is_plain) = (self.counters.slot, &record.job.spec, record.payload.program().is_none());
+        let (id, spec) = (self.counters.slot, &record.job.spec);
         for (n, node) in nodes.iter_mut().enumerate() {
-            node.task_id = match &record.payload {
-                Payload::Program(_) => format!("{WORKER_PREFIX}{job}.{id}.{n}"),
-                Payload::Task(task_id) => task_id.clone(),
-            };
+            node.task_id = format!("{WORKER_PREFIX}{job}.{id}.{n}");
         }
         let mut slot = Slot {
             job,
@@ -229,8 +224,6 @@ impl Queue {
             launched_at: now,
             busy_since: now,
             is_reusable: spec.array.is_some() && nodes.len() == 1,
-            is_released: is_plain,
-            is_plain,
             ..Slot::default()
         };
         slot.assign(index);

@@ -121,9 +121,6 @@ pub(super) struct Slot {
     /// Whether the slot may get further tasks of its array.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_reusable: bool,
-    /// Whether the only task is a plain Mesos task, which takes no messages.
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) is_plain: bool,
     /// Whether the workers are ahead of a restored backup, so that they must be killed.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) is_condemned: bool,
@@ -224,7 +221,7 @@ impl Slot {
         if self.stops.values().all(|stop| *stop <= Stop::Finished) {
             return;
         }
-        self.kill_at.get_or_insert(if self.is_plain { now } else { now.after_secs(KILL_AFTER_SECS) });
+        self.kill_at.get_or_insert(now.after_secs(KILL_AFTER_SECS));
     }
 
     pub(super) fn is_terminating(&self) -> bool {
@@ -268,7 +265,7 @@ impl Slot {
 
     /// Returns the messages that are due. A retired slot needs no `record`.
     pub(super) fn take_messages(&mut self, record: Option<&Record>) -> Vec<Effect> {
-        if self.is_plain || self.is_condemned {
+        if self.is_condemned {
             return Vec::new();
         }
         let endpoints = self.endpoints().filter(|_| self.is_released);

@@ -3,11 +3,11 @@
 use mesos_api::Timestamp;
 use mesos_api::store::Size;
 use mesos_batch_api::{
-    Command, IndexSet, Job, JobId, JobSpec, NodeShare, Origin, Owner, Program, State, Submission, Submitted,
+    Command, IndexSet, Job, JobId, JobSpec, Origin, Owner, Program, State, Submission, Submitted,
 };
 
-use super::programs::{EncodedProgram, Retained};
-use super::record::{Payload, Record};
+use super::programs::{EncodedProgram, ProgramRef, Retained};
+use super::record::Record;
 use super::tasks::{self, Tasks};
 use super::{InvalidRequest, LimitError, Queue, QueueError, validate};
 
@@ -77,59 +77,9 @@ impl Queue {
         let what = "the size of the command, its environment and its values in bytes";
         validate::at_most(what, program.n_bytes(), PROGRAM_BYTES_MAX)?;
         self.check_limits(&owner, 1, stored_size(&job) + program.n_bytes())?;
-        let payload = Payload::Program(program.reference.clone());
+        let reference = program.reference.clone();
         self.programs.insert(program);
-        Ok(Submitted { id: self.admit(job, key, payload, now), owner, warnings })
-    }
-
-    /// Adds a job that runs as a plain Mesos task with this ID, at most once and without a worker. The caller builds the
-    /// task for [`Effect::Launch`](super::Effect::Launch). The job waits even if no known agent could run it.
-    ///
-    /// # Errors
-    ///
-    /// [`QueueError::Limit`].
-    pub fn submit_task(
-        &mut self,
-        spec: JobSpec,
-        owner: Owner,
-        command: String,
-        task_id: String,
-        now: Timestamp,
-    ) -> Result<JobId, QueueError> {
-        if let Some(id) = self.job_of_task(&task_id) {
-            return Ok(id);
-        }
-        self.check_limits(&owner, 1, 0)?;
-        Ok(self.admit_task(spec, owner, &command, task_id, now))
-    }
-
-    /// Like [`submit_task`](Self::submit_task), for a task that has already been launched.
-    pub fn adopt_task(
-        &mut self,
-        spec: JobSpec,
-        owner: Owner,
-        command: String,
-        node: NodeShare,
-        now: Timestamp,
-    ) -> JobId {
-        self.job_of_task(&node.task_id).unwrap_or_else(|| {
-            let id = self.admit_task(spec, owner, &command, node.task_id.clone(), now);
-            self.open_slot(id, &mut [node], now);
-            id
-        })
-    }
-
-    fn admit_task(
-        &mut self,
-        spec: JobSpec,
-        owner: Owner,
-        command: &str,
-        task_id: String,
-        now: Timestamp,
-    ) -> JobId {
-        let spec = JobSpec { origin: Origin::Scheduled, no_requeue: true, retries: 0, array: None, ..spec };
-        let job = self.new_job(spec, owner, validate::shorten(command, COMMAND_CHARS_MAX), now);
-        self.admit(job, String::new(), Payload::Task(task_id), now)
+        Ok(Submitted { id: self.admit(job, key, reference, now), owner, warnings })
     }
 
     fn new_job(&self, spec: JobSpec, owner: Owner, command: String, now: Timestamp) -> Job {
@@ -161,11 +111,11 @@ impl Queue {
         Ok(())
     }
 
-    fn admit(&mut self, job: Job, key: String, payload: Payload, now: Timestamp) -> JobId {
+    fn admit(&mut self, job: Job, key: String, program: ProgramRef, now: Timestamp) -> JobId {
         self.counters.job += tasks::numbered(&job).map_or(1, IndexSet::len);
         let pending = tasks::all_of(&job);
         let held = if job.spec.is_held { pending.clone() } else { IndexSet::default() };
-        let mut record = Record::new(job, key, payload, Tasks { pending, held, ..Tasks::default() });
+        let mut record = Record::new(job, key, program, Tasks { pending, held, ..Tasks::default() });
         record.keep_alive(now);
         self.enqueue(record)
     }
@@ -176,7 +126,7 @@ impl Queue {
         let Retained { program, restarts, .. } = self.programs.take_retained(id)?;
         let closed = self.history.reopen(id)?;
         let tasks = Tasks { ended, restarts, ..Tasks::default() };
-        Some(self.enqueue(Record::new(closed.job, closed.key, Payload::Program(program), tasks)))
+        Some(self.enqueue(Record::new(closed.job, closed.key, program, tasks)))
     }
 
     fn enqueue(&mut self, mut record: Record) -> JobId {
@@ -191,10 +141,7 @@ impl Queue {
     /// Adds a record to all indexes.
     pub(super) fn insert(&mut self, record: Record) {
         let (id, owner) = (record.job.id, record.job.owner.name());
-        match &record.payload {
-            Payload::Program(program) => self.programs.acquire(owner, program),
-            Payload::Task(task_id) => _ = self.plain_tasks.insert(task_id.clone(), id),
-        }
+        self.programs.acquire(owner, &record.program);
         if !record.key.is_empty() {
             self.keys.insert((owner.to_owned(), record.key.clone()), id);
         }
@@ -212,17 +159,12 @@ impl Queue {
         let Some(record) = self.jobs.remove(&id) else { return };
         self.unindex(&record);
         self.dirty.jobs.insert(id);
-        let Record { job, key, payload, tasks: Tasks { ended, restarts, .. }, .. } = *record;
-        match payload {
-            Payload::Task(task_id) => _ = self.plain_tasks.remove(&task_id),
-            Payload::Program(program) => {
-                let is_final = job.spec.no_requeue || ended.keys().all(|state| *state == State::Completed);
-                let expires_at =
-                    now.after_secs(if is_final { COMPLETED_RETENTION_SECS } else { FAILED_RETENTION_SECS });
-                let owner = job.owner.name().to_owned();
-                self.programs.retain(id, Retained { owner, program, restarts, expires_at }, now);
-            }
-        }
+        let Record { job, key, program, tasks: Tasks { ended, restarts, .. }, .. } = *record;
+        let is_final = job.spec.no_requeue || ended.keys().all(|state| *state == State::Completed);
+        let expires_at =
+            now.after_secs(if is_final { COMPLETED_RETENTION_SECS } else { FAILED_RETENTION_SECS });
+        let owner = job.owner.name().to_owned();
+        self.programs.retain(id, Retained { owner, program, restarts, expires_at }, now);
         self.remember_key(&job, &key);
         self.wake_singleton(&job);
         self.history.close(job, ended, key, now);

@@ -1,9 +1,7 @@
 //! The bounds on what users and workers send.
 
 use mesos_batch_api::protocol::Report;
-use mesos_batch_api::{
-    Command, Dependency, Filter, Gpus, JobSpec, Memory, Origin, Request, StepRow, Submission,
-};
+use mesos_batch_api::{Command, Dependency, Filter, Gpus, JobSpec, Memory, Request, StepRow, Submission};
 
 use super::{InvalidRequest, QueueError};
 
@@ -47,9 +45,6 @@ pub(super) fn signal(number: i32) -> Result<(), InvalidRequest> {
 }
 
 pub(super) fn submission(Submission { key, spec, program, .. }: &Submission) -> Result<(), InvalidRequest> {
-    if spec.origin == Origin::Scheduled {
-        return Err(InvalidRequest::ScheduledOrigin);
-    }
     match &program.command {
         Command::Allocation if spec.array.is_some() => return Err(InvalidRequest::InteractiveArray),
         Command::Argv(argv) => {

@@ -29,10 +29,6 @@ impl QueueMetrics {
         self.0.gauge("batch/tasks_ready").set(ready as f64);
         self.0.gauge("batch/tasks_blocked").set(blocked as f64);
     }
-
-    fn of(settings: &Settings) -> Option<&QueueMetrics> {
-        settings.queue.as_ref()?.metrics.as_ref()
-    }
 }
 
 impl fmt::Debug for QueueMetrics {
@@ -42,7 +38,7 @@ impl fmt::Debug for QueueMetrics {
 }
 
 pub(super) fn reset(settings: &Settings) {
-    if let Some(metrics) = QueueMetrics::of(settings) {
+    if let Some(metrics) = &settings.metrics {
         metrics.set(Totals::default());
     }
 }
@@ -50,7 +46,7 @@ pub(super) fn reset(settings: &Settings) {
 impl JobScheduler {
     pub(super) fn publish_metrics(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
-        if let Some(metrics) = QueueMetrics::of(&self.settings) {
+        if let Some(metrics) = &self.settings.metrics {
             metrics.set(self.queue.totals(now));
             calls.after(INTERVAL, Self::publish_metrics);
         }

@@ -1,6 +1,6 @@
-//! The scheduler that connects the queue and the job definitions to the cluster.
+//! The scheduler that connects the queue to the cluster.
 //!
-//! Every change is persisted before its side effects: a task is launched only after its run is stored, and a
+//! Every change is persisted before its side effects: a task is launched only after its attempt is stored, and a
 //! client gets a response only after its change is stored.
 
 pub(crate) mod launch;
@@ -15,19 +15,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use libprocess::http::{Request, Response, StatusCode};
 use mesos_api::Timestamp;
 use mesos_api::clock::StepDetector;
-use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::scheduler::OfferConstraints;
 use mesos_api::v1::{
-    AgentId, ExecutorId, FrameworkId, FrameworkInfo, MasterInfo, Offer, OfferId, TaskInfo, TaskState,
-    TaskStatus,
+    AgentId, ExecutorId, FrameworkId, FrameworkInfo, MasterInfo, Offer, OfferId, TaskInfo, TaskStatus,
 };
-use mesos_auth::Permissions;
 use mesos_auth::token::Key;
-use mesos_batch_api::Origin;
 use mesos_batch_api::Owner;
 use mesos_batch_api::protocol::{QueueAccess, ToWorker};
 use mesos_batch_shipping::protocol::Frame;
@@ -37,13 +32,11 @@ use mesos_services::host::{
 };
 
 pub use self::metrics::QueueMetrics;
-pub use self::settings::{QueueSettings, Settings};
+pub use self::settings::Settings;
 use crate::http::{self, Requests};
-use crate::jobs;
-use crate::jobs::core::Jobs;
 use crate::queue::{self, Queue};
 
-/// Ticks are aligned so that runs start on whole seconds.
+/// Ticks are aligned so that delayed jobs start on whole seconds.
 const TICK_MS: u64 = 1000;
 /// How long the master may take to report its agents.
 pub(crate) const CAPACITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,7 +52,6 @@ pub enum Effect {
 
 /// The scheduler's state.
 pub struct JobScheduler {
-    pub(crate) jobs: Jobs,
     pub(crate) queue: Queue,
     pub(crate) requests: Requests,
     /// The owners, with the user names of their clients, that this leader has told which Unix user their jobs run as.
@@ -84,19 +76,13 @@ pub struct JobScheduler {
 }
 
 impl Hosted for JobScheduler {
-    const ID: &'static str = jobs::ID;
-    const FRAMEWORK: &'static str = jobs::FRAMEWORK;
+    const ID: &'static str = crate::ID;
+    const FRAMEWORK: &'static str = "batch";
     const CAPABILITIES: &'static [Type] =
         &[Type::MultiRole, Type::PartitionAware, Type::ReservationRefinement, Type::GpuResources];
     const PATHS: &'static [(&'static str, &'static str)] = &[
         (http::QUEUE, "The batch queue."),
         (http::NESTED, "The batch queue, for commands that have the token of a running job."),
-        ("/v0", "Metronome API: jobs with their schedules."),
-        ("/v1", "Metronome and Chronos APIs."),
-        ("/scheduler", "Legacy Chronos API."),
-        ("/info", "The version of this API."),
-        ("/metrics", "Counts of jobs and runs."),
-        ("/leader", "The address of the jobs scheduler."),
     ];
     const UNGUARDED_PATHS: &'static [&'static str] = &[http::NESTED];
     type Listener = Settings;
@@ -109,11 +95,10 @@ impl Hosted for JobScheduler {
         Ok(JobScheduler {
             queue: Queue::load(&mut entries)?,
             directory_version: 0,
-            jobs: Jobs::load(entries)?,
             requests: Requests::default(),
             warned: BTreeSet::new(),
             cluster_name: None,
-            settings: Settings::DEFINITIONS_ONLY,
+            settings: Settings::default(),
             masters: String::new(),
             masters_share_machine: true,
             default_user: None,
@@ -129,19 +114,7 @@ impl Hosted for JobScheduler {
         inventory: &Inventory<'_>,
     ) -> Result<(Vec<Difference>, Vec<Entry>), LoadError> {
         let mut queue = Queue::load(&mut entries)?;
-        let mut jobs = Jobs::load(entries)?;
-        let part = |of_workers: bool| {
-            let mut tasks = inventory.tasks.clone();
-            tasks.retain(|id, _| queue::is_worker(id) == of_workers);
-            Inventory {
-                tasks,
-                terminated: inventory.terminated.clone(),
-                agents: inventory.agents.clone(),
-                ..*inventory
-            }
-        };
-        let differences = [jobs.compare(&part(false)), queue.compare(&part(true))].concat();
-        Ok((differences, [jobs.take_dirty(), queue.take_dirty()].concat()))
+        Ok((queue.compare(inventory), queue.take_dirty()))
     }
 
     fn set_user(&mut self, user: &str) {
@@ -154,13 +127,8 @@ impl Hosted for JobScheduler {
         self.masters_share_machine = http::share_machine(masters);
     }
 
-    /// Clients find the Metronome API by the framework's name, and `mesos service` may serve it instead of this master.
-    fn framework_name(settings: &Settings) -> &'static str {
-        if settings.has_definitions { Self::FRAMEWORK } else { "batch" }
-    }
-
     fn roles(&self) -> Vec<String> {
-        (&self.jobs.roles() | &self.queue.roles()).into_iter().map(str::to_owned).collect()
+        self.queue.roles().into_iter().map(str::to_owned).collect()
     }
 
     fn begin(&mut self, framework: &FrameworkInfo, settings: &Settings) {
@@ -178,16 +146,15 @@ impl Hosted for JobScheduler {
 
     fn after_change(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
-        self.jobs.sync(&mut self.queue, &self.framework.user, now);
         self.revoke_jobs(now);
         self.queue.schedule(now);
-        let effects = self.take_effects(now);
-        self.pending_writes.add(self.jobs.take_dirty().into_iter().chain(self.queue.take_dirty()));
+        let effects = self.take_effects();
+        self.pending_writes.add(self.queue.take_dirty());
         effects.into_iter().for_each(|effect| self.pending_writes.defer(DeferredEffect::Custom(effect)));
         for id in self.queue.take_changed() {
             self.wake(http::Event::Job(id), calls);
         }
-        if self.jobs.iter().next().is_some() || !self.queue.is_empty() {
+        if !self.queue.is_empty() {
             self.connect(calls);
         }
         self.update_offers(calls);
@@ -211,26 +178,8 @@ impl Hosted for JobScheduler {
         }
     }
 
-    fn answer(
-        &mut self,
-        calls: &mut Calls<'_>,
-        path: &str,
-        request: Request,
-        permissions: Permissions,
-    ) -> Response {
-        jobs::api::answer(self, calls, path, request, permissions)
-    }
-
     fn receive(&mut self, calls: &mut Calls<'_>, exchange: Exchange) {
-        let missing = match exchange.path {
-            http::QUEUE | http::NESTED if self.settings.queue.is_some() => {
-                return self.enqueue(exchange, calls);
-            }
-            http::QUEUE | http::NESTED => "404 Not Found: the masters serve the batch queue",
-            _ if self.settings.has_definitions => return exchange.answer_now(self, calls),
-            _ => "404 Not Found: scheduled jobs need a master with --services, or `mesos service`",
-        };
-        exchange.promise.set(Response::text(StatusCode::NOT_FOUND, missing));
+        self.enqueue(exchange, calls);
     }
 }
 
@@ -240,7 +189,6 @@ impl Scheduler for JobScheduler {
     fn registered(&mut self, calls: &mut Calls<'_>, id: &FrameworkId, _: &MasterInfo) {
         self.pending_writes.set_framework_id(Some(id));
         self.framework.id = Some(id.clone());
-        self.jobs.set_seed(calls.uuid().as_u64_pair().0);
         self.tick(calls);
         Self::schedule_sweep(calls);
         self.publish_metrics(calls);
@@ -298,20 +246,14 @@ impl Scheduler for JobScheduler {
     fn status_update(&mut self, calls: &mut Calls<'_>, status: TaskStatus) {
         let now = self.now(calls);
         self.queue.status(&status, now);
-        self.jobs.status(&status, now);
         // Acknowledge only after persisting, so that the agent resends the update if the scheduler crashes
         // first.
         self.pending_writes.defer(DeferredEffect::Acknowledge(Box::new(status)));
         self.after_change(calls);
     }
 
-    fn problems(&mut self, calls: &mut Calls<'_>, request: ProblemRequest) -> Vec<WorkloadProblem> {
-        let now = self.now(calls);
-        self.jobs.problems(&request.absent_agents, now)
-    }
-
     fn error(&mut self, calls: &mut Calls<'_>, message: &str) {
-        tracing::error!(message, "the master rejected the jobs scheduler");
+        tracing::error!(message, "the master rejected the batch queue");
         // The next start registers a new framework with the same jobs.
         if message == "Framework has been removed" {
             self.pending_writes.set_framework_id(None);
@@ -326,12 +268,10 @@ impl JobScheduler {
         let (monotonic, wall_time) = (calls.now(), calls.wall_time());
         let now = Timestamp::of(wall_time);
         if self.clock.is_new() {
-            self.jobs.adopt_stored_times(now);
             self.queue.start(now);
         }
         if let Some(step) = self.clock.observe(monotonic, wall_time) {
             tracing::info!(step_ms = step.0, "the system clock was set");
-            self.jobs.clock_stepped(step, now);
             self.queue.clock_stepped(step);
         }
         now
@@ -346,10 +286,6 @@ impl JobScheduler {
 
     /// Asks the master for its agents, and then resumes the requests that wait for them.
     pub(crate) fn refresh_capacity(&mut self, calls: &mut Calls<'_>) {
-        // A separate daemon may talk to an Apache Mesos master, and plans with offers alone.
-        if self.settings.queue.is_none() {
-            return;
-        }
         let mut request = self.queue.planner.capacity_request();
         request.framework_id = calls.framework_id().map(ToString::to_string).unwrap_or_default();
         let Some(reply) = calls.ask_master(request, CAPACITY_TIMEOUT) else {
@@ -368,18 +304,10 @@ impl JobScheduler {
     }
 
     /// Converts the queue's effects. An offer can be accepted only once, so all tasks on it are launched together.
-    fn take_effects(&mut self, now: Timestamp) -> Vec<Effect> {
+    fn take_effects(&mut self) -> Vec<Effect> {
         let (mut launches, mut others) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for effect in self.queue.take_effects() {
             match effect {
-                queue::Effect::Launch { placement, launch }
-                    if launch.job.spec.origin == Origin::Scheduled =>
-                {
-                    for (node, grant) in placement.nodes.iter().zip(placement.grants) {
-                        let task = self.scheduled_task(&node.task_id, &grant.offer, now);
-                        launches.entry(grant.offer_ids).or_default().extend(task);
-                    }
-                }
                 queue::Effect::Launch { placement, mut launch } => {
                     (launch.access, launch.nonce) = (self.queue_access(), nonce());
                     for (index, grant) in placement.grants.into_iter().enumerate() {
@@ -401,22 +329,9 @@ impl JobScheduler {
     }
 
     fn queue_access(&self) -> Option<QueueAccess> {
-        let settings = self.settings.queue.as_ref().filter(|it| it.issues_tokens)?;
+        let settings = Some(&self.settings).filter(|it| it.issues_tokens)?;
         let current = settings.keyring.as_ref().map(|it| it.get().authority.anchor().pem().to_owned());
         Some(QueueAccess { masters: self.masters.clone(), ca: current.or_else(|| settings.ca.clone()) })
-    }
-
-    /// Builds the task of a scheduled run, or ends its job in the queue. After a restore, the run may have finished.
-    fn scheduled_task(&mut self, task_id: &str, grant: &Offer, now: Timestamp) -> Option<TaskInfo> {
-        let task = self.jobs.launch(task_id, grant, now);
-        if task.is_none() {
-            let (state, message) = (TaskState::TaskError.into(), Some("its run has ended".to_owned()));
-            self.queue.status(
-                &TaskStatus { task_id: task_id.into(), state, message, ..TaskStatus::default() },
-                now,
-            );
-        }
-        task
     }
 
     /// Revives offers if a job waits for the resources that the master has just got back.
@@ -438,7 +353,7 @@ impl JobScheduler {
         // A role that is suppressed now is revived by the subscription.
         let mut filtered = if revives { calls.offered_roles() } else { Vec::new() };
         filtered.retain(|role| wanted.contains(role.as_str()));
-        let roles = &self.jobs.roles() | &self.queue.roles();
+        let roles = self.queue.roles();
         if !roles.iter().eq(&self.framework.roles) {
             // The update of the roles clears the constraints.
             self.constraints = OfferConstraints::default();
@@ -461,9 +376,6 @@ impl JobScheduler {
 
     fn tick(&mut self, calls: &mut Calls<'_>) {
         let now = self.now(calls);
-        if self.settings.has_definitions {
-            self.jobs.tick(now);
-        }
         self.expire_clients();
         self.queue.tick(now);
         if self.cluster_name.is_none() || !self.queue.is_empty() {

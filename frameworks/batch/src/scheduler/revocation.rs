@@ -2,17 +2,15 @@
 
 use mesos_api::Timestamp;
 use mesos_auth::{Action, Permissions};
-use mesos_batch_api::{Job, Origin};
+use mesos_batch_api::Job;
 
 use super::JobScheduler;
 use crate::http::Identity;
 use crate::queue::{Credential, Queue};
 
 /// Returns why a job may no longer run in a managed cluster. `any` are the permissions of any client.
-///
-/// A scheduled run belongs to its team, like an app, and not to an account.
 pub(crate) fn why_revoked(job: &Job, any: &Permissions) -> Option<&'static str> {
-    let directory = any.directory().filter(|it| it.version > 0 && job.spec.origin != Origin::Scheduled)?;
+    let directory = any.directory().filter(|it| it.version > 0)?;
     let (owner, access) = (job.owner.principal.as_deref()?, &job.spec.access);
     let is_new_account =
         directory.accounts.get(owner).is_some_and(|it| it.version > access.directory_version);
@@ -43,7 +41,7 @@ fn is_valid(queue: &Queue, job: &Job, credential: &Credential, any: &Permissions
 impl JobScheduler {
     /// Cancels the jobs that the directory no longer allows. Call this before any job is launched.
     pub(super) fn revoke_jobs(&mut self, now: Timestamp) {
-        let Some(any) = self.settings.queue.as_ref().map(|it| &it.permissions) else { return };
+        let any = &self.settings.permissions;
         let Some(version) = any.directory().map(|it| it.version) else { return };
         if std::mem::replace(&mut self.directory_version, version) != version {
             let revoked = self.queue.active_jobs().filter_map(|job| Some((job.id, why_revoked(job, any)?)));
@@ -54,10 +52,8 @@ impl JobScheduler {
     }
 
     pub(super) fn expire_clients(&mut self) {
-        if let Some(settings) = &self.settings.queue {
-            self.queue.expire_clients(|queue, job, credential| {
-                is_valid(queue, job, credential, &settings.permissions)
-            });
-        }
+        let settings = &self.settings;
+        self.queue
+            .expire_clients(|queue, job, credential| is_valid(queue, job, credential, &settings.permissions));
     }
 }

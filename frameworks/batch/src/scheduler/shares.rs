@@ -8,7 +8,7 @@ use mesos_auth::share::ShareExceeded;
 use super::JobScheduler;
 
 impl JobScheduler {
-    /// Checks that the team that owns `role`, if any, may add a job or a definition of `n_bytes`.
+    /// Checks that the team that owns `role`, if any, may add a job of `n_bytes`.
     pub(crate) fn check_share(
         &self,
         client: &Permissions,
@@ -25,8 +25,7 @@ impl JobScheduler {
             .keys()
             .filter(|it| team.get_members(it) >= Some(Level::Member))
             .map(|owner| self.queue.size_of(owner));
-        let defined = self.jobs.keys_of_team(name).map(|key| self.pending_writes.size_of_key(&key));
-        let own = queued.chain(defined).fold(Size::default(), |sum, it| Size {
+        let own = queued.fold(Size::default(), |sum, it| Size {
             entries: sum.entries + it.entries,
             bytes: sum.bytes + it.bytes,
         });

@@ -14,9 +14,7 @@ impl Service<'_> {
         let is_host = self.node.optional("network_mode", |node| match node.text()? {
             "host" => Ok(true),
             "bridge" | "default" | "" => Ok(false),
-            _ => Err(node.diagnostic(
-                "only `bridge` and `host` are supported; containers that share a network need a pod",
-            )),
+            _ => Err(node.diagnostic("only `bridge` and `host` are supported")),
         })? == Some(true);
         let is_fallback = !is_host && self.falls_back_to_host();
         if is_fallback {

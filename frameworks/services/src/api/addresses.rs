@@ -1,7 +1,7 @@
 //! `/v2/addresses`, and the ports that tenants may publish. Not part of Marathon's API.
 
 use super::{ApiResult, Call, ok};
-use crate::definition::{Invalid, Service};
+use crate::definition::{App, Invalid};
 
 /// The only privileged ports that a tenant may publish. Other machines trust that root runs the rest.
 const WEB_PORTS: [u16; 2] = [80, 443];
@@ -16,11 +16,11 @@ impl Call<'_, '_> {
     }
 
     /// Keeps a tenant from taking the port of a daemon, even while that daemon is down.
-    pub(super) fn check_published_ports(&self, new: &Service, old: Option<&Service>) -> Result<(), Invalid> {
+    pub(super) fn check_published_ports(&self, new: &App, old: Option<&App>) -> Result<(), Invalid> {
         let api_port =
             self.marathon.framework.webui_url().rsplit_once(':').and_then(|(_, it)| it.parse().ok());
         let master_port = self.marathon.leader.as_ref().and_then(|it| u16::try_from(it.port).ok());
-        let granted = old.map(Service::published_ports).unwrap_or_default();
+        let granted = old.map(App::published_ports).unwrap_or_default();
         for (it, _) in new.published_ports() {
             let is_reserved = it.port < 1024 && !WEB_PORTS.contains(&it.port)
                 || [api_port, master_port].contains(&Some(it.port));

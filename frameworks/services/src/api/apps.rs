@@ -13,7 +13,7 @@ use super::{ApiError, ApiResult, Call, Dialect, created, created_by_change, depl
 use crate::access::Audience;
 use crate::core::{Group, ManagedService, Request, StartedDeployment, Timestamp};
 use crate::definition;
-use crate::definition::{App, Invalid, PathId, RequestBudget, Service, length_of};
+use crate::definition::{App, Invalid, PathId, RequestBudget, length_of};
 use crate::host::{FULL, Hosted as _};
 
 /// Serializes a sequence lazily. As `Value`s, 10,000 apps would take 100 MB.
@@ -146,7 +146,7 @@ impl Call<'_, '_> {
 
     pub(super) fn update_services(
         &mut self,
-        services: BTreeMap<PathId, Option<Service>>,
+        services: BTreeMap<PathId, Option<App>>,
     ) -> Result<StartedDeployment, ApiError> {
         self.update(Request { services, ..Request::default() })
     }
@@ -223,10 +223,7 @@ impl Call<'_, '_> {
 
     /// Rejects a rollback that would delete persistent volumes. The client only names a version or a
     /// deployment, and may not know about the volumes.
-    pub(super) fn check_rollback(
-        &self,
-        services: &BTreeMap<PathId, Option<Service>>,
-    ) -> Result<(), ApiError> {
+    pub(super) fn check_rollback(&self, services: &BTreeMap<PathId, Option<App>>) -> Result<(), ApiError> {
         let has_data = |id: &PathId| {
             let mut instances =
                 self.marathon.services.all.get(id).into_iter().flat_map(|it| it.instances.values());
@@ -262,10 +259,10 @@ impl Call<'_, '_> {
         self.check(&mut request)?;
         let id = self.calls.uuid().to_string();
         let event = match &request.services.values().collect::<Vec<_>>()[..] {
-            [Some(service @ Service::App(app))] => {
+            [Some(app)] => {
                 let mut event = self.event("api_post_event");
                 event["appDefinition"] = Dialect::Marathon.render(app);
-                Some((event, Audience::of([service])))
+                Some((event, Audience::of([app])))
             }
             _ => None,
         };
@@ -317,7 +314,7 @@ impl Call<'_, '_> {
         if self.exists(&id) {
             return Err(ApiError::already_exists(format!("An app with id [{id}] already exists.")));
         }
-        let started = self.update_services([(id.clone(), Some(Service::App(Box::new(app))))].into())?;
+        let started = self.update_services([(id.clone(), Some(app))].into())?;
         let (managed, app) = self.app(&id)?;
         let embedded = Embedded::read(&self.request).with(&["tasks"]);
         let body = render::app(&self.marathon.services, &id, managed, app, &embedded, self.now);
@@ -365,7 +362,7 @@ impl Call<'_, '_> {
         id: &PathId,
         mut definition: Map<String, Value>,
         budget: &mut RequestBudget,
-    ) -> Result<Service, ApiError> {
+    ) -> Result<App, ApiError> {
         if let Some(version) = requested_version(&definition) {
             let service = self.version(id, version)?;
             budget.charge(&service)?;
@@ -389,7 +386,7 @@ impl Call<'_, '_> {
             definition = definition::merged(app, definition);
         }
         self.dialect().keep_extensions(&self.marathon.services, id, &mut definition);
-        Ok(Service::App(Box::new(definition::read_within(definition, &PathId::root(), budget)?.1)))
+        Ok(definition::read_within(definition, &PathId::root(), budget)?.1)
     }
 
     fn change_several(&mut self) -> ApiResult {
@@ -429,18 +426,18 @@ impl Call<'_, '_> {
     }
 
     fn restart(&mut self, id: &PathId) -> ApiResult {
-        let service = Service::clone(self.app(id)?.0.service());
+        let service = App::clone(self.app(id)?.0.service());
         let services = [(id.clone(), Some(service))].into();
         let started = self.update(Request { services, restarts: true, ..Request::default() })?;
         deployed(&started)
     }
 
-    fn version(&self, id: &PathId, version: &str) -> Result<Service, ApiError> {
+    fn version(&self, id: &PathId, version: &str) -> Result<App, ApiError> {
         let versions = &self.app(id)?.0.versions;
         let service = Timestamp::parse(version).and_then(|version| versions.get(&version));
         service
             .filter(|service| self.may_view(service))
-            .map(|service| Service::clone(service))
+            .map(|service| App::clone(service))
             .ok_or_else(|| ApiError::new(404, format!("App '{id}' has no version {version}")))
     }
 }

@@ -10,7 +10,7 @@ use mesos_auth::directory::teams::Level;
 use super::{ApiError, Call};
 use crate::access::{self, Denied};
 use crate::core::{ManagedService, Request};
-use crate::definition::{App, Invalid, PathId, Service};
+use crate::definition::{App, Invalid, PathId};
 use crate::endpoints::dns_label;
 
 impl From<Denied> for ApiError {
@@ -20,7 +20,7 @@ impl From<Denied> for ApiError {
 }
 
 impl Call<'_, '_> {
-    pub(super) fn may_view(&self, service: &Service) -> bool {
+    pub(super) fn may_view(&self, service: &App) -> bool {
         access::may_view_service(&self.permissions, service)
     }
 
@@ -44,18 +44,14 @@ impl Call<'_, '_> {
 
     /// Checks that the client may run tasks as the service's users, which is required to change or kill its
     /// tasks.
-    pub(super) fn check_users(&self, service: &Service) -> Result<(), ApiError> {
-        if let Service::App(app) = service {
-            return Ok(access::check_run_app(&self.permissions, app)?);
-        }
-        let mut users = service.users().into_iter();
-        Ok(users.try_for_each(|user| access::check_run(&self.permissions, service.role(), user))?)
+    pub(super) fn check_users(&self, service: &App) -> Result<(), ApiError> {
+        Ok(access::check_run_app(&self.permissions, service)?)
     }
 
     /// Runs the admission check. Scaling down is exempt, so that a team can stop what it may no longer launch.
-    pub(super) fn admit(&self, id: &PathId, new: &Service) -> Result<(), ApiError> {
+    pub(super) fn admit(&self, id: &PathId, new: &App) -> Result<(), ApiError> {
         let old = self.marathon.services.all.get(id).map(ManagedService::service);
-        if old.is_some_and(|old| new.instances() < old.instances() && old.has_same_config(new)) {
+        if old.is_some_and(|old| new.instances < old.instances && old.has_same_config(new)) {
             return Ok(());
         }
         Ok(access::admit(&self.permissions, new)?)
@@ -106,8 +102,8 @@ impl Call<'_, '_> {
                 assign_team(id, team, service, old)?;
             } else if let Some(user) = &self.marathon.default_user {
                 // A service that runs as the scheduler's user keeps that user, who owns its files.
-                if !old.is_some_and(|old| old.users().contains(&None)) {
-                    service.set_default_user(user);
+                if old.is_none_or(|old| old.user.is_some()) {
+                    service.user.get_or_insert_with(|| user.clone());
                 }
             }
         }
@@ -135,12 +131,11 @@ impl Call<'_, '_> {
                 Some(_) => {}
                 None => _ = new_labels.insert(dns_label(id.as_str()), id),
             }
-            for need in
-                service.dependencies().iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok())
+            for need in service.dependencies.iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok())
             {
                 self.check_dependency(&need)?;
             }
-            service.as_app().map_or(Ok(()), check_probes)?;
+            check_probes(service)?;
             self.check_published_ports(service, services.all.get(id).map(|it| &**it.service()))?;
         }
         for other in services.all.keys().take_while(|_| !new_labels.is_empty()) {
@@ -167,16 +162,16 @@ impl Call<'_, '_> {
 
 /// Sets the role of a service below `/team`. A service that is older than the team keeps its role, and thus stays
 /// hidden from the members, until an admin changes the role.
-fn assign_team(id: &PathId, team: &str, service: &mut Service, old: Option<&Service>) -> Result<(), Invalid> {
+fn assign_team(id: &PathId, team: &str, service: &mut App, old: Option<&App>) -> Result<(), Invalid> {
     if old.is_none() && id.parent() == PathId::root() {
         return Err(Invalid::value(
             "/id",
             format!("{id} is the group of a team; use an id such as {id}/web"),
         ));
     }
-    let kept = old.and_then(Service::role).unwrap_or(team);
+    let kept = old.and_then(App::role).unwrap_or(team);
     match service.role() {
-        None => service.set_role(kept.to_owned()),
+        None => service.role = Some(kept.to_owned()),
         Some(role) if role == team || role == kept => {}
         Some(_) => {
             return Err(Invalid::value("/role", format!("must be {team}, the role of its team, or omitted")));

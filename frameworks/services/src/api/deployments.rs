@@ -1,5 +1,7 @@
 //! Handlers for `/v2/deployments` and `/v2/queue`.
 
+use std::collections::BTreeSet;
+
 use libprocess::http::{Method, Response, StatusCode};
 use mesos_auth::Permissions;
 use serde_json::{Value, json};
@@ -8,6 +10,7 @@ use super::apps::path_id;
 use super::{ApiError, ApiResult, Call, Dialect, deployed, ok, render};
 use crate::access::Audience;
 use crate::core::{Action, Deployment, ManagedService, Mismatch, Request, Step};
+use crate::definition::App;
 use crate::responses::{
     self, DeploymentAction, LaunchDelay, Offer, OfferResource, Queue, QueueItem, UnusedOffer, fields,
 };
@@ -59,28 +62,20 @@ impl Call<'_, '_> {
         }
         let current = |action: &Action| {
             let managed = self.marathon.services.all.get(&action.id);
-            let id = |is_pod: bool| (action.is_pod == is_pod).then(|| action.id.as_str().to_owned());
             DeploymentAction {
                 action: action.name().to_owned(),
-                app: id(false),
-                pod: id(true),
+                app: action.id.to_string(),
                 readiness_check_results: managed.map_or_else(|| json!([]), render::readiness),
             }
         };
-        let actions = || steps.iter().flat_map(|step| &step.actions);
-        let affected = |is_pod: bool| {
-            let mut ids: Vec<_> = actions().filter(|it| it.is_pod == is_pod).map(|it| &it.id).collect();
-            ids.sort();
-            ids.dedup();
-            ids.into_iter().map(|id| id.as_str().to_owned()).collect()
-        };
+        let affected: BTreeSet<_> =
+            steps.iter().flat_map(|step| &step.actions).map(|it| it.id.to_string()).collect();
         Some(json!(responses::Deployment {
             id: deployment.id.clone(),
-            affected_apps: affected(false),
-            affected_pods: affected(true),
+            affected_apps: affected.into_iter().collect(),
             current_actions: deployment.actions().iter().filter(is_visible).map(current).collect(),
             other: fields(json!({
-                "version": deployment.version, "steps": steps,
+                "version": deployment.version, "steps": steps, "affectedPods": [],
                 "currentStep": deployment.current + 1, "totalSteps": deployment.steps.len(),
             })),
         }))
@@ -127,9 +122,6 @@ impl Call<'_, '_> {
         }
         let service = managed.service();
         let mut other = json!({"processedOffersSummary": offers});
-        if let Some(pod) = service.as_pod() {
-            other["pod"] = self.dialect().render(pod);
-        }
         // Some clients fail on this field.
         if let Some(role) = service.role().filter(|role| *role != "*") {
             other["role"] = role.into();
@@ -139,8 +131,8 @@ impl Call<'_, '_> {
             reason: vec![why.name()],
             timestamp: at.to_string(),
         });
-        let mut app = service.as_app().cloned();
-        if let (Dialect::Marathon, Some(app)) = (self.dialect(), &mut app) {
+        let mut app = App::clone(service);
+        if self.dialect() == Dialect::Marathon {
             app.extensions = Default::default();
         }
         QueueItem {

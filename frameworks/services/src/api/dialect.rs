@@ -28,7 +28,7 @@ impl Dialect {
         if request.header(EXTENSIONS_HEADER) == Some("1") { Dialect::Extended } else { Dialect::Marathon }
     }
 
-    /// Renders an app or pod definition.
+    /// Renders an app definition.
     pub(super) fn render(self, definition: &impl Serialize) -> Value {
         let mut rendered = json!(definition);
         if let (Dialect::Marathon, Some(fields)) = (self, rendered.as_object_mut()) {
@@ -47,7 +47,7 @@ impl Dialect {
         if self == Dialect::Marathon
             && let Some(managed) = services.all.get(id).filter(|it| !it.is_being_deleted)
         {
-            definition.entry(FIELD).or_insert_with(|| json!(managed.service().extensions()));
+            definition.entry(FIELD).or_insert_with(|| json!(managed.service().extensions));
         }
     }
 }

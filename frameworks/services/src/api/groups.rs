@@ -1,4 +1,4 @@
-//! Handlers for `/v2/groups`, the tree of apps and pods by ID path. A group exists while it has members or
+//! Handlers for `/v2/groups`, the tree of apps by ID path. A group exists while it has members or
 //! settings.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ use crate::access::{Audience, may_view_group};
 use crate::core::{Group, HistoryError, Request, Services, StartedDeployment, Timestamp};
 use crate::definition;
 use crate::definition::{
-    INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, Service, check_count, refuse_other_fields,
+    App, INSTANCES_MAX, Invalid, LONG_LIST_MAX, PathId, RequestBudget, check_count, refuse_other_fields,
 };
 
 /// The accepted fields of a group. `version` is included because clients round-trip responses.
@@ -108,7 +108,6 @@ impl Call<'_, '_> {
             permissions: &self.permissions,
             embedded: Embedded::read(&self.request),
             has_apps: wants("apps"),
-            has_pods: wants("pods"),
             has_groups: wants("groups"),
             now: self.now,
         }
@@ -131,7 +130,7 @@ impl Call<'_, '_> {
     }
 
     /// Creates or updates a group. An `apps` or `groups` list replaces the current members unless
-    /// `partialUpdate=true`. An absent list changes nothing, and pods are never deleted. Two bodies are
+    /// `partialUpdate=true`. An absent list changes nothing. Two bodies are
     /// special: `scaleBy` scales every service, and `version` rolls back to an earlier version.
     fn put_group(&mut self, group: &PathId, is_new: bool) -> ApiResult {
         let definition = self.object()?;
@@ -156,7 +155,7 @@ impl Call<'_, '_> {
             return self.put(group, request, false);
         }
         if !is_new {
-            let has_members = ["apps", "pods", "groups"].iter().any(|it| definition.contains_key(*it));
+            let has_members = ["apps", "groups"].iter().any(|it| definition.contains_key(*it));
             check_version_is_used(&definition, has_members)?;
         }
         let has_id = definition.get("id").is_some_and(|it| !it.is_null());
@@ -175,7 +174,7 @@ impl Call<'_, '_> {
             return Err(ApiError::new(409, why));
         }
         if self.exists(&group) {
-            return Err(ApiError::new(409, format!("{group} is an app or a pod, not a group.")));
+            return Err(ApiError::new(409, format!("{group} is an app, not a group.")));
         }
         let prepare = |id: &PathId, member: &mut Map<String, Value>| {
             self.check_change(id).map(|()| self.dialect().keep_extensions(services, id, member))
@@ -204,7 +203,7 @@ impl Call<'_, '_> {
         let mut request = Request::default();
         for (id, managed) in self.marathon.services.within(group) {
             self.check_change(id)?;
-            let instances = (managed.service().instances() as f64 * factor).ceil() as usize;
+            let instances = (managed.service().instances as f64 * factor).ceil() as usize;
             if instances > INSTANCES_MAX {
                 let why = format!("would give {id} more than {INSTANCES_MAX} instances");
                 return Err(Invalid::value("/scaleBy", why).into());
@@ -239,7 +238,6 @@ struct Tree<'a> {
     permissions: &'a Permissions,
     embedded: Embedded,
     has_apps: bool,
-    has_pods: bool,
     has_groups: bool,
     now: Timestamp,
 }
@@ -270,7 +268,6 @@ impl Serialize for GroupView<'_> {
         let apps = own.iter().filter(|_| tree.has_apps).filter_map(|(id, managed)| {
             Some(render::app(services, id, managed, managed.app()?, &tree.embedded, tree.now))
         });
-        let pods = own.iter().filter(|_| tree.has_pods).filter_map(|(_, it)| it.service().as_pod());
         let groups =
             if tree.has_groups { services.groups_in(group, tree.permissions) } else { BTreeSet::new() };
         let groups = groups.iter().map(|id| GroupView { tree, id, deployment: None });
@@ -286,7 +283,7 @@ impl Serialize for GroupView<'_> {
             map.serialize_entry("deploymentId", &started.id)?;
         }
         map.serialize_entry("apps", &LazySeq(apps))?;
-        map.serialize_entry("pods", &LazySeq(pods.map(|pod| tree.embedded.dialect.render(pod))))?;
+        map.serialize_entry("pods", &json!([]))?;
         map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
         map.end()
     }
@@ -298,7 +295,7 @@ struct PastGroupView<'a> {
     id: PathId,
     at: Timestamp,
     /// Includes the members of subgroups.
-    members: Vec<(&'a PathId, &'a Service)>,
+    members: Vec<(&'a PathId, &'a App)>,
 }
 
 impl Serialize for PastGroupView<'_> {
@@ -312,8 +309,7 @@ impl Serialize for PastGroupView<'_> {
                 None => own.push(service),
             }
         }
-        let apps = own.iter().filter(|_| tree.has_apps).filter_map(|it| it.as_app());
-        let pods = own.iter().filter(|_| tree.has_pods).filter_map(|it| it.as_pod());
+        let apps = own.iter().filter(|_| tree.has_apps);
         let groups = groups.into_iter().filter(|_| tree.has_groups).map(|(id, members)| PastGroupView {
             tree,
             id,
@@ -327,7 +323,7 @@ impl Serialize for PastGroupView<'_> {
         map.serialize_entry("enforceRole", &settings.enforce_role)?;
         map.serialize_entry("version", &at)?;
         map.serialize_entry("apps", &LazySeq(apps.map(|app| dialect.render(app))))?;
-        map.serialize_entry("pods", &LazySeq(pods.map(|pod| dialect.render(pod))))?;
+        map.serialize_entry("pods", &json!([]))?;
         map.serialize_entry("groups", &groups.collect::<Vec<_>>())?;
         map.end()
     }
@@ -352,7 +348,7 @@ fn check_role(group: &PathId, enforce_role: bool) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Authorizes the change of an app or pod, and completes its definition before it is parsed.
+/// Authorizes the change of an app, and completes its definition before it is parsed.
 type Prepare<'a> = &'a dyn Fn(&PathId, &mut Map<String, Value>) -> Result<(), ApiError>;
 
 /// Parses a group's JSON body into a change request.
@@ -392,13 +388,12 @@ impl<'a> GroupReader<'a> {
         if self.request.groups.insert(group.clone(), Some(settings)).is_some() {
             return Err(Invalid::value("/id", format!("`{group}` is listed twice")).into());
         }
-        for kind in ["apps", "pods", "groups"] {
+        if list(definition, "pods")?.is_some_and(|pods| !pods.is_empty()) {
+            return Err(Invalid::value("/pods", definition::NO_PODS).into());
+        }
+        for kind in ["apps", "groups"] {
             let Some(list) = list(definition, kind)? else { continue };
-            match kind {
-                "apps" => _ = self.with_apps.insert(group.clone()),
-                "groups" => _ = self.with_groups.insert(group.clone()),
-                _ => {}
-            }
+            if kind == "apps" { &mut self.with_apps } else { &mut self.with_groups }.insert(group.clone());
             for (n, member) in list.iter().enumerate() {
                 let member = member
                     .as_object()
@@ -427,11 +422,7 @@ impl<'a> GroupReader<'a> {
         }
         let mut definition = definition.clone();
         (self.prepare)(&id, &mut definition)?;
-        let service = if kind == "apps" {
-            Service::App(Box::new(definition::read_within(definition, group, &mut self.budget)?.1))
-        } else {
-            Service::Pod(Box::new(definition::read_pod_within(definition, group, &mut self.budget)?.1))
-        };
+        let (_, service) = definition::read_within(definition, group, &mut self.budget)?;
         if self.request.services.insert(id.clone(), Some(service)).is_some() {
             return Err(Invalid::value("/id", format!("`{id}` is listed twice")).into());
         }
@@ -459,8 +450,7 @@ impl<'a> GroupReader<'a> {
         Ok(settings)
     }
 
-    /// Deletes the apps and subgroups that a list in the body omits. Pods and their enclosing groups are
-    /// kept.
+    /// Deletes the apps and subgroups that a list in the body omits.
     fn delete_unlisted(&mut self, services: &Services, group: &PathId) {
         let mut named: BTreeSet<PathId> = self.request.groups.keys().cloned().collect();
         for id in self.request.services.keys().chain(self.request.groups.keys()) {
@@ -470,16 +460,14 @@ impl<'a> GroupReader<'a> {
         let is_unlisted =
             |group: &PathId| !named.contains(group) && self.with_groups.contains(&group.parent());
         let is_in_unlisted = |id: &PathId| id.ancestors().any(|it| is_unlisted(&it));
-        for (id, _) in services.within(group).filter(|(_, managed)| !managed.service().is_pod()) {
+        for (id, _) in services.within(group) {
             if self.with_apps.contains(&id.parent()) || is_in_unlisted(id) {
                 self.request.services.entry(id.clone()).or_insert(None);
             }
         }
         for (id, _) in services.settings_within(group).filter(|(id, _)| is_unlisted(id) || is_in_unlisted(id))
         {
-            if !services.within(id).any(|(_, managed)| managed.service().is_pod()) {
-                self.request.groups.entry(id.clone()).or_insert(None);
-            }
+            self.request.groups.entry(id.clone()).or_insert(None);
         }
     }
 }

@@ -55,7 +55,7 @@ impl Call<'_, '_> {
         }
     }
 
-    /// Stops the scheduler, so that a standby takes over or this one restarts.
+    /// Stops the scheduler, which then restarts.
     fn abdicate(&mut self) -> ApiResult {
         self.check_change(&PathId::root())?;
         if ["backup", "restore"].iter().any(|name| self.request.query.contains_key(*name)) {

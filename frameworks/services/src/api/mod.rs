@@ -6,8 +6,7 @@
 //! | `groups` | `groups`: the tree of apps by ID path |
 //! | `tasks` | `tasks`, `apps/…/tasks` |
 //! | `deployments` | `deployments`, `queue` |
-//! | `pods`, `pod_status` | `pods` |
-//! | `info` | `info`, `leader`, `events`, `plugins`, and `endpoints` (not in Marathon) |
+//! | `info` | `info`, `leader`, `events`, `plugins`, the empty `pods`, and `endpoints` (not in Marathon) |
 //! | `monitoring` | none; serves the top-level `/metrics` and `/logging` |
 //! | `views` | `views/apps`: a summary list for display (not in Marathon) |
 //! | `rollouts` | `rollouts`: the progress of a change, and promotion (not in Marathon) |
@@ -25,8 +24,6 @@ mod info;
 mod labels;
 mod monitoring;
 mod parameters;
-mod pod_status;
-mod pods;
 mod render;
 mod rollouts;
 mod tasks;
@@ -238,7 +235,8 @@ impl Call<'_, '_> {
             ["endpoints"] => self.endpoints(),
             ["views", ref path @ ..] => self.views(path),
             ["plugins"] => ok(&json!({"plugins": []})),
-            ["pods", ref path @ ..] => self.pods(path),
+            ["pods"] | ["pods", "::status"] if is_read => ok(&json!([])),
+            ["pods", ..] => Err(ApiError::new(if is_read { 404 } else { 422 }, crate::definition::NO_PODS)),
             _ => Err(ApiError::new(404, format!("`{}` is not a path of this API", self.request.path))),
         }
     }

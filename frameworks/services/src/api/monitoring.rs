@@ -35,8 +35,7 @@ impl Call<'_, '_> {
         let instances = || services.all.values().flat_map(|it| it.instances.values());
         let staged = instances().filter(|it| !it.is_waiting() && it.started_at().is_none());
         let counts = [
-            ("marathon.apps.active", active().filter(|it| !it.service().is_pod()).count()),
-            ("marathon.pods.active", active().filter(|it| it.service().is_pod()).count()),
+            ("marathon.apps.active", active().count()),
             ("marathon.deployments.active", services.deployments.len()),
             ("marathon.instances.running", instances().filter(|it| it.is_running()).count()),
             ("marathon.instances.staged", staged.count()),

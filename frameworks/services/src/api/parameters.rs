@@ -37,13 +37,9 @@ pub(super) fn of(path: &[&str], method: &Method) -> &'static [Parameter] {
         }
         (["apps" | "groups", ..], &Method::GET) => &[EMBED],
         (["apps", ..], &Method::PUT | &Method::PATCH) => &[Flag("partialUpdate"), FORCE, ROLLBACK],
-        (["pods", _, ..], &Method::PUT) => &[FORCE, ROLLBACK],
         (["groups", ..], &Method::PUT | &Method::POST) => &[Flag("partialUpdate"), Flag("dryRun"), FORCE],
         (["tasks"], _) => &[Word("status", STATES), Word("status[]", STATES), NETWORKS],
         (["tasks", "delete"], _) => &[Flag("scale"), Flag("wipe"), FORCE],
-        (["pods", ..], &Method::DELETE) if path.iter().any(|part| part.contains("::")) => {
-            &[Flag("wipe"), FORCE]
-        }
         (["volumes"], _) => &[Text("id")],
         (["queue"], _) => &[Word("embed", &["lastUnusedOffers"])],
         // Plans are always in the light format.

@@ -91,7 +91,7 @@ impl Counts {
     fn of<'a>(instances: impl Iterator<Item = &'a Instance>) -> Counts {
         let mut counts = Counts::default();
         for instance in instances {
-            let task = instance.tasks.first().filter(|task| task.is_running());
+            let task = instance.task.as_ref().filter(|task| task.is_running());
             *if task.is_some() { &mut counts.running } else { &mut counts.staged } += 1;
             match task.and_then(|task| task.is_alive()) {
                 Some(true) => counts.healthy += 1,
@@ -137,7 +137,7 @@ pub(super) fn task(id: &PathId, app: &App, instance: &Instance) -> Value {
 }
 
 fn task_of(id: &PathId, app: &App, instance: &Instance) -> Option<Task> {
-    let task = instance.tasks.first()?;
+    let task = instance.task.as_ref()?;
     let service_ports: Vec<_> = app.ports().iter().map(|port| port.service).collect();
     let mut other = json!({"servicePorts": service_ports, "ipAddresses": addresses_of(&task.addresses)});
     if let Some(result) = &task.check {
@@ -155,7 +155,7 @@ fn task_of(id: &PathId, app: &App, instance: &Instance) -> Option<Task> {
     let is_waiting = instance.is_waiting();
     let if_launched = |at: Timestamp| (!is_waiting).then(|| at.to_string());
     Some(Task {
-        id: instance.task_id(task),
+        id: instance.task_id(),
         app_id: id.as_str().to_owned(),
         host: instance.host.clone(),
         slave_id: instance.agent_id.clone(),

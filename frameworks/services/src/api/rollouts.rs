@@ -1,4 +1,4 @@
-//! Handlers for `/v2/rollouts`, for both apps and pods. Not part of Marathon's API.
+//! Handlers for `/v2/rollouts`. Not part of Marathon's API.
 
 use libprocess::http::{Method, Response, StatusCode};
 

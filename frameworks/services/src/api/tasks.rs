@@ -40,7 +40,7 @@ impl Call<'_, '_> {
         for (id, managed) in apps {
             let Some(app) = managed.app() else { continue };
             let running = managed.instances.values().filter(|it| managed.is_published(it));
-            let running = running.filter_map(|it| Some((it, it.tasks.first()?)));
+            let running = running.filter_map(|it| Some((it, it.task.as_ref()?)));
             let running: Vec<_> =
                 running.map(|(it, task)| (it, task, assigned_ports(app.ports(), &task.ports))).collect();
             for (n, port) in app.ports().iter().enumerate() {
@@ -90,7 +90,7 @@ impl Call<'_, '_> {
         let (managed, app) = self.app(id)?;
         let host = self.request.query.get("host");
         let is_meant = |it: &Instance| {
-            let is_task = |task| it.id == task || it.tasks.iter().any(|own| it.task_id(own) == task);
+            let is_task = |task| it.id == task || it.task_id() == task;
             task.is_none_or(is_task) && host.is_none_or(|host| it.host == *host)
         };
         let instances: Vec<_> = managed.instances.values().filter(|it| is_meant(it)).collect();
@@ -129,7 +129,7 @@ impl Call<'_, '_> {
             let managed = services.all.get(id)?;
             let is_killed = |it: &&Instance| ids.contains(&it.id) && !it.is_waiting();
             let n_killed = managed.instances.values().filter(is_killed).count();
-            let n = managed.service().instances().saturating_sub(n_killed);
+            let n = managed.service().instances.saturating_sub(n_killed);
             Some((id.clone(), Some(managed.service().with_instances(n))))
         };
         let scales = self.has("scale");

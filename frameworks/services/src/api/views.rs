@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::{ApiError, ApiResult, Call, ok};
 use crate::core::{ManagedService, Phase, Task, Timestamp};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 use crate::responses::AppRow;
 use crate::rollout::RolloutState;
 use crate::scheduler::Marathon;
@@ -87,11 +87,9 @@ fn row(
     let running = || managed.instances.values().filter(|it| !is_held && services.is_up(it));
     let disconnected = managed.instances.values().filter(|it| services.is_disconnected(it));
     let disconnected_agents: BTreeSet<_> = disconnected.map(|it| it.agent_id.clone()).collect();
-    let is_alive = |alive: bool| {
-        running().filter(|it| it.tasks.iter().filter_map(Task::is_alive).min() == Some(alive)).count()
-    };
+    let is_alive =
+        |alive: bool| running().filter(|it| it.task.as_ref().and_then(Task::is_alive) == Some(alive)).count();
     let (service, rollout) = (managed.service(), managed.rollout_state(false));
-    let tasks = service.tasks();
     let state = if is_held {
         "unknown"
     } else if rollout == RolloutState::AwaitingPromotion {
@@ -112,7 +110,7 @@ fn row(
         "waiting"
     } else if services.deployments.iter().any(|deployment| deployment.affects(id)) {
         "deploying"
-    } else if service.instances() == 0 {
+    } else if service.instances == 0 {
         "suspended"
     } else if !disconnected_agents.is_empty() {
         "disconnected"
@@ -127,20 +125,19 @@ fn row(
     };
     AppRow {
         id: id.as_str().to_owned(),
-        is_pod: service.is_pod(),
         state: state.to_owned(),
         pull_progress: managed
             .instances
             .values()
-            .flat_map(|it| &it.tasks)
+            .flat_map(|it| &it.task)
             .find_map(|it| it.pull_progress.clone()),
-        instances: if managed.is_global() { managed.wanted } else { service.instances() },
+        instances: if managed.is_global() { managed.wanted } else { service.instances },
         running: running().count(),
-        healthy: tasks.iter().any(|it| it.has_health_check).then(|| is_alive(true)),
+        healthy: (!service.health_checks.is_empty()).then(|| is_alive(true)),
         disconnected_agents,
         is_held,
-        cpus: tasks.iter().map(|it| it.cpus).sum(),
-        mem: tasks.iter().map(|it| it.mem).sum(),
+        cpus: service.cpus,
+        mem: service.mem,
         // The latest version does not run until its deployment reaches the service.
         runs: runs(managed.enforced()),
         blocked_by: blocked_by.map(PathId::to_string),
@@ -149,11 +146,7 @@ fn row(
     }
 }
 
-fn runs(service: &Service) -> String {
-    let Some(app) = service.as_app() else {
-        let names: Vec<_> = service.tasks().iter().map(|it| it.name).collect();
-        return format!("pod: {}", names.join(", "));
-    };
+fn runs(app: &App) -> String {
     let docker = app.container.as_ref().and_then(|container| container.docker.as_ref());
     let args = || app.args.as_ref().map(|args| args.join(" "));
     docker.map(|it| it.image.clone()).or_else(|| app.cmd.clone()).or_else(args).unwrap_or_default()

@@ -7,7 +7,7 @@ use mesos_discovery::{PublishedPort, Subnet};
 use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Services};
-use crate::definition::{Invalid, Network, PathId, Service};
+use crate::definition::{App, Invalid, Network, PathId};
 
 /// A service's virtual IP. It records its subnet, which cannot change while an address is in use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,13 +16,13 @@ pub(crate) struct VirtualIp {
     subnet: Subnet,
 }
 
-fn is_in_stack(service: &Service) -> bool {
-    service.extensions().network.stack
+fn is_in_stack(service: &App) -> bool {
+    service.extensions.network.stack
 }
 
 impl ManagedService {
     /// Returns the definitions that are enforced or still run, newest first.
-    pub(crate) fn live_definitions(&self) -> impl Iterator<Item = &Service> {
+    pub(crate) fn live_definitions(&self) -> impl Iterator<Item = &App> {
         let running = self.instances.values().filter(|it| !it.is_waiting()).map(|it| it.version);
         let versions: BTreeSet<_> = running.chain([self.enforced]).collect();
         versions.into_iter().rev().filter_map(|version| self.versions.get(&version)).map(|it| &**it)
@@ -31,7 +31,7 @@ impl ManagedService {
     /// Returns the ports that must answer. An upgrade closes a port only when its last instance has stopped.
     pub(crate) fn live_ports(&self) -> Vec<PublishedPort> {
         let mut seen = BTreeSet::new();
-        let all = self.live_definitions().flat_map(Service::published_ports).map(|(port, _)| port);
+        let all = self.live_definitions().flat_map(App::published_ports).map(|(port, _)| port);
         all.filter(|it| seen.insert((it.port, it.protocol))).collect()
     }
 }
@@ -87,7 +87,7 @@ impl Services {
     }
 
     /// Rejects changes that publish another service's port, or need more addresses than are free.
-    pub(super) fn check_addresses(&self, changes: &BTreeMap<PathId, Option<Service>>) -> Result<(), Invalid> {
+    pub(super) fn check_addresses(&self, changes: &BTreeMap<PathId, Option<App>>) -> Result<(), Invalid> {
         let (mut ports, mut n_needed) = (BTreeMap::new(), 0);
         // The error does not name the other service, which the client may not be allowed to see.
         let conflict = |id: &PathId, port: PublishedPort| {
@@ -104,8 +104,8 @@ impl Services {
             }
             if is_in_stack(service) {
                 let old = self.all.get(id).filter(|it| it.virtual_ip.is_some());
-                n_needed += (1 + service.instances())
-                    .saturating_sub(old.map_or(0, |it| 1 + it.service().instances()));
+                n_needed +=
+                    (1 + service.instances).saturating_sub(old.map_or(0, |it| 1 + it.service().instances));
             }
         }
         let others = self.addressed().filter(|(id, it)| !changes.contains_key(*id) && !it.is_being_deleted);
@@ -128,6 +128,6 @@ impl Services {
 }
 
 /// Returns whether the instances of this definition get overlay IPs.
-pub(crate) fn has_overlay(service: &Service) -> bool {
-    is_in_stack(service) && service.networks().iter().any(Network::is_bridge)
+pub(crate) fn has_overlay(service: &App) -> bool {
+    is_in_stack(service) && service.networks.iter().any(Network::is_bridge)
 }

@@ -6,7 +6,7 @@ use super::dependencies::{OrderError, levels};
 use super::deployment::{ActionKind, ServiceChange, Step, steps};
 use super::index::service_ports;
 use super::{Deployment, Group, ManagedService, Services, Timestamp};
-use crate::definition::{Invalid, PathId, Service, VersionInfo};
+use crate::definition::{App, Invalid, PathId, VersionInfo};
 
 /// The range from which service ports are assigned. Load balancers identify apps by these ports.
 pub(super) const SERVICE_PORTS: std::ops::RangeInclusive<u16> = 10_000..=20_000;
@@ -37,7 +37,7 @@ pub(crate) enum ChangeError {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Request {
     /// New definitions. `None` deletes the service.
-    pub(crate) services: BTreeMap<PathId, Option<Service>>,
+    pub(crate) services: BTreeMap<PathId, Option<App>>,
     /// New group settings. `None` deletes the settings.
     pub(crate) groups: BTreeMap<PathId, Option<Group>>,
     /// Restarts the instances even if the definition is unchanged.
@@ -54,7 +54,7 @@ impl Request {
     }
 
     /// Returns the existing configuration whose instances can run `new`.
-    fn config(&self, id: &PathId, managed: &ManagedService, new: &Service) -> Option<Timestamp> {
+    fn config(&self, id: &PathId, managed: &ManagedService, new: &App) -> Option<Timestamp> {
         let healthy =
             (self.reverts && self.services.contains_key(id)).then(|| managed.healthy_config_of(new));
         healthy.flatten().or_else(|| managed.config_of(new)).filter(|_| !self.restarts(id))
@@ -71,8 +71,8 @@ pub(crate) struct StartedDeployment {
 /// A validated change.
 struct Plan {
     /// The definitions, with roles and service ports assigned.
-    services: BTreeMap<PathId, Option<Service>>,
-    changes: BTreeMap<PathId, (ServiceChange, bool)>,
+    services: BTreeMap<PathId, Option<App>>,
+    changes: BTreeMap<PathId, ServiceChange>,
     steps: Vec<Step>,
     locked: Vec<String>,
 }
@@ -101,12 +101,12 @@ impl Services {
         }
         self.remove_replaced_groups(&request);
         let old = |id: &PathId| {
-            self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| Service::clone(it.service()))
+            self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| App::clone(it.service()))
         };
         let before = plan.changes.keys().map(|id| (id.clone(), old(id))).collect();
         for (id, new) in plan.services {
             match (plan.changes.get(&id), new) {
-                (Some((change, _)), Some(service)) => {
+                (Some(change), Some(service)) => {
                     self.define(id.clone(), service, *change, &request, version);
                     self.all.entry(id).and_modify(|managed| managed.changed_at = Some(now));
                 }
@@ -149,7 +149,7 @@ impl Services {
             else {
                 continue;
             };
-            let (service, config) = (Service::clone(managed.enforced()), managed.config);
+            let (service, config) = (App::clone(managed.enforced()), managed.config);
             self.define(id.clone(), service, ServiceChange::Scale, &Request::default(), version);
             self.all.entry(id.clone()).and_modify(|managed| {
                 managed.configs.insert(version, config);
@@ -179,7 +179,6 @@ impl Services {
         let mut services = request.services.clone();
         for (id, service) in &mut services {
             if let Some(service) = service {
-                self.check_kind(id, service).map_err(ChangeError::Invalid)?;
                 self.assign_role(id, service, request).map_err(ChangeError::Invalid)?;
                 self.check_volumes(id, service).map_err(ChangeError::Invalid)?;
                 // An app that the master no longer allows can still be scaled to zero.
@@ -187,12 +186,12 @@ impl Services {
                     .settings
                     .limits
                     .as_ref()
-                    .filter(|_| service.instances() > 0 || !self.all.contains_key(id))
+                    .filter(|_| service.instances > 0 || !self.all.contains_key(id))
                 {
                     limits.check(id, service).map_err(ChangeError::Invalid)?;
                 }
             } else if let Some(limits) = self.settings.limits.as_ref().filter(|_| !request.reverts)
-                && self.all.get(id).is_some_and(|it| !it.service().persistent_volumes().is_empty())
+                && self.all.get(id).is_some_and(|it| it.service().has_persistent_volumes())
             {
                 limits.check_deletion(&format!("the volumes of {id}")).map_err(ChangeError::Invalid)?;
             }
@@ -205,17 +204,16 @@ impl Services {
             services.entry(id).or_insert(service);
         }
         self.drop_unawaited_failures(&mut services, request);
-        let change = |(id, new): (&PathId, &Option<Service>)| {
+        let change = |(id, new): (&PathId, &Option<App>)| {
             // An action inherited from a cancelled deployment may have started already, but its dependents
             // must still wait for it.
             let waiting = (!request.services.contains_key(id)).then_some(ServiceChange::Scale);
             let change = self.change(id, new.as_ref(), request).or(waiting)?;
-            let service = new.as_ref().or_else(|| self.all.get(id).map(|it| &**it.service()))?;
-            Some((id.clone(), (change, service.is_pod())))
+            (new.is_some() || self.all.contains_key(id)).then(|| (id.clone(), change))
         };
         let changes: BTreeMap<_, _> = services.iter().filter_map(change).collect();
         for (id, service) in request.services.iter().filter(|_| !request.reverts) {
-            if let (Some(service), Some((ServiceChange::Start { .. } | ServiceChange::Restart, _))) =
+            if let (Some(service), Some(ServiceChange::Start { .. } | ServiceChange::Restart)) =
                 (service, changes.get(id))
             {
                 self.check_conditions(service, &services, &changes).map_err(ChangeError::Invalid)?;
@@ -234,8 +232,8 @@ impl Services {
     /// ones.
     fn order(
         &self,
-        services: &BTreeMap<PathId, Option<Service>>,
-        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+        services: &BTreeMap<PathId, Option<App>>,
+        changes: &BTreeMap<PathId, ServiceChange>,
         request: &Request,
     ) -> Result<Vec<Step>, OrderError> {
         let starting_with = |path: &PathId| {
@@ -258,9 +256,8 @@ impl Services {
         let levels = levels(changes.keys().chain(in_groups), starting_with, dependencies_of)?;
         let level = |id: &PathId| levels.get(id).copied().unwrap_or(0);
         // A return to the last healthy version must not wait for another failure, or the failed version would keep running.
-        let kept = changes
-            .iter()
-            .filter(|(_, (change, _))| request.reverts && matches!(change, ServiceChange::Scale));
+        let kept =
+            changes.iter().filter(|(_, change)| request.reverts && matches!(change, ServiceChange::Scale));
         let stuck = kept.filter(|(id, _)| self.all.get(*id).is_some_and(ManagedService::is_stuck));
         let stuck_level = stuck.map(|(id, _)| level(id)).min();
         let is_restored = |id: &PathId| match (request.services.get(id), self.all.get(id)) {
@@ -325,30 +322,18 @@ impl Services {
         Ok(())
     }
 
-    /// Rejects replacing a pod with an app or vice versa, which would delete a definition that the request
-    /// does not mention.
-    fn check_kind(&self, id: &PathId, service: &Service) -> Result<(), Invalid> {
-        match self.all.get(id).filter(|it| !it.is_being_deleted).map(|it| it.service().is_pod()) {
-            Some(is_pod) if is_pod != service.is_pod() => {
-                let kind = if is_pod { "a pod" } else { "an app" };
-                Err(Invalid::value("/id", format!("{id} is {kind}; delete it first, or choose another id")))
-            }
-            _ => Ok(()),
-        }
-    }
-
     /// Returns a deployment's unfinished changes, which the change that cancels it inherits.
-    fn unfinished_changes(&self, deployment: &Deployment) -> Vec<(PathId, Option<Service>)> {
+    fn unfinished_changes(&self, deployment: &Deployment) -> Vec<(PathId, Option<App>)> {
         let actions = deployment.steps.iter().skip(deployment.current).flat_map(|step| &step.actions);
         let left = actions.filter_map(|action| {
             let service = self.all.get(&action.id)?.service();
-            Some((action.id.clone(), (action.kind != ActionKind::Stop).then(|| Service::clone(service))))
+            Some((action.id.clone(), (action.kind != ActionKind::Stop).then(|| App::clone(service))))
         });
         left.collect()
     }
 
     /// Removes the inherited steps of failed migrations that no service depends on any longer. They would never finish.
-    fn drop_unawaited_failures(&self, services: &mut BTreeMap<PathId, Option<Service>>, request: &Request) {
+    fn drop_unawaited_failures(&self, services: &mut BTreeMap<PathId, Option<App>>, request: &Request) {
         let has_failed = |it: &ManagedService| {
             it.exits.must_complete
                 && it.has_given_up()
@@ -376,16 +361,16 @@ impl Services {
     }
 
     /// Classifies the change that a new definition causes. Returns `None` if there is nothing to do.
-    fn change(&self, id: &PathId, new: Option<&Service>, request: &Request) -> Option<ServiceChange> {
+    fn change(&self, id: &PathId, new: Option<&App>, request: &Request) -> Option<ServiceChange> {
         match (self.all.get(id), new) {
-            (None, Some(new)) => Some(ServiceChange::Start { instances: new.instances() }),
+            (None, Some(new)) => Some(ServiceChange::Start { instances: new.instances }),
             (Some(managed), Some(new)) if request.config(id, managed, new) == Some(managed.config) => {
                 let is_same = !managed.is_being_deleted
-                    && managed.service().instances() == new.instances()
-                    && managed.service().extensions().update == new.extensions().update;
+                    && managed.service().instances == new.instances
+                    && managed.service().extensions.update == new.extensions.update;
                 // A scheduled app wants no instances between its runs.
                 let is_scaled = managed.schedule.is_some()
-                    || managed.requested.unwrap_or(managed.wanted) == new.instances();
+                    || managed.requested.unwrap_or(managed.wanted) == new.instances;
                 // A deployment that this request cancels needs a successor, or nothing would supervise the upgrade.
                 let is_done = is_scaled
                     && !managed.has_given_up()
@@ -403,13 +388,13 @@ impl Services {
     fn define(
         &mut self,
         id: PathId,
-        mut service: Service,
+        mut service: App,
         change: ServiceChange,
         request: &Request,
         version: Timestamp,
     ) {
         let managed = self.all.get(&id);
-        let last = managed.map(|managed| managed.service().version_info()).unwrap_or_default();
+        let last = managed.and_then(|managed| managed.service().version_info.clone()).unwrap_or_default();
         let config = managed.and_then(|it| request.config(&id, it, &service)).unwrap_or(version);
         let now = version.to_string();
         let is_config = !matches!(change, ServiceChange::Scale) && !request.restarts(&id);
@@ -424,7 +409,7 @@ impl Services {
                 self.index.remove(&id, managed);
                 // A deleted service's data must not be mounted into different volumes of its successor.
                 if managed.is_being_deleted
-                    && managed.service().persistent_volumes() != service.persistent_volumes()
+                    && !managed.service().persistent_volumes().eq(service.persistent_volumes())
                 {
                     for instance in managed.instances.values_mut() {
                         instance.is_wiped = true;
@@ -447,7 +432,7 @@ impl Services {
     }
 
     /// Assigns the default role to a service without one, and validates the role.
-    fn assign_role(&self, id: &PathId, service: &mut Service, request: &Request) -> Result<(), Invalid> {
+    fn assign_role(&self, id: &PathId, service: &mut App, request: &Request) -> Result<(), Invalid> {
         let group = id.first(1).filter(|group| group != id);
         let settings = group.as_ref().and_then(|group| {
             let changed = request.groups.get(group).map(Option::as_ref);
@@ -458,14 +443,14 @@ impl Services {
             Some(role) if settings.is_some_and(|it| it.enforce_role) => role.clone(),
             _ => self.settings.role.clone(),
         };
-        if default == "*" && (service.has_named_volumes() || !service.persistent_volumes().is_empty()) {
+        if default == "*" && (service.has_named_volumes() || service.has_persistent_volumes()) {
             ROLE_OF_VOLUMES.clone_into(&mut default);
         }
         // An app that gains a named volume still has the role `*` that it was assigned before.
         let Some(role) =
             service.role().filter(|it| *it != "*" || !service.has_named_volumes()).map(str::to_owned)
         else {
-            service.set_role(default);
+            service.role = Some(default);
             return self.check_accepted_roles(service);
         };
         let old = self.all.get(id).and_then(|managed| managed.service().role());
@@ -475,7 +460,7 @@ impl Services {
             let allowed = allowed.into_iter().collect::<Vec<_>>().join(", ");
             return Err(Invalid::value("/role", format!("must be one of {allowed}")));
         }
-        if role == "*" && !service.persistent_volumes().is_empty() {
+        if role == "*" && service.has_persistent_volumes() {
             return Err(Invalid::value(
                 "/role",
                 "must not be * with persistent volumes, whose disk is reserved",
@@ -484,33 +469,29 @@ impl Services {
         self.check_accepted_roles(service)
     }
 
-    fn check_accepted_roles(&self, service: &Service) -> Result<(), Invalid> {
+    fn check_accepted_roles(&self, service: &App) -> Result<(), Invalid> {
         let role = service.role().unwrap_or("*");
         let is_wrong = |roles: &[String]| roles.iter().any(|it| it != "*" && it != role);
         if service.accepted_roles().is_some_and(is_wrong) {
-            let path = if service.is_pod() {
-                "/scheduling/placement/acceptedResourceRoles"
-            } else {
-                "/acceptedResourceRoles"
-            };
-            return Err(Invalid::value(path, format!("may contain only * and the role {role}")));
+            return Err(Invalid::value(
+                "/acceptedResourceRoles",
+                format!("may contain only * and the role {role}"),
+            ));
         }
         Ok(())
     }
 
     /// Rejects changes to persistent volumes, which are created once with their instances.
-    fn check_volumes(&self, id: &PathId, service: &Service) -> Result<(), Invalid> {
+    fn check_volumes(&self, id: &PathId, service: &App) -> Result<(), Invalid> {
         let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else {
             return Ok(());
         };
-        let old = managed.service().persistent_volumes();
-        if old.is_empty() {
+        if !managed.service().has_persistent_volumes() {
             return Ok(());
         }
-        if old != service.persistent_volumes() {
-            let path = if service.is_pod() { "/volumes" } else { "/container/volumes" };
+        if !managed.service().persistent_volumes().eq(service.persistent_volumes()) {
             return Err(Invalid::value(
-                path,
+                "/container/volumes",
                 "Persistent volumes can not be updated: delete the service, or create another one",
             ));
         }
@@ -524,7 +505,7 @@ impl Services {
     }
 
     /// Assigns a port to every service port that is 0.
-    fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<Service>>) -> Result<(), ChangeError> {
+    fn assign_ports(&self, changes: &mut BTreeMap<PathId, Option<App>>) -> Result<(), ChangeError> {
         let old_ports =
             |id: &PathId| self.all.get(id).map(|it| service_ports(it.service())).unwrap_or_default();
         let mut n_replaced: BTreeMap<u16, usize> = BTreeMap::new();
@@ -535,7 +516,7 @@ impl Services {
         // Excludes the ports of the services being changed, which keep them.
         let mut unused = SERVICE_PORTS.filter(|port| self.index.n_uses(*port) == 0);
         for (id, service) in changes.iter_mut() {
-            let Some(Service::App(app)) = service else { continue };
+            let Some(app) = service else { continue };
             // A new definition keeps the previous version's ports.
             let old = old_ports(id);
             for (n, port) in app.service_ports_mut().into_iter().enumerate().filter(|(_, port)| **port == 0) {

@@ -28,7 +28,7 @@ impl Services {
             managed.queue.since.iter_mut().for_each(|since| step.apply(since));
             for instance in managed.instances.values_mut() {
                 instance.stop_at.iter_mut().chain(&mut instance.ready_since).for_each(|at| step.apply(at));
-                let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());
+                let is_launching = instance.task.as_ref().is_some_and(|task| task.started_at.is_none());
                 match &mut instance.phase {
                     Phase::Killing(since) | Phase::Unreachable(since) | Phase::Inactive(since) => {
                         step.apply(since)
@@ -36,7 +36,7 @@ impl Services {
                     Phase::Active if is_launching => step.apply(&mut instance.staged_at),
                     Phase::Active | Phase::Waiting => {}
                 }
-                for task in &mut instance.tasks {
+                if let Some(task) = &mut instance.task {
                     task.grace_since = task.grace_since.or(task.started_at);
                     task.grace_since.iter_mut().for_each(|since| step.apply(since));
                 }
@@ -52,7 +52,7 @@ impl Services {
     /// Restarts the timeouts that an earlier scheduler stored, where they do not fit this scheduler's clock.
     pub(crate) fn adopt_stored_times(&mut self, now: Timestamp) {
         for managed in self.all.values_mut() {
-            let (inactive, expunge) = match *managed.enforced().unreachable_strategy() {
+            let (inactive, expunge) = match managed.enforced().unreachable_strategy {
                 Unreachable::Replace { inactive_after_seconds, expunge_after_seconds } => {
                     (inactive_after_seconds, expunge_after_seconds)
                 }
@@ -62,7 +62,7 @@ impl Services {
             let stop_at = managed.latest_stop_time(now);
             for instance in managed.instances.values_mut() {
                 instance.stop_at = instance.stop_at.and(Some(stop_at));
-                let is_launching = instance.tasks.iter().any(|task| task.started_at.is_none());
+                let is_launching = instance.task.as_ref().is_some_and(|task| task.started_at.is_none());
                 match &mut instance.phase {
                     Phase::Killing(since) => *since = now.min(*since),
                     Phase::Unreachable(since) => {
@@ -78,7 +78,7 @@ impl Services {
                     }
                     Phase::Active | Phase::Waiting => {}
                 }
-                for task in &mut instance.tasks {
+                if let Some(task) = &mut instance.task {
                     task.grace_since = task.started_at.map(|at| at.min(now));
                 }
             }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::deployment::{ActionKind, ServiceChange};
 use super::{Action, ChangeError, Deployment, ManagedService, Services};
 use crate::definition::extensions::lifecycle::{DependencyCondition, Restart};
-use crate::definition::{Invalid, PathId, Service};
+use crate::definition::{App, Invalid, PathId};
 
 /// Returns a service's own dependencies with their conditions.
-fn conditions_of(service: &Service) -> impl Iterator<Item = (PathId, DependencyCondition)> {
-    service.dependencies().iter().filter_map(|it| {
-        let condition = service.extensions().lifecycle.conditions.get(it).copied().unwrap_or_default();
+fn conditions_of(service: &App) -> impl Iterator<Item = (PathId, DependencyCondition)> {
+    service.dependencies.iter().filter_map(|it| {
+        let condition = service.extensions.lifecycle.conditions.get(it).copied().unwrap_or_default();
         Some((PathId::resolve(it, &PathId::root()).ok()?, condition))
     })
 }
@@ -34,14 +34,14 @@ impl Services {
     /// for the unchanged services of the same group.
     pub(super) fn awaited(
         &self,
-        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+        changes: &BTreeMap<PathId, ServiceChange>,
     ) -> BTreeMap<PathId, DependencyCondition> {
         let may_complete = |id: &PathId| {
             changes.contains_key(id)
                 && self
                     .all
                     .get(id)
-                    .is_some_and(|it| it.service().extensions().lifecycle.restart != Restart::Always)
+                    .is_some_and(|it| it.service().extensions.lifecycle.restart != Restart::Always)
         };
         let mut awaited = BTreeMap::new();
         let changed = changes.keys().filter_map(|id| self.all.get(id));
@@ -69,16 +69,16 @@ impl Services {
     /// Rejects a service that awaits a completion which this change cannot bring about.
     pub(super) fn check_conditions(
         &self,
-        service: &Service,
-        definitions: &BTreeMap<PathId, Option<Service>>,
-        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+        service: &App,
+        definitions: &BTreeMap<PathId, Option<App>>,
+        changes: &BTreeMap<PathId, ServiceChange>,
     ) -> Result<(), Invalid> {
         for (id, _) in conditions_of(service).filter(|(_, it)| *it == DependencyCondition::Completed) {
             let existing = self.all.get(&id);
             let definition = definitions.get(&id).map_or(existing.map(|it| &**it.service()), Option::as_ref);
             let why = match definition {
                 None => "is not an app; deploy it, or remove the condition",
-                Some(it) if it.extensions().lifecycle.restart == Restart::Always => {
+                Some(it) if it.extensions.lifecycle.restart == Restart::Always => {
                     "is always restarted, so it never completes; set its restart policy to no or on-failure"
                 }
                 _ if changes.contains_key(&id)
@@ -97,11 +97,11 @@ impl Services {
     /// deployment waits only for the services that it changes, and nothing would repeat the failed run.
     pub(super) fn check_running_dependencies(
         &self,
-        service: &Service,
-        changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+        service: &App,
+        changes: &BTreeMap<PathId, ServiceChange>,
     ) -> Result<(), ChangeError> {
-        let lifecycle = &service.extensions().lifecycle;
-        if lifecycle.restart != Restart::No || lifecycle.schedule.is_some() || service.instances() == 0 {
+        let lifecycle = &service.extensions.lifecycle;
+        if lifecycle.restart != Restart::No || lifecycle.schedule.is_some() || service.instances == 0 {
             return Ok(());
         }
         let is_down = |it: &ManagedService| {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use mesos_api::v1::Offer;
 
 use super::Instance;
-use crate::definition::{Constraint, ConstraintPattern, Service, compile_pattern};
+use crate::definition::{App, Constraint, ConstraintPattern, compile_pattern};
 
 /// The capacity of the compiled regular expression cache.
 const CACHED_MAX: usize = 512;
@@ -35,8 +35,8 @@ fn value(offer: &Offer, field: &str) -> Option<String> {
 }
 
 /// Returns the agent's value for each field that the service's constraints refer to.
-pub(super) fn fields(service: &Service, offer: &Offer) -> BTreeMap<String, String> {
-    let names = service.constraints().iter().map(|constraint| &constraint.field_name);
+pub(super) fn fields(service: &App, offer: &Offer) -> BTreeMap<String, String> {
+    let names = service.constraints.iter().map(|constraint| &constraint.field_name);
     names.filter_map(|name| Some((name.clone(), value(offer, name)?))).collect()
 }
 
@@ -89,8 +89,7 @@ fn is_equal(wanted: &str, here: &str) -> bool {
     wanted == here || number(wanted).is_some_and(|wanted| Some(wanted) == number(here))
 }
 
-/// Returns whether the expression matches the whole value. Returns `None` for an expression that an older
-/// release stored but that is now rejected.
+/// Returns whether the expression matches the whole value. Returns `None` for an invalid expression.
 pub(super) fn matches(expression: Option<&str>, value: &str) -> Option<bool> {
     thread_local! {
         // Cached because every offer is matched against the constraints of every waiting service.
@@ -124,19 +123,24 @@ pub(super) fn excludes_host(constraint: &Constraint, host: &str) -> bool {
         }
 }
 
+/// Returns whether the offer's agent satisfies the constraints of a task that has no other instances.
+pub fn satisfies_constraints(constraints: &[Constraint], offer: &Offer) -> bool {
+    are_satisfied(constraints, offer, std::iter::empty(), None)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::core::tests::{instance, offer};
     use crate::definition::App;
 
-    fn app(constraint: &[&str]) -> Service {
+    fn app(constraint: &[&str]) -> App {
         let constraint = Constraint {
             field_name: constraint[0].to_owned(),
             operator: constraint[1].to_owned(),
             value: constraint.get(2).map(|it| (*it).to_owned()),
         };
-        Service::App(Box::new(App { constraints: vec![constraint], ..App::default() }))
+        App { constraints: vec![constraint], ..App::default() }
     }
 
     /// Returns whether an instance may start in `rack` while instances run in the racks `others`.
@@ -147,7 +151,7 @@ mod tests {
             .iter()
             .map(|rack| Instance { fields: fields(&app, &offer(rack)), ..instance("t") })
             .collect();
-        are_satisfied(app.constraints(), &offer(rack), others.iter(), None)
+        are_satisfied(&app.constraints, &offer(rack), others.iter(), None)
     }
 
     #[test]

@@ -72,7 +72,7 @@ impl ManagedService {
     fn restorable_version(&self) -> Option<Timestamp> {
         let version = self.fallback_version()?;
         let (old, new) = (self.versions.get(&version)?, self.enforced());
-        (old.role() == new.role() && old.persistent_volumes() == new.persistent_volumes()).then_some(version)
+        (old.role() == new.role() && old.persistent_volumes().eq(new.persistent_volumes())).then_some(version)
     }
 
     fn classify(&self, instance: &Instance, needs_replacement: bool) -> Option<Class> {
@@ -121,7 +121,7 @@ impl ManagedService {
 
     fn limits(&self, wanted: usize) -> Limits {
         let service = self.enforced();
-        let parallelism = service.extensions().update.map_or(0, |it| it.parallelism);
+        let parallelism = service.extensions.update.map_or(0, |it| it.parallelism);
         Limits::new(wanted, self.strategy(), parallelism, service.stops_first())
     }
 
@@ -129,7 +129,7 @@ impl ManagedService {
     fn strategy(&self) -> UpgradeStrategy {
         match self.exits.must_complete {
             true => UpgradeStrategy { minimum_health_capacity: 0.0, maximum_over_capacity: 0.0 },
-            false => self.enforced().upgrade_strategy(),
+            false => self.enforced().upgrade_strategy,
         }
     }
 
@@ -188,7 +188,7 @@ impl ManagedService {
         let counts = self.count(&class_of);
         let lost =
             config.map_or(0, |_| self.capacity.min(limits.restorable()).saturating_sub(self.n_staying()));
-        let room = if !self.enforced().persistent_volumes().is_empty() {
+        let room = if self.enforced().has_persistent_volumes() {
             // An old version must not get data that the new version has written.
             self.n_instances(|it| it.is_waiting() && it.spare_since.is_none() && it.config != self.config)
         } else if limits.has_volumes {
@@ -217,7 +217,7 @@ impl ManagedService {
                 let healthy = self.last_healthy().and_then(|version| self.versions.get(&version));
                 // The service may have been scaled up since it was last healthy.
                 let n_kept = self.placed_instances().filter(|it| !is_current(it)).count().min(self.wanted);
-                let n_old = healthy.map_or(self.wanted, |it| it.instances()).max(n_kept);
+                let n_old = healthy.map_or(self.wanted, |it| it.instances).max(n_kept);
                 let (old, new) = (self.maintain(n_old, |it| !is_current(it)), self.maintain(n, is_current));
                 Actions { restore: n_restores(&old), stop: [old.stop, new.stop].concat(), launch: new.launch }
             }
@@ -266,11 +266,10 @@ impl ManagedService {
         if self.hold().is_some() || self.to_restore > 0 || self.n_staying() < self.limits(self.wanted).keep {
             return None;
         }
-        let tasks = self.enforced().tasks();
-        let fixed: Vec<_> = tasks.iter().flat_map(|task| &task.ports).filter_map(|port| port.host).collect();
+        let fixed: Vec<_> = self.enforced().ports().iter().filter_map(|port| port.host).collect();
         let blocks = |it: &Instance| {
             it.config != self.config
-                && it.tasks.iter().flat_map(|task| &task.ports).any(|port| fixed.contains(port))
+                && it.task.iter().flat_map(|task| &task.ports).any(|port| fixed.contains(port))
                 && self
                     .queue
                     .rejected

@@ -39,7 +39,7 @@ impl Crashes {
 }
 
 fn uptime_secs(instance: &Instance, now: Timestamp) -> u64 {
-    let started = instance.tasks.iter().filter_map(|task| task.grace_since.or(task.started_at)).max();
+    let started = instance.task.as_ref().and_then(|task| task.grace_since.or(task.started_at));
     started.map_or(0, |at| now.secs_since(at))
 }
 
@@ -52,7 +52,7 @@ impl ManagedService {
         };
         let uptime_secs = uptime_secs(instance, now);
         let series = self.crashes.as_ref().filter(|it| it.config == self.config && uptime_secs < SERIES_SECS);
-        let check = instance.tasks.iter().find_map(|task| task.failing_checks.values().next_back());
+        let check = instance.task.as_ref().and_then(|task| task.failing_checks.values().next_back());
         // Instances that crash together count once.
         let n_new = u32::from(series.is_none_or(|it| instance.staged_at >= it.at));
         let is_upgrading = self.fallback_version().is_some();

@@ -1,4 +1,4 @@
-//! Deployments, which apply a change to apps and pods in ordered steps.
+//! Deployments, which apply a change to apps in ordered steps.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use super::dependencies::{OrderError, STEPS_MAX};
 use super::{Effect, Services, Timestamp, event, managed};
 use crate::access::Audience;
 use crate::definition::extensions::lifecycle::DependencyCondition;
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// A change in progress.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub(crate) struct Deployment {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) awaited: BTreeMap<PathId, DependencyCondition>,
     /// The definitions before the change, for rollback. `None` if the service did not exist.
-    pub(crate) before: BTreeMap<PathId, Option<Service>>,
+    pub(crate) before: BTreeMap<PathId, Option<App>>,
 }
 
 /// Actions that run in parallel.
@@ -43,11 +43,10 @@ pub(crate) struct Step {
     pub(crate) actions: Vec<Action>,
 }
 
-/// One action on one service. Serialized in Marathon's format: `{"action": "StartPod", "pod": "/shop"}`.
+/// One action on one service. Serialized in Marathon's format: `{"action": "StartApplication", "app": "/shop"}`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Action {
     pub(crate) kind: ActionKind,
-    pub(crate) is_pod: bool,
     pub(crate) id: PathId,
 }
 
@@ -59,25 +58,24 @@ pub(crate) enum ActionKind {
     Restart,
 }
 
-const KINDS: [(ActionKind, &str, &str); 4] = [
-    (ActionKind::Start, "StartApplication", "StartPod"),
-    (ActionKind::Stop, "StopApplication", "StopPod"),
-    (ActionKind::Scale, "ScaleApplication", "ScalePod"),
-    (ActionKind::Restart, "RestartApplication", "RestartPod"),
+const KINDS: [(ActionKind, &str); 4] = [
+    (ActionKind::Start, "StartApplication"),
+    (ActionKind::Stop, "StopApplication"),
+    (ActionKind::Scale, "ScaleApplication"),
+    (ActionKind::Restart, "RestartApplication"),
 ];
 
 impl Action {
-    /// Marathon's name for the action, such as `StartPod`.
+    /// Marathon's name for the action, such as `StartApplication`.
     pub(crate) fn name(&self) -> &'static str {
         let names = KINDS.iter().find(|(kind, ..)| *kind == self.kind);
-        names.map_or("", |&(_, app, pod)| if self.is_pod { pod } else { app })
+        names.map_or("", |(_, name)| name)
     }
 }
 
 impl Serialize for Action {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let what = if self.is_pod { "pod" } else { "app" };
-        json!({"action": self.name(), what: self.id}).serialize(serializer)
+        json!({"action": self.name(), "app": self.id}).serialize(serializer)
     }
 }
 
@@ -85,11 +83,10 @@ impl<'de> Deserialize<'de> for Action {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Action, D::Error> {
         let action: Map<String, Value> = Map::deserialize(deserializer)?;
         let text = |name: &str| action.get(name).and_then(Value::as_str).unwrap_or_default();
-        let is_pod = action.contains_key("pod");
-        let id = PathId::resolve(text(if is_pod { "pod" } else { "app" }), &PathId::root());
-        let kind = KINDS.iter().find(|(_, app, pod)| [app, pod].contains(&&text("action")));
+        let id = PathId::resolve(text("app"), &PathId::root());
+        let kind = KINDS.iter().find(|(_, name)| *name == text("action"));
         let (kind, ..) = kind.ok_or_else(|| D::Error::custom("unknown action"))?;
-        Ok(Action { kind: *kind, is_pod, id: id.map_err(D::Error::custom)? })
+        Ok(Action { kind: *kind, id: id.map_err(D::Error::custom)? })
     }
 }
 
@@ -181,10 +178,10 @@ impl Services {
             match action.kind {
                 ActionKind::Start => managed.wanted = 0,
                 ActionKind::Stop => (managed.is_being_deleted, managed.wanted) = (true, 0),
-                ActionKind::Scale => managed.wanted = new.instances(),
+                ActionKind::Scale => managed.wanted = new.instances,
                 ActionKind::Restart => {
                     managed.config = managed.latest_config();
-                    managed.wanted = new.instances();
+                    managed.wanted = new.instances;
                     managed.delay = managed::LaunchBackoff::default();
                 }
             }
@@ -233,13 +230,13 @@ pub(crate) enum ServiceChange {
 /// `TooManySteps` if there are more than `STEPS_MAX` steps. Stop steps do not count, so that everything can
 /// always be deleted.
 pub(crate) fn steps(
-    changes: &BTreeMap<PathId, (ServiceChange, bool)>,
+    changes: &BTreeMap<PathId, ServiceChange>,
     level: impl Fn(&PathId) -> usize,
 ) -> Result<Vec<Step>, OrderError> {
     let mut begins: BTreeMap<(usize, bool), Vec<Action>> = BTreeMap::new();
     let mut ends: BTreeMap<usize, Vec<Action>> = BTreeMap::new();
-    for (app, (change, is_pod)) in changes {
-        let action = |kind| Action { kind, is_pod: *is_pod, id: app.clone() };
+    for (app, change) in changes {
+        let action = |kind| Action { kind, id: app.clone() };
         let mut begin =
             |is_second, kind| begins.entry((level(app), is_second)).or_default().push(action(kind));
         match change {
@@ -271,18 +268,18 @@ mod tests {
     #[test]
     fn dependencies_start_first_and_stop_last() {
         let changes = [
-            (id("/db"), (ServiceChange::Restart, false)),
-            (id("/web"), (ServiceChange::Start { instances: 1 }, true)),
-            (id("/old/a"), (ServiceChange::Stop, false)),
-            (id("/old/b"), (ServiceChange::Stop, false)),
+            (id("/db"), ServiceChange::Restart),
+            (id("/web"), ServiceChange::Start { instances: 1 }),
+            (id("/old/a"), ServiceChange::Stop),
+            (id("/old/b"), ServiceChange::Stop),
         ];
         let level = |id: &PathId| usize::from(matches!(id.as_str(), "/web" | "/old/b"));
         let steps = steps(&changes.into(), level).unwrap();
         let action = |kind: &str, what: &str, id: &str| json!({"actions": [{"action": kind, what: id}]});
         let shown = json!([
             action("RestartApplication", "app", "/db"),
-            action("StartPod", "pod", "/web"),
-            action("ScalePod", "pod", "/web"),
+            action("StartApplication", "app", "/web"),
+            action("ScaleApplication", "app", "/web"),
             action("StopApplication", "app", "/old/b"),
             action("StopApplication", "app", "/old/a"),
         ]);

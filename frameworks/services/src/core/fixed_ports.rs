@@ -21,11 +21,10 @@ impl BusyMachines {
 impl Services {
     pub(super) fn busy_machines(&self, id: &PathId, version: Timestamp) -> BusyMachines {
         let service = self.all.get(id).map(|it| it.launched_as(version).0);
-        let fixed =
-            service.as_ref().map(|it| &it.extensions().network.fixed_ports).filter(|it| !it.is_empty());
+        let fixed = service.as_ref().map(|it| &it.extensions.network.fixed_ports).filter(|it| !it.is_empty());
         BusyMachines(fixed.map(|fixed| {
             let holds_one = |it: &&Instance| {
-                it.tasks
+                it.task
                     .iter()
                     .filter(|it| !it.has_terminated())
                     .flat_map(|it| &it.ports)

@@ -35,7 +35,7 @@ impl Coverage {
 
 impl ManagedService {
     pub(crate) fn is_global(&self) -> bool {
-        self.enforced().extensions().lifecycle.global
+        self.enforced().extensions.lifecycle.global
     }
 
     /// Returns the IDs of the agents that should have an instance.
@@ -73,7 +73,7 @@ impl Services {
             let (service, region) = (managed.enforced().clone(), self.settings.region.as_deref());
             for offer in offers.iter().filter(|it| is_for_role(it, &service) && !is_in_maintenance(it, now)) {
                 let is_excluded =
-                    !constraints::are_satisfied(service.constraints(), offer, std::iter::empty(), region);
+                    !constraints::are_satisfied(&service.constraints, offer, std::iter::empty(), region);
                 managed
                     .coverage
                     .0

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{ManagedService, Request, Services, Timestamp};
 use crate::access::{may_view_group, may_view_service};
-use crate::definition::{Invalid, PathId, Service, length_of};
+use crate::definition::{App, Invalid, PathId, length_of};
 
 /// Limits on the count and total size of retained deleted definitions. Every group change rewrites all of
 /// them.
@@ -38,19 +38,18 @@ pub(crate) enum HistoryError {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct DeletedService {
     pub(super) id: PathId,
-    pub(super) service: Service,
+    pub(super) service: App,
     /// When this definition was created, and when it was deleted.
     pub(super) since: Timestamp,
     pub(super) until: Timestamp,
     /// When the service was created. Its definitions from before `since` are not kept.
-    #[serde(default)]
-    pub(super) created: Option<Timestamp>,
+    pub(super) created: Timestamp,
 }
 
 impl DeletedService {
     /// Returns whether the service had an earlier definition at `time`.
     fn had_other_definition(&self, time: Timestamp) -> bool {
-        self.created.is_some_and(|created| (created..self.since).contains(&time))
+        (self.created..self.since).contains(&time)
     }
 }
 
@@ -129,8 +128,8 @@ impl Services {
         &'a self,
         group: &'a PathId,
         time: Timestamp,
-        selects: impl Fn(&Service) -> bool,
-    ) -> Result<BTreeMap<&'a PathId, &'a Service>, HistoryError> {
+        selects: impl Fn(&App) -> bool,
+    ) -> Result<BTreeMap<&'a PathId, &'a App>, HistoryError> {
         if self.last_evicted_deletion.is_some_and(|deletion| deletion > time) {
             return Err(HistoryError::DeletionsEvicted);
         }
@@ -164,17 +163,15 @@ impl Services {
         self.within(group).any(|(id, _)| !matches!(request.services.get(id), Some(None)))
     }
 
-    /// Rejects a request that gives a service and a group the same ID. Pairs that an older release stored stay usable.
+    /// Rejects a request that gives a service and a group the same ID.
     pub(super) fn check_distinct_ids(&self, request: &Request) -> Result<(), Invalid> {
         let services = || request.services.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id);
         let named = || request.groups.iter().filter(|(_, it)| it.is_some()).map(|(id, _)| id);
         let implied = services().chain(named()).flat_map(PathId::ancestors);
         let kept = services().filter(|id| self.keeps_members(id, request));
-        let clash = implied.chain(named().chain(kept).cloned()).find(|group| {
-            let was_service = self.has_service(group);
-            let is_stored_pair = was_service && self.has_group(group);
-            request.services.get(group).map_or(was_service, Option::is_some) && !is_stored_pair
-        });
+        let clash = implied
+            .chain(named().chain(kept).cloned())
+            .find(|group| request.services.get(group).map_or(self.has_service(group), Option::is_some));
         clash.map_or(Ok(()), |id| {
             let why = format!("Groups and Applications may not have the same identifier. Delete the existing {id}, or choose another id");
             Err(Invalid::value("/id", why))
@@ -192,7 +189,7 @@ impl Services {
         }
     }
 
-    /// Returns the changes that roll a group's apps back to `time`. Pods are left unchanged.
+    /// Returns the changes that roll a group's apps back to `time`.
     ///
     /// # Errors
     ///
@@ -201,18 +198,18 @@ impl Services {
         &self,
         group: &PathId,
         time: Timestamp,
-    ) -> Result<BTreeMap<PathId, Option<Service>>, HistoryError> {
-        let apps = self.within(group).filter(|(_, it)| !it.service().is_pod());
+    ) -> Result<BTreeMap<PathId, Option<App>>, HistoryError> {
+        let apps = self.within(group);
         let mut changes: BTreeMap<_, _> = apps.map(|(id, _)| (id.clone(), None)).collect();
-        let earlier = self.definitions_at(group, time, |service| !service.is_pod())?;
+        let earlier = self.definitions_at(group, time, |_| true)?;
         changes.extend(earlier.into_iter().map(|(id, app)| (id.clone(), Some(app.clone()))));
         Ok(changes)
     }
 
     pub(super) fn record_deletion(&mut self, id: &PathId, until: Timestamp) {
         let Some(managed) = self.all.get(id).filter(|managed| !managed.is_being_deleted) else { return };
-        let (since, service) = (managed.latest(), Service::clone(managed.service()));
-        let created = managed.created.or_else(|| managed.versions.keys().next().copied());
+        let (since, service) = (managed.latest(), App::clone(managed.service()));
+        let created = managed.created;
         self.removed.push(DeletedService { id: id.clone(), service, since, until, created });
         self.dirty.groups = true;
     }
@@ -233,10 +230,10 @@ impl Services {
     pub(super) fn effective_dependencies(
         &self,
         id: &PathId,
-        service: &Service,
+        service: &App,
         request: &Request,
     ) -> Vec<PathId> {
-        let own = service.dependencies().iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok());
+        let own = service.dependencies.iter().filter_map(|it| PathId::resolve(it, &PathId::root()).ok());
         let settings = |group: PathId| {
             request.groups.get(&group).map_or_else(|| self.groups.get(&group), Option::as_ref)
         };
@@ -246,13 +243,7 @@ impl Services {
     }
 
     /// Returns whether the service `id` depends directly on the service `other`, or on one of its groups.
-    pub(super) fn depends_on(
-        &self,
-        id: &PathId,
-        service: &Service,
-        other: &PathId,
-        request: &Request,
-    ) -> bool {
+    pub(super) fn depends_on(&self, id: &PathId, service: &App, other: &PathId, request: &Request) -> bool {
         id != other && self.effective_dependencies(id, service, request).iter().any(|it| other.is_within(it))
     }
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::instance::instance_of;
 use super::{Services, Timestamp};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// The latest result of a failing health or readiness check.
 #[derive(Debug, Clone, PartialEq)]
@@ -27,25 +27,16 @@ struct HealthPolicy {
     check: Value,
 }
 
-/// Returns the policy of a task's `n`th health check.
-fn policy(service: &Service, task: &str, n: usize) -> Option<HealthPolicy> {
-    match service {
-        Service::App(app) => {
-            let check = app.health_checks.get(n)?;
-            let is_on_agent = check.is_on_agent();
-            Some(HealthPolicy {
-                is_on_agent,
-                grace_secs: if is_on_agent { 0 } else { check.grace_period_seconds.into() },
-                failures_max: check.max_consecutive_failures,
-                check: json!(check),
-            })
-        }
-        Service::Pod(pod) => {
-            let container = pod.containers.iter().find(|it| it.name == task)?;
-            let check = json!(container.health_check.as_ref()?);
-            Some(HealthPolicy { is_on_agent: true, grace_secs: 0, failures_max: 0, check })
-        }
-    }
+/// Returns the policy of an app's `n`th health check.
+fn policy(app: &App, n: usize) -> Option<HealthPolicy> {
+    let check = app.health_checks.get(n)?;
+    let is_on_agent = check.is_on_agent();
+    Some(HealthPolicy {
+        is_on_agent,
+        grace_secs: if is_on_agent { 0 } else { check.grace_period_seconds.into() },
+        failures_max: check.max_consecutive_failures,
+        check: json!(check),
+    })
 }
 
 impl Services {
@@ -74,11 +65,12 @@ impl Services {
         let (condition, was_healthy) = (instance.condition(), instance.is_healthy());
         let is_new = !instance.has_been_healthy;
         let Some(task) = instance.task_mut(task_id) else { return };
-        let Some(policy) = policy(&service, &task.name, n) else { return };
+        let Some(policy) = policy(&service, n) else { return };
         let started = task.grace_since.or(task.started_at).unwrap_or(now);
-        if is_new && let Some(app) = service.as_app() {
+        if is_new {
             // A check without a result has not passed. The agent reports all its checks as the first.
-            let checks = app.health_checks.iter().enumerate().filter(|(n, it)| *n == 0 || !it.is_on_agent());
+            let checks =
+                service.health_checks.iter().enumerate().filter(|(n, it)| *n == 0 || !it.is_on_agent());
             checks.for_each(|(n, _)| _ = task.health.entry(n).or_default());
         }
         let health = task.health.entry(n).or_default();
@@ -139,13 +131,11 @@ impl Services {
     pub(super) fn emit_check_events(
         &mut self,
         id: &PathId,
-        old: Option<&Service>,
-        new: Option<&Service>,
+        old: Option<&App>,
+        new: Option<&App>,
         now: Timestamp,
     ) {
-        let checks = |service: Option<&Service>| {
-            service.and_then(Service::as_app).map(|app| app.health_checks.clone()).unwrap_or_default()
-        };
+        let checks = |service: Option<&App>| service.map(|app| app.health_checks.clone()).unwrap_or_default();
         let (old, new) = (checks(old), checks(new));
         for (kind, these, others) in
             [("remove_health_check_event", &old, &new), ("add_health_check_event", &new, &old)]

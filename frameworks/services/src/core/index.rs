@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ManagedService;
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// Sets of services, by role. None of them is empty.
 #[derive(Default)]
 pub(super) struct ByRole(BTreeMap<String, BTreeSet<PathId>>);
 
 impl ByRole {
-    pub(super) fn insert(&mut self, id: &PathId, service: &Service) {
+    pub(super) fn insert(&mut self, id: &PathId, service: &App) {
         if let Some(role) = service.role() {
             self.0.entry(role.to_owned()).or_default().insert(id.clone());
         }
@@ -37,9 +37,9 @@ pub(super) struct Index {
     addressed: BTreeSet<PathId>,
 }
 
-/// Returns the service ports of an app. Pods have none.
-pub(super) fn service_ports(service: &Service) -> Vec<u16> {
-    service.as_app().map(|app| app.ports().iter().map(|port| port.service).collect()).unwrap_or_default()
+/// Returns the service ports of an app.
+pub(super) fn service_ports(service: &App) -> Vec<u16> {
+    service.ports().iter().map(|port| port.service).collect()
 }
 
 impl Index {
@@ -48,7 +48,7 @@ impl Index {
         for port in service_ports(managed.service()) {
             *self.service_ports.entry(port).or_default() += 1;
         }
-        let has_address = |it: &Service| it.extensions().network.stack || !it.published_ports().is_empty();
+        let has_address = |it: &App| it.extensions.network.stack || !it.published_ports().is_empty();
         if managed.virtual_ip.is_some() || managed.versions.values().any(|it| has_address(it)) {
             self.addressed.insert(id.clone());
         }

@@ -1,4 +1,4 @@
-//! An instance: one running copy of an app or pod.
+//! An instance: one running copy of an app.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::{CheckFailure, Timestamp};
 use crate::definition::PathId;
 
-/// An instance and its tasks; an app instance has exactly one. It is persisted before launch, so that no task
+/// An instance and its task. It is persisted before launch, so that no task
 /// is orphaned.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -37,13 +37,13 @@ pub(crate) struct Instance {
     /// See [`ManagedService::config`](super::Managed::config).
     pub(crate) config: Timestamp,
     pub(crate) staged_at: Timestamp,
-    /// Orders a service's instances by launch, even if the clock was set in between. 0 if stored by an older release.
-    #[serde(default)]
+    /// Orders a service's instances by launch, even if the clock was set in between.
     pub(crate) sequence: u64,
     /// The agent's values for the fields that the service's constraints refer to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, String>,
-    pub(crate) tasks: Vec<Task>,
+    /// The latest launch. `None` until the instance has resources.
+    pub(crate) task: Option<Task>,
     /// Persistent volumes, which outlive the instance's tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) volumes: Vec<LocalVolume>,
@@ -58,13 +58,13 @@ pub(crate) struct Instance {
     /// Whether the instance has stayed ready for the minimum time since its launch.
     #[serde(default)]
     pub(crate) is_stable: bool,
-    /// See `ManagedService::is_published`. Negated, because older releases published every running instance.
+    /// See `ManagedService::is_published`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_unpublished: bool,
     /// Whether the instance must leave its agent, because of a drain or maintenance.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_evicted: bool,
-    /// When the withdrawn instance is killed. It is not a [`Phase`], so that older releases can read the instance.
+    /// When the withdrawn instance is killed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stop_at: Option<Timestamp>,
     /// Since when the instance has been ready without interruption. `None` once it is stable.
@@ -117,8 +117,6 @@ pub(crate) struct LocalVolume {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Task {
-    /// `_app`, or the name of a pod container.
-    pub(crate) name: String,
     /// The task's host ports.
     pub(crate) ports: Vec<u16>,
     /// Whether the task has health checks.
@@ -206,9 +204,8 @@ impl Health {
 }
 
 impl Task {
-    pub(crate) fn new(name: &str, ports: Vec<u16>, is_checked: bool, now: Timestamp) -> Task {
+    pub(crate) fn new(ports: Vec<u16>, is_checked: bool, now: Timestamp) -> Task {
         Task {
-            name: name.to_owned(),
             ports,
             is_checked,
             state: None,
@@ -250,20 +247,18 @@ impl Instance {
         self.agent_address.map_or_else(|| self.host.clone(), |it| it.to_string())
     }
 
-    pub(crate) fn task_id(&self, task: &Task) -> String {
-        format!("{}.{}.{}", self.id, task.name, self.launches)
+    pub(crate) fn task_id(&self) -> String {
+        format!("{}._app.{}", self.id, self.launches)
     }
 
     /// Returns the task with this ID, or `None` if the ID is from an earlier launch.
     pub(crate) fn task_mut(&mut self, task_id: &str) -> Option<&mut Task> {
-        let n = self.tasks.iter().position(|task| self.task_id(task) == task_id)?;
-        self.tasks.get_mut(n)
+        let is_current = self.task_id() == task_id;
+        self.task.as_mut().filter(|_| is_current)
     }
 
-    /// Returns whether at least one task is running and all others are running or have finished.
     pub(crate) fn is_running(&self) -> bool {
-        let is_fine = |it: &Task| it.is_running() || it.state == Some(TaskState::TaskFinished);
-        self.is_active() && self.tasks.iter().all(is_fine) && self.tasks.iter().any(Task::is_running)
+        self.is_active() && self.task.as_ref().is_some_and(Task::is_running)
     }
 
     /// Returns whether the instance is launched, reachable, and has not been sent a kill.
@@ -288,7 +283,7 @@ impl Instance {
     /// Returns whether the instance is running and passes all its health checks.
     pub(crate) fn is_healthy(&self) -> bool {
         let is_fine = |it: &Task| !it.is_checked || !it.is_running() || it.is_alive() == Some(true);
-        self.is_running() && self.tasks.iter().all(is_fine)
+        self.is_running() && self.task.as_ref().is_none_or(is_fine)
     }
 
     /// Returns whether the instance is stable, or served before the upgrade to `config` began.
@@ -310,16 +305,16 @@ impl Instance {
     }
 
     pub(crate) fn is_checked(&self) -> bool {
-        self.tasks.iter().any(|task| task.is_checked)
+        self.task.as_ref().is_some_and(|task| task.is_checked)
     }
 
     /// Returns whether the instance is known to have run, which proves that its volumes were created.
     pub(crate) fn has_run(&self) -> bool {
-        self.launches > 1 || self.tasks.iter().any(|task| task.started_at.is_some())
+        self.launches > 1 || self.task.as_ref().is_some_and(|task| task.started_at.is_some())
     }
 
     pub(crate) fn started_at(&self) -> Option<Timestamp> {
-        self.tasks.iter().filter_map(|task| task.started_at).max()
+        self.task.as_ref().and_then(|task| task.started_at)
     }
 
     /// Returns the instance's condition for events, which is its worst task's condition.
@@ -343,7 +338,7 @@ impl Instance {
         if matches!(self.phase, Phase::Inactive(_)) {
             return "UnreachableInactive";
         }
-        let has = |state| self.tasks.iter().any(|task| task.state.unwrap_or(TaskStaging) == state);
+        let has = |state| self.task.as_ref().is_some_and(|task| task.state.unwrap_or(TaskStaging) == state);
         FROM_WORST.into_iter().find(|(state, _)| has(*state)).map_or("Finished", |(_, name)| name)
     }
 }
@@ -353,7 +348,7 @@ pub(crate) fn new_id(service: &PathId, uuid: uuid::Uuid) -> String {
     format!("{}.instance-{uuid}", service.joined("_"))
 }
 
-/// Returns the instance ID within a task ID, by stripping the task name and the launch number.
+/// Returns the instance ID within a task ID, by stripping `._app` and the launch number.
 pub(crate) fn instance_of(task_id: &str) -> &str {
     task_id.rsplitn(3, '.').nth(2).unwrap_or(task_id)
 }

@@ -1,6 +1,6 @@
-//! An app or pod with its instances.
+//! An app with its instances.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -12,18 +12,16 @@ use super::residency::DataLoss;
 use super::restart::Exits;
 use super::rollout::Rollout;
 use super::{Instance, Timestamp};
+use crate::definition::App;
 use crate::definition::extensions::process::SHIPPED_BYTES_MAX;
-use crate::definition::{App, Service};
 use crate::responses::ScheduleStatus;
 
 /// The number of definition versions retained.
 const VERSIONS: usize = 25;
 /// Fewer versions are retained if their shipped files exceed this size, because they are all in one store entry.
 const SHIPPED_HISTORY_BYTES: usize = 5 * SHIPPED_BYTES_MAX;
-/// The number of terminated instances retained per pod.
-const TERMINATIONS: usize = 10;
 
-/// An app or pod: its persisted versions and its runtime state.
+/// An app: its persisted versions and its runtime state.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ManagedService {
@@ -40,14 +38,13 @@ pub(crate) struct ManagedService {
     pub(crate) config: Timestamp,
     /// The configuration of each version.
     pub(super) configs: BTreeMap<Timestamp, Timestamp>,
-    /// The first version, which may have been evicted from `versions`. Older releases did not store it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) created: Option<Timestamp>,
-    /// The wall-clock time of the latest change. Older releases did not store it.
+    /// The first version, which may have been evicted from `versions`.
+    pub(super) created: Timestamp,
+    /// The wall-clock time of the latest change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) changed_at: Option<Timestamp>,
     /// Set when the service is deleted, while its instances are being killed.
-    #[serde(default, rename = "isLeaving")]
+    #[serde(default)]
     pub(crate) is_being_deleted: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_loss: Option<DataLoss>,
@@ -82,9 +79,6 @@ pub(crate) struct ManagedService {
     pub(crate) last_failure: Option<TaskFailure>,
     #[serde(skip)]
     pub(super) crashes: Option<Crashes>,
-    /// The most recently terminated instances, for a pod's termination history.
-    #[serde(skip)]
-    pub(crate) terminated: VecDeque<(Instance, Timestamp)>,
     /// The number of instances waiting for offers.
     #[serde(skip)]
     pub(crate) to_launch: usize,
@@ -97,14 +91,14 @@ pub(crate) struct ManagedService {
     pub(crate) queue: OfferStats,
 }
 
-type Versions = BTreeMap<Timestamp, Arc<Service>>;
+type Versions = BTreeMap<Timestamp, Arc<App>>;
 
 fn write_versions<S: Serializer>(versions: &Versions, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_map(versions.iter().map(|(version, service)| (version, &**service)))
 }
 
 fn read_versions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Versions, D::Error> {
-    let versions: BTreeMap<Timestamp, Service> = Deserialize::deserialize(deserializer)?;
+    let versions: BTreeMap<Timestamp, App> = Deserialize::deserialize(deserializer)?;
     Ok(versions.into_iter().map(|(version, service)| (version, Arc::new(service))).collect())
 }
 
@@ -147,14 +141,14 @@ pub(crate) struct OfferStats {
 }
 
 impl ManagedService {
-    pub(crate) fn new(service: Service, version: Timestamp) -> ManagedService {
+    pub(crate) fn new(service: App, version: Timestamp) -> ManagedService {
         ManagedService {
             versions: [(version, Arc::new(service))].into(),
             enforced: version,
             wanted: 0,
             config: version,
             configs: [(version, version)].into(),
-            created: Some(version),
+            created: version,
             changed_at: None,
             is_being_deleted: false,
             data_loss: None,
@@ -170,7 +164,6 @@ impl ManagedService {
             delay: LaunchBackoff::default(),
             last_failure: None,
             crashes: None,
-            terminated: VecDeque::new(),
             to_launch: 0,
             to_restore: 0,
             restore_delay: LaunchBackoff::default(),
@@ -189,22 +182,22 @@ impl ManagedService {
     }
 
     /// Returns the latest definition.
-    pub(crate) fn service(&self) -> &Arc<Service> {
+    pub(crate) fn service(&self) -> &Arc<App> {
         self.versions.last_key_value().map(|(_, service)| service).expect("a service has a version")
     }
 
-    /// Returns the latest definition if it is an app that is not being deleted.
+    /// Returns the latest definition, unless the app is being deleted.
     pub(crate) fn app(&self) -> Option<&App> {
-        self.service().as_app().filter(|_| !self.is_being_deleted)
+        Some(&**self.service()).filter(|_| !self.is_being_deleted)
     }
 
     /// Returns the definition that instances currently converge to.
-    pub(crate) fn enforced(&self) -> &Arc<Service> {
+    pub(crate) fn enforced(&self) -> &Arc<App> {
         self.versions.get(&self.enforced).unwrap_or_else(|| self.service())
     }
 
     /// Returns the definition that `instance` was launched with.
-    pub(crate) fn of(&self, instance: &Instance) -> &Arc<Service> {
+    pub(crate) fn of(&self, instance: &Instance) -> &Arc<App> {
         self.versions.get(&instance.version).unwrap_or_else(|| self.enforced())
     }
 
@@ -215,7 +208,7 @@ impl ManagedService {
 
     /// Returns the configuration of an earlier version that differs from `service` only in instance count.
     /// Rolling back to it keeps its instances.
-    pub(crate) fn config_of(&self, service: &Service) -> Option<Timestamp> {
+    pub(crate) fn config_of(&self, service: &App) -> Option<Timestamp> {
         let same = self.versions.iter().rev().find(|(_, other)| other.has_same_config(service));
         same.and_then(|(version, _)| self.configs.get(version).copied())
     }
@@ -225,11 +218,11 @@ impl ManagedService {
         self.configs.get(&self.latest()).copied().unwrap_or(self.config)
     }
 
-    pub(crate) fn add_version(&mut self, service: Service, version: Timestamp, config: Timestamp) {
+    pub(crate) fn add_version(&mut self, service: App, version: Timestamp, config: Timestamp) {
         self.configs.insert(version, config);
         self.versions.insert(version, Arc::new(service));
         let shipped =
-            |all: &Versions| all.values().map(|it| it.extensions().process.shipped_bytes()).sum::<usize>();
+            |all: &Versions| all.values().map(|it| it.extensions.process.shipped_bytes()).sum::<usize>();
         while self.versions.len() > VERSIONS || shipped(&self.versions) > SHIPPED_HISTORY_BYTES {
             let needed = [Some(self.enforced), self.last_healthy()];
             let oldest = self.versions.keys().copied().find(|version| !needed.contains(&Some(*version)));
@@ -239,15 +232,14 @@ impl ManagedService {
         }
     }
 
-    /// Returns whether the service is known to have been created after `time`.
+    /// Returns whether the service was created after `time`.
     pub(crate) fn is_younger_than(&self, time: Timestamp) -> bool {
-        let first_kept = self.versions.keys().next().copied().filter(|_| self.versions.len() < VERSIONS);
-        self.created.or(first_kept).is_some_and(|created| created > time)
+        self.created > time
     }
 
     /// Returns the version that was current at `time`, or `None` if the service is younger or that version
     /// was evicted.
-    pub(crate) fn at(&self, time: Timestamp) -> Option<&Arc<Service>> {
+    pub(crate) fn at(&self, time: Timestamp) -> Option<&Arc<App>> {
         self.versions.range(..=time).next_back().map(|(_, service)| service)
     }
 
@@ -261,7 +253,7 @@ impl ManagedService {
     pub(crate) fn record_failure(&mut self, instance_id: &str, now: Timestamp) {
         let delays = self.enforced().backoff_policy();
         let is_outdated = self.instances.get(instance_id).is_some_and(|it| it.config != self.config);
-        let has_policy = self.enforced().extensions().update.is_some();
+        let has_policy = self.enforced().extensions.update.is_some();
         let delay = if is_outdated { &mut self.restore_delay } else { &mut self.delay };
         // Marathon counts every instance. With 20 instances, the third attempt and the rollback would take minutes.
         if has_policy && now < delay.until {
@@ -276,12 +268,5 @@ impl ManagedService {
         };
         delay.length = next.min(delays.max_ms.max(delays.initial_ms));
         delay.until = Timestamp(now.0.saturating_add(delay.length));
-    }
-
-    pub(crate) fn record_termination(&mut self, instance: Instance, now: Timestamp) {
-        if self.service().is_pod() {
-            self.terminated.push_front((instance, now));
-            self.terminated.truncate(TERMINATIONS);
-        }
     }
 }

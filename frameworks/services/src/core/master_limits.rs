@@ -4,7 +4,7 @@
 
 use mesos_auth::{Action, Permissions};
 
-use crate::definition::{Invalid, PathId, Service};
+use crate::definition::{App, Invalid, PathId};
 
 /// What deleting a volume takes: each action with its object and the name of its ACL.
 const DELETION: [(Action, &str, &str); 2] = [
@@ -23,7 +23,7 @@ pub(crate) struct MasterLimits {
 
 impl MasterLimits {
     /// Rejects a service whose role the scheduler cannot use, or whose volumes it could not create or delete.
-    pub(super) fn check(&self, id: &PathId, service: &Service) -> Result<(), Invalid> {
+    pub(super) fn check(&self, id: &PathId, service: &App) -> Result<(), Invalid> {
         let role = service.role().unwrap_or("*");
         if role != "*" && !self.roles.is_empty() && !self.roles.iter().any(|it| it == role) {
             let why = format!(
@@ -32,7 +32,7 @@ impl MasterLimits {
             return Err(Invalid::value("/role", why));
         }
         let mut needed = vec![(Action::RegisterFramework, role, "register_frameworks")];
-        if service.has_named_volumes() || !service.persistent_volumes().is_empty() {
+        if service.has_named_volumes() || service.has_persistent_volumes() {
             needed.extend([
                 (Action::Reserve, role, "reserve_resources"),
                 (Action::CreateVolume, role, "create_volumes"),

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | `change`, `groups` | validating and applying new definitions |
 //! | `deployment`, `dependencies`, `conditions` | running a change as steps in dependency order |
-//! | `managed`, `instance` | an app or pod, and one running copy of it |
+//! | `managed`, `instance` | an app, and one running copy of it |
 //! | `replace`, `converge` | how many instances start and stop next, and which |
 //! | `publication` | when an instance is ready, stable, published and withdrawn |
 //! | `rollout` | canaries, deadlines and automatic rollbacks |
@@ -17,7 +17,6 @@
 //! | `residency` | volumes whose agent has a new ID, or is gone |
 //! | `addresses` | virtual IPs, overlay IPs and published ports |
 //! | `problems`, `crashes` | what `mesos status` reports |
-//! | `once` | one-off tasks for jobs |
 //! | `restore` | comparing restored state with what runs |
 //! | `clock` | steps of the wall clock |
 //! | `versions` | assigning versions, and renaming versions from the future |
@@ -46,7 +45,6 @@ mod managed;
 mod master_limits;
 mod named_volumes;
 mod offers;
-pub(super) mod once;
 mod placement;
 mod pool;
 mod ports;
@@ -92,7 +90,7 @@ pub(super) use tasks::addresses_of;
 use super::access::Audience;
 use super::definition::PathId;
 
-/// All apps and pods, and the deployments in progress.
+/// All apps, and the deployments in progress.
 #[derive(Default)]
 pub(super) struct Services {
     pub(super) settings: Settings,
@@ -223,10 +221,9 @@ impl Services {
     /// Returns the task ID and agent ID of every task that should exist.
     pub(super) fn tasks(&self) -> impl Iterator<Item = (String, &str)> {
         let instances = self.all.values().flat_map(|managed| managed.instances.values());
-        instances.filter(|it| !it.is_waiting()).flat_map(|instance| {
-            let tasks = instance.tasks.iter().filter(|task| !task.has_terminated());
-            tasks.map(|task| (instance.task_id(task), &*instance.agent_id))
-        })
+        instances
+            .filter(|it| !it.is_waiting() && it.task.as_ref().is_some_and(|task| !task.has_terminated()))
+            .map(|it| (it.task_id(), &*it.agent_id))
     }
 
     /// Returns the clients that may see the service `id`.
@@ -271,11 +268,11 @@ impl Services {
         let Some(managed) = self.all.get_mut(&owner) else { return };
         let Some(service) = managed.instances.get(id).map(|it| managed.of(it).clone()) else { return };
         let Some(instance) = managed.instances.get_mut(id).filter(|it| !it.is_waiting()) else { return };
-        for task in instance.tasks.iter().filter(|task| !task.has_terminated()) {
+        if instance.task.as_ref().is_some_and(|task| !task.has_terminated()) {
             self.effects.push(Effect::Kill {
-                task_id: instance.task_id(task),
+                task_id: instance.task_id(),
                 agent_id: instance.agent_id.clone(),
-                grace: service.tasks().iter().find(|it| it.name == task.name).and_then(|it| it.grace),
+                grace: service.task_kill_grace_period_seconds.map(f64::from),
             });
         }
         let was_unreachable = matches!(instance.phase, Phase::Unreachable(_) | Phase::Inactive(_));

@@ -12,7 +12,7 @@ use super::instance::{LocalVolume, Task, new_id};
 use super::launch::InstanceResources;
 use super::pool::{Access, Mismatch};
 use super::{Instance, ManagedService, Services, Settings, Timestamp, constraints, volumes};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 impl Services {
     /// Returns the roles that need offers now.
@@ -72,7 +72,7 @@ pub(super) fn fit(
         return Err(Mismatch::UnfulfilledConstraint);
     }
     let mut waiting = Vec::new();
-    if !service.persistent_volumes().is_empty() {
+    if service.has_persistent_volumes() {
         // The volumes of a global service belong to their agent, however many agents there are.
         let is_due = |it: &Instance| if is_global { it.agent_id == agent } else { it.spare_since.is_none() };
         waiting.extend(managed.instances.values().filter(|it| it.is_waiting() && is_due(it)));
@@ -90,7 +90,7 @@ pub(super) fn fit(
             .instances
             .values()
             .filter(|it| it.config == config && !it.is_being_killed() && (it.is_waiting() || !it.is_evicted));
-        if !constraints::are_satisfied(service.constraints(), offer, others, settings.region.as_deref())
+        if !constraints::are_satisfied(&service.constraints, offer, others, settings.region.as_deref())
             || (is_global && managed.covers(agent, config))
         {
             return Err(Mismatch::UnfulfilledConstraint);
@@ -121,7 +121,7 @@ pub(super) fn fit(
     Ok((instance, taken))
 }
 
-pub(super) fn is_for_role(offer: &Offer, service: &Service) -> bool {
+pub(super) fn is_for_role(offer: &Offer, service: &App) -> bool {
     let offered_to = offer.allocation_info.as_ref().and_then(|it| it.role.as_deref());
     offered_to.is_none_or(|role| role == service.role().unwrap_or("*"))
 }
@@ -138,8 +138,8 @@ fn has_volumes(pool: &OfferRemainder, instance: &Instance) -> bool {
     instance.volumes.iter().all(|volume| volumes::find(&mut pool.clone(), volume).is_some())
 }
 
-fn new_volumes(id: &PathId, service: &Service, uuid: &mut impl FnMut() -> Uuid) -> Vec<LocalVolume> {
-    let volumes = service.persistent_volumes().into_iter();
+fn new_volumes(id: &PathId, service: &App, uuid: &mut impl FnMut() -> Uuid) -> Vec<LocalVolume> {
+    let volumes = service.persistent_volumes();
     volumes
         .map(|(path, _)| {
             let uuid = uuid().to_string();
@@ -152,9 +152,9 @@ fn new_volumes(id: &PathId, service: &Service, uuid: &mut impl FnMut() -> Uuid) 
         .collect()
 }
 
-/// Takes an instance's resources from the offer, and sets `instance.tasks`.
-pub(super) fn take(
-    service: &Service,
+/// Takes an instance's resources from the offer, and sets `instance.task`.
+fn take(
+    service: &App,
     instance: &mut Instance,
     pool: &mut OfferRemainder,
     host_ports: &mut HostPorts,
@@ -172,16 +172,13 @@ pub(super) fn take(
         }
         Ok(taken)
     };
-    let (mut tasks, mut resources) = (Vec::new(), Vec::new());
-    for needs in service.tasks() {
-        resources.push(amounts([
-            ("cpus", needs.cpus, Mismatch::InsufficientCpus),
-            ("mem", needs.mem, Mismatch::InsufficientMemory),
-            ("disk", needs.disk, Mismatch::InsufficientDisk),
-            ("gpus", needs.gpus.into(), Mismatch::InsufficientGpus),
-        ])?);
-    }
-    let mut executor = match service.executor() {
+    let mut resources = amounts([
+        ("cpus", service.cpus, Mismatch::InsufficientCpus),
+        ("mem", service.mem, Mismatch::InsufficientMemory),
+        ("disk", service.disk, Mismatch::InsufficientDisk),
+        ("gpus", service.gpus.into(), Mismatch::InsufficientGpus),
+    ])?;
+    let mut executor = match service.custom_executor() {
         Some(needs) => amounts([
             ("cpus", needs.cpus, Mismatch::InsufficientCpus),
             ("mem", needs.mem, Mismatch::InsufficientMemory),
@@ -191,33 +188,29 @@ pub(super) fn take(
         None => Vec::new(),
     };
     let mut made = Vec::new();
-    for ((_, wanted), volume) in service.persistent_volumes().into_iter().zip(&instance.volumes) {
+    for ((_, wanted), volume) in service.persistent_volumes().zip(&instance.volumes) {
         let found = match is_reserving {
             true => volumes::take_disk(pool, wanted, access).ok_or(Mismatch::InsufficientDisk)?,
             false => volumes::find(pool, volume).ok_or(Mismatch::NoCorrespondingReservationFound)?,
         };
         made.push(found);
     }
-    let fixed: Vec<_> =
-        service.tasks().iter().flat_map(|it| &it.ports).filter_map(|port| port.host).collect();
-    for (needs, resources) in service.tasks().into_iter().zip(&mut resources) {
-        let mut ports = Vec::new();
-        for wanted in needs.ports.iter().filter_map(|port| port.host) {
-            let wanted = match wanted {
-                0 => host_ports.choose(pool, access, &fixed).ok_or(Mismatch::InsufficientPorts)?,
-                port => port,
-            };
-            match pool.take_port(wanted, |it| access.allows(it)) {
-                Some((_, resource)) => resources.push(resource),
-                None if service.extensions().network.fixed_ports.contains(&wanted) => {}
-                None => return Err(Mismatch::InsufficientPorts),
-            }
-            ports.push(wanted);
+    let wanted_ports: Vec<_> = service.ports().iter().filter_map(|port| port.host).collect();
+    let mut ports = Vec::new();
+    for &wanted in &wanted_ports {
+        let wanted = match wanted {
+            0 => host_ports.choose(pool, access, &wanted_ports).ok_or(Mismatch::InsufficientPorts)?,
+            port => port,
+        };
+        match pool.take_port(wanted, |it| access.allows(it)) {
+            Some((_, resource)) => resources.push(resource),
+            None if service.extensions.network.fixed_ports.contains(&wanted) => {}
+            None => return Err(Mismatch::InsufficientPorts),
         }
-        tasks.push(Task::new(needs.name, ports, needs.has_health_check, now));
+        ports.push(wanted);
     }
     if is_reserving {
-        let all = resources.iter_mut().flatten().chain(&mut executor).chain(&mut made);
+        let all = resources.iter_mut().chain(&mut executor).chain(&mut made);
         all.for_each(|resource| volumes::reserve(resource, &role, principal, &id));
         made = made
             .iter()
@@ -225,16 +218,14 @@ pub(super) fn take(
             .map(|(disk, volume)| volumes::make(disk, volume, principal))
             .collect();
     }
-    // A `Vec` grows to a capacity of four, but most instances have one task.
-    tasks.shrink_to_fit();
-    instance.tasks = tasks;
-    Ok(InstanceResources { tasks: resources, executor, volumes: made })
+    instance.task = Some(Task::new(ports, !service.health_checks.is_empty(), now));
+    Ok(InstanceResources { task: resources, executor, volumes: made })
 }
 
 impl InstanceResources {
     /// Returns the resources to reserve for a new instance: all of them, with volumes as plain disk.
     pub(super) fn reserved(&self) -> Vec<Resource> {
         let disks = self.volumes.iter().map(volumes::plain);
-        self.tasks.iter().flatten().chain(&self.executor).cloned().chain(disks).collect()
+        self.task.iter().chain(&self.executor).cloned().chain(disks).collect()
     }
 }

@@ -18,7 +18,7 @@ use super::offers::{Launch, fit, is_for_role};
 use super::pool::{Mismatch, remainder_of};
 use super::spread::Rank;
 use super::{Instance, ManagedService, Services, Timestamp, launch, volumes};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// The number of rejected offers retained per service.
 const REJECTED_MAX: usize = 50;
@@ -37,7 +37,6 @@ struct OfferPlan<'a> {
     pool: OfferRemainder,
     operations: Vec<Operation>,
     tasks: Vec<TaskInfo>,
-    n_tasks: usize,
     n_bytes: usize,
 }
 
@@ -53,31 +52,21 @@ enum Candidate {
 impl<'a> OfferPlan<'a> {
     fn new(offer: &'a Offer, operations: Vec<Operation>) -> OfferPlan<'a> {
         let pool = remainder_of(offer);
-        OfferPlan { offer, shared: None, pool, operations, tasks: Vec::new(), n_tasks: 0, n_bytes: 0 }
+        OfferPlan { offer, shared: None, pool, operations, tasks: Vec::new(), n_bytes: 0 }
     }
 
     fn is_full(&self) -> bool {
-        self.n_tasks >= TASKS_MAX || self.n_bytes >= TASK_BYTES_MAX
+        self.tasks.len() >= TASKS_MAX || self.n_bytes >= TASK_BYTES_MAX
     }
 
-    fn launch(&mut self, id: &PathId, service: &Service, instance: &Instance, taken: InstanceResources) {
+    fn launch(&mut self, id: &PathId, service: &App, instance: &Instance, taken: InstanceResources) {
         if instance.launches == 1 && !taken.volumes.is_empty() {
             self.operations.push(volumes::reserve_operation(taken.reserved()));
             self.operations.push(volumes::create_operation(taken.volumes.clone()));
         }
-        match service {
-            Service::App(app) => {
-                let task = launch::task(id, app, instance, self.offer, taken);
-                self.n_bytes += task.encoded_len();
-                self.tasks.push(task);
-            }
-            Service::Pod(pod) => {
-                let group = launch::group(id, pod, instance, self.offer, taken);
-                self.n_bytes += group.encoded_len();
-                self.operations.push(group);
-            }
-        }
-        self.n_tasks += instance.tasks.len();
+        let task = launch::task(id, service, instance, self.offer, taken);
+        self.n_bytes += task.encoded_len();
+        self.tasks.push(task);
     }
 
     fn record_mismatch(&mut self, queue: &mut OfferStats, why: Mismatch, now: Timestamp) {
@@ -110,7 +99,7 @@ impl<'a> OfferPlan<'a> {
 
 impl ManagedService {
     /// Returns the definition and the configuration of the instances that start with `version`.
-    pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<Service>, Timestamp) {
+    pub(super) fn launched_as(&self, version: Timestamp) -> (Arc<App>, Timestamp) {
         let service = self.versions.get(&version).unwrap_or_else(|| self.enforced());
         let config = self.configs.get(&version).copied().filter(|_| version != self.enforced);
         (service.clone(), config.unwrap_or(self.config))
@@ -162,7 +151,7 @@ impl Services {
         plans: &[OfferPlan<'_>],
     ) -> BinaryHeap<Reverse<(Rank, Candidate)>> {
         let (service, config) = managed.launched_as(version);
-        let avoids_gpus = !managed.is_global() && service.tasks().iter().all(|it| it.gpus == 0);
+        let avoids_gpus = !managed.is_global() && service.gpus == 0;
         let ranks = managed.ranks(config);
         let rank = |agent: &str| Rank {
             wastes_gpus: avoids_gpus && self.agents.by_id.get(agent).is_some_and(|it| it.has_gpus),

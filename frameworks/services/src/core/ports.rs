@@ -1,7 +1,7 @@
 //! Maps an instance's declared ports to its assigned host ports.
 
 use super::{Instance, Task};
-use crate::definition::{App, HealthCheck, Port, ReadinessCheck, Service};
+use crate::definition::{App, HealthCheck, Port, ReadinessCheck};
 
 /// A declared port and its assigned host port, if any.
 #[derive(Clone, Copy)]
@@ -41,10 +41,10 @@ pub(super) fn check_port(check: &HealthCheck, ports: &[AssignedPort<'_>]) -> Opt
 /// Returns the address that a scheduler-side health check probes.
 pub(crate) fn check_address(
     check: &HealthCheck,
-    service: &Service,
+    service: &App,
     instance: &Instance,
 ) -> Option<(String, u16)> {
-    let (app, task) = (service.as_app()?, instance.tasks.first()?);
+    let (app, task) = (service, instance.task.as_ref()?);
     match check.port {
         Some(port) if has_own_address(app) => Some((address_of(task)?, port)),
         Some(port) => Some((instance.machine(), port)),
@@ -61,10 +61,10 @@ pub(crate) fn check_address(
 /// `portName`.
 pub(crate) fn readiness_address(
     check: &ReadinessCheck,
-    service: &Service,
+    service: &App,
     instance: &Instance,
 ) -> Option<(String, u16)> {
-    let (app, task) = (service.as_app()?, instance.tasks.first()?);
+    let (app, task) = (service, instance.task.as_ref()?);
     let ports = assigned_ports(app.ports(), &task.ports);
     let at = ports.iter().position(|it| it.port.name == Some(&check.port_name)).unwrap_or(0);
     reachable_address(&ports, at, instance, task)

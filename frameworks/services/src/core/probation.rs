@@ -5,7 +5,7 @@
 use super::crashes::LOOP_MIN;
 use super::{ManagedService, Services, Timestamp};
 use crate::definition::extensions::update::FailureAction;
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 use crate::rollout::{Failure, FailureOutcome, FailureReason};
 
 /// Seconds after an upgrade within which its crash loop must be evident. A series of crashes can span days.
@@ -26,14 +26,14 @@ impl ManagedService {
     }
 
     /// Returns the previous healthy definition at the current scale, if it is safe to restore unattended.
-    fn safe_predecessor(&self) -> Option<Service> {
+    fn safe_predecessor(&self) -> Option<App> {
         let current = self.enforced();
         let mut healthy = self.rollout.healthy.iter().rev().filter_map(|it| self.versions.get(it));
         let previous = healthy.find(|it| !it.has_same_config(current))?;
         // The old program may damage migrated data, and a one-off service would repeat its work.
         let has_data = current.writes_volumes() || previous.writes_volumes();
         let is_one_off = self.exits.must_complete || self.schedule.is_some();
-        (!has_data && !is_one_off).then(|| previous.with_instances(current.instances()))
+        (!has_data && !is_one_off).then(|| previous.with_instances(current.instances))
     }
 }
 

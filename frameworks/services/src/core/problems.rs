@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesos_api::problems::{Condition, Workload, WorkloadProblem};
+use mesos_api::problems::{Condition, WorkloadProblem};
 
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::definition::PathId;
@@ -81,11 +81,10 @@ struct Diagnosis<'a> {
 impl Diagnosis<'_> {
     fn problem(&self, condition: Condition, summary: &str, cause: &str) -> WorkloadProblem {
         let (service, id) = (self.managed.enforced(), self.id.to_string());
-        let workload = if service.is_pod() { Workload::Pod(id) } else { Workload::App(id) };
         let separator = if cause.is_empty() { "" } else { "; " };
         let detail = format!("{} of {} up{separator}{cause}", self.n_up, self.managed.wanted);
-        let user = service.users().first().copied().flatten().map(str::to_owned);
-        WorkloadProblem { user, ..WorkloadProblem::new(workload, condition, summary, detail) }
+        let user = service.user.clone();
+        WorkloadProblem { user, ..WorkloadProblem::new(id, condition, summary, detail) }
     }
 
     fn hosts(&self, is_wanted: impl Fn(&Instance) -> bool) -> Option<String> {
@@ -136,7 +135,7 @@ impl Diagnosis<'_> {
             return None;
         }
         let up = self.managed.instances.values().filter(|it| self.services.is_up(it));
-        let tasks = up.flat_map(|instance| instance.tasks.iter().map(move |task| (instance, task)));
+        let tasks = up.flat_map(|instance| instance.task.iter().map(move |task| (instance, task)));
         let failing = tasks
             .filter_map(|(instance, task)| Some((instance, task, task.failing_checks.last_key_value()?)));
         let (instance, task, (index, failure)) = failing.min_by_key(|(instance, ..)| instance.staged_at)?;
@@ -149,7 +148,7 @@ impl Diagnosis<'_> {
             Some(_) => DEPLOYMENT_GRACE_SECS,
             // The first probe often comes before the task listens, so wait for the second.
             None => {
-                let check = self.managed.of(instance).as_app().and_then(|app| app.readiness_checks.first());
+                let check = self.managed.of(instance).readiness_checks.first();
                 CHECK_GRACE_SECS + check.map_or(0, |it| u64::from(it.interval_seconds))
             }
         };
@@ -157,7 +156,7 @@ impl Diagnosis<'_> {
         Some(WorkloadProblem {
             grace_secs,
             progress: instance.staged_at.0,
-            task_id: Some(instance.task_id(task)),
+            task_id: Some(instance.task_id()),
             ..self.problem(
                 Condition::CheckFailing,
                 summary,
@@ -234,16 +233,15 @@ impl Diagnosis<'_> {
             Mismatch::UnfulfilledConstraint if self.managed.is_global() && self.n_up > 0 => {
                 "it needs room on every agent".to_owned()
             }
-            Mismatch::UnfulfilledConstraint if service.constraints().is_empty() => {
+            Mismatch::UnfulfilledConstraint if service.constraints.is_empty() => {
                 "agents are in another region".to_owned()
             }
             Mismatch::UnfulfilledConstraint => {
-                let constraints: Vec<_> = service.constraints().iter().map(ToString::to_string).collect();
+                let constraints: Vec<_> = service.constraints.iter().map(ToString::to_string).collect();
                 format!("agents do not satisfy its constraints {}", constraints.join(", "))
             }
             Mismatch::InsufficientPorts => {
-                let ports =
-                    service.tasks().into_iter().flat_map(|task| task.ports).filter_map(|port| port.host);
+                let ports = service.ports().into_iter().filter_map(|port| port.host);
                 let ports: Vec<_> =
                     ports.map(|port| if port == 0 { "any".to_owned() } else { port.to_string() }).collect();
                 format!("its ports ({}) are in use or outside the agents' port ranges", ports.join(", "))
@@ -256,18 +254,17 @@ impl Diagnosis<'_> {
     /// The CPUs, memory, disk and GPUs of one instance.
     fn needs(&self) -> [f64; 4] {
         let service = self.managed.enforced();
-        let tasks = service.tasks().into_iter().map(|it| [it.cpus, it.mem, it.disk, it.gpus.into()]);
-        let executor = service.executor().map(|it| [it.cpus, it.mem, it.disk, 0.0]);
+        let task = [service.cpus, service.mem, service.disk, service.gpus.into()];
+        let executor = service.custom_executor().map(|it| [it.cpus, it.mem, it.disk, 0.0]);
         let named: BTreeMap<_, _> = service
-            .extensions()
+            .extensions
             .volumes
             .values()
             .map(|it| (&it.name, it.size.unwrap_or(DEFAULT_SIZE)))
             .collect();
-        let sizes =
-            service.persistent_volumes().into_iter().map(|(_, it)| it.size).chain(named.into_values());
+        let sizes = service.persistent_volumes().map(|(_, it)| it.size).chain(named.into_values());
         let volumes = sizes.map(|size| [0.0, 0.0, size as f64, 0.0]);
-        tasks.chain(executor).chain(volumes).fold([0.0; 4], |sum, it| std::array::from_fn(|n| sum[n] + it[n]))
+        executor.into_iter().chain(volumes).fold(task, |sum, it| std::array::from_fn(|n| sum[n] + it[n]))
     }
 
     fn absent_agents(&self) -> Option<WorkloadProblem> {

@@ -35,7 +35,7 @@ impl ManagedService {
 
     /// Returns whether the instance runs and passes its checks, or `None` if a result is missing after a failover.
     pub(super) fn is_ready(&self, instance: &Instance) -> Option<bool> {
-        let has_gate = || self.of(instance).as_app().is_some_and(|app| !app.readiness_checks.is_empty());
+        let has_gate = || !self.of(instance).readiness_checks.is_empty();
         if !instance.is_running() || instance.is_withdrawn() {
             Some(false)
         } else if instance.is_checked() && instance.awaits_check {
@@ -52,7 +52,7 @@ impl ManagedService {
     fn min_healthy_secs(&self) -> f64 {
         let is_first = self.last_healthy().is_none()
             && self.instances.values().all(|it| it.config == self.config && !it.is_evicted);
-        match (self.enforced().extensions().update, is_first) {
+        match (self.enforced().extensions.update, is_first) {
             (Some(policy), false) => policy.min_healthy_seconds,
             (Some(policy), true) => policy.min_healthy_seconds.min(FIRST_MIN_HEALTHY_SECS),
             (None, false) => MARATHON_MIN_HEALTHY_SECS,
@@ -62,7 +62,7 @@ impl ManagedService {
 
     /// Returns when to kill an instance whose withdrawal was confirmed at `confirmed`.
     fn stop_time(&self, confirmed: Timestamp) -> Timestamp {
-        let policy = self.enforced().extensions().update;
+        let policy = self.enforced().extensions.update;
         after(confirmed, policy.map_or(MARATHON_SHUTDOWN_DELAY_SECS, |it| it.shutdown_delay_seconds))
     }
 

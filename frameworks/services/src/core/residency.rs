@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pool::owner_of;
 use super::{Instance, Phase, Services, Timestamp, constraints, volumes};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// A first launch never reached its agent if the agent's offers lack its reservation for this many seconds.
 const UNRESERVED_AFTER: u64 = 3;
@@ -23,7 +23,7 @@ pub(crate) struct DataLoss {
 
 impl Instance {
     /// Copies the agent's ID, name, address and attributes from its offer. All can change between launches.
-    pub(super) fn set_agent(&mut self, offer: &Offer, service: &Service) {
+    pub(super) fn set_agent(&mut self, offer: &Offer, service: &App) {
         let domain = offer.domain.as_ref().and_then(|it| it.fault_domain.as_ref());
         self.agent_id = offer.agent_id.to_string();
         self.host.clone_from(&offer.hostname);
@@ -54,7 +54,7 @@ impl Services {
             }
             instance.set_agent(offer, &service);
             // An agent kills all its tasks before it takes a new ID.
-            for task in instance.tasks.iter_mut().filter(|task| !task.has_terminated()) {
+            for task in instance.task.iter_mut().filter(|task| !task.has_terminated()) {
                 (task.state, task.since) = (Some(TaskState::TaskGone), now);
             }
             instance.phase = Phase::Waiting;
@@ -72,7 +72,7 @@ impl Services {
             |it: &Instance| it.agent_id == offer.agent_id.as_str() && role.is_none_or(|role| role == it.role);
         let queued = self.queued.iter().filter_map(|id| self.all.get_key_value(id));
         let mut unreserved = Vec::new();
-        for (id, managed) in queued.filter(|(_, it)| !it.enforced().persistent_volumes().is_empty()) {
+        for (id, managed) in queued.filter(|(_, it)| it.enforced().has_persistent_volumes()) {
             for instance in
                 managed.instances.values().filter(|it| it.is_waiting() && !it.has_run() && is_here(it))
             {
@@ -101,9 +101,9 @@ impl Services {
         &self,
         is_wanted: impl Fn(&Instance) -> bool,
     ) -> impl Iterator<Item = (String, &str)> {
-        let resident = self.all.values().filter(|it| !it.enforced().persistent_volumes().is_empty());
+        let resident = self.all.values().filter(|it| it.enforced().has_persistent_volumes());
         let instances = resident.flat_map(|it| it.instances.values()).filter(move |it| is_wanted(it));
-        instances.filter_map(|it| Some((it.task_id(it.tasks.first()?), &*it.agent_id)))
+        instances.map(|it| (it.task_id(), &*it.agent_id))
     }
 
     /// Removes a stopped instance whose agent an operator has marked gone, so that a new instance replaces it.

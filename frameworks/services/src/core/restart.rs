@@ -50,7 +50,7 @@ impl ManagedService {
             && self.requested.is_none_or(|it| it == 0)
             && self.schedule.is_none()
             && self.instances.is_empty()
-            && self.enforced().instances() > 0
+            && self.enforced().instances > 0
     }
 
     /// Returns whether an instance has failed, and is not restarted until the next deployment.
@@ -68,8 +68,7 @@ impl ManagedService {
     /// Takes `wanted` as the number of instances that a deployment asks for. Failed instances get another try only if a
     /// client has changed this service: the change of a dependent inherits the step, and must not rerun a migration.
     pub(super) fn begin_lifecycle(&mut self, is_new_config: bool) {
-        let is_derived =
-            self.is_global() || self.enforced().extensions().lifecycle.restart != Restart::Always;
+        let is_derived = self.is_global() || self.enforced().extensions.lifecycle.restart != Restart::Always;
         self.requested = is_derived.then_some(self.wanted);
         if self.has_given_up() && !is_new_config && !self.exits.is_retry_requested {
             return;
@@ -120,7 +119,7 @@ impl Services {
         let Some(managed) = self.all.get_mut(id) else { return false };
         let Some(instance) = managed.instances.get(instance_id) else { return false };
         let service = managed.enforced().clone();
-        let lifecycle = &service.extensions().lifecycle;
+        let lifecycle = &service.extensions.lifecycle;
         let has_exited = matches!(status.state(), TaskState::TaskFinished | TaskState::TaskFailed)
             && status.reason() != task_status::Reason::ContainerLaunchFailed
             && !is_lost_with_agent(status);
@@ -130,7 +129,7 @@ impl Services {
         // A server whose new version exits at once with status 0 must not lose its old instances.
         let replaces_server = !managed.exits.must_complete
             && managed.placed_instances().any(|it| it.config != managed.config && it.is_stable);
-        let started_at = instance.tasks.iter().find_map(|it| it.started_at).unwrap_or(now);
+        let started_at = instance.task.as_ref().and_then(|it| it.started_at).unwrap_or(now);
         let is_server = !managed.exits.must_complete
             && lifecycle
                 .finish_within_seconds

@@ -17,7 +17,7 @@ use super::volumes::{is_member, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
 use crate::definition::extensions::lifecycle::Restart;
 use crate::definition::extensions::volumes::parse_persistence_id;
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 use crate::host::{Consequence, Difference, Inventory};
 
 /// The running tasks, by instance ID.
@@ -32,7 +32,7 @@ struct Reservation<'a> {
 
 impl Reservation<'_> {
     /// Assigns `instance` to the agent that has this reservation.
-    fn place(&self, instance: &mut Instance, service: &Service) {
+    fn place(&self, instance: &mut Instance, service: &App) {
         let info = self.agent.agent_info.clone();
         let offer = Offer {
             agent_id: info.id.unwrap_or_default(),
@@ -211,7 +211,7 @@ impl Services {
         let service = managed.service().clone();
         let find = |path: &str| reservation.volumes.iter().find(|it| it.container_path == path).cloned();
         let volumes: Vec<_> =
-            service.persistent_volumes().into_iter().map(|(path, _)| find(path)).collect::<Option<_>>()?;
+            service.persistent_volumes().map(|(path, _)| find(path)).collect::<Option<_>>()?;
         if volumes.is_empty() || service.role() != Some(reservation.role) {
             return None;
         }
@@ -222,11 +222,7 @@ impl Services {
             version: managed.latest(),
             config: managed.latest_config(),
             staged_at: managed.latest(),
-            tasks: service
-                .tasks()
-                .iter()
-                .map(|it| Task::new(it.name, Vec::new(), false, Timestamp(0)))
-                .collect(),
+            task: Some(Task::new(Vec::new(), false, Timestamp(0))),
             volumes,
             phase: Phase::Waiting,
             ..Instance::default()
@@ -246,7 +242,7 @@ impl Services {
     ) -> Vec<Difference> {
         let mut differences = Vec::new();
         for (id, managed) in self.all.iter_mut().filter(|(_, it)| !it.is_being_deleted) {
-            let wanted = managed.service().instances();
+            let wanted = managed.service().instances;
             let members = managed.instances.values_mut().filter(|it| is_member(it));
             let (in_use, mut missing): (Vec<_>, Vec<_>) =
                 members.partition(|it| running.contains_key(it.id.as_str()));
@@ -279,7 +275,7 @@ impl Services {
                 }
                 self.dirty.instances.insert(id.clone());
                 // `retire` destroys the volumes of an instance that never ran, but it may have run since the backup.
-                instance.tasks.iter_mut().for_each(|task| _ = task.started_at.get_or_insert(inventory.now));
+                instance.task.iter_mut().for_each(|task| _ = task.started_at.get_or_insert(inventory.now));
                 if !inventory.agents.contains_key(instance.agent_id.as_str()) {
                     // The agent may have a new ID. The volumes must not be abandoned when the old ID is marked gone.
                     let Some(reservation) = reservations.get(id.as_str()) else { return true };
@@ -305,18 +301,17 @@ impl Services {
 /// Marks an instance as stopped. `newer` is a task of a later launch, which will be killed as an orphan.
 fn await_relaunch(instance: &mut Instance, newer: Option<&v1::Task>, now: Timestamp) {
     instance.phase = Phase::Waiting;
-    instance.tasks.iter_mut().for_each(|task| task.state = Some(TaskState::TaskKilled));
+    instance.task.iter_mut().for_each(|task| task.state = Some(TaskState::TaskKilled));
     if let Some(launch) = newer.and_then(|it| it.task_id.as_str().rsplit('.').next()?.parse().ok()) {
         // The next task gets an unused ID, and `mark_spares` prefers the volumes that were in use.
         (instance.launches, instance.spare_since) = (launch, None);
-        instance.tasks.iter_mut().for_each(|task| task.since = now);
+        instance.task.iter_mut().for_each(|task| task.since = now);
     }
 }
 
 /// Returns whether the instance's stored launch is still running.
 fn is_current(instance: &Instance, inventory: &Inventory<'_>) -> bool {
-    !instance.is_waiting()
-        && instance.tasks.iter().any(|it| inventory.tasks.contains_key(instance.task_id(it).as_str()))
+    !instance.is_waiting() && inventory.tasks.contains_key(instance.task_id().as_str())
 }
 
 fn compare_tasks(
@@ -338,7 +333,7 @@ fn compare_tasks(
         Some(1..) if managed.is_global() => running.len().max(managed.wanted),
         // A completed service runs again with a new configuration.
         Some(_) if managed.latest_config() == managed.config => managed.wanted,
-        _ => managed.service().instances(),
+        _ => managed.service().instances,
     };
     let n_canaries = if let Some(Hold::Canaries(n)) = hold { n } else { 0 };
     let (wanted, version) = (wanted + n_canaries, managed.latest());
@@ -375,12 +370,12 @@ fn compare_tasks(
             differences.push(consequence.of(inventory.describe(task), detail));
         }
     }
-    let object = format!("{} {id}", if managed.service().is_pod() { "pod" } else { "app" });
+    let object = format!("app {id}");
     if kept.len() > wanted {
         differences.push(Consequence::Kill.of(object, format!("scales from {} to {wanted}", kept.len())));
     } else if running.len() < wanted {
         let mut detail = format!("scales from {} to {wanted}, {definition}", running.len());
-        if managed.service().extensions().lifecycle.restart != Restart::Always {
+        if managed.service().extensions.lifecycle.restart != Restart::Always {
             detail += "; it runs once more even if it has completed since the backup";
         }
         differences.push(Consequence::Start.of(object, detail));

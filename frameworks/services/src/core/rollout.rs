@@ -11,7 +11,7 @@ use super::crashes::LOOP_MIN;
 use super::deployment::ActionKind;
 use super::{Deployment, Instance, ManagedService, Request, Services, Timestamp};
 use crate::definition::extensions::update::{FailureAction, UpdatePolicy};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 use crate::rollout::{
     Failure, FailureOutcome, FailureReason, Fault, RolloutState, RolloutStatus, rollback_id,
 };
@@ -95,7 +95,7 @@ impl ManagedService {
 
     /// Returns the policy, or `None` for a service with Marathon's behaviour, whose deployments never fail.
     pub(super) fn supervision(&self) -> Option<UpdatePolicy> {
-        self.enforced().extensions().update
+        self.enforced().extensions.update
     }
 
     /// Returns the last healthy version, unless the instances already converge to its configuration.
@@ -104,7 +104,7 @@ impl ManagedService {
     }
 
     /// Returns the configuration of the last healthy version, if `service` can keep its instances.
-    pub(super) fn healthy_config_of(&self, service: &Service) -> Option<Timestamp> {
+    pub(super) fn healthy_config_of(&self, service: &App) -> Option<Timestamp> {
         let version = self.last_healthy()?;
         self.versions.get(&version).filter(|it| it.has_same_config(service))?;
         self.configs.get(&version).copied()
@@ -151,7 +151,7 @@ impl ManagedService {
             && !self.exits.must_complete
             && (self.rollout.healthy.is_empty() || self.is_settled())
         {
-            // The version was deployed by an older release, or its deployment did not finish.
+            // The version's deployment may not have finished.
             self.rollout.healthy.insert(self.enforced);
         }
         self.revoke_health();
@@ -159,7 +159,7 @@ impl ManagedService {
         let mut healthy = self.rollout.healthy.iter().filter_map(|version| self.versions.get(version));
         let is_proven = healthy.any(|it| it.has_same_config(self.service()));
         self.rollout.probation_since = (!is_proven).then_some(now);
-        let has_canaries = self.service().extensions().update.is_some_and(|it| it.canaries > 0);
+        let has_canaries = self.service().extensions.update.is_some_and(|it| it.canaries > 0);
         self.rollout.gate = (has_canaries && !is_proven && self.wanted > 0).then_some(Gate::Canaries);
         (self.rollout.progress, self.crashes) = (None, None);
     }
@@ -215,7 +215,7 @@ impl ManagedService {
         let reached = Progress { at: now, n_stable: self.counts().new, n_crashes: self.n_crashes() };
         // Pulls and kills have timeouts of their own.
         let is_excused = reached.n_stable >= self.rollout_target()
-            || self.current_instances().flat_map(|it| &it.tasks).any(|it| it.pull_progress.is_some())
+            || self.current_instances().flat_map(|it| &it.task).any(|it| it.pull_progress.is_some())
             || (self.current_instances().count() <= reached.n_stable
                 && self.outdated_instances().any(Instance::is_being_killed));
         let progress = self.rollout.progress.get_or_insert(Progress { n_crashes: 0, ..reached });
@@ -257,9 +257,9 @@ impl ManagedService {
             });
         }
         self.current_instances().find_map(|instance| {
-            instance.tasks.iter().find_map(|task| {
+            instance.task.as_ref().and_then(|task| {
                 let message = task.failing_checks.values().next_back()?.cause.clone();
-                Some(Fault { task_id: instance.task_id(task), host: instance.host.clone(), message })
+                Some(Fault { task_id: instance.task_id(), host: instance.host.clone(), message })
             })
         })
     }
@@ -269,7 +269,7 @@ impl ManagedService {
         self.fault().or_else(|| {
             let instance = self.current_instances().find(|it| !it.is_healthy())?;
             let message = if instance.is_running() { "no health check has passed" } else { "still starting" };
-            let task_id = instance.task_id(instance.tasks.first()?);
+            let task_id = instance.task_id();
             Some(Fault { task_id, host: instance.host.clone(), message: message.to_owned() })
         })
     }
@@ -283,7 +283,7 @@ impl ManagedService {
             return self.last_healthy();
         }
         let latest = self.service();
-        let differs = |it: &Service| it.instances() != latest.instances() || !it.has_same_config(latest);
+        let differs = |it: &App| it.instances != latest.instances || !it.has_same_config(latest);
         let mut versions = self.versions.iter().rev();
         versions
             .find(|(version, it)| self.rollout.healthy.contains(version) && differs(it))
@@ -316,7 +316,7 @@ impl ManagedService {
             stable: self.counts().new,
             outdated: self.outdated_instances().count(),
             is_settled: self.is_settled(),
-            is_checked: self.enforced().tasks().iter().any(|it| it.has_health_check),
+            is_checked: !self.enforced().health_checks.is_empty(),
             fault: self.fault(),
             has_crashed: self.has_given_up() || self.ongoing_crashes().is_some(),
             failure: self.rollout.failure.clone(),
@@ -327,10 +327,10 @@ impl ManagedService {
     }
 
     fn ephemeral_volumes(&self) -> Vec<String> {
-        let tasks = self.placed_instances().flat_map(|it| &it.tasks);
+        let tasks = self.placed_instances().flat_map(|it| &it.task);
         let mut paths: BTreeSet<_> = tasks.flat_map(|it| &it.ephemeral_volumes).collect();
         // The agent only considers the mounts of a container, and a persistent volume is a resource.
-        let kept = self.enforced().persistent_volumes();
+        let kept: Vec<_> = self.enforced().persistent_volumes().collect();
         paths.retain(|path| !kept.iter().any(|(it, _)| Path::new(path).starts_with(it)));
         paths.into_iter().cloned().collect()
     }
@@ -396,13 +396,13 @@ impl Services {
     /// Returns a blocked service that `request` would let continue by deleting the failed service or by scaling it to zero,
     /// and that failed service.
     pub(crate) fn released_by(&self, request: &Request) -> Option<(&PathId, &PathId)> {
-        let stops = |new: &Option<Service>| new.as_ref().is_none_or(|it| it.instances() == 0);
+        let stops = |new: &Option<App>| new.as_ref().is_none_or(|it| it.instances == 0);
         request.services.values().find(|new| stops(new))?;
         let later = self.deployments.iter().flat_map(Deployment::later_actions);
         let stopping: BTreeSet<_> = later.filter(|it| it.kind == ActionKind::Stop).map(|it| &it.id).collect();
         self.blocked().into_iter().find(|(blocked, failed)| {
             let still_waits = match request.services.get(*blocked) {
-                Some(Some(new)) => new.instances() > 0 && self.depends_on(blocked, new, failed, request),
+                Some(Some(new)) => new.instances > 0 && self.depends_on(blocked, new, failed, request),
                 Some(None) => false,
                 None => !stopping.contains(blocked),
             };
@@ -425,7 +425,7 @@ impl Services {
             let fallback = managed.fallback_version().and_then(|version| managed.versions.get(&version));
             let outcome = match (managed.supervision().map(|it| it.on_failure), fallback) {
                 (Some(FailureAction::Rollback), Some(service)) => {
-                    restored.insert(id.clone(), Some(Service::clone(service)));
+                    restored.insert(id.clone(), Some(App::clone(service)));
                     FailureOutcome::RolledBack
                 }
                 (Some(FailureAction::Pause), Some(_)) => FailureOutcome::Paused,
@@ -481,7 +481,7 @@ impl Services {
         }
         for (id, managed) in self.deployments.iter().flat_map(|it| self.later_upgrades_and_deletions(it)) {
             if blocked.contains_key(id) {
-                request.services.insert(id.clone(), Some(Service::clone(managed.enforced())));
+                request.services.insert(id.clone(), Some(App::clone(managed.enforced())));
             }
         }
         Ok(())
@@ -494,13 +494,13 @@ impl Services {
     pub(super) fn roll_back(
         &mut self,
         deployment: &str,
-        mut services: BTreeMap<PathId, Option<Service>>,
+        mut services: BTreeMap<PathId, Option<App>>,
         now: Timestamp,
     ) -> bool {
         let found = self.deployments.iter().filter(|it| it.id == deployment);
         let mut dropped = Vec::new();
         for (id, managed) in found.flat_map(|it| self.later_upgrades_and_deletions(it)) {
-            services.insert(id.clone(), Some(Service::clone(managed.enforced())));
+            services.insert(id.clone(), Some(App::clone(managed.enforced())));
             dropped.push((id.clone(), managed.latest()));
         }
         let request = Request { services, force: true, reverts: true, ..Request::default() };

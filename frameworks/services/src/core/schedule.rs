@@ -1,6 +1,4 @@
 //! Scheduled apps, which want instances only during a run. A run ends when `restart` has no instance left to replace.
-//!
-//! Unlike a job of the batch scheduler, such an app can use the names and volumes of its stack.
 
 use super::rollout::Rollout;
 use super::{ManagedService, Services, Timestamp};
@@ -34,14 +32,14 @@ impl ManagedService {
 
     fn plan_next_run(&mut self, now: Timestamp) {
         let (service, old) = (self.enforced().clone(), self.schedule.take());
-        let schedule = service.extensions().lifecycle.schedule.as_ref().filter(|_| !self.is_being_deleted);
+        let schedule = service.extensions.lifecycle.schedule.as_ref().filter(|_| !self.is_being_deleted);
         self.schedule = schedule.map(|schedule| ScheduleStatus {
             cron: schedule.cron.clone(),
             next_run_at: schedule
                 .recurrence()
                 .ok()
                 .and_then(|it| it.next_after(now))
-                .filter(|_| service.instances() > 0),
+                .filter(|_| service.instances > 0),
             planned_at: now,
             ..old.unwrap_or_default()
         });
@@ -89,7 +87,7 @@ impl Services {
         if self.deployments.iter().flat_map(|it| it.actions()).any(|action| action.id == *id) {
             return Err(RunError::Deploying);
         }
-        if managed.enforced().instances() == 0 {
+        if managed.enforced().instances == 0 {
             return Err(RunError::Suspended);
         }
         if managed.wanted > 0 {
@@ -97,7 +95,7 @@ impl Services {
         }
         managed.finish_run(now);
         managed.schedule.iter_mut().for_each(|it| it.is_active = true);
-        managed.wanted = managed.enforced().instances();
+        managed.wanted = managed.enforced().instances;
         // A failed run must not fall back to an earlier version.
         (managed.rollout, managed.crashes) = (Rollout::default(), None);
         managed.begin_lifecycle(true);

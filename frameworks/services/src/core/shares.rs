@@ -7,7 +7,7 @@ use mesos_auth::share::{Share, ShareExceeded};
 use super::change::{GROUPS_MAX, SERVICE_PORTS};
 use super::index::service_ports;
 use super::{Group, Request, Services};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// Every agent has a rule for each published port. Most ports are not a tenant's to take.
 const PUBLISHED_PORTS_MAX: u64 = 4096;
@@ -16,7 +16,7 @@ const PUBLISHED_PORTS_MAX: u64 = 4096;
 type Holdings = [u64; 5];
 
 fn holdings<'a>(
-    services: impl Iterator<Item = (&'a PathId, &'a Service)>,
+    services: impl Iterator<Item = (&'a PathId, &'a App)>,
     groups: impl Iterator<Item = (&'a PathId, &'a Group)>,
 ) -> Holdings {
     let mut paths = BTreeSet::new();
@@ -34,7 +34,7 @@ fn holdings<'a>(
         add_path(id.as_str().rsplit_once('/').map_or("", |(parent, _)| parent));
         ports += service_ports(service).len();
         published += service.published_ports().len();
-        addresses += if service.extensions().network.stack { 1 + service.instances() } else { 0 };
+        addresses += if service.extensions.network.stack { 1 + service.instances } else { 0 };
     }
     [paths.len(), settings, ports, published, addresses].map(|it| it as u64)
 }

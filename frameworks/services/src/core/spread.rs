@@ -29,7 +29,7 @@ struct Crowding<'a> {
 
 impl<'a> Crowding<'a> {
     fn new(managed: &'a ManagedService) -> Crowding<'a> {
-        let grouping = managed.enforced().constraints().iter().filter(|it| it.operator == "GROUP_BY");
+        let grouping = managed.enforced().constraints.iter().filter(|it| it.operator == "GROUP_BY");
         let mut crowding =
             Crowding { fields: grouping.map(|it| it.field_name.as_str()).collect(), counts: BTreeMap::new() };
         for instance in managed.placed_instances() {

@@ -71,7 +71,6 @@ impl Services {
                 (services.groups, services.removed) = (stored.groups, stored.removed);
                 services.last_evicted_deletion = stored.last_evicted_deletion;
                 services.named_volumes = stored.named_volumes;
-                services.drop_overlong_groups();
             } else if !key.starts_with('/') {
                 instances.push(serde_json::from_str::<StoredInstance<Instance>>(&value).map_err(wrong)?);
             } else if let Ok(id) = PathId::resolve(&key, &PathId::root()) {
@@ -88,7 +87,6 @@ impl Services {
             instance.awaits_check = true;
             instance.is_ready = instance.is_stable;
             instance.has_been_healthy = instance.is_running();
-            instance.tasks.shrink_to_fit();
             // An instance without a service is dropped, and killed as an orphan on its next status update.
             if let Some(managed) = services.all.get_mut(&service) {
                 services.owners.insert(instance.id.clone(), service);
@@ -96,19 +94,6 @@ impl Services {
             }
         }
         Ok(services)
-    }
-
-    /// Drops groups with overlong IDs, which older releases stored and which overflowed the stack when read.
-    /// No service can be in such a group, so only its settings are lost.
-    fn drop_overlong_groups(&mut self) {
-        self.groups.retain(|id, _| {
-            let is_overlong = id.as_str().len() > PathId::BYTES_MAX;
-            if is_overlong {
-                tracing::warn!(id = %libprocess::quoted(id), "dropping a stored group: its id is too long");
-            }
-            self.dirty.groups |= is_overlong;
-            !is_overlong
-        });
     }
 
     /// Returns the entries that have changed since the last call.

@@ -168,14 +168,7 @@ impl Services {
                 self.unreachable(id, instance_id, now);
             }
         } else if has_terminated(state) {
-            if instance.tasks.iter().all(|task| task.has_terminated()) {
-                self.instance_terminated(id, instance_id, state, status, now);
-            } else if state != TaskState::TaskFinished && has_failed(status) && !instance.is_being_killed() {
-                // If one container of a pod fails, the others are killed. The executor does so too, and their
-                // TASK_KILLED can overtake the update of the container that failed.
-                self.record_failure(id, instance_id, state, status, now);
-                self.kill(instance_id, now);
-            }
+            self.instance_terminated(id, instance_id, state, status, now);
         } else if matches!(instance.phase, Phase::Killing(_))
             && state != TaskState::TaskKilling
             && status.reason() == task_status::Reason::Reconciliation
@@ -236,15 +229,17 @@ impl Services {
     /// Returns the task ID and agent ID of every unreachable task.
     pub(crate) fn unreachable_tasks(&self) -> impl Iterator<Item = (String, &str)> {
         let instances = self.all.values().flat_map(|managed| managed.instances.values());
-        instances.filter(|it| !it.is_waiting()).flat_map(|instance| {
-            let tasks = instance.tasks.iter().filter(|task| task.state == Some(TaskState::TaskUnreachable));
-            tasks.map(|task| (instance.task_id(task), &*instance.agent_id))
-        })
+        instances
+            .filter(|it| {
+                !it.is_waiting()
+                    && it.task.as_ref().is_some_and(|task| task.state == Some(TaskState::TaskUnreachable))
+            })
+            .map(|it| (it.task_id(), &*it.agent_id))
     }
 
     fn unreachable(&mut self, id: &PathId, instance_id: &str, now: Timestamp) {
         let Some(managed) = self.all.get_mut(id) else { return };
-        let strategy = managed.enforced().unreachable_strategy().clone();
+        let strategy = managed.enforced().unreachable_strategy.clone();
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         let before = instance.phase;
         let since = match before {
@@ -340,22 +335,16 @@ impl Services {
         let Some(instance) = managed.instances.get_mut(instance_id) else { return };
         self.dirty.instances.insert(instance_id.to_owned());
         if let Some(agent) = self.agents.by_id.get_mut(&instance.agent_id) {
-            instance.tasks.iter().flat_map(|task| &task.ports).for_each(|port| agent.ports.free(*port));
+            instance.task.iter().flat_map(|task| &task.ports).for_each(|port| agent.ports.free(*port));
         }
         let has_volumes = !instance.volumes.is_empty();
         if has_volumes && !instance.is_wiped && !is_being_deleted {
-            if !instance.is_waiting() {
-                managed.record_termination(managed.instances[instance_id].clone(), now);
-            }
-            if let Some(instance) = managed.instances.get_mut(instance_id) {
-                instance.phase = Phase::Waiting;
-            }
+            instance.phase = Phase::Waiting;
             return;
         }
         if let Some(instance) = managed.instances.remove(instance_id) {
             self.owners.remove(instance_id);
             self.dirty.groups |= self.named_volumes.add_orphans(id, managed.of(&instance), &instance);
-            managed.record_termination(instance.clone(), now);
             if has_volumes {
                 self.free(&instance, now);
             }
@@ -381,7 +370,7 @@ impl Services {
                         away.push((id.clone(), instance.id.clone()))
                     }
                     Phase::Active
-                        if instance.tasks.iter().any(|task| is_staging(task.state))
+                        if instance.task.as_ref().is_some_and(|task| is_staging(task.state))
                             && now.secs_since(instance.staged_at) >= LAUNCH_TIMEOUT =>
                     {
                         kill.push(instance.id.clone());

@@ -70,10 +70,7 @@ impl Services {
             visit(&mut deployment.version);
             deployment.shown_plan.take();
         }
-        let removed = self
-            .removed
-            .iter_mut()
-            .flat_map(|it| [&mut it.since, &mut it.until].into_iter().chain(&mut it.created));
+        let removed = self.removed.iter_mut().flat_map(|it| [&mut it.since, &mut it.until, &mut it.created]);
         removed.chain(&mut self.last_evicted_deletion).for_each(visit);
     }
 }
@@ -82,7 +79,7 @@ impl ManagedService {
     fn visit_versions(&mut self, visit: &mut impl FnMut(&mut Timestamp)) {
         for (mut version, mut service) in take(&mut self.versions) {
             visit(&mut version);
-            let mut info = service.version_info();
+            let mut info = service.version_info.clone().unwrap_or_default();
             for text in [&mut info.last_scaling_at, &mut info.last_config_change_at] {
                 if let Some(mut at) = Timestamp::parse(text) {
                     visit(&mut at);
@@ -101,11 +98,10 @@ impl ManagedService {
             visit(&mut version);
             self.rollout.healthy.insert(version);
         }
-        let instances = self.instances.values_mut().chain(self.terminated.iter_mut().map(|(it, _)| it));
+        let instances = self.instances.values_mut();
         instances
             .flat_map(|it| [&mut it.version, &mut it.config])
-            .chain([&mut self.enforced, &mut self.config])
-            .chain(&mut self.created)
+            .chain([&mut self.enforced, &mut self.config, &mut self.created])
             .chain(self.rollout.failure.as_mut().map(|it| &mut it.version))
             .chain(self.data_loss.as_mut().map(|it| &mut it.version))
             .chain(self.last_failure.as_mut().map(|it| &mut it.version))

@@ -135,7 +135,7 @@ pub(super) fn is_member(instance: &Instance) -> bool {
 }
 
 fn last_change(instance: &Instance) -> Option<Timestamp> {
-    instance.tasks.iter().map(|task| task.since).max()
+    instance.task.as_ref().map(|task| task.since)
 }
 
 impl Services {

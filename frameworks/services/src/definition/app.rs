@@ -295,8 +295,7 @@ impl App {
     /// Returns whether an instance must terminate before its replacement starts, because both would write the same data.
     pub(crate) fn stops_first(&self) -> bool {
         let writes = self.extensions.volumes.values().any(|it| !it.read_only);
-        self.persistent_volumes().next().is_some()
-            || (writes && self.upgrade_strategy.maximum_over_capacity == 0.0)
+        self.has_persistent_volumes() || (writes && self.upgrade_strategy.maximum_over_capacity == 0.0)
     }
 
     pub(crate) fn ports(&self) -> Vec<Port<'_>> {

@@ -130,8 +130,7 @@ impl Default for ReadinessCheck {
     }
 }
 
-/// An agent-side HTTP, TCP or command check. As the `check` of an app or pod, its result is only reported. As
-/// a pod's `healthCheck`, failures kill the task.
+/// An agent-side HTTP, TCP or command check. Its result is only reported.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Check {
@@ -166,12 +165,10 @@ impl Default for Check {
     }
 }
 
-/// The port that a check probes, with a path for HTTP. Apps select a port by index, pods by endpoint name.
+/// The port that a check probes, with a path for HTTP.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CheckTarget {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) endpoint: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) port_index: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -183,14 +180,11 @@ pub struct CheckTarget {
     pub(crate) scheme: Option<String>,
 }
 
-/// The command of a pod container or of a check.
+/// The command of a check.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Exec {
     pub(crate) command: Command,
-    /// Whether the arguments replace the entrypoint of the image. A shell command always does.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) override_entrypoint: Option<bool>,
 }
 
 /// A shell command, or a program with its arguments.

@@ -20,11 +20,10 @@ const NAME_BYTES_MAX: usize = 64;
 const UNKNOWN_MAX: usize = 1_000;
 const UNKNOWN: &str = "is not supported; check the spelling, or leave the field out";
 /// Unknown fields at or below these paths are errors, because Marathon would not ignore them.
-const NEVER_IGNORED: [&str; 7] = [
+const NEVER_IGNORED: [&str; 6] = [
     "/extensions",
     "/uris",
     "/scaleBy",
-    "/legacySharedCgroups",
     "/container/appc",
     "/container/docker/credential",
     "/container/docker/network",

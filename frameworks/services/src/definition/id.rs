@@ -1,4 +1,4 @@
-//! IDs of apps, pods and groups: paths such as `/shop/web`.
+//! IDs of apps and groups: paths such as `/shop/web`.
 
 use std::fmt;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Invalid;
 
-/// The absolute path of an app, pod or group. Only the root group's ID has a trailing `/`.
+/// The absolute path of an app or group. Only the root group's ID has a trailing `/`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct PathId(String);

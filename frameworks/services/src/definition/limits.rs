@@ -9,11 +9,11 @@ use serde::Serialize;
 use super::extensions::process::SHIPPED_BYTES_MAX;
 use super::{IgnoredField, Invalid, lookahead};
 
-/// The maximum JSON size of an app or pod definition, without its shipped files.
+/// The maximum JSON size of an app definition, without its shipped files.
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 /// The maximum JSON size of the files that are shipped with an app, including their names.
 const FILES_BYTES_MAX: usize = 2 * SHIPPED_BYTES_MAX;
-/// The maximum number of apps, pods and groups in one request.
+/// The maximum number of apps and groups in one request.
 const DEFINITIONS_MAX: usize = 10_000;
 /// The maximum total size of a request's definitions, including defaults.
 const REQUEST_BYTES_MAX: usize = 16 << 20;
@@ -53,13 +53,13 @@ impl Default for RequestBudget {
 }
 
 impl RequestBudget {
-    /// Charges a complete app, pod or group definition to the budget.
+    /// Charges a complete app or group definition to the budget.
     pub(crate) fn charge(&mut self, definition: &impl Serialize) -> Result<(), Invalid> {
         self.n_bytes += checked_length(definition)?;
         self.n_definitions += 1;
         if self.n_definitions > DEFINITIONS_MAX || self.n_bytes > REQUEST_BYTES_MAX {
             let why = format!(
-                "a request can have at most {DEFINITIONS_MAX} apps, pods and groups, of {REQUEST_BYTES_MAX} bytes in all; send it in parts"
+                "a request can have at most {DEFINITIONS_MAX} apps and groups, of {REQUEST_BYTES_MAX} bytes in all; send it in parts"
             );
             return Err(Invalid::value("/", why));
         }

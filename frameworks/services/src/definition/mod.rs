@@ -1,10 +1,10 @@
-//! App and pod definitions, in the format of Marathon's API.
+//! App definitions, in the format of Marathon's API.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `app`, `pod` | the two kinds of definition |
-//! | `service` | the common interface that the core uses for both |
-//! | `parts`, `checks`, `container` | their components |
+//! | `app` | the definition |
+//! | `service` | what the core derives from it |
+//! | `parts`, `checks`, `container` | its components |
 //! | `extensions` | settings that Marathon lacks |
 //! | `legacy` | deprecated fields from older Marathon versions |
 //! | `normalize` | the variants that Marathon accepts |
@@ -24,7 +24,6 @@ mod limits;
 mod lookahead;
 mod normalize;
 mod parts;
-mod pod;
 mod service;
 mod validate;
 
@@ -42,6 +41,7 @@ pub use normalize::normalize_scalars;
 pub use parts::{
     Constraint, Env, EnvValue, Fetch, Labels, Network, Port, Secrets, Unreachable, UpgradeStrategy, number,
 };
-pub use pod::{Pod, PodContainer, PodVolume, VolumeMount, read as read_pod, read_within as read_pod_within};
-pub use service::Service;
 pub use validate::{INSTANCES_MAX, Invalid};
+
+/// Why every request with a pod is refused.
+pub const NO_PODS: &str = "pods are not supported; run each container as an app";

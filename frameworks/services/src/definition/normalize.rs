@@ -5,8 +5,8 @@ use serde_json::{Map, Value};
 use super::parts::{PortDefinition, PortMapping};
 use super::{App, Container, Network, RequestBudget};
 
-/// The paths of the enums of apps and pods, which Marathon reads in any case. `*` is every element of a list.
-const UPPERCASE: [&str; 14] = [
+/// The paths of the enums of apps, which Marathon reads in any case. `*` is every element of a list.
+const UPPERCASE: [&str; 9] = [
     "killSelection",
     "constraints/*/1",
     "container/type",
@@ -15,21 +15,15 @@ const UPPERCASE: [&str; 14] = [
     "container/linuxInfo/ipcInfo/mode",
     "healthChecks/*/protocol",
     "readinessChecks/*/protocol",
-    "scheduling/killSelection",
-    "scheduling/placement/constraints/*/operator",
-    "linuxInfo/ipcInfo/mode",
-    "containers/*/linuxInfo/ipcInfo/mode",
-    "containers/*/image/kind",
     "container/volumes/*/persistent/constraints/*/1",
 ];
-const LOWERCASE: [&str; 7] = [
+const LOWERCASE: [&str; 6] = [
     "networks/*/mode",
     "portDefinitions/*/protocol",
     "container/portMappings/*/protocol",
     "container/docker/portMappings/*/protocol",
     "ipAddress/discovery/ports/*/protocol",
     "container/volumes/*/persistent/type",
-    "volumes/*/persistent/type",
 ];
 
 /// Removes `null` fields, which some clients send for unset values, and turns numbers such as `1.0` into integers.

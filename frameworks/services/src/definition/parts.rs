@@ -1,4 +1,4 @@
-//! Types shared by app and pod definitions: networks, ports, URIs, constraints and limits. Field names and
+//! Parts of an app's definition: networks, ports, URIs, constraints and limits. Field names and
 //! defaults follow Marathon.
 
 use std::collections::BTreeMap;
@@ -169,7 +169,7 @@ impl Default for PortMapping {
     }
 }
 
-/// A normalized view of a port definition, port mapping or pod endpoint.
+/// A normalized view of a port definition or port mapping.
 #[derive(Clone, Copy)]
 pub struct Port<'a> {
     pub(crate) name: Option<&'a str>,
@@ -182,7 +182,7 @@ pub struct Port<'a> {
     pub(crate) networks: &'a [String],
 }
 
-/// A placement constraint. Apps encode it as a JSON array, pods as an object.
+/// A placement constraint. An app encodes it as a JSON array.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Constraint {
@@ -277,7 +277,7 @@ impl Limit {
     }
 }
 
-/// The resources of a pod's or custom executor. Memory and disk are in MB.
+/// The resources of a custom executor. Memory and disk are in MB.
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecutorResources {

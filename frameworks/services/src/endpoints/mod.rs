@@ -22,7 +22,7 @@ use tokio::sync::watch;
 
 use super::access::Audience;
 use super::core::{AssignedPort, Instance, ManagedService, Services, assigned_ports};
-use super::definition::{self, Network, PathId, Service};
+use super::definition::{self, App, Network, PathId};
 
 /// An app with the addresses of its instances.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -58,8 +58,6 @@ struct Endpoints {
     agent: Option<IpAddr>,
     /// The container's IP address if it has its own, otherwise the agent's.
     address: Option<IpAddr>,
-    /// Always true. Older releases also listed unhealthy instances, so clients filter by it.
-    healthy: bool,
     /// One socket address per port of the app.
     endpoints: Box<[Option<SocketAddr>]>,
 }
@@ -76,8 +74,8 @@ impl AppEndpoints {
         AppEndpoints {
             app: id.clone(),
             audience: Audience::of([&**managed.service()]),
-            labels: managed.service().labels().clone(),
-            ports: managed.service().tasks().into_iter().flat_map(|task| task.ports).map(port).collect(),
+            labels: managed.service().labels.clone(),
+            ports: managed.service().ports().into_iter().map(port).collect(),
             instances: instances.map(|it| endpoints(it, managed.of(it))).collect(),
         }
     }
@@ -94,26 +92,25 @@ impl AppEndpoints {
 }
 
 /// `service` is the definition that the instance was launched with.
-fn endpoints(instance: &Instance, service: &Service) -> Endpoints {
-    let mut addresses = instance.tasks.iter().flat_map(|task| &task.addresses);
+fn endpoints(instance: &Instance, service: &App) -> Endpoints {
+    let mut addresses = instance.task.iter().flat_map(|task| &task.addresses);
     let own = addresses.find_map(|address| address.ip.parse().ok());
     // Addresses on a bridge network are not reachable from other hosts.
-    let is_container = service.networks().iter().any(|network| network.mode == "container");
-    let is_host = service.networks().iter().all(Network::is_host);
+    let is_container = service.networks.iter().any(|network| network.mode == "container");
+    let is_host = service.networks.iter().all(Network::is_host);
     let agent = instance.agent_address.or_else(|| instance.host.parse().ok()).or(own.filter(|_| is_host));
     let endpoint = |port: AssignedPort<'_>| match port.host {
         Some(host) => Some(SocketAddr::new(agent?, host)),
         None => Some(SocketAddr::new(own?, port.internal_port()?)),
     };
-    let tasks = service.tasks().into_iter().zip(&instance.tasks);
+    let tasks = instance.task.iter();
     Endpoints {
-        task_id: instance.tasks.first().map(|task| instance.task_id(task)).unwrap_or_default(),
+        task_id: instance.task_id(),
         host: instance.host.clone(),
         agent,
         address: own.filter(|_| is_container).or(agent),
-        healthy: true,
         endpoints: tasks
-            .flat_map(|(needs, task)| assigned_ports(needs.ports, &task.ports))
+            .flat_map(|task| assigned_ports(service.ports(), &task.ports))
             .map(endpoint)
             .collect(),
     }

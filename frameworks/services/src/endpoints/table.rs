@@ -107,11 +107,11 @@ impl Publication {
 fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<PublishedPort>) -> table::Service {
     // The names exist before a deployment reaches the service, because other services resolve them when they start.
     let definitions = [&**managed.service()].into_iter().chain(managed.live_definitions());
-    let networks: Vec<_> = definitions.map(|it| &it.extensions().network).collect();
+    let networks: Vec<_> = definitions.map(|it| &it.extensions.network).collect();
     let name = id.parts().next_back().unwrap_or_default();
     let aliases: BTreeSet<_> =
         networks.iter().flat_map(|it| &it.aliases).map(String::as_str).filter(|it| *it != name).collect();
-    let ports = managed.service().tasks().into_iter().flat_map(|task| task.ports);
+    let ports = managed.service().ports().into_iter();
     let instances = managed.instances.values().filter(|it| !it.is_waiting());
     table::Service {
         stack: managed.virtual_ip.filter(|_| networks.iter().any(|it| it.stack)).map(|it| StackMember {
@@ -130,8 +130,8 @@ fn service_entry(id: &PathId, managed: &ManagedService, published: Vec<Published
 
 fn instance_entry(instance: &Instance, managed: &ManagedService) -> table::Instance {
     let service = managed.of(instance);
-    let tasks = service.tasks().into_iter().zip(&instance.tasks);
-    let ports: Vec<_> = tasks.flat_map(|(needs, task)| assigned_ports(needs.ports, &task.ports)).collect();
+    let tasks = instance.task.iter();
+    let ports: Vec<_> = tasks.flat_map(|task| assigned_ports(service.ports(), &task.ports)).collect();
     let target = |(it, index): (PublishedPort, usize)| {
         let port = ports.get(index)?;
         Some(Target {

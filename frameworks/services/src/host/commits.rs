@@ -100,10 +100,9 @@ impl Commits {
         self.closed.is_empty() && self.open.is_empty()
     }
 
-    /// Drains all pending commits. Each is conditional on the version of the `fence` entry.
-    pub(super) fn take(&mut self, fence: Option<&(String, Version)>) -> VecDeque<Transaction> {
+    /// Drains all pending commits.
+    pub(super) fn take(&mut self) -> VecDeque<Transaction> {
         self.close();
-        self.closed.iter_mut().for_each(|commit| commit.expected.extend(fence.cloned()));
         std::mem::take(&mut self.closed)
     }
 
@@ -161,10 +160,8 @@ mod tests {
 
     /// Returns the store's state before, between and after `commits`.
     fn snapshots(mut store: List, mut commits: Commits) -> Vec<List> {
-        let fence = ("holder".to_owned(), Version(7));
         let mut snapshots = vec![store.clone()];
-        for commit in commits.take(Some(&fence)) {
-            assert_eq!(commit.expected, [fence.clone()].into());
+        for commit in commits.take() {
             assert!(commit.set.values().map(String::len).sum::<usize>() <= COMMIT_MAX);
             apply(&commit, &mut store, &mut Usage::default());
             snapshots.push(store.clone());

@@ -1,9 +1,8 @@
-//! Runs the service or job scheduler while this node is the active one, and serves its API.
+//! Runs the service scheduler or the batch queue while the master on this node leads, and serves its API.
 //!
 //! | module | contents |
 //! | --- | --- |
-//! | `lease` | leader election among schedulers that share a store |
-//! | `persistence` | a scheduler's persistent state: in the masters' key-value store, or in an on-disk `journal` |
+//! | `persistence` | a scheduler's state in the masters' key-value store |
 //! | `commits`, `parts` | atomic writes of changes and values of any size |
 //! | `deferred` | effects that wait for pending writes |
 //! | `body`, `query` | request size limits and query parameters |
@@ -15,8 +14,6 @@
 mod body;
 mod commits;
 mod deferred;
-mod journal;
-mod lease;
 mod parts;
 mod persistence;
 mod proxy;
@@ -37,7 +34,7 @@ use mesos_api::store::{List, Store, StoreError};
 use mesos_api::v1::framework_info::Capability;
 use mesos_api::v1::framework_info::capability::Type;
 use mesos_api::v1::{FrameworkId, FrameworkInfo, Labels};
-use mesos_auth::{Account, Permissions};
+use mesos_auth::Permissions;
 use mesos_detector::{CONTENDER, LeaderIs, Masters, WatchLeader};
 use mesos_discovery::Subnet;
 use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess};
@@ -45,10 +42,8 @@ use mesos_driver::{Outcome, Scheduler, SchedulerCalls, SchedulerOptions, Schedul
 pub use self::body::{BodyError, parse_body};
 pub use self::commits::Entry;
 pub use self::deferred::DeferredEffect;
-pub use self::journal::{Journal, JournalError};
-use self::lease::LeaseStatus;
-use self::persistence::FencedStore;
 pub use self::persistence::PendingWrites;
+use self::persistence::ScopedStore;
 use self::proxy::LeaderAddress;
 pub use self::query::{Parameter, check_query, has_flag};
 use self::requests::add_routes;
@@ -89,8 +84,6 @@ pub trait Hosted: Scheduler {
     const ID: &'static str;
     /// The framework name.
     const FRAMEWORK: &'static str;
-    /// Whether `/ping` answers in JSON on request. Marathon does, and Metronome does not.
-    const HAS_JSON_PING: bool = false;
     /// The framework's capabilities.
     const CAPABILITIES: &'static [Type];
     /// The API's paths, each with its help text.
@@ -128,7 +121,7 @@ pub trait Hosted: Scheduler {
     /// Sets the default role for workloads that specify none. Only services support this.
     fn set_role(&mut self, _role: &str) {}
 
-    /// Tells a scheduler in a master that master's `--roles`. An empty list allows all roles. Only services support this.
+    /// Sets the master's `--roles`. An empty list allows all roles. Only services support this.
     fn set_allowed_roles(&mut self, _roles: &[String]) {}
 
     /// Sets the subnet for the addresses within stacks. Only services support this.
@@ -137,13 +130,8 @@ pub trait Hosted: Scheduler {
     /// Sets the user that new workloads outside teams get if they name none. It becomes part of their definition.
     fn set_user(&mut self, user: &str);
 
-    /// Sets the address of this daemon, and the `HOST:PORT` of each master. The list is empty unless the scheduler runs in a master.
+    /// Sets the address of this master, and the `HOST:PORT` of each master.
     fn set_masters(&mut self, _own: std::net::SocketAddr, _masters: &[String]) {}
-
-    /// Returns the name that the framework registers with.
-    fn framework_name(_listener: &Self::Listener) -> &'static str {
-        Self::FRAMEWORK
-    }
 
     /// Returns the roles that the framework subscribes to.
     fn roles(&self) -> Vec<String>;
@@ -163,60 +151,22 @@ pub trait Hosted: Scheduler {
     /// Performs an effect, after the state that caused it was stored.
     fn apply_effect(&mut self, effect: Self::Effect, calls: &mut SchedulerCalls<'_, Self>);
 
-    /// Handles a request for one of [`PATHS`](Self::PATHS). The response is sent once all changes are
-    /// durable.
-    fn answer(
-        &mut self,
-        calls: &mut SchedulerCalls<'_, Self>,
-        path: &str,
-        request: Request,
-        permissions: Permissions,
-    ) -> Response;
-
-    /// Receives every request. Override it to respond later, as for a long poll.
-    fn receive(&mut self, calls: &mut SchedulerCalls<'_, Self>, exchange: Exchange) {
-        exchange.answer_now(self, calls);
-    }
+    /// Handles a request for one of [`PATHS`](Self::PATHS).
+    fn receive(&mut self, calls: &mut SchedulerCalls<'_, Self>, exchange: Exchange);
 }
 
 /// Authenticates a request. Resolves to the request and the client's permissions, or to the response that
 /// rejects it. A redirect means that the client passed all checks but another master is the leader.
 pub type Admit = Box<dyn Fn(Request) -> Future<Result<(Request, Permissions), Response>> + Send>;
 
-/// Determines when the scheduler runs, and which masters it connects to.
-pub enum HaMode {
-    /// Runs while the master on the same node is the leader. Does not authenticate with that master.
-    Embedded,
-    /// Always runs. No other scheduler may use the store.
-    Standalone(Masters, Option<Account>),
-    /// Runs while it holds the lease among all schedulers that share the store. Standbys proxy requests to
-    /// the holder.
-    Leased(Masters, Option<Account>),
-}
-
-/// A change in the scheduler's status.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum LeadershipEvent {
-    /// The scheduler is active on this node.
-    Active,
-    /// This node is a standby for the scheduler at the given URL.
-    Standby(String),
-    /// The scheduler failed for the given reason, and restarts in a few seconds.
-    Failed(String),
-}
-
 /// Configuration of a [`Host`].
 pub struct Options {
-    /// When the scheduler runs. See [`HaMode`].
-    pub ha_mode: HaMode,
     /// Where the scheduler persists its state.
     pub store: Arc<dyn Store>,
     /// The API's URL, advertised as the framework's `webui_url`. Empty if there is none.
     pub url: String,
     /// Authenticates requests. See [`Admit`].
     pub admit: Admit,
-    /// Called on every change in the scheduler's status.
-    pub on_event: Box<dyn Fn(LeadershipEvent) + Send>,
 }
 
 /// The process that supervises a scheduler. Its ID is [`Hosted::ID`].
@@ -234,7 +184,6 @@ pub struct Host<S: Hosted> {
     leader: Option<LeaderAddress>,
     /// See [`Hosted::set_masters`].
     master_addresses: Vec<String>,
-    lease: lease::Lease,
     /// A generation counter, used to ignore late results from an earlier start of the scheduler.
     n_starts: u64,
     scheduler: Option<Pid<SchedulerProcess<S>>>,
@@ -268,7 +217,6 @@ impl<S: Hosted> Host<S> {
             master: None,
             leader: None,
             master_addresses: Vec::new(),
-            lease: Default::default(),
             n_starts: 0,
             scheduler: None,
             last_failure: None,
@@ -329,25 +277,13 @@ impl<S: Hosted> Host<S> {
         }
     }
 
-    /// Returns the masters and the credential to use with them, if the scheduler should run on this node.
-    fn cluster(&self) -> Option<(Masters, Option<Account>)> {
-        match &self.options.ha_mode {
-            HaMode::Embedded => self.master.clone().map(|(_, master)| (master, None)),
-            HaMode::Standalone(masters, account) => Some((masters.clone(), account.clone())),
-            HaMode::Leased(masters, account) => {
-                self.lease.fence::<S>().map(|_| (masters.clone(), account.clone()))
-            }
-        }
-    }
-
     /// Loads the stored state and starts the scheduler, if it should run on this node.
     pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
-        if self.cluster().is_none() {
+        if self.master.is_none() {
             return;
         }
         self.n_starts += 1;
-        let kept =
-            FencedStore { store: self.options.store.clone(), fence: self.lease.fence::<S>(), of: S::ID };
+        let kept = ScopedStore { store: self.options.store.clone(), of: S::ID };
         let (n, listed) = (self.n_starts, kept.list());
         ctx.then(listed, move |host, listed, ctx| {
             if host.n_starts != n {
@@ -366,7 +302,7 @@ impl<S: Hosted> Host<S> {
 
     /// Decodes the entries on a blocking thread, because the co-located master is busiest right after a
     /// failover.
-    fn load(&mut self, mut list: List, kept: FencedStore, ctx: &mut Context<Self>) {
+    fn load(&mut self, mut list: List, kept: ScopedStore, ctx: &mut Context<Self>) {
         let loaded = ctx.blocking(move || {
             let pending_writes = PendingWrites::new(kept.clone(), &mut list);
             let (id, entries) = persistence::read(S::ID, list)?;
@@ -379,7 +315,7 @@ impl<S: Hosted> Host<S> {
             }
             let loaded = loaded.unwrap_or(Err(LoadError::Abandoned));
             match loaded.map(|(id, hosted)| host.start(id, hosted, ctx)) {
-                Ok(Ok(())) => (host.options.on_event)(LeadershipEvent::Active),
+                Ok(Ok(())) => {}
                 Ok(Err(error)) => host.failed(error.to_string(), ctx),
                 Err(error) => host.failed(error.to_string(), ctx),
             }
@@ -399,38 +335,27 @@ impl<S: Hosted> Host<S> {
         mut hosted: S,
         ctx: &mut Context<Self>,
     ) -> Result<(), SpawnError> {
-        let Some((masters, account)) = self.cluster() else { return Ok(()) };
-        let is_embedded = matches!(self.options.ha_mode, HaMode::Embedded);
+        let Some((_, masters)) = self.master.clone() else { return Ok(()) };
         if let Some(role) = &self.role {
             hosted.set_role(role);
         }
-        if is_embedded {
-            hosted.set_allowed_roles(&self.allowed_roles);
-        }
+        hosted.set_allowed_roles(&self.allowed_roles);
         hosted.set_subnet(self.subnet);
         hosted.set_masters(ctx.address(), &self.master_addresses);
         if let Some(user) = &self.user {
             hosted.set_user(user);
         }
-        // The master defaults a missing principal to the authenticated one, and then rejects framework
-        // updates that omit it.
-        let principal = if is_embedded {
-            Some(S::ID.to_owned())
-        } else {
-            account.as_ref().map(|it| it.principal.clone())
-        };
         let is_held = hosted.pending_writes().is_held();
         if is_held {
             tracing::warn!("the {} scheduler is paused after a restore; see `mesos masters diff`", S::ID);
             self.restart_when_accepted(ctx);
         }
-        let framework = self.framework(id, hosted.roles(), principal);
+        let framework = self.framework(id, hosted.roles());
         hosted.begin(&framework, &self.listener);
         let options = SchedulerOptions {
             implicit_acknowledgements: false,
-            account,
             // Register lazily, so that a cluster without services shows no unsolicited framework.
-            manual_registration: is_held || (is_embedded && framework.id.is_none()),
+            manual_registration: is_held || framework.id.is_none(),
             ..SchedulerOptions::default()
         };
         let (process, ended) = SchedulerProcess::new(hosted, framework, masters, options);
@@ -443,33 +368,20 @@ impl<S: Hosted> Host<S> {
         self.scheduler = Some(scheduler);
         let n = self.n_starts;
         ctx.then(ended, move |host, ended, ctx| {
-            if host.n_starts != n {
-                return;
-            }
-            if host.is_leased() && ended.as_ref().is_ok_and(Outcome::is_failed_over) {
-                // Not a failure: the lease decides which scheduler continues. Even the holder gets this error if a
-                // stalled predecessor subscribes once more.
-                host.stop_scheduler(ctx);
-                host.if_lease_is_held(ctx, |host, ctx| host.restart_after(lease::RETRY, ctx));
-            } else {
+            if host.n_starts == n {
                 host.failed(exit_reason(ended), ctx);
             }
         });
         Ok(())
     }
 
-    fn framework(
-        &self,
-        id: Option<FrameworkId>,
-        roles: Vec<String>,
-        principal: Option<String>,
-    ) -> FrameworkInfo {
+    fn framework(&self, id: Option<FrameworkId>, roles: Vec<String>) -> FrameworkInfo {
         let capability = |it: Type| Capability { r#type: Some(it as i32) };
         let mut labels = vec![mesos_api::problems::label(S::ID), mesos_api::pull_progress::label()];
         labels.extend(S::VACATES_AGENTS.then(mesos_api::vacate::label));
         FrameworkInfo {
             user: mesos_driver::user(),
-            name: S::framework_name(&self.listener).to_owned(),
+            name: S::FRAMEWORK.to_owned(),
             id,
             roles,
             capabilities: S::CAPABILITIES.iter().copied().map(capability).collect(),
@@ -478,7 +390,7 @@ impl<S: Hosted> Host<S> {
             failover_timeout: Some(FAILOVER_TIMEOUT.as_secs_f64()),
             webui_url: Some(self.webui_url.as_ref().unwrap_or(&self.options.url).clone())
                 .filter(|url| !url.is_empty()),
-            principal,
+            principal: Some(S::ID.to_owned()),
             ..FrameworkInfo::default()
         }
     }
@@ -499,52 +411,18 @@ impl<S: Hosted> Host<S> {
             if host.n_starts != n {
                 return;
             }
-            // The failure is expected if another scheduler has taken over the lease.
-            host.if_lease_is_held(ctx, move |host, ctx| {
-                tracing::error!(why, "the {} scheduler has stopped", S::ID);
-                let at = ctx.now();
-                let is_repeated =
-                    host.last_failure.take().is_some_and(|it| it.is_recent(at) && it.why == why);
-                host.last_failure = Some(Failure { why: why.clone(), at, is_repeated });
-                (host.options.on_event)(LeadershipEvent::Failed(why));
-                host.restart_after(RESTART, ctx);
-            });
+            tracing::error!(why, "the {} scheduler has stopped", S::ID);
+            let at = ctx.now();
+            let is_repeated = host.last_failure.take().is_some_and(|it| it.is_recent(at) && it.why == why);
+            host.last_failure = Some(Failure { why, at, is_repeated });
+            ctx.delay(RESTART, move |host, ctx| host.retry_begin(n, ctx));
         });
     }
 
     /// Describes a failure that restarts have not cured.
     fn lasting_failure(&self, now: Time) -> Option<String> {
         let failure = self.last_failure.as_ref().filter(|it| it.is_repeated && it.is_recent(now))?;
-        let principal = match self.options.ha_mode {
-            HaMode::Embedded => format!(" (principal `{}` in ACLs)", S::ID),
-            HaMode::Standalone(..) | HaMode::Leased(..) => String::new(),
-        };
-        Some(format!("the {} scheduler{principal} keeps failing: {}", S::ID, failure.why))
-    }
-
-    fn restart_after(&self, delay: Duration, ctx: &mut Context<Self>) {
-        let n = self.n_starts;
-        ctx.delay(delay, move |host, ctx| host.retry_begin(n, ctx));
-    }
-
-    /// Calls `then` once the store has confirmed the lease, unless the scheduler is started or stopped first.
-    fn if_lease_is_held(
-        &mut self,
-        ctx: &mut Context<Self>,
-        then: impl FnOnce(&mut Self, &mut Context<Self>) + Send + 'static,
-    ) {
-        let (n, checked) = (self.n_starts, self.check_lease(ctx));
-        ctx.then(checked, move |host, status, ctx| match status {
-            Ok(LeaseStatus::Held) if host.n_starts == n => then(host, ctx),
-            Ok(LeaseStatus::Unknown) => {
-                ctx.delay(lease::RETRY, move |host, ctx| {
-                    if host.n_starts == n {
-                        host.if_lease_is_held(ctx, then);
-                    }
-                });
-            }
-            _ => {}
-        });
+        Some(format!("the {0} scheduler (principal `{0}` in ACLs) keeps failing: {1}", S::ID, failure.why))
     }
 }
 
@@ -558,16 +436,10 @@ fn exit_reason(ended: Result<Outcome, FutureError>) -> String {
 
 impl<S: Hosted> Process for Host<S> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        add_routes::<S, _>(ctx, "", Self::answer);
-        match &self.options.ha_mode {
-            HaMode::Standalone(..) => self.begin(ctx),
-            HaMode::Leased(..) => self.campaign(None, ctx),
-            HaMode::Embedded => {
-                ctx.install(Self::leader_is);
-                let contender = Upid::new(CONTENDER, ctx.address());
-                ctx.send(contender, WatchLeader {});
-            }
-        }
+        add_routes::<S, _>(ctx, Self::answer);
+        ctx.install(Self::leader_is);
+        let contender = Upid::new(CONTENDER, ctx.address());
+        ctx.send(contender, WatchLeader {});
     }
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {

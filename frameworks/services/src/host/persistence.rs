@@ -1,11 +1,11 @@
-//! Persists a scheduler's state as one JSON value per app, job or run.
+//! Persists a scheduler's state as one JSON value per app, instance or job.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::Future;
-use mesos_api::store::{List, Query, Size, Store, StoreError, Transaction, Version};
+use mesos_api::store::{List, Query, Size, Store, StoreError, Transaction};
 use mesos_api::v1::FrameworkId;
 use mesos_driver::SchedulerCalls;
 use serde_json::Value;
@@ -19,19 +19,17 @@ const RETRY: Duration = Duration::from_millis(500);
 /// The key of the framework ID.
 pub(super) const FRAMEWORK: &str = "framework";
 
-/// A store, together with the fencing token that makes this scheduler its only writer.
+/// The part of the masters' store that one scheduler owns.
 #[derive(Clone)]
-pub(super) struct FencedStore {
+pub(super) struct ScopedStore {
     pub(super) store: Arc<dyn Store>,
-    /// An entry that keeps this version until another scheduler takes over.
-    pub(super) fence: Option<(String, Version)>,
     /// The prefix of this scheduler's entry names.
     pub(super) of: &'static str,
 }
 
 /// A scheduler's uncommitted writes, and the callbacks that wait for them.
 pub struct PendingWrites<S: Hosted> {
-    fenced: FencedStore,
+    scoped: ScopedStore,
     usage: Usage,
     is_writing: bool,
     is_held: bool,
@@ -42,11 +40,11 @@ pub struct PendingWrites<S: Hosted> {
 impl<S: Hosted> PendingWrites<S> {
     /// Completes or discards a change that the previous scheduler left half written: immediately in `list`,
     /// and in the store with the first write.
-    pub(super) fn new(fenced: FencedStore, list: &mut List) -> PendingWrites<S> {
+    pub(super) fn new(scoped: ScopedStore, list: &mut List) -> PendingWrites<S> {
         let mut usage = Usage::of(list);
-        let commits = Commits::recover(fenced.of, list, &mut usage);
+        let commits = Commits::recover(scoped.of, list, &mut usage);
         PendingWrites {
-            fenced,
+            scoped,
             usage,
             is_writing: false,
             is_held: list.restore_pending,
@@ -63,7 +61,7 @@ impl<S: Hosted> PendingWrites<S> {
 
     /// Queues `entries` as one atomic change.
     pub fn add(&mut self, entries: impl IntoIterator<Item = Entry>) {
-        let (usage, of) = (&mut self.usage, self.fenced.of);
+        let (usage, of) = (&mut self.usage, self.scoped.of);
         let split = |entry| parts::split(entry, |key| usage.has(&format!("{of}:{key}")));
         let entries: Vec<Entry> = entries.into_iter().flat_map(split).collect();
         let note = |(key, value): &Entry| usage.record(format!("{of}:{key}"), value.as_deref());
@@ -79,11 +77,6 @@ impl<S: Hosted> PendingWrites<S> {
     /// Returns the size of the entries whose keys `is_own` accepts. Takes time in proportion to the whole store.
     pub(crate) fn size_of(&self, is_own: impl Fn(&str) -> bool) -> Size {
         self.usage.size_of(|name| name.split_once(':').is_some_and(|(_, key)| is_own(key)))
-    }
-
-    /// Returns the size of one entry.
-    pub fn size_of_key(&self, key: &str) -> Size {
-        self.usage.size_of_name(&format!("{}:{key}", self.fenced.of))
     }
 
     /// Checks that a team that has `own` in the store may add `more`.
@@ -122,7 +115,7 @@ impl<S: Hosted> PendingWrites<S> {
         if pending_writes.is_writing {
             return;
         }
-        let changes = pending_writes.commits.take(pending_writes.fenced.fence.as_ref());
+        let changes = pending_writes.commits.take();
         let waiting = std::mem::take(&mut pending_writes.waiting);
         pending_writes.is_writing = true;
         write_next(scheduler, changes, waiting, calls);
@@ -145,7 +138,7 @@ fn write_next<S: Hosted>(
         }
         return;
     };
-    let written = scheduler.pending_writes().fenced.store.change(change).outcome();
+    let written = scheduler.pending_writes().scoped.store.change(change).outcome();
     calls.then(written, move |scheduler, written, calls| match written {
         Ok(Ok(_)) => {
             changes.pop_front();
@@ -163,7 +156,7 @@ fn write_next<S: Hosted>(
     });
 }
 
-impl FencedStore {
+impl ScopedStore {
     pub(super) fn list(&self) -> Future<Result<List, StoreError>> {
         self.store.list(Query { prefix: format!("{}:", self.of), changed: None })
     }

@@ -1,4 +1,4 @@
-//! Proxies requests to the active scheduler, as Marathon does. Many Marathon clients do not follow redirects.
+//! Forwards requests from the services port of a standby master to the leader, as Marathon does. Many Marathon clients do not follow redirects.
 
 use libprocess::http::{HeaderValue, Method, Outgoing, Request, Response, StatusCode, header};
 use libprocess::{Address, Context, Future, Process};
@@ -19,10 +19,6 @@ pub(super) struct LeaderAddress {
 }
 
 impl LeaderAddress {
-    pub(super) fn at(url: &str) -> Option<LeaderAddress> {
-        Some(LeaderAddress { address: url.split_once("://")?.1.parse().ok()?, url: url.to_owned() })
-    }
-
     /// Returns the leading master's address. The URL is scheme-relative, so that a client keeps its own
     /// scheme.
     pub(super) fn of_leader(leader: &Leader) -> LeaderAddress {

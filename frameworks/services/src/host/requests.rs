@@ -29,7 +29,7 @@ impl<S: Hosted> Host<S> {
         self.handle_or_proxy(path, request, None, ctx)
     }
 
-    /// Proxies the request if `leader` is set or another scheduler holds the lease. Otherwise handles it
+    /// Proxies the request if `leader` is set. Otherwise handles it
     /// locally.
     fn handle_or_proxy(
         &mut self,
@@ -38,8 +38,7 @@ impl<S: Hosted> Host<S> {
         leader: Option<LeaderAddress>,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        let elsewhere = leader.or_else(|| LeaderAddress::at(self.lease.holder_url.as_deref()?));
-        let proxied = elsewhere.map(|to| Proxied::new(to, &format!("/{}{path}", S::ID), &request));
+        let proxied = leader.map(|to| Proxied::new(to, &format!("/{}{path}", S::ID), &request));
         let (promise, answer) = Promise::new();
         ctx.then((self.options.admit)(request), move |host, admitted, ctx| {
             match (admitted, &host.scheduler, proxied) {
@@ -81,7 +80,7 @@ impl<S: Hosted> Host<S> {
                 let lost = |_| unavailable(LOST).header(ErrorCode::HEADER, &ErrorCode::Interrupted.name());
                 promise.follow(answer.map(move |answer| answer.unwrap_or_else(lost)));
             }
-            None if self.cluster().is_some() && ctx.now() < until => {
+            None if self.master.is_some() && ctx.now() < until => {
                 ctx.delay(START_WAIT / 100, move |host, ctx| {
                     host.handle_when_started(path, (request, permissions), until, promise, ctx)
                 });
@@ -118,29 +117,31 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Responds with [`Hosted::answer`], once its changes are durable. Rejects additions to a full store.
-    pub fn answer_now<S: Hosted>(self, hosted: &mut S, calls: &mut SchedulerCalls<'_, S>) {
+    /// Responds with the result of `answer`, once its changes are durable. Rejects additions to a full store.
+    pub fn answer_now<S: Hosted>(
+        self,
+        hosted: &mut S,
+        calls: &mut SchedulerCalls<'_, S>,
+        answer: impl FnOnce(&mut S, &mut SchedulerCalls<'_, S>, &str, Request, Permissions) -> Response,
+    ) {
         let Exchange { path, request, permissions, promise } = self;
         if !hosted.pending_writes().has_room_for(Default::default())
             && matches!(request.method, Method::POST | Method::PUT | Method::PATCH)
         {
             return promise.set(message(StatusCode::INSUFFICIENT_STORAGE, super::FULL));
         }
-        let answered = hosted.answer(calls, path, request, permissions);
+        let answered = answer(hosted, calls, path, request, permissions);
         hosted.pending_writes().defer(DeferredEffect::Respond(promise, Box::new(answered)));
         hosted.after_change(calls);
     }
 }
 
-/// Serves a [`Host`]'s API on another node, for example on Marathon's port. Spawned with the host's ID, it
-/// serves every path; with any other ID, only the path of that name.
+/// Serves a [`Host`]'s API on another node, for example on Marathon's port. Spawn it with the host's ID.
 pub struct Port<S: Hosted>(pub Pid<Host<S>>);
 
 impl<S: Hosted> Process for Port<S> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        let own = ctx.upid().id().to_string();
-        let below = if own == S::ID { "" } else { &own };
-        add_routes::<S, _>(ctx, below, |port: &mut Port<S>, path, request, _| {
+        add_routes::<S, _>(ctx, |port: &mut Port<S>, path, request, _| {
             port.0
                 .dispatch(move |host, ctx| host.handle_or_proxy(path, request, host.leader.clone(), ctx))
                 .flatten()
@@ -150,25 +151,13 @@ impl<S: Hosted> Process for Port<S> {
 
 type Handler<P> = fn(&mut P, &'static str, Request, &mut Context<P>) -> Future<Response>;
 
-/// Registers the scheduler's routes. If `below` is not empty, registers only the path of that name, as the
-/// root route of a process with that ID.
-pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, below: &str, answer: Handler<P>) {
+/// Registers the scheduler's routes.
+pub(super) fn add_routes<S: Hosted, P: Process>(ctx: &mut Context<P>, answer: Handler<P>) {
     for &(path, help) in S::PATHS {
-        let route = if below.is_empty() {
-            path
-        } else if path.trim_start_matches('/') == below {
-            "/"
-        } else {
-            continue;
-        };
         let realm = (!S::UNGUARDED_PATHS.contains(&path)).then_some(Realm::ReadWrite);
         let options = RouteOptions { catch_all: true, realm, ..RouteOptions::help(help) };
-        ctx.route_with(route, options, move |process, request, ctx| answer(process, path, request, ctx));
+        ctx.route_with(path, options, move |process, request, ctx| answer(process, path, request, ctx));
     }
-    if below.is_empty() {
-        let ping = RouteOptions::help("Returns `pong`.").only(Method::GET);
-        ctx.route_shared("/ping", ping, |request| {
-            pong(request.header("Accept").filter(|_| S::HAS_JSON_PING).unwrap_or_default()).into()
-        });
-    }
+    let ping = RouteOptions::help("Returns `pong`.").only(Method::GET);
+    ctx.route_shared("/ping", ping, |request| pong(request.header("Accept").unwrap_or_default()).into());
 }

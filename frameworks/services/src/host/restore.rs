@@ -17,7 +17,7 @@ use serde_json::Value;
 
 use super::commits::Commits;
 use super::usage::Usage;
-use super::{Host, Hosted, LoadError, lease, persistence};
+use super::{Host, Hosted, LoadError, persistence};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -68,7 +68,7 @@ pub struct Inventory<'a> {
     pub terminated: Vec<&'a Task>,
     /// The registered agents, by agent ID.
     pub agents: BTreeMap<&'a str, &'a get_agents::Agent>,
-    /// The scheduler's principal, which its reservations carry. Empty if it has none.
+    /// The scheduler's principal, which its reservations carry.
     pub principal: &'a str,
     /// The wall-clock time.
     pub now: Timestamp,
@@ -96,24 +96,13 @@ pub struct RestorePlan {
 }
 
 impl<S: Hosted> Host<S> {
-    /// Plans for the scheduler whose principal is `owner`. `list` has the owner's entries, and `state` is the
-    /// leader's response to `GET_STATE`. The plan is empty if the owner runs no such scheduler.
+    /// Plans for this scheduler. `list` has its entries, and `state` is the leader's response to `GET_STATE`.
     ///
     /// # Errors
     ///
     /// Fails if an entry is corrupt.
-    pub fn plan_restore(
-        owner: &str,
-        mut list: List,
-        state: &GetState,
-        now: Timestamp,
-    ) -> Result<RestorePlan, LoadError> {
+    pub fn plan_restore(mut list: List, state: &GetState, now: Timestamp) -> Result<RestorePlan, LoadError> {
         let prefix = format!("{}:", S::ID);
-        let has_lease = list.entries.contains_key(&lease::holder::<S>());
-        list.entries.retain(|name, _| name.starts_with(&prefix));
-        if list.entries.is_empty() && !has_lease && owner != S::ID {
-            return Ok(RestorePlan::default());
-        }
         let versions: BTreeMap<_, _> =
             list.entries.iter().map(|(name, it)| (name.clone(), it.version)).collect();
         let mut usage = Usage::of(&list);
@@ -121,10 +110,7 @@ impl<S: Hosted> Host<S> {
         let (stored_id, entries) = persistence::read(S::ID, list)?;
 
         let frameworks = state.get_frameworks.iter().flat_map(|it| &it.frameworks);
-        // In a master, the scheduler has a principal of its own, and its name depends on the master's flags.
-        let is_own = |info: &&FrameworkInfo| {
-            (owner == S::ID || info.name == S::FRAMEWORK) && info.principal() == owner
-        };
+        let is_own = |info: &&FrameworkInfo| info.principal() == S::ID;
         // The scheduler may have registered for the first time after the backup.
         let newer = frameworks.filter(|it| !it.connected).map(|it| &it.framework_info).find(is_own);
         let framework_id = stored_id.or_else(|| newer?.id.clone());
@@ -138,7 +124,7 @@ impl<S: Hosted> Host<S> {
             terminated,
             tasks: tasks.into_iter().map(|task| (task.task_id.as_str(), task)).collect(),
             agents: agents.filter_map(|it| Some((it.agent_info.id.as_ref()?.as_str(), it))).collect(),
-            principal: owner,
+            principal: S::ID,
             now,
         };
         let (differences, mut entries) = S::compare(entries, &inventory)?;

@@ -49,10 +49,6 @@ impl Usage {
         })
     }
 
-    pub(super) fn size_of_name(&self, name: &str) -> Size {
-        self.sizes.get(name).map_or_else(Size::default, |bytes| Size { entries: 1, bytes: *bytes })
-    }
-
     pub(super) fn check_share(&self, team: &str, own: Size, more: Size) -> Result<(), ShareExceeded> {
         let Some(limits) = self.limits else { return Ok(()) };
         Share { own: own.entries, used: self.sizes.len() as u64, capacity: limits.entries }.check(

@@ -1,4 +1,4 @@
-//! Cron expressions in wall-clock time: crontab(5), with Metronome's `L`, `W`, `#` and year.
+//! Cron expressions in wall-clock time: crontab(5), with the common extensions `L`, `W`, `#` and year.
 //!
 //! A stored schedule must keep its meaning, so a crate's dialect cannot replace this one. For example, a range may wrap
 //! around, and a bare `L` is Sunday.
@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
-use serde::{Deserialize, Serialize};
 
 /// The longest gap between two matches: February 29 on one day of the week, across a year such as 2100.
 const GAP_YEARS_MAX: i16 = 40;
@@ -31,17 +30,6 @@ const WEEKDAY: Field = Field {
 const WEEK: Field = Field { name: "number after #", min: 1, max: 5, words: &[] };
 const YEAR: Field = Field { name: "year", min: 1970, max: 2199, words: &[] };
 
-/// Which days match an expression that restricts both the day of the month and the day of the week.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-pub enum DayMatch {
-    /// As in crontab(5), and in the schedules that older releases stored.
-    #[default]
-    Either,
-    /// As in Metronome.
-    Both,
-}
-
 /// Why a text is not a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
@@ -62,13 +50,14 @@ pub(super) struct Cron {
     months: BTreeSet<i16>,
     weekdays: BTreeSet<Day>,
     years: Option<BTreeSet<i16>>,
-    day_match: DayMatch,
+    /// Whether a date must match both day fields. It is enough to match one, unless either starts with `*`.
+    needs_both_days: bool,
     /// Whether the hour starts with `*`.
     pub(super) has_wildcard_hour: bool,
 }
 
 impl Cron {
-    pub(super) fn parse(text: &str, day_match: DayMatch) -> Result<Cron, CronError> {
+    pub(super) fn parse(text: &str) -> Result<Cron, CronError> {
         let text = text.trim().to_ascii_uppercase().replace('?', "*");
         let text = match text.as_str() {
             "@HOURLY" => "0 * * * *",
@@ -94,11 +83,7 @@ impl Cron {
                 [year] => Some(list(year, |it| YEAR.range(it))?),
                 _ => return Err(CronError::FieldCount),
             },
-            day_match: if day.starts_with('*') || weekday.starts_with('*') {
-                DayMatch::Both
-            } else {
-                day_match
-            },
+            needs_both_days: day.starts_with('*') || weekday.starts_with('*'),
             has_wildcard_hour: hour.starts_with('*'),
         })
     }
@@ -128,9 +113,9 @@ impl Cron {
 
     fn matches(&self, date: Date) -> bool {
         let is_in = |days: &BTreeSet<Day>| days.iter().any(|day| day.matches(date));
-        match self.day_match {
-            DayMatch::Either => is_in(&self.days) || is_in(&self.weekdays),
-            DayMatch::Both => is_in(&self.days) && is_in(&self.weekdays),
+        match self.needs_both_days {
+            false => is_in(&self.days) || is_in(&self.weekdays),
+            true => is_in(&self.days) && is_in(&self.weekdays),
         }
     }
 }
@@ -211,7 +196,7 @@ impl Day {
     fn parse_of_week(text: &str) -> Result<Vec<Day>, CronError> {
         Ok(match (text.split_once('#'), text.strip_suffix('L')) {
             (Some((day, week)), _) => vec![Day::NthOfWeek(WEEKDAY.value(day)? % 7, WEEK.value(week)?)],
-            // Metronome reads a bare `L` as the last day of the week.
+            // A bare `L` is the last day of the week.
             (_, Some("")) => vec![Day::OfWeek(0)],
             (_, Some(day)) => vec![Day::LastOfWeek(WEEKDAY.value(day)? % 7)],
             _ => WEEKDAY.range(text)?.into_iter().map(Day::OfWeek).collect(),
@@ -247,17 +232,16 @@ mod tests {
 
     use super::*;
 
-    fn runs(text: &str, day_match: DayMatch) -> impl Iterator<Item = DateTime> {
-        let cron = Cron::parse(text, day_match).unwrap();
+    fn runs(text: &str) -> impl Iterator<Item = DateTime> {
+        let cron = Cron::parse(text).unwrap();
         std::iter::successors(Some(date(2027, 1, 1).at(0, 0, 30, 0)), move |at| cron.next_after(*at)).skip(1)
     }
 
     #[test]
     fn eight_years_of_runs_agree_with_other_libraries() {
         for line in include_str!("cron_runs.txt").lines().filter(|line| !line.starts_with('#')) {
-            let [text, rule, expected] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
-            let runs =
-                runs(text, serde_json::from_value(rule.into()).unwrap()).take_while(|at| at.year() < 2035);
+            let [text, expected] = line.split(" | ").collect::<Vec<_>>()[..] else { panic!("{line}") };
+            let runs = runs(text).take_while(|at| at.year() < 2035);
             let seconds: Vec<_> = runs.map(|at| Offset::UTC.to_timestamp(at).unwrap().as_second()).collect();
             assert_eq!(format!("{} {}", seconds.len(), seconds.iter().sum::<i64>()), expected, "{line}");
         }
@@ -271,13 +255,13 @@ mod tests {
             ("@weekly", "2027-01-03T00:00"),
             ("@monthly", "2027-02-01T00:00"),
             ("@yearly", "2028-01-01T00:00"),
-            ("0 0 29 feb mon", "2044-02-29T00:00"),
+            ("0 0 29 feb *", "2028-02-29T00:00"),
             ("0 0 1W 5 ?", "2027-05-03T00:00"),
             ("0 0 31W 1 ?", "2027-01-29T00:00"),
             ("0 0 LW * *", "2027-01-29T00:00"),
             ("0 0 1 1 * 2150", "2150-01-01T00:00"),
         ] {
-            assert_eq!(runs(text, DayMatch::Both).next(), Some(first.parse().unwrap()), "{text}");
+            assert_eq!(runs(text).next(), Some(first.parse().unwrap()), "{text}");
         }
     }
 
@@ -292,7 +276,7 @@ mod tests {
             "* * * * * 5",
             "* * * * * * *",
         ] {
-            assert!(Cron::parse(text, DayMatch::Both).is_err(), "{text}");
+            assert!(Cron::parse(text).is_err(), "{text}");
         }
     }
 }

@@ -15,7 +15,7 @@ use super::{ELECTION_TICKS, LEASE, SHORT_LEASE, SHORT_PROMISE_TICKS};
 const LATE: Duration = Duration::from_millis(175);
 /// How long the leader then keeps asking for long leases.
 const LONG_LEASES_FOR: Duration = Duration::from_secs(30);
-/// Follows the sequence number in the context of a heartbeat with a short lease. Older masters never send it.
+/// Follows the sequence number in the context of a heartbeat with a short lease.
 const SHORT: u8 = 1;
 
 /// Returns for how many ticks a member that acknowledges a heartbeat with this context must not vote.

@@ -49,9 +49,6 @@ pub const QUOTA_V2: &str = "QUOTA_V2";
 /// The master capability required by the frameworks' key-value store.
 pub const STORE: &str = "STORE";
 
-/// The master capability required while a restore is pending.
-pub const RESTORE: &str = "RESTORE";
-
 /// The master capability required by a cluster from `mesos init`.
 pub const DIRECTORY: &str = "DIRECTORY";
 

@@ -16,7 +16,7 @@ use super::store::StoreChange;
 pub(crate) struct Batch {
     #[prost(message, repeated, tag = "1")]
     pub(crate) operations: Vec<Operation>,
-    /// Sets the group's fencing secret. It is not an operation, so that older masters ignore it.
+    /// Sets the group's fencing secret.
     #[prost(fixed64, optional, tag = "2")]
     pub(crate) secret: Option<u64>,
 }

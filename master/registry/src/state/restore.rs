@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use mesos_api::v1::{AgentId, DrainState};
 
-use super::{RESTORE, Refused, Registry, RegistryOperation};
+use super::{Refused, Registry, RegistryOperation};
 
 /// A restore that the operator has not accepted yet.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -32,8 +32,6 @@ impl Registry {
     }
 
     pub(crate) fn set_pending_restore(&mut self, pending: Option<PendingRestore>) {
-        // An older master would ignore the record, and let the schedulers act.
-        self.require(RESTORE, pending.is_some());
         self.pending_restore = pending.map(Arc::new);
     }
 
@@ -84,6 +82,5 @@ mod tests {
 
         registry.apply(&RegistryOperation::AcceptRestore(()).into()).unwrap();
         assert_eq!(registry.pending_restore(), None);
-        assert!(registry.minimum_capabilities().all(|it| it != RESTORE));
     }
 }

@@ -6,7 +6,7 @@ use mesos_api::v1::{FrameworkId, FrameworkInfo};
 use mesos_registry::{FrameworkOwner, Refused, Registry, RegistryOperation};
 
 use super::Subscription;
-use super::stored::stored_schedulers;
+use super::stored::stored_scheduler;
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Connection, Continuation};
 
@@ -30,15 +30,15 @@ pub(crate) struct Owners {
     stored: BTreeMap<FrameworkId, FrameworkOwner>,
     pending: BTreeMap<u64, (FrameworkId, Subscription)>,
     next_ticket: u64,
-    /// The frameworks that owned apps or jobs in the store when this master took over.
+    /// The frameworks that owned apps in the store when this master took over.
     with_definitions: BTreeSet<FrameworkId>,
 }
 
 impl Owners {
     pub(crate) fn recover(registry: &Registry) -> Owners {
         let stored = registry.owners().map(|it| (it.id.clone(), it.clone())).collect();
-        let schedulers = registry.stores().flat_map(|(_, store)| stored_schedulers(store));
-        Owners { stored, with_definitions: schedulers.map(|(id, _)| id).collect(), ..Owners::default() }
+        let schedulers = registry.stores().filter_map(|(_, store)| stored_scheduler(store));
+        Owners { stored, with_definitions: schedulers.collect(), ..Owners::default() }
     }
 
     /// Returns true if the framework is expected to subscribe even if it has no running task.

@@ -10,7 +10,7 @@ use mesos_api::views::{self, OTHER_EVENTS_MAX, TASK_EVENTS_MAX};
 use mesos_auth::{Action, Permissions};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::owner::{app_of, is_forged, job_of};
+use super::owner::{app_of, is_forged};
 use super::rows::state_name;
 use super::value::{Row, columns, non_empty};
 use crate::cluster::frameworks::Framework;
@@ -212,7 +212,6 @@ impl<'a> Row<'a> for &'a Event {
         state: Text = Cow::from(row.state);
         reason: Text = non_empty(&row.reason);
         app: Text = app_of(&row.id).filter(|_| !row.is_forged).map(Cow::from);
-        job: Text = job_of(&row.id, &row.name).filter(|_| !row.is_forged).map(Cow::from);
         framework: Text = non_empty(&row.framework);
         role: Texts = (!row.roles.is_empty()).then(|| row.roles.iter().map(Cow::from).collect::<Vec<_>>());
         agent: Text = non_empty(&row.agent);

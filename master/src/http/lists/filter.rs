@@ -118,10 +118,8 @@ impl Term {
             let found = row.value(column);
             self.values.iter().any(|value| match &found {
                 Value::Text(app) if column == "app" => path_has(app, value),
-                Value::Text(workload) if column == "workload" && key != column => {
-                    workload.split_once(':').is_some_and(|(kind, name)| {
-                        (kind == key || (kind == "pod" && key == "app")) && path_has(name, value)
-                    })
+                Value::Text(workload) if column == "workload" && key == "app" => {
+                    workload.strip_prefix("app:").is_some_and(|app| path_has(app, value))
                 }
                 _ => has(&found, value, is_id, now),
             })
@@ -130,15 +128,13 @@ impl Term {
 }
 
 /// The columns that a key selects: `agent` selects both `agent` and `agent_id`, `since` selects
-/// an event's `at`, and `app`, `pod` and `job` select a problem's `workload`. The `app` column also holds
-/// the IDs of pods.
+/// an event's `at`, and `app` selects a problem's `workload`.
 fn columns<'a, R: Row<'a>>(key: &str) -> impl Iterator<Item = &'static str> {
     R::COLUMNS.iter().copied().filter(move |column| {
         *column == key
             || column.strip_suffix("_id") == Some(key)
             || (key == "since" && *column == "at")
-            || (key == "pod" && *column == "app")
-            || (matches!(key, "app" | "pod" | "job") && *column == "workload")
+            || (key == "app" && *column == "workload")
     })
 }
 

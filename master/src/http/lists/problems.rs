@@ -63,7 +63,7 @@ pub(super) struct Problem {
     see: &'static str,
     /// The CLI command that shows details.
     command: String,
-    /// The affected app, pod or job, such as `app:/web`.
+    /// The affected app, such as `app:/web`.
     workload: Option<String>,
     /// The task whose stderr may show the cause.
     task: Option<(FrameworkId, String)>,

@@ -114,14 +114,9 @@ impl Master {
 
     /// Removes a team that owns nothing. A later team of the same name would inherit whatever is left.
     fn remove_team(&mut self, request: Request, name: String, ctx: &mut Context<Self>) -> Future<Response> {
-        let definitions = [
-            ("services", format!("services:/{name}/"), "apps"),
-            ("jobs", format!("jobs:job/{name}."), "jobs"),
-        ];
+        let prefix = format!("services:/{name}/");
         let stored = ctx.dispatch(&self.registrar, move |registrar, _| {
-            definitions.into_iter().find_map(|(owner, prefix, what)| {
-                (registrar.entries_of(owner)?.version_below(&prefix) != Version::NONE).then_some(what)
-            })
+            (registrar.entries_of("services")?.version_below(&prefix) != Version::NONE).then_some("apps")
         });
         let (promise, response) = Promise::new();
         ctx.then(stored, move |master, stored, ctx| {

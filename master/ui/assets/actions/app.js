@@ -2,7 +2,7 @@
 
 import { useDocument } from '../live.js'
 import { html, quoted } from '../parts.js'
-import { affectedBy, request, definition, differences, isPod, pathOf, scaleOf, scaled, useCanDeploy, useTeam, volumesOf } from '../services.js'
+import { request, definition, differences, pathOf, useCanDeploy, useTeam, volumesOf } from '../services.js'
 import { listed, plural } from '../words.js'
 import { Change } from './change.js'
 
@@ -11,27 +11,26 @@ const shown = value => value === undefined ? '–' : typeof value === 'string' ?
 /** Lists the changed fields and their effect on the instances. */
 export function Differences({ old, now }) {
   const all = differences(old, now)
-  const replaces = all.some(([path]) => !['instances', 'scaling.instances'].includes(path) && !path.startsWith('extensions.update'))
-  const more = scaleOf(now) - scaleOf(old)
+  const replaces = all.some(([path]) => path !== 'instances' && !path.startsWith('extensions.update'))
+  const more = now.instances - old.instances
   return html`<ul class="effects">
     ${all.length === 0 && html`<li>No changes.</li>`}
     ${all.map(([path, before, after]) => html`<li><b>${path}</b>: ${shown(before)} → ${shown(after)}</li>`)}
-    ${replaces && scaleOf(old) > 0 && html`<li>${plural(scaleOf(old), 'instance')} will be replaced in a rolling update.</li>`}
+    ${replaces && old.instances > 0 && html`<li>${plural(old.instances, 'instance')} will be replaced in a rolling update.</li>`}
     ${!replaces && more > 0 && html`<li>${plural(more, 'more instance')} will start.</li>`}
     ${!replaces && more < 0 && html`<li>${plural(-more, 'instance')} will be stopped.</li>`}
   </ul>`
 }
 
-/** Warns about the persistent volumes that are deleted with these apps and pods. Instances removed by scaling down still have volumes. */
+/** Warns about the persistent volumes that are deleted with these apps. Instances removed by scaling down still have volumes. */
 const DataLoss = ({ services }) => services.filter(it => volumesOf(it).length > 0).map(it =>
   html`<p class="bad">The data in the persistent volumes of ${it.id} will be deleted: ${volumesOf(it).join(', ')} of each instance.</p>`)
 
-/** Rolling back a deployment removes the apps and pods that it created. */
+/** Rolling back a deployment removes the apps that it created. */
 function Created({ ids }) {
   const apps = useDocument('/services/v2/apps')?.apps ?? []
-  const pods = useDocument('/services/v2/pods')
   return html`<p class="bad">The deployment created ${listed(ids)}, which will be removed.</p>
-    <${DataLoss} services=${[...apps, ...Array.isArray(pods) ? pods : []].filter(it => ids.includes(it.id))} />`
+    <${DataLoss} services=${apps.filter(it => ids.includes(it.id))} />`
 }
 
 const parsed = text => { try { return JSON.parse(text) } catch { return undefined } }
@@ -50,9 +49,9 @@ function read(text) {
   }
 }
 
-/** Replaces the definition of an app or a pod, and offers a rollback. */
+/** Replaces the definition of an app, and offers a rollback. */
 async function replace(id, old, now, force = false, isRollback = false) {
-  const path = `${pathOf(old)}?${isPod(old) ? '' : 'partialUpdate=false&'}`
+  const path = `${pathOf(old)}?partialUpdate=false&`
   await request(`${path}force=${force}&rollback=${isRollback}`, 'PUT', now)
   const run = async () => {
     await request(`${path}force=true&rollback=true`, 'PUT', old)
@@ -77,6 +76,10 @@ export function AppActions({ app, row, rollout, isDeploying }) {
     await request(`/rollouts${id}/promote`, 'POST')
     return `Promoted ${id}.`
   }
+  const start = async () => {
+    await request(`/rollouts${id}/run`, 'POST')
+    return `A run of ${id} is starting.`
+  }
   const remove = async ({ force = false }) => {
     await request(`${pathOf(app)}?force=${force}`, 'DELETE')
     return `Removing ${id}.`
@@ -84,14 +87,15 @@ export function AppActions({ app, row, rollout, isDeploying }) {
   return html`<div class="actions end">
     ${['awaiting-promotion', 'paused'].includes(rollout?.state) && html`<${Change} button="Promote" title="Promote ${id}?" run=${promote} command=${() => `mesos apps promote ${name}`}
       describe=${() => `${plural(rollout.outdated, 'old instance')} will be replaced in a rolling update.`} />`}
-    ${!row.blocked_by && html`<${Change} button="Scale" title="Scale ${id}" fields=${[{ name: 'instances', label: 'Instances', type: 'number', value: String(scaleOf(app)), required: true }, ...override]}
-      run=${({ instances, force }) => replace(id, old, scaled(old, Number(instances)), force)} command=${({ instances, force }) => `mesos apps scale ${name} ${instances}${forced(force)}`}
-      preview=${({ instances }) => instances >= 0 && instances !== '' && html`<${Differences} old=${old} now=${scaled(old, Number(instances))} />`} />`}
+    ${row.schedule?.next_run_at && !row.schedule.is_active && html`<${Change} button="Run now" title="Run ${id} now?" run=${start} command=${() => `mesos jobs run ${name}`} describe=${() => 'Its schedule does not change.'} />`}
+    ${!row.blocked_by && html`<${Change} button="Scale" title="Scale ${id}" fields=${[{ name: 'instances', label: 'Instances', type: 'number', value: String(app.instances), required: true }, ...override]}
+      run=${({ instances, force }) => replace(id, old, { ...old, instances: Number(instances) }, force)} command=${({ instances, force }) => `mesos apps scale ${name} ${instances}${forced(force)}`}
+      preview=${({ instances }) => instances >= 0 && instances !== '' && html`<${Differences} old=${old} now=${{ ...old, instances: Number(instances) }} />`} />`}
     <${Change} button="Change" does="Deploy" title="Change ${id}" fields=${[{ name: 'text', label: 'Definition', type: 'area', value: JSON.stringify(old, null, 2) }, ...override]}
       run=${({ text, force }) => replace(id, old, read(text), force)} command=${({ force }) => `mesos deploy ${quoted(`${id.slice(1).replaceAll('/', '-')}.json`)}${forced(force)}`}
       preview=${({ text }) => html`<${Preview} old=${old} text=${text} />`} />
-    ${scaleOf(app) > 0 && !row.blocked_by && html`<${Change} button="Restart" title="Restart ${id}?" fields=${override} run=${restart} command=${({ force }) => `mesos apps restart ${name}${forced(force)}`}
-      describe=${() => `${plural(scaleOf(app), 'new instance')} will replace the current instances in a rolling restart.`} />`}
+    ${app.instances > 0 && !row.blocked_by && html`<${Change} button="Restart" title="Restart ${id}?" fields=${override} run=${restart} command=${({ force }) => `mesos apps restart ${name}${forced(force)}`}
+      describe=${() => `${plural(app.instances, 'new instance')} will replace the current instances in a rolling restart.`} />`}
     <${Change} isFinal button="Remove" title="Remove ${id}?" fields=${override} confirmText=${id} run=${remove} command=${({ force }) => `mesos apps remove ${name}${forced(force)}`}
       describe=${() => `${plural(row.running, 'instance')} will be stopped, and the version history will be deleted.`} warning=${() => html`<${DataLoss} services=${[app]} />`} />
   </div>`
@@ -119,8 +123,8 @@ export function RunApp() {
 /** Rolls back or stops a deployment. */
 export const DeploymentActions = ({ deployment }) => {
   const { id, steps } = deployment
-  const apps = listed(affectedBy(deployment))
-  const created = steps.flatMap(step => step.actions).filter(({ action }) => action.startsWith('Start')).map(({ app, pod }) => app ?? pod)
+  const apps = listed(deployment.affectedApps)
+  const created = steps.flatMap(step => step.actions).filter(({ action }) => action.startsWith('Start')).map(({ app }) => app)
   const cancel = async isForced => {
     await request(`/deployments/${id}?force=${isForced}`, 'DELETE')
     return isForced ? `Stopped deploying ${apps}.` : `Rolling back ${apps}.`

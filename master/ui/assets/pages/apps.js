@@ -6,11 +6,11 @@ import { RunApp } from '../actions/app.js'
 import { useConditions } from '../problems.js'
 import { number } from '../words.js'
 
-/** The page of an app or a pod. */
+/** The page of an app. */
 export const openApp = ({ id }, tab) => address(`apps/${encodeURIComponent(id)}${tab ? `/${tab}` : ''}`)
 
 function Details({ row, conditions }) {
-  const problem = conditions.find(it => it.workload === `${row.is_pod ? 'pod' : 'app'}:${row.id}` && it.state !== 'past')
+  const problem = conditions.find(it => it.workload === `app:${row.id}` && it.state !== 'past')
   if (!problem) return row.pull_progress ?? row.runs
   const text = `${problem.what.replace(/^\S+ \S+ (is )?/, '')}${problem.detail ? `: ${problem.detail}` : ''}`
   return html`<span class=${problem.state === 'warning' ? 'warn' : 'bad'} title=${text}>${text}</span>`

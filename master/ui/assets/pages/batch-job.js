@@ -11,12 +11,12 @@ import { at, request } from '../services.js'
 import { Log } from '../task/log.js'
 import { day, number, span } from '../words.js'
 
-/** A worker keeps the end of each task's output in `logs/`. A scheduled run has no worker. */
-async function findLogs(job, { index = 1, nodes: [{ agent_id: agent, task_id }] }) {
+/** A worker keeps the end of each task's output in `logs/`. */
+async function findLogs({ index = 1, nodes: [{ agent_id: agent, task_id }] }) {
   const root = `/frameworks/${(await request('/queue/cluster')).framework_id}/executors/${task_id}/runs/latest`
   const top = await browse(agent, root)
-  const [files, names] = job.spec.origin === 'scheduled' ? [top, { stdout: 'stdout', stderr: 'stderr' }]
-    : [top.some(file => nameOf(file) === 'logs') ? await browse(agent, `${root}/logs`) : [], { [`${index}.out`]: 'stdout', [`${index}.err`]: 'stderr' }]
+  const files = top.some(file => nameOf(file) === 'logs') ? await browse(agent, `${root}/logs`) : []
+  const names = { [`${index}.out`]: 'stdout', [`${index}.err`]: 'stderr' }
   return files.filter(file => Object.hasOwn(names, nameOf(file))).map(file => ({ agent, name: names[nameOf(file)], path: file.path }))
 }
 
@@ -24,7 +24,7 @@ function Output({ job, row }) {
   const [{ files, error }, set] = useState({})
   const hasEnded = !isActive(row.state)
   useEffect(() => {
-    const stop = poll(() => findLogs(job, row).then(files => {
+    const stop = poll(() => findLogs(row).then(files => {
       set({ files })
       if (hasEnded || files.length === 2) stop()
     }, ({ message }) => set({ error: message })))

@@ -2,7 +2,7 @@
 
 import { Age, Empty, Page, html } from '../parts.js'
 import { DeploymentActions } from '../actions/app.js'
-import { affectedBy, at, useService } from '../services.js'
+import { at, useService } from '../services.js'
 import { number, plural } from '../words.js'
 import { openApp } from './apps.js'
 
@@ -11,7 +11,7 @@ const verbs = { Start: 'starting', Stop: 'stopping', Scale: 'scaling', Restart: 
 const SHOWN = 5
 
 /** The actions of the current step, such as `replacing /web`. */
-const Now = ({ actions }) => html`<span>${actions.slice(0, SHOWN).map(({ action, app, pod }, n) => html`${n > 0 && ', '}${verbs[action.replace(/Application|Pod/, '')] ?? action} <a class="within" href=${openApp({ id: app ?? pod })}>${app ?? pod}</a>`)}
+const Now = ({ actions }) => html`<span>${actions.slice(0, SHOWN).map(({ action, app }, n) => html`${n > 0 && ', '}${verbs[action.replace('Application', '')] ?? action} <a class="within" href=${openApp({ id: app })}>${app}</a>`)}
   ${actions.length > SHOWN && ` and ${number(actions.length - SHOWN)} more`}</span>`
 
 export default function Deployments() {
@@ -24,7 +24,7 @@ export default function Deployments() {
       <tbody>${all.map(deployment => html`<tr key=${deployment.id}>
         <th scope="row" class="says wraps"><${Now} actions=${deployment.currentActions} /></th>
         <td class="n wide">${number(deployment.currentStep)} of ${number(deployment.totalSteps)}</td>
-        <td class="n wide" title=${affectedBy(deployment).join(', ')}>${plural(affectedBy(deployment).length, 'app')}</td>
+        <td class="n wide" title=${deployment.affectedApps.join(', ')}>${plural(deployment.affectedApps.length, 'app')}</td>
         <td class="n wide"><${Age} at=${at(deployment.version)} /></td>
         <td class="n"><${DeploymentActions} deployment=${deployment} /></td></tr>`)}</tbody>
     </table></div>`}

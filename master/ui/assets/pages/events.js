@@ -10,7 +10,7 @@ const isToday = at => new Date(at * 1000).toDateString() === new Date().toDateSt
 const columns = [
   { title: 'Time', class: 'muted', cell: row => isToday(row.at) ? clock(row.at, true) : day(row.at) },
   { title: 'Kind', sort: 'kind', cell: row => row.kind },
-  { title: 'Name', head: true, cell: row => html`<a href=${row.link}>${row.app ? `app:${row.app}` : row.job ? `job:${row.job}` : row.name}</a>` },
+  { title: 'Name', head: true, cell: row => html`<a href=${row.link}>${row.app ? `app:${row.app}` : row.name}</a>` },
   { title: 'State', sort: 'state', cell: row => row.state && html`<${State} of=${row.state} />` },
   { title: 'Framework', class: 'wide', cell: row => row.framework },
   { title: 'Agent', class: 'wide', cell: row => row.agent },

@@ -13,11 +13,10 @@ const TASKS_MAX = 8
 /** The hue step between tasks, in degrees. It keeps the first few colors far apart. */
 const HUE = 137
 
-/** `web.1f3c9ab2` for an instance of an app. The name of the only app or job is omitted. Other tasks have their name, or their ID if the name is ambiguous. */
+/** `web.1f3c9ab2` for an instance of an app. The name of the only app is omitted. Other tasks have their name, or their ID if the name is ambiguous. */
 function labelOf(row, rows) {
   if (row.app) return row.id.replace(/^(.*)\.instance-(\w{8})[\w-]*(?:\._app)?(.*)\.\d+$/, rows.every(it => it.app === row.app) ? '$2$3' : '$1.$2$3')
-  if (row.job && rows.every(it => it.job === row.job)) return row.id.replace(`${row.job}_`, '')
-  return row.name && !row.job && rows.every(it => it === row || it.name !== row.name) ? row.name : row.id
+  return row.name && rows.every(it => it === row || it.name !== row.name) ? row.name : row.id
 }
 
 /** The tasks' output files, oldest task first. Tasks whose sandbox cannot be read are skipped. */
@@ -51,7 +50,7 @@ function Output({ shown }) {
   return files && html`<section class="fill inside"><${Log} files=${files} label="Log of several tasks" /></section>`
 }
 
-/** The Logs tab of an app or a scheduled job. */
+/** The Logs tab of an app. */
 export function OwnerLog({ filter }) {
   const shown = useTasks(filter)
   return html`${shown?.matching > TASKS_MAX && html`<p class="muted">Showing <${TaskCount} filter=${filter} shown=${shown} />.</p>`}<${Output} shown=${shown} />`

@@ -8,7 +8,6 @@ import { Inside, commands, runs } from '../task/inside.js'
 import { pointsFor, useContainers } from '../usage.js'
 import { clock, number } from '../words.js'
 import { openApp } from './apps.js'
-import { openJob } from './jobs.js'
 
 const lower = state => state.replace('TASK_', '').toLowerCase()
 
@@ -54,14 +53,13 @@ function Task({ framework, id, tab = 'log' }) {
   const state = lower(task.state)
   const batchJob = /^batch\.(\d+)\.\d+\.\d+$/.exec(id)?.[1]
   // The framework of an app or job also runs all other apps or jobs.
-  const offersTeardown = row && !row.app && !row.job && !batchJob
+  const offersTeardown = row && !row.app && !batchJob
   const limits = task.limits ?? {}
   const amount = name => `${number(task.resources[name] ?? 0)}${limits[name] ? ` to ${limits[name].value === 'Infinity' ? 'no limit' : number(limits[name].value)}` : ''}`
   return html`<${Page} title=${task.name} note=${html`<${State} of=${state} />${row?.since && html` for <${Age} at=${row.since} />`}`} command=${`mesos ${commands[tab] ?? 'tasks show'} ${quoted(id)}`}
       keys=${[...tab === 'log' ? [['click', 'link a line']] : [], ['l', 'log'], ['f', 'files'], ['s', 'shell']]} actions=${html`<div class="actions end">${row && runs(row.state) && html`<${Kill} task=${row} />`}${offersTeardown && html`<${Teardown} id=${framework} name=${row.framework ?? framework} />`}</div>`}>
     <${Facts} of=${[
-      [id.includes('._app.') ? 'App' : 'Pod', row?.app && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
-      ['Job', row?.job && html`<a href=${openJob({ id: row.job })}>${row.job}</a>`],
+      ['App', row?.app && html`<a href=${openApp({ id: row.app })}>${row.app}</a>`],
       ['Job', batchJob && html`<a href=${address(`queue/${batchJob}`)}>Job ${batchJob}, with its output</a>`],
       ['Framework', html`<a href=${address(`frameworks/${framework}`)}>${row?.framework ?? framework}</a>`],
       ['Role', row?.role],

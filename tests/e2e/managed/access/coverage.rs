@@ -21,12 +21,12 @@ pub(super) fn missing_rows(scene: &Scene, of_master: &[Row], of_agent: &[Row]) -
         (1..1000).filter_map(|n| Some(agent::call::Type::try_from(n).ok()?.as_str_name().to_owned())),
     );
     let mut missing = [unreached(&in_master, of_master), unreached(&in_agent, of_agent)].concat();
-    for (prefix, source) in [("/services/", "services/src/api"), ("/jobs/", "batch/src/jobs/api")] {
-        let targets = of_master.iter().filter_map(|row| row.target.strip_prefix(prefix));
-        let tried: Vec<_> = targets.flat_map(|target| target.split(['/', ':', '?'])).collect();
-        let segments = matched_segments(source).into_iter().filter(|it| !tried.contains(&it.as_str()));
-        missing.extend(segments.map(|segment| format!("{prefix}…/{segment}")));
-    }
+    let (prefix, source) = ("/services/", "services/src/api");
+    let targets = of_master.iter().filter_map(|row| row.target.strip_prefix(prefix));
+    let tried: Vec<_> = targets.flat_map(|target| target.split(['/', ':', '?'])).collect();
+    let segments =
+        matched_segments(source).into_iter().filter(|it| !tried.contains(&it.trim_start_matches(':')));
+    missing.extend(segments.map(|segment| format!("{prefix}…/{segment}")));
     missing.into_iter().map(|it| format!("{it} has no row")).collect()
 }
 
@@ -64,7 +64,7 @@ fn views(scene: &Scene) -> Vec<String> {
     names.split(", ").map(|name| format!("/master/views/{}", name.trim())).collect()
 }
 
-/// The schedulers route with slice patterns, such as `([id, "runs"], _) =>`. Returns the literals in those patterns.
+/// The services scheduler routes with slice patterns, such as `([id, "tasks"], _) =>`. Returns the literals in those patterns.
 fn matched_segments(source: &str) -> Vec<String> {
     let mut segments = Vec::new();
     for file in

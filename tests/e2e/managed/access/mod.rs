@@ -124,12 +124,11 @@ fn the_services_port_serves_only_the_same_audiences() {
     let mut all = rows("services.txt");
     let mut wrong = coverage::unreached(&coverage::routes(&scene, port), &all);
     wrong.iter_mut().for_each(|route| route.push_str(" has no row"));
-    all.extend(rows("master.txt").into_iter().filter_map(|row| {
-        // This port serves only the versioned paths of the job APIs.
-        let target: &str = row.target.replace("/jobs/scheduler/", "/jobs/v1/scheduler/").leak();
-        let of_jobs = target.strip_prefix("/jobs").filter(|path| path.starts_with("/v"));
-        Some(Row { target: target.strip_prefix("/services").or(of_jobs)?, ..row })
-    }));
+    all.extend(
+        rows("master.txt")
+            .into_iter()
+            .filter_map(|row| Some(Row { target: row.target.strip_prefix("/services")?, ..row })),
+    );
     wrong.extend(all.iter().flat_map(|row| violations(&scene, port, row)));
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }

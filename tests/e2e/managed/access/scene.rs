@@ -98,14 +98,13 @@ impl Scene {
                 "/services/v2/apps",
                 json!({ "id": format!("/{team}/waiting"), "cmd": cmd, "cpus": 1000 }),
             );
-            let run = json!({ "cmd": cmd, "cpus": 1000, "mem": 32, "disk": 0 });
-            post(client, "/jobs/v1/jobs", json!({ "id": format!("{team}.job"), "run": run }));
-            let run = post(client, &format!("/jobs/v1/jobs/{team}.job/runs"), json!({}));
-            [text(&app["deployments"][0]["id"]), text(&run["id"])]
+            let job = json!({ "spec": { "name": cmd, "is_held": true }, "program": { "command": { "argv": [cmd] } } });
+            post(client, "/jobs/queue/submit", job);
+            text(&app["deployments"][0]["id"])
         };
         self.cluster.admin().ok(&["teams", "allow", "alpha", "standalone"]);
         waiting(Client::Outsider, "omega", "true");
-        let [deployment, run] = waiting(Client::Member, "alpha", "classified");
+        let deployment = waiting(Client::Member, "alpha", "classified");
         let [agent, framework, task, container] = self.run_app(Client::Member, "/alpha/web");
         let disk = json!({ "name": "disk", "type": "SCALAR", "scalar": { "value": 2 },
                            "reservations": [{ "type": "DYNAMIC", "role": "alpha", "principal": "mia" }] });
@@ -136,7 +135,6 @@ impl Scene {
             ("$TASK", task),
             ("$CONTAINER", container),
             ("$DEPLOYMENT", deployment),
-            ("$RUN", run),
             ("$DISK", disk.to_string()),
             ("$VOLUME", volume.to_string()),
         ];

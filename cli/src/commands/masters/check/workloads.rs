@@ -56,6 +56,7 @@ impl Framework {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Task {
+    id: String,
     name: String,
     slave_id: String,
     /// A `ContainerInfo` message.
@@ -78,6 +79,12 @@ struct TaskLabel {
 }
 
 impl Task {
+    /// Returns the pod `/shop/web` for Marathon's task ID `shop_web.instance-UUID.CONTAINER.1`. An app has `_app` there.
+    fn pod(&self) -> Option<String> {
+        let (path, instance) = self.id.split_once(".instance-")?;
+        (instance.split('.').nth(1)? != "_app").then(|| format!("/{}", path.replace('_', "/")))
+    }
+
     fn unenforced_limit(&self, isolation: &str) -> Option<String> {
         let scalar = |it: &Value| value::Scalar { value: it.as_f64().unwrap_or(f64::INFINITY) };
         let limits = self.limits.iter().map(|(name, it)| (name.clone(), scalar(it))).collect();
@@ -137,6 +144,12 @@ pub(super) fn check_agent(agent: &Agent, flags: Option<&Flags>, report: &mut Rep
 
 pub(super) fn check_scheduler(framework: &Framework, report: &mut Report) {
     let subject = Subject::Framework(framework.name.clone());
+    let pods: BTreeSet<_> = framework.tasks().filter_map(Task::pod).collect();
+    if !pods.is_empty() {
+        let problem = format!("The built-in service scheduler does not support pods: {}", listed(pods));
+        let advice = "Keep Marathon for them, or rewrite each container as an app before you leave Marathon.";
+        report.add(Severity::Note, &problem, advice, &subject);
+    }
     if !framework.checkpoint {
         let advice = "Enable `checkpoint` in the framework, or expect to relaunch its tasks.";
         report.add(
@@ -311,5 +324,19 @@ mod tests {
         {
             assert!(text.contains(expected), "{expected}: {text}");
         }
+    }
+
+    #[test]
+    fn the_pods_of_marathon_are_named() {
+        let ids = [
+            "shop_pair.instance-1f3c.main.1",
+            "shop_pair.instance-1f3c.proxy.1",
+            "web.instance-77de._app.2",
+            "db.9e0f",
+        ];
+        let framework = json!({"name": "marathon", "tasks": ids.map(|id| json!({"id": id}))});
+        let mut report = Report::default();
+        check_scheduler(&serde_json::from_value(framework).unwrap(), &mut report);
+        assert!(report.to_string().contains("does not support pods: /shop/pair\n"), "{report}");
     }
 }

@@ -21,7 +21,7 @@ pub(in crate::core) fn task(
     offer: &Offer,
     taken: InstanceResources,
 ) -> TaskInfo {
-    let Some(task) = instance.tasks.first() else { return TaskInfo::default() };
+    let Some(task) = instance.task.as_ref() else { return TaskInfo::default() };
     let ports = assigned_ports(app.ports(), &task.ports);
     let mut variables = Variables::of(id, instance, task);
     for (name, amount) in
@@ -61,9 +61,9 @@ pub(in crate::core) fn task(
     });
     let info = TaskInfo {
         name: name(id),
-        task_id: instance.task_id(task).into(),
+        task_id: instance.task_id().into(),
         agent_id: offer.agent_id.clone(),
-        resources: taken.tasks.into_iter().flatten().chain(taken.volumes).collect(),
+        resources: taken.task.into_iter().chain(taken.volumes).collect(),
         command: Some(command),
         container: with_service_names(app, container(app, &ports)),
         health_check: Health::for_agent(&app.health_checks).map(|it| health(&it, &ports)),

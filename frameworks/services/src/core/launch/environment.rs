@@ -20,7 +20,7 @@ impl Variables {
     pub(super) fn of(id: &PathId, instance: &Instance, task: &Task) -> Variables {
         let mut variables = Variables::default();
         variables.set("HOST", instance.host.clone());
-        variables.set("MESOS_TASK_ID", instance.task_id(task));
+        variables.set("MESOS_TASK_ID", instance.task_id());
         variables.set("MARATHON_APP_ID", id.to_string());
         variables.set("MARATHON_APP_VERSION", instance.version.to_string());
         if task.is_checked {

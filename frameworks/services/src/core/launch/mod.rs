@@ -1,19 +1,17 @@
-//! Builds the Mesos tasks of an instance.
+//! Builds the Mesos task of an instance.
 
 mod app;
 mod environment;
 mod needs;
-mod pod;
 mod process;
 
 pub(super) use app::task;
 use mesos_api::v1::{
-    CheckInfo, CommandInfo, DiscoveryInfo, DurationInfo, HealthCheck, Image, KillPolicy, Label, Labels,
-    LinuxInfo, NetworkInfo, Port, Ports, Resource, SeccompInfo, Secret, Volume, check_info, command_info,
-    discovery_info, health_check, image, linux_info, network_info, secret, volume,
+    CheckInfo, CommandInfo, DiscoveryInfo, DurationInfo, Image, KillPolicy, Label, Labels, LinuxInfo,
+    NetworkInfo, Port, Ports, Resource, SeccompInfo, Secret, Volume, check_info, command_info,
+    discovery_info, image, linux_info, network_info, secret, volume,
 };
 pub(crate) use needs::needs_of;
-pub(super) use pod::group;
 
 use super::ports::AssignedPort;
 use crate::definition::{
@@ -21,9 +19,9 @@ use crate::definition::{
 };
 
 /// The resources taken from an offer for one instance.
+#[derive(Default)]
 pub(super) struct InstanceResources {
-    /// The resources of each task, in definition order.
-    pub(super) tasks: Vec<Vec<Resource>>,
+    pub(super) task: Vec<Resource>,
     pub(super) executor: Vec<Resource>,
     pub(super) volumes: Vec<Resource>,
 }
@@ -166,34 +164,24 @@ fn discovery(name: String, networks: &[Network], ports: &[AssignedPort<'_>]) -> 
 }
 
 /// Builds a shell command, or a program with its arguments.
-fn command(exec: &Exec, has_image: bool) -> CommandInfo {
+fn command(exec: &Exec) -> CommandInfo {
     match &exec.command {
         Command::Shell(line) => {
             CommandInfo { shell: Some(true), value: Some(line.clone()), ..CommandInfo::default() }
         }
-        Command::Argv(arguments) => {
-            // Without `value`, the image's entrypoint receives the arguments.
-            let has_program = !has_image || exec.override_entrypoint == Some(true);
-            CommandInfo {
-                shell: Some(false),
-                value: arguments.first().filter(|_| has_program).cloned(),
-                arguments: arguments.clone(),
-                ..CommandInfo::default()
-            }
-        }
+        Command::Argv(arguments) => CommandInfo {
+            shell: Some(false),
+            value: arguments.first().cloned(),
+            arguments: arguments.clone(),
+            ..CommandInfo::default()
+        },
     }
 }
 
 /// Returns the port that a check probes.
 fn target(target: &CheckTarget, ports: &[AssignedPort<'_>]) -> u32 {
-    let port = match (&target.endpoint, target.port) {
-        (Some(name), _) => {
-            ports.iter().find(|it| it.port.name == Some(name)).and_then(AssignedPort::internal_port)
-        }
-        (None, Some(port)) => Some(port),
-        (None, None) => ports.get(target.port_index.unwrap_or(0)).and_then(AssignedPort::internal_port),
-    };
-    port.unwrap_or(0).into()
+    let by_index = || ports.get(target.port_index.unwrap_or(0))?.internal_port();
+    target.port.or_else(by_index).unwrap_or(0).into()
 }
 
 fn path(target: &CheckTarget) -> Option<String> {
@@ -211,38 +199,10 @@ fn check(check: &Check, ports: &[AssignedPort<'_>]) -> CheckInfo {
         r#type: Some(kind as i32),
         http: check.http.as_ref().map(|it| check_info::Http { port: target(it, ports), path: path(it) }),
         tcp: check.tcp.as_ref().map(|it| check_info::Tcp { port: target(it, ports) }),
-        command: check.exec.as_ref().map(|it| check_info::Command { command: command(it, false) }),
+        command: check.exec.as_ref().map(|it| check_info::Command { command: command(it) }),
         delay_seconds: Some(check.delay_seconds.into()),
         interval_seconds: Some(check.interval_seconds.into()),
         timeout_seconds: Some(check.timeout_seconds.into()),
-    }
-}
-
-/// Builds the health check of a pod container.
-fn pod_health_check(check: &Check, ports: &[AssignedPort<'_>]) -> HealthCheck {
-    let kind = match (&check.http, &check.tcp) {
-        (Some(_), _) => health_check::Type::Http,
-        (_, Some(_)) => health_check::Type::Tcp,
-        _ => health_check::Type::Command,
-    };
-    HealthCheck {
-        r#type: Some(kind as i32),
-        http: check.http.as_ref().map(|it| health_check::HttpCheckInfo {
-            port: target(it, ports),
-            path: path(it),
-            scheme: it.scheme.as_ref().map(|scheme| scheme.to_lowercase()),
-            ..Default::default()
-        }),
-        tcp: check
-            .tcp
-            .as_ref()
-            .map(|it| health_check::TcpCheckInfo { port: target(it, ports), ..Default::default() }),
-        command: check.exec.as_ref().map(|it| command(it, false)),
-        delay_seconds: Some(check.delay_seconds.into()),
-        interval_seconds: Some(check.interval_seconds.into()),
-        timeout_seconds: Some(check.timeout_seconds.into()),
-        consecutive_failures: check.max_consecutive_failures,
-        grace_period_seconds: check.grace_period_seconds.map(f64::from),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::core::offers::is_for_role;
 use crate::core::pool::{Access, owner_of};
 use crate::core::{Instance, ManagedService, Mismatch, Services, Settings, Timestamp, constraints, volumes};
 use crate::definition::extensions::volumes::{DEFAULT_SIZE, persistence_id, sandbox_path};
-use crate::definition::{PathId, Service};
+use crate::definition::{App, PathId};
 
 /// A volume's creation never reached its agent if the agent's offers lack it for this many seconds.
 const MISSING_AFTER_SECS: u64 = 3;
@@ -23,11 +23,11 @@ const MISSING_AFTER_SECS: u64 = 3;
 /// What the next instances of an app need of the named volumes.
 pub(in crate::core) struct VolumeDemand {
     group: PathId,
-    service: Arc<Service>,
+    service: Arc<App>,
     /// The size of each volume by name, in MB.
     sizes: BTreeMap<String, u64>,
     /// The apps that must run on the same agent, because a chain of shared volumes connects them.
-    peers: Vec<Arc<Service>>,
+    peers: Vec<Arc<App>>,
     /// The agent that has volumes of the app or of its peers.
     agent: Option<String>,
     /// How many instances may start before an earlier instance has terminated.
@@ -57,11 +57,11 @@ impl VolumeDemand {
         let has_gpus = offer.resources.iter().any(|it| it.name == "gpus");
         self.peers.iter().all(|peer| {
             constraints::are_satisfied(
-                peer.constraints(),
+                &peer.constraints,
                 offer,
                 std::iter::empty(),
                 settings.region.as_deref(),
-            ) && (has_gpus || peer.tasks().iter().all(|it| it.gpus == 0))
+            ) && (has_gpus || peer.gpus == 0)
         })
     }
 }
@@ -78,12 +78,11 @@ impl Services {
         let service = Some(managed.launched_as(version).0).filter(|it| it.has_named_volumes())?;
         let (group, own) = (id.parent(), mounted(id, &service));
         let (connected, peers) = self.connected(id, &own);
-        let mounts = || peers.iter().chain([&service]).flat_map(|it| it.extensions().volumes.values());
+        let mounts = || peers.iter().chain([&service]).flat_map(|it| it.extensions.volumes.values());
         let size = |name: &str| {
             mounts().filter(|it| it.name == name).filter_map(|it| it.size).max().unwrap_or(DEFAULT_SIZE)
         };
-        let sizes =
-            service.extensions().volumes.values().map(|it| (it.name.clone(), size(&it.name))).collect();
+        let sizes = service.extensions.volumes.values().map(|it| (it.name.clone(), size(&it.name))).collect();
         let agent = own
             .iter()
             .chain(&connected)
@@ -104,7 +103,7 @@ impl Services {
     }
 
     /// Returns the volumes and the other apps that are connected to the `own` volumes of the app `id`.
-    fn connected(&self, id: &PathId, own: &BTreeSet<String>) -> (BTreeSet<String>, Vec<Arc<Service>>) {
+    fn connected(&self, id: &PathId, own: &BTreeSet<String>) -> (BTreeSet<String>, Vec<Arc<App>>) {
         let group = id.parent();
         let others = self
             .within(&group)
@@ -121,7 +120,7 @@ impl Services {
     }
 
     /// A shared volume is offered while it is in use, so only this count keeps a second database off the same files.
-    fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &Service) -> usize {
+    fn room_for_writers(&self, id: &PathId, managed: &ManagedService, service: &App) -> usize {
         let (group, own) = (id.parent(), mounted(id, service));
         let has_orphans = self.named_volumes.of(id, service).iter().any(|it| !it.orphans.is_empty());
         // A deleted app may be this app under its former name.
@@ -129,8 +128,10 @@ impl Services {
         if has_orphans || deleted.any(|(id, it)| own.iter().any(|path| it.mounts(id, path))) {
             return 0;
         }
-        let alive =
-            managed.instances.values().filter(|it| it.tasks.iter().any(|task| !task.has_terminated()));
+        let alive = managed
+            .instances
+            .values()
+            .filter(|it| it.task.as_ref().is_some_and(|task| !task.has_terminated()));
         managed.wanted.saturating_sub(alive.filter(|it| managed.of(it).has_named_volumes()).count())
     }
 }
@@ -176,7 +177,7 @@ impl NamedVolumes {
                     agent_id: offer.agent_id.to_string(),
                     host: offer.hostname.clone(),
                     role: demand.service.role().unwrap_or("*").to_owned(),
-                    user: demand.service.as_app().and_then(|it| it.user.clone()),
+                    user: demand.service.user.clone(),
                     size: *size,
                     ..NamedVolume::default()
                 },
@@ -189,7 +190,7 @@ impl NamedVolumes {
         }
         let (instance, mut taken) = fit(&mut left)?;
         *pool = left;
-        taken.tasks.push(resources);
+        taken.task.extend(resources);
         for (path, volume, steps) in created {
             self.0.insert(path, volume);
             operations.extend(steps);

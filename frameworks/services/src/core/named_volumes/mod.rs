@@ -15,7 +15,7 @@ use super::residency::DataLoss;
 use super::volumes::{UnneededVolumes, persistence_id};
 use super::{Instance, ManagedService, Phase, Services, Timestamp, constraints};
 use crate::definition::extensions::volumes::parse_persistence_id;
-use crate::definition::{Invalid, PathId, Service};
+use crate::definition::{App, Invalid, PathId};
 
 /// The maximum number of named volumes below a top-level group. All volumes are in one store entry.
 const VOLUMES_MAX: usize = 1_000;
@@ -56,8 +56,8 @@ fn path_of(group: &PathId, name: &str) -> String {
 }
 
 /// Returns the paths of the volumes that the service `id` mounts.
-fn mounted(id: &PathId, service: &Service) -> BTreeSet<String> {
-    service.extensions().volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
+fn mounted(id: &PathId, service: &App) -> BTreeSet<String> {
+    service.extensions.volumes.values().map(|it| path_of(&id.parent(), &it.name)).collect()
 }
 
 impl NamedVolume {
@@ -69,19 +69,19 @@ impl NamedVolume {
 }
 
 impl NamedVolumes {
-    pub(super) fn of(&self, id: &PathId, service: &Service) -> Vec<&NamedVolume> {
+    pub(super) fn of(&self, id: &PathId, service: &App) -> Vec<&NamedVolume> {
         mounted(id, service).iter().filter_map(|path| self.0.get(path)).collect()
     }
 
-    /// Records the tasks of a removed instance whose termination was never confirmed. Returns whether there are any.
-    pub(super) fn add_orphans(&mut self, id: &PathId, service: &Service, instance: &Instance) -> bool {
+    /// Records the task of a removed instance, if its termination was never confirmed. Returns whether it did.
+    pub(super) fn add_orphans(&mut self, id: &PathId, service: &App, instance: &Instance) -> bool {
         let mut is_changed = false;
         for path in mounted(id, service) {
             let Some(volume) = self.0.get_mut(&path).filter(|it| it.agent_id == instance.agent_id) else {
                 continue;
             };
-            for task in instance.tasks.iter().filter(|it| !it.has_terminated()) {
-                is_changed |= volume.orphans.insert(instance.task_id(task));
+            if instance.task.as_ref().is_some_and(|it| !it.has_terminated()) {
+                is_changed |= volume.orphans.insert(instance.task_id());
             }
         }
         is_changed
@@ -110,14 +110,14 @@ impl Services {
     /// Rejects definitions that could never mount their volumes.
     pub(super) fn check_named_volumes(
         &self,
-        services: &BTreeMap<PathId, Option<Service>>,
+        services: &BTreeMap<PathId, Option<App>>,
     ) -> Result<(), Invalid> {
         let refuse = |why: String| Err(Invalid::value("/extensions/volumes", why));
         let mut new: BTreeMap<PathId, BTreeSet<String>> = BTreeMap::new();
         for (id, service) in services.iter().filter_map(|(id, it)| Some((id, it.as_ref()?))) {
             let mut first = None;
-            for (target, mount) in &service.extensions().volumes {
-                if mount.anonymous && service.instances() > 1 {
+            for (target, mount) in &service.extensions.volumes {
+                if mount.anonymous && service.instances > 1 {
                     return refuse(format!(
                         "the instances of {id} would share the anonymous volume at {target}; keep one instance, or name the volume `{}` to share it",
                         mount.name
@@ -161,10 +161,10 @@ impl Services {
     }
 
     /// Returns whether `service` adds a constraint against `host`. Earlier constraints pass, so no rollback is refused.
-    fn newly_excludes(&self, id: &PathId, service: &Service, host: &str) -> bool {
+    fn newly_excludes(&self, id: &PathId, service: &App, host: &str) -> bool {
         let versions = || self.all.get(id).into_iter().flat_map(|it| it.versions.values());
-        let mut excluding = service.constraints().iter().filter(|it| constraints::excludes_host(it, host));
-        excluding.any(|constraint| !versions().any(|it| it.constraints().contains(constraint)))
+        let mut excluding = service.constraints.iter().filter(|it| constraints::excludes_host(it, host));
+        excluding.any(|constraint| !versions().any(|it| it.constraints.contains(constraint)))
     }
 
     /// Notes which volumes `offer` has, and follows them to a new agent ID.

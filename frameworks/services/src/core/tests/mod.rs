@@ -7,7 +7,6 @@ mod histories;
 mod lifecycle;
 mod named_volumes;
 mod placement;
-mod pods;
 mod problems;
 mod process;
 mod replacement;
@@ -26,7 +25,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::definition;
-use crate::definition::Service;
+use crate::definition::App;
 
 pub(crate) fn offer(host: &str, attributes: &str, resources: &str) -> Offer {
     Offer {
@@ -47,7 +46,7 @@ pub(crate) fn instance(id: &str) -> Instance {
         agent_id: "agent".to_owned(),
         host: "h".to_owned(),
         role: "*".to_owned(),
-        tasks: vec![Task::new("_app", Vec::new(), false, Timestamp(0))],
+        task: Some(Task::new(Vec::new(), false, Timestamp(0))),
         ..Instance::default()
     }
 }
@@ -121,17 +120,12 @@ impl ServicesFixture {
         started
     }
 
-    /// Updates apps, or pods if the definitions have containers.
     fn update(&mut self, definitions: Value, force: bool) -> Result<StartedDeployment, ChangeError> {
         let Value::Array(definitions) = definitions else { panic!("a list") };
         let services = definitions.into_iter().map(|definition| {
             let Value::Object(object) = definition else { panic!("an object") };
-            if object.contains_key("containers") {
-                let (id, pod) = definition::read_pod(object, &PathId::root()).unwrap();
-                return (id, Some(Service::Pod(Box::new(pod))));
-            }
             let (id, app) = definition::read(object, &PathId::root()).unwrap();
-            (id, Some(Service::App(Box::new(app))))
+            (id, Some(app))
         });
         self.request(Request { services: services.collect(), force, ..Request::default() })
     }
@@ -215,8 +209,7 @@ impl ServicesFixture {
     fn apply_operations(&mut self, agent: &str, operations: Vec<Operation>) -> Vec<String> {
         let mut launched = Vec::new();
         for operation in operations {
-            let group = operation.launch_group.clone().map(|it| it.task_group.tasks);
-            let tasks = operation.launch.clone().map(|it| it.task_infos).or(group);
+            let tasks = operation.launch.clone().map(|it| it.task_infos);
             let Some(tasks) = tasks else {
                 let mut all = Resources::from_checked(&self.agents[agent]);
                 let conversion = mesos_api::resources::Conversion::of(&operation).unwrap().unallocated();

@@ -319,7 +319,7 @@ fn deleting_a_blocked_service_does_not_release_its_dependents() {
 #[test]
 fn stopping_a_failed_migration_releases_a_dependent_that_the_same_request_changes() {
     let world = cluster_with_failed_migration();
-    let service = |id_text| Service::clone(world.services.all[&id(id_text)].service());
+    let service = |id_text| App::clone(world.services.all[&id(id_text)].service());
     // Unlike the definition of /web, that of /init has no dependencies.
     for (web, is_released) in [(Some(service("/web")), true), (Some(service("/init")), false), (None, false)]
     {

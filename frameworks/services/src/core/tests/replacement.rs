@@ -45,7 +45,7 @@ fn start_on(world: &mut ServicesFixture, agent: &str) -> Vec<String> {
 fn published(world: &ServicesFixture) -> Vec<String> {
     let managed = world.services.all.values().next().unwrap();
     let instances = managed.instances.values().filter(|it| managed.is_published(it));
-    let tasks = instances.map(|it| &world.tasks[&it.task_id(&it.tasks[0])]);
+    let tasks = instances.map(|it| &world.tasks[&it.task_id()]);
     tasks.map(|it| format!("{}@{}", it.info.command.as_ref().unwrap().value(), it.agent)).collect()
 }
 

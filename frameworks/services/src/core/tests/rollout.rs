@@ -219,7 +219,7 @@ fn a_change_of_the_policy_is_stored_and_replaces_nothing() {
     let old = task_ids(&world);
     deploy(&mut world, &[web("v1", json!({"canaries": 1}))]);
     assert_eq!(task_ids(&world), old);
-    assert_eq!(world.services.all[&id("/web")].enforced().extensions().update.unwrap().canaries, 1);
+    assert_eq!(world.services.all[&id("/web")].enforced().extensions.update.unwrap().canaries, 1);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::recurrence::{DayMatch, Recurrence, ScheduleError};
+use crate::recurrence::{Recurrence, ScheduleError};
 
 /// The scheduling mode, restart policy and start conditions of an app.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ impl Schedule {
     ///
     /// The expression or the time zone is invalid, or the expression never matches.
     pub fn recurrence(&self) -> Result<Recurrence, ScheduleError> {
-        Recurrence::cron(&self.cron, self.time_zone.as_deref().unwrap_or("UTC"), DayMatch::Either)
+        Recurrence::new(&self.cron, self.time_zone.as_deref().unwrap_or("UTC"))
     }
 }
 

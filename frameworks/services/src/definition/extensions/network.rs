@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use mesos_discovery::Protocol;
 use serde::{Deserialize, Serialize};
 
-use crate::definition::{Port, Service};
+use crate::definition::{App, Port};
 
 /// The names and ports at which clients reach a service.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ pub struct Addresses {
 pub struct PublishedPort {
     /// The port that clients connect to.
     pub published: u16,
-    /// The target's index in `portMappings` or `portDefinitions`, or among a pod's endpoints. The target also gives the protocol.
+    /// The target's index in `portMappings` or `portDefinitions`. The target also gives the protocol.
     #[serde(default)]
     pub port_index: usize,
     /// Whether the port answers only on each agent's loopback address.
@@ -46,14 +46,14 @@ impl Port<'_> {
     }
 }
 
-impl Service {
-    /// Returns each published port once per protocol, with the index of its target among the ports of all tasks.
+impl App {
+    /// Returns each published port once per protocol, with the index of its target among the app's ports.
     pub(crate) fn published_ports(&self) -> Vec<(mesos_discovery::PublishedPort, usize)> {
-        let (ports, mut all) = (&self.extensions().network.ports, Vec::new());
+        let (ports, mut all) = (&self.extensions.network.ports, Vec::new());
         if ports.is_empty() {
             return all;
         }
-        let targets: Vec<_> = self.tasks().into_iter().flat_map(|task| task.ports).collect();
+        let targets: Vec<_> = self.ports();
         for &PublishedPort { published: port, port_index, loopback_only } in ports {
             for protocol in targets.get(port_index).into_iter().flat_map(|it| it.protocols()) {
                 all.push((mesos_discovery::PublishedPort { port, protocol, loopback_only }, port_index));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Validator;
 use crate::definition::extensions::network::Addresses;
-use crate::definition::{App, LONG_LIST_MAX, PathId, Pod, Port, SHORT_LIST_MAX};
+use crate::definition::{App, LONG_LIST_MAX, PathId, Port, SHORT_LIST_MAX};
 
 const PATH: &str = "/extensions/network";
 /// SSH, the overlay's VXLAN port, and the default ports of masters and agents.
@@ -50,17 +50,6 @@ impl Validator {
         );
         self.host_names(aliases.iter(), "aliases");
         self.host_names(extra_hosts.keys(), "extraHosts");
-    }
-
-    pub(super) fn pod_addresses(&mut self, pod: &Pod) {
-        let network @ Addresses { stack, aliases, extra_hosts, .. } = &pod.extensions.network;
-        self.reject_if(
-            *stack || !aliases.is_empty() || !extra_hosts.is_empty() || !network.fixed_ports.is_empty(),
-            PATH,
-            "a pod supports only `ports`",
-        );
-        let ports: Vec<_> = pod.containers.iter().flat_map(|it| it.ports(&pod.networks)).collect();
-        self.published_ports(network, &ports, pod.scaling.instances);
     }
 
     fn host_names<'a>(&mut self, names: impl ExactSizeIterator<Item = &'a String>, field: &str) {

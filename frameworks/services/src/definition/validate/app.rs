@@ -40,7 +40,7 @@ pub(in crate::definition) fn check(
             "Single instance app may only have one instance",
         );
     }
-    let has_volumes = app.persistent_volumes().next().is_some();
+    let has_volumes = app.has_persistent_volumes();
     validator.strategy(app.upgrade_strategy, has_volumes, "/upgradeStrategy");
     validator.unreachable(&app.unreachable_strategy, "/unreachableStrategy");
     validator.reject_if(app.backoff_factor < 1.0, "/backoffFactor", "must be at least 1");

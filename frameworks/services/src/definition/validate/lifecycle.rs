@@ -37,7 +37,7 @@ impl Validator {
             );
             self.reject_if(
                 lifecycle.global
-                    || app.persistent_volumes().next().is_some()
+                    || app.has_persistent_volumes()
                     || app.extensions.update.is_some_and(|it| it.canaries > 0),
                 path,
                 "cannot be combined with global mode, canaries, or the persistent volumes of each instance",

@@ -3,7 +3,6 @@
 mod addresses;
 mod app;
 mod lifecycle;
-mod pod;
 mod process;
 #[cfg(test)]
 mod tests;
@@ -13,7 +12,6 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 pub(super) use app::check as app;
-pub(super) use pod::check as pod;
 use serde::Serialize;
 
 use super::checks::{Check, CheckTarget};

@@ -180,7 +180,7 @@ impl Validator {
         );
         self.reject_if(lifecycle.global, VOLUMES, "are on one agent, so a global service cannot mount them");
         self.reject_if(
-            app.persistent_volumes().next().is_some(),
+            app.has_persistent_volumes(),
             VOLUMES,
             "cannot be combined with the persistent volumes of each instance",
         );

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::super::{App, Pod, read, read_pod};
+use super::super::{App, read};
 use super::*;
 
 fn object(value: Value) -> serde_json::Map<String, Value> {
@@ -12,10 +12,6 @@ fn object(value: Value) -> serde_json::Map<String, Value> {
 
 fn app(value: Value) -> Result<App, Invalid> {
     read(object(value), &PathId::root()).map(|(_, app)| app)
-}
-
-fn pod(value: Value) -> Result<Pod, Invalid> {
-    read_pod(object(value), &PathId::root()).map(|(_, pod)| pod)
 }
 
 fn outcome<T>(read: Result<T, Invalid>) -> (u16, Vec<String>) {
@@ -140,78 +136,6 @@ fn bad_apps_are_refused_with_the_path_of_the_field() {
         let definition = changed(json!({"id": "a", "cmd": "x"}), changes);
         assert_eq!(
             outcome(app(definition.clone())),
-            (status, paths.into_iter().map(str::to_owned).collect()),
-            "{definition}"
-        );
-    }
-}
-
-#[test]
-fn bad_pods_are_refused_with_the_path_of_the_field() {
-    let container = |changes: Value| {
-        let valid = json!({"name": "a", "exec": {"command": {"shell": "x"}}, "endpoints": [{"name": "web"}]});
-        json!({"containers": [changed(valid, changes)]})
-    };
-    for (changes, status, paths) in [
-        (json!({}), 200, vec![]),
-        (json!({"containers": null}), 400, vec!["/containers"]),
-        (json!({"containers": []}), 422, vec!["/containers"]),
-        (container(json!({"name": "A b"})), 422, vec!["/containers/0/name"]),
-        (container(json!({"exec": null})), 422, vec!["/containers/0/exec"]),
-        (
-            container(json!({"exec": {"command": {"shell": 1}}})),
-            400,
-            vec!["/containers/0/exec/command/shell"],
-        ),
-        (container(json!({"resources": {"cpus": 0}})), 422, vec!["/containers/0/resources/cpus"]),
-        (
-            container(json!({"endpoints": [{"name": "a"}, {"name": "a"}]})),
-            422,
-            vec!["/containers/0/endpoints/1/name"],
-        ),
-        (
-            container(json!({"healthCheck": {"http": {"endpoint": "no"}}})),
-            422,
-            vec!["/containers/0/healthCheck/http"],
-        ),
-        (
-            container(json!({"check": {"http": {"endpoint": "web"}, "tcp": {"endpoint": "web"}}})),
-            422,
-            vec!["/containers/0/check"],
-        ),
-        (
-            container(json!({"volumeMounts": [{"name": "a", "mountPath": "a"}]})),
-            422,
-            vec!["/containers/0/volumeMounts/0/name"],
-        ),
-        (container(json!({"image": {"kind": "APPC", "id": "a"}})), 422, vec!["/containers/0/image/kind"]),
-        (
-            container(json!({"environment": {"A": {"secret": "a"}}})),
-            422,
-            vec!["/containers/0/environment/A/secret"],
-        ),
-        (
-            json!({"volumes": [{"name": "a", "host": "/a", "secret": "b"}]}),
-            422,
-            vec!["/volumes/0", "/volumes/0/secret"],
-        ),
-        (json!({"scaling": {"kind": "elastic"}}), 422, vec!["/scaling/kind"]),
-        (json!({"scaling": {"instances": -1}}), 422, vec!["/scaling/instances"]),
-        (json!({"executorResources": {"cpus": 0.01}}), 422, vec!["/executorResources/cpus"]),
-        (
-            json!({"scheduling": {"backoff": {"backoffFactor": 0.5}}}),
-            422,
-            vec!["/scheduling/backoff/backoffFactor"],
-        ),
-        (
-            json!({"scheduling": {"placement": {"constraints": [{"fieldName": "a", "operator": "NEAR"}]}}}),
-            422,
-            vec!["/scheduling/placement/constraints/0"],
-        ),
-    ] {
-        let definition = changed(changed(json!({"id": "a"}), container(json!({}))), changes);
-        assert_eq!(
-            outcome(pod(definition.clone())),
             (status, paths.into_iter().map(str::to_owned).collect()),
             "{definition}"
         );

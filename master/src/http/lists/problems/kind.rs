@@ -64,14 +64,12 @@ kinds! {
     workloads {
         Crashing: "an-app-crashes";
         CheckFailing: "an-app-fails-a-check";
-        Waiting: "an-app-or-job-cannot-be-placed";
-        AgentAbsent: "an-app-or-job-is-on-an-absent-agent";
+        Waiting: "an-app-cannot-be-placed";
+        AgentAbsent: "an-app-is-on-an-absent-agent";
         Degraded: "an-app-has-too-few-instances";
         DeploymentStuck: "a-deployment-is-stuck";
         AddressFailing: "an-address-of-an-app-does-not-work";
         DataLost: "an-app-lost-its-data";
-        JobFailed: "a-job-failed";
-        JobOverdue: "a-job-is-overdue";
     }
 }
 

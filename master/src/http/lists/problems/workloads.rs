@@ -1,18 +1,18 @@
-//! The problems that schedulers report about apps, pods and jobs, and the absence of those schedulers.
+//! The problems that schedulers report about apps, and the absence of those schedulers.
 
 use std::cell::LazyCell;
 
-use mesos_api::problems::{Condition, PROBLEMS_MAX, Workload, WorkloadProblem, reported_workloads};
+use mesos_api::problems::{Condition, PROBLEMS_MAX, WorkloadProblem, reported_workloads};
 use mesos_api::v1::FrameworkId;
 use mesos_auth::Action;
 
 use super::capacity::{capacities, shortage};
 use super::{Kind, Problem, ViewSnapshot, shell_word};
-use crate::cluster::frameworks::stored::{has_scheduler, has_unscheduled_services, stored_schedulers};
+use crate::cluster::frameworks::stored::{has_scheduler, has_unscheduled_services, stored_scheduler};
 
 /// Seconds after an election within which the schedulers are expected to subscribe.
 const SUBSCRIBE_SECS: f64 = 8.0;
-/// The workloads of the scheduler of apps and pods.
+/// The workloads of the scheduler of apps.
 const SERVICES: &str = "services";
 /// The label that the scheduler of services puts on its reservations.
 const INSTANCE_LABEL: &str = "marathon_instance";
@@ -27,7 +27,7 @@ pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
         let Some(framework) = snapshot.frameworks.get(id).filter(|it| it.is_connected()) else { continue };
         for (reported, since) in report.problems.iter() {
             let user = reported.user.as_deref().unwrap_or(&framework.info.user);
-            if snapshot.permissions.allow_owned(Action::ViewTask, Some(user), team_of(&reported.workload)) {
+            if snapshot.permissions.allow_owned(Action::ViewTask, Some(user), team_of(&reported.app)) {
                 let mut problem = describe(reported, id, seen.unix_secs(*since));
                 if let Some(needs) = reported.needs {
                     problem.detail = format!("{}; {}", problem.detail, shortage(needs, &agents));
@@ -51,46 +51,35 @@ pub(in crate::http::lists) fn conditions(seen: &ViewSnapshot) -> Vec<Problem> {
     problems
 }
 
-/// Returns `eng` for the app `/eng/web` and the job `eng.nightly`.
-fn team_of(workload: &Workload) -> Option<&str> {
-    let parts = match workload {
-        Workload::App(id) | Workload::Pod(id) => id.strip_prefix('/')?.split_once('/'),
-        Workload::Job(name) => name.split_once('.'),
-    };
-    parts.map(|(team, _)| team)
+/// Returns `eng` for the app `/eng/web`.
+fn team_of(app: &str) -> Option<&str> {
+    Some(app.strip_prefix('/')?.split_once('/')?.0)
 }
 
 fn describe(reported: &WorkloadProblem, framework: &FrameworkId, since: f64) -> Problem {
-    let WorkloadProblem { workload, condition, summary, .. } = reported;
+    let WorkloadProblem { app, condition, summary, .. } = reported;
     let segment = |id: &str| id.replace('%', "%25").replace('/', "%2F").replace('?', "%3F");
-    let (name, link, see) = match workload {
-        Workload::App(id) => (format!("App {id}"), format!("#/apps/{}", segment(id)), "App"),
-        Workload::Job(id) => (format!("Job {id}"), format!("#/jobs/{}", segment(id)), "Job"),
-        Workload::Pod(id) => (format!("Pod {id}"), format!("#/apps/{}", segment(id)), "Pod"),
-    };
+    let workload = format!("app:{app}");
     Problem {
         key: format!("{} {workload}", condition.name()),
         state: match condition {
             Condition::Crashing
             | Condition::CheckFailing
             | Condition::AddressFailing
-            | Condition::DataLost
-            | Condition::JobFailed => "failed",
+            | Condition::DataLost => "failed",
             Condition::AgentAbsent => "unreachable",
-            Condition::Waiting | Condition::Degraded | Condition::DeploymentStuck | Condition::JobOverdue => {
-                "warning"
-            }
+            Condition::Waiting | Condition::Degraded | Condition::DeploymentStuck => "warning",
         },
-        what: format!("{name} {summary}"),
+        what: format!("App {app} {summary}"),
         detail: reported.detail.clone(),
         since: Some(reported.happened_at.unwrap_or(since)),
         happened: reported.happened_at.is_some(),
         min_age_secs: reported.grace_secs as f64,
-        link,
-        see,
-        command: format!("mesos why {}", shell_word(&workload.to_string())),
+        link: format!("#/apps/{}", segment(app)),
+        see: "App",
+        command: format!("mesos why {}", shell_word(&workload)),
         kind: Kind::Workload(*condition),
-        workload: Some(workload.to_string()),
+        workload: Some(workload),
         task: reported.task_id.clone().map(|task| (framework.clone(), task)),
     }
 }
@@ -116,20 +105,7 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
     let mut unknown = unknown_volumes(seen);
     for (id, framework) in &snapshot.frameworks {
         let Some(workloads) = reported_workloads(&framework.info) else { continue };
-        let has_successor = || {
-            let mut connected = snapshot.frameworks.values().filter(|it| it.is_connected());
-            connected.any(|it| reported_workloads(&it.info) == Some(workloads))
-        };
-        if !framework.is_connected() && has_successor() {
-            problems.push(Problem {
-                what: format!("One of several schedulers of {workloads} is disconnected"),
-                detail: format!(
-                    "if it was retired, remove it with `mesos frameworks teardown {}`",
-                    shell_word(id.as_str())
-                ),
-                ..absent(id, workloads, "")
-            });
-        } else if !framework.is_connected() {
+        if !framework.is_connected() {
             problems.push(match unknown.take_if(|_| workloads == SERVICES) {
                 Some(cause) => Problem { key: super::disconnected(id), ..cause },
                 None => absent(id, workloads, "is disconnected"),
@@ -149,14 +125,12 @@ pub(super) fn absent_schedulers(seen: &ViewSnapshot) -> Vec<Problem> {
                 ..absent(&FrameworkId::default(), SERVICES, "cannot register")
             });
         }
-        for (id, workloads) in stored_schedulers(store) {
-            if !known.contains_key(&id) {
-                problems.push(Problem {
-                    since: snapshot.leading_since.map(|at| seen.unix_secs(at)),
-                    min_age_secs: SUBSCRIBE_SECS,
-                    ..absent(&id, workloads, "is missing")
-                });
-            }
+        if let Some(id) = stored_scheduler(store).filter(|id| !known.contains_key(id)) {
+            problems.push(Problem {
+                since: snapshot.leading_since.map(|at| seen.unix_secs(at)),
+                min_age_secs: SUBSCRIBE_SECS,
+                ..absent(&id, SERVICES, "is missing")
+            });
         }
     }
     problems
@@ -168,7 +142,7 @@ fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
     let known = &snapshot.whole.as_ref().unwrap_or(snapshot).frameworks;
     if snapshot.sums.n_with_volumes == 0
         || !snapshot.permissions.allow(Action::ViewFramework, None)
-        || seen.stores.iter().any(|store| has_scheduler(store, SERVICES))
+        || seen.stores.iter().any(has_scheduler)
         || known.values().any(|it| it.is_connected() && reported_workloads(&it.info) == Some(SERVICES))
     {
         return None;
@@ -181,9 +155,7 @@ fn unknown_volumes(seen: &ViewSnapshot) -> Option<Problem> {
         key: "unknown volumes".to_owned(),
         state: "failed",
         what: "The registry has no apps, but agents hold volumes of apps".to_owned(),
-        detail: "check the masters' --work_dir, or start the `mesos service` that stores the apps; \
-                 an app that is deployed again gets empty volumes"
-            .to_owned(),
+        detail: "check the masters' --work_dir; an app that is deployed again gets empty volumes".to_owned(),
         link: "#/agents".to_owned(),
         see: "Agents",
         command: "mesos volumes".to_owned(),

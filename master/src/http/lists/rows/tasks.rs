@@ -8,7 +8,7 @@ use mesos_api::views;
 use super::{amount, attribute};
 use crate::cluster::frameworks::Framework;
 use crate::cluster::tasks::TaskRecord;
-use crate::http::lists::owner::{app_of, is_forged, job_of};
+use crate::http::lists::owner::{app_of, is_forged};
 use crate::http::lists::value::{Row, Value, columns, non_empty, time};
 use crate::http::views::Snapshot;
 
@@ -100,7 +100,6 @@ impl<'a> Row<'a> for TaskRow<'a> {
         id: Text = Cow::from(row.task.task_id.as_str());
         name: Text = non_empty(&row.task.brief().name);
         app: Text = app_of(row.task.task_id.as_str()).filter(|_| !row.is_forged()).map(Cow::from);
-        job: Text = job_of(row.task.task_id.as_str(), &row.task.brief().name).filter(|_| !row.is_forged()).map(Cow::from);
         state: Text = Cow::from(if row.is_disconnected() { "disconnected" } else { state_name(row.task.state()) });
         since: Time = time(row.task.brief().since);
         started: Time = time(row.task.brief().started);
