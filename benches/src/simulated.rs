@@ -6,13 +6,12 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use libprocess::http::{Body, HeaderValue, Method, Request, Response, header};
+use libprocess::http::{Body, HeaderValue, Method, Response, header};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Future, Id, Pid, Upid};
 use mesos_api::v1::{AgentInfo, FrameworkInfo, Offer, TaskState, TaskStatus};
 use mesos_driver::{Scheduler, SchedulerCalls, SchedulerOptions, SchedulerProcess, refuse_for};
-use mesos_master::{Contender, Flags, PROCESS_ID, Reader, RegistryKind, Storage};
-use mesos_services::host::Options;
+use mesos_master::{Flags, PROCESS_ID, RegistryKind, Storage};
 use mesos_simulate::EmulatedAgent;
 use serde_json::Value;
 
@@ -28,7 +27,6 @@ pub struct Cluster {
     pub sim: Simulation,
     master_node: SimNode,
     agent_node: SimNode,
-    contender: Pid<Contender>,
     n_agents: usize,
 }
 
@@ -49,28 +47,15 @@ impl Cluster {
         flags.store_limits.max_store_size = "1GB".parse()?;
         let address = sim.address(master_node);
         let prepared = mesos_master::prepare_with(address, Default::default(), flags, Storage::Memory)?;
-        let contender = sim.spawn(master_node, mesos_detector::CONTENDER, prepared.contender)?;
+        sim.spawn(master_node, mesos_detector::CONTENDER, prepared.contender)?;
         let agent_node = sim.node(([10, 0, 1, 1], 5051).into());
-        let mut cluster = Cluster { sim, master_node, agent_node, contender, n_agents: 0 };
+        let mut cluster = Cluster { sim, master_node, agent_node, n_agents: 0 };
         cluster.run_until("the master leads", |it| it.call(Method::GET, "/weights", &Value::Null).is_ok())?;
         Ok(cluster)
     }
 
     fn master(&self) -> Upid {
         Upid::new(PROCESS_ID, self.sim.address(self.master_node))
-    }
-
-    fn options(&self, owner: &'static str) -> Options {
-        let reader = Reader::new(self.contender.clone());
-        Options {
-            store: reader.store(owner),
-            url: String::new(),
-            admit: Box::new(move |mut request: Request| {
-                // Root may submit for any user.
-                request.peer_uid = Some(0);
-                reader.admit(request)
-            }),
-        }
     }
 
     /// Starts `n` agents with the resources `each`, without running the simulation.

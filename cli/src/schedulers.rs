@@ -9,8 +9,8 @@ use libprocess::{Future, Node, Tls, Upid};
 use mesos_api::flag::Bytes;
 use mesos_batch_shipping::store::{self, ShipmentStore};
 use mesos_discovery::Subnet;
+use mesos_host::{Options, Port};
 use mesos_services as services;
-use mesos_services::host::{Options, Port};
 use mesos_services::{NameReplica, NameServer};
 use serde::Serialize;
 

@@ -1,5 +1,5 @@
 //! Simulated clusters: three masters, agents and a framework run on one thread, in virtual time, with seeded faults.
-//! `CLUSTER_SEEDS=10000 cargo test --test simulated` sets the number of seeds, `CLUSTER_SEED=17` runs only that one.
+//! `CLUSTER_SEEDS=10000 cargo test --workspace --test simulated` sets the number of seeds, `CLUSTER_SEED=17` runs only that one.
 #![allow(clippy::unwrap_used, missing_docs, unreachable_pub)] // A test.
 
 mod batch;

@@ -474,7 +474,9 @@ fn inject_allocation_info(run: &mut Launch) {
 
 /// Returns whether the executor is the batch queue's worker.
 pub(crate) fn is_batch_worker(info: &ExecutorInfo) -> bool {
-    info.command.as_ref().is_some_and(|it| !it.shell() && it.value() == mesos_executors::BATCH_WORKER_COMMAND)
+    info.command
+        .as_ref()
+        .is_some_and(|it| !it.shell() && it.value() == mesos_api::built_in::BATCH_WORKER_COMMAND)
 }
 
 /// Returns the command that starts an executor. The default executor and the batch worker are subcommands of `launcher`.

@@ -4,8 +4,6 @@
 //! - [`execute`]: runs tasks until they terminate (`mesos execute`).
 
 pub mod execute;
-#[doc(hidden)]
-pub mod fuzzing;
 pub mod history;
 mod http;
 pub mod plan;
@@ -18,4 +16,4 @@ pub use self::scheduler::{QueueMetrics, Settings};
 pub const ID: &str = "jobs";
 
 /// The process that hosts the queue.
-pub type Host = mesos_services::host::Host<scheduler::JobScheduler>;
+pub type Host = mesos_host::Host<scheduler::JobScheduler>;

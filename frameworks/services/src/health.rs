@@ -14,7 +14,7 @@ use super::check_queue::CheckQueue;
 use super::core::{CheckFailure, Instance, ManagedService, Timestamp, check_address, readiness_address};
 use super::definition::CHECK_TIMEOUT_MAX;
 use super::scheduler::{Calls, Marathon};
-use crate::host::Hosted;
+use mesos_host::Hosted;
 
 /// The maximum number of response body bytes to read for a result.
 const BODY_MAX: u64 = 10 << 10;

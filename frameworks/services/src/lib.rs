@@ -5,17 +5,16 @@
 //! | `definition` | app definitions, and their validation |
 //! | `core` | the sans-I/O state machine for launches, kills, rolling upgrades and rollbacks |
 //! | `scheduler` | the actor that connects the state machine to the cluster |
-//! | `host` | runs the scheduler, persists its state and routes requests to it |
 //! | `health`, `check_queue` | health and readiness checks that the scheduler runs itself |
 //! | `endpoints` | service discovery for load balancers and DNS resolvers |
 //! | `table_sync` | sends the service table to the master |
-//! | `access` | who may see and run a workload; shared with jobs |
+//! | `access` | who may see and run an app |
 //! | `recurrence` | cron expressions with a time zone |
 //! | `api` | Marathon's HTTP API |
 //! | `responses`, `rollout` | response bodies of that API, shared with the CLI |
 //! | `files` | definition files, for the CLI |
 
-pub mod access;
+mod access;
 mod api;
 mod check_queue;
 mod core;
@@ -23,7 +22,6 @@ pub mod definition;
 mod endpoints;
 mod files;
 mod health;
-pub mod host;
 pub mod recurrence;
 pub mod responses;
 pub mod rollout;
@@ -37,6 +35,4 @@ pub use files::{DocumentError, apps_in, groups_in, ignored_fields, seconds_of};
 pub const ID: &str = "services";
 
 /// The process that hosts the services scheduler. It publishes endpoints to an optional DNS server.
-pub type Host = crate::host::Host<scheduler::Marathon>;
-
-pub use self::core::constraints::satisfies_constraints;
+pub type Host = mesos_host::Host<scheduler::Marathon>;

@@ -25,7 +25,7 @@ use super::core::{Effect, SEARCH_ROUND, Services, Timestamp};
 use super::endpoints::{EndpointDirectory, NameServer};
 use super::health;
 use crate::core::MasterLimits;
-use crate::host::{
+use mesos_host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use libprocess::Promise;
 use mesos_discovery::{Refusal, TableStatus};
 
-use crate::host::{DeferredEffect, Hosted, PendingWrites};
 use crate::scheduler::{Calls, Marathon};
+use mesos_host::{DeferredEffect, Hosted, PendingWrites};
 
 /// The polling interval while a revision is unconfirmed. Otherwise the scheduler's tick polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -3,6 +3,8 @@
 //! `cargo +nightly fuzz run --fuzz-dir tests/fuzz TARGET` links a target with libFuzzer. Any other build needs neither
 //! libFuzzer nor a nightly compiler, and replays saved inputs: `cargo run -p mesos-fuzz --bin TARGET FILE...`.
 
+pub mod schedulers;
+
 /// Defines a target that takes `&[u8]` or `&str`.
 #[macro_export]
 macro_rules! fuzz_target {

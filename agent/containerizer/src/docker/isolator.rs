@@ -28,7 +28,7 @@ use crate::isolators::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Program};
 use crate::machine::scalar_amount;
 use crate::stdio::Stdio;
-use crate::tracker::{Stat, process_tree};
+use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits};
 
 /// How often the agent sweeps for exited containers to remove.
@@ -379,7 +379,10 @@ impl Isolator for Docker {
 
     fn processes(&self, container: &ContainerId) -> Vec<u32> {
         let first = self.0.inspect(container).as_ref().and_then(pid_in);
-        first.into_iter().flat_map(|pid| std::iter::once(pid).chain(process_tree::descendants(pid))).collect()
+        first
+            .into_iter()
+            .flat_map(|pid| std::iter::once(pid).chain(mesos_process_tree::descendants(pid)))
+            .collect()
     }
 
     fn update(

@@ -24,7 +24,6 @@ use crate::ContainerConfig;
 use crate::environment::variables;
 use crate::launch::Program;
 use crate::stdio::{Input, Output};
-use crate::tracker::process_tree;
 
 const WHAT: &str = "run a command in the container";
 /// How often the relay looks for a new window size, in milliseconds.
@@ -124,7 +123,7 @@ pub(super) fn kill_processes(engine: &Engine, exec: &str) -> Result<(), EngineEr
     let pid = found["Pid"].as_u64().filter(|_| found["Running"] == true);
     if let Some(pid) = pid.filter(|pid| is_in_container(*pid, &found["ContainerID"])) {
         // All are stopped first, so that no stage of a pipeline sees EOF.
-        process_tree::kill_any_tree(pid as u32);
+        mesos_process_tree::kill_any_tree(pid as u32);
     }
     Ok(())
 }

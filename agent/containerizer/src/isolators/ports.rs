@@ -15,7 +15,7 @@ use procfs::net::TcpState;
 
 use super::{Isolator, IsolatorError, Limitation};
 use crate::launch::Preparation;
-use crate::tracker::{orphans, process_tree};
+use crate::tracker::orphans;
 use crate::{ContainerConfig, ResourceLimits};
 
 /// How often the thread checks whether the isolator has been dropped.
@@ -143,12 +143,12 @@ fn ports_of(first: u32, listening: &HashMap<u64, u16>) -> BTreeSet<u16> {
     // With a PID namespace, the launcher continues in its child.
     let has_child = namespace(first, "pid") != namespace(first, "pid_for_children");
     let is_ours = |pid: u32| {
-        let is_first =
-            pid == first || has_child && process_tree::Stat::of(pid).is_some_and(|stat| stat.parent == first);
+        let is_first = pid == first
+            || has_child && mesos_process_tree::Stat::of(pid).is_some_and(|stat| stat.parent == first);
         let words = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         is_first && words.split(|byte| *byte == 0).skip(1).take(2).eq([&b"containerizer"[..], b"launch"])
     };
-    let processes = std::iter::once(first).chain(process_tree::descendants(first));
+    let processes = std::iter::once(first).chain(mesos_process_tree::descendants(first));
     let (ours, others): (Vec<_>, Vec<_>) = processes.partition(|pid| is_ours(*pid));
     let open: BTreeSet<u64> = others.into_iter().flat_map(sockets_of).collect();
     // An executor's child inherits its sockets until it execs the task's program.
@@ -237,7 +237,7 @@ mod tests {
             shell.args(["containerizer", word]).current_dir(directory.path());
             let mut shell = shell.stdin(Stdio::piped()).stdout(OwnedFd::from(listener)).spawn().unwrap();
             eventually(Duration::from_secs(60), "the shell forks", || {
-                !process_tree::descendants(shell.id()).is_empty()
+                !mesos_process_tree::descendants(shell.id()).is_empty()
             });
             assert_eq!(ports_of(shell.id(), &listening()).contains(&port), is_blamed);
             shell.wait().unwrap();

@@ -4,7 +4,7 @@ use mesos_api::v1::{ContainerId, ResourceStatistics};
 
 use super::Isolator;
 use crate::tracker::Stat;
-use crate::tracker::process_tree::ticks_per_second;
+use mesos_process_tree::ticks_per_second;
 
 pub(crate) struct PosixCpu;
 

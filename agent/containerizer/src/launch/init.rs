@@ -63,7 +63,7 @@ pub(super) fn run(
     drop(agent);
     let ended = reap_until(child.cast_signed())?;
     if !is_pending(process_tree::WAIT_FOR_ALL) {
-        process_tree::kill_descendants(std::process::id());
+        mesos_process_tree::kill_descendants(std::process::id());
     }
     while retry_on_intr(|| wait(WaitOptions::empty())).is_ok() {}
     record_status(ended, &mut status);

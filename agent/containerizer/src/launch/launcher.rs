@@ -29,8 +29,8 @@ use super::mounts::MountView;
 use super::seccomp::{Filters, Profile};
 use super::{LaunchPlan, LaunchRecord, Program, Run, inheritance, init, namespaces, privileges};
 use crate::environment::{DEFAULT_PATH, is_variable};
-use crate::tracker::process_tree::adopt_orphans;
 use crate::{fetcher, rootless};
+use mesos_process_tree::adopt_orphans;
 
 /// The UIDs that masters allocate to teams. They need no entry in the user database.
 const TEAM_UIDS: std::ops::Range<u32> = 1_900_000_000..1 << 31;
@@ -151,7 +151,8 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     let built_in = if let Run::Program(program) = &plan.run { built_in(program) } else { None };
     if let Some(address) = executor_address {
         plan.environment.insert("LIBPROCESS_IP".to_owned(), address.ip().to_string());
-        let name = if built_in.is_some() { rootless::EXECUTOR_PORT_VARIABLE } else { "LIBPROCESS_PORT" };
+        let name =
+            if built_in.is_some() { mesos_api::built_in::EXECUTOR_PORT_VARIABLE } else { "LIBPROCESS_PORT" };
         plan.environment.insert(name.to_owned(), address.port().to_string());
     }
     privileges::limit(&plan.limits).map_err(step("set rlimits"))?;

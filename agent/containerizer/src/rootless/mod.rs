@@ -29,9 +29,6 @@ use crate::images::{Account, image_of};
 use crate::isolators::privileges::default_capability_numbers;
 use crate::launch::{Capabilities, LaunchError, LaunchPlan, Namespace, has_sys_admin, step};
 
-/// Tells a built-in executor the port on which its agent can reach it. `LIBPROCESS_PORT` belongs to its task.
-pub const EXECUTOR_PORT_VARIABLE: &str = "MESOS_EXECUTOR_PORT";
-
 /// Returns whether this agent depends on user namespaces for its containers.
 pub fn is_rootless() -> bool {
     !geteuid().is_root() && !has_sys_admin()

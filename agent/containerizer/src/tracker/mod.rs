@@ -6,7 +6,9 @@ pub mod process_tree;
 use mesos_api::v1::ContainerId;
 use nix::sys::signal::Signal;
 
-pub use self::process_tree::{ProcessTrees, Stat};
+pub use mesos_process_tree::Stat;
+
+pub use self::process_tree::ProcessTrees;
 
 /// Tracks the processes of containers. A container consists of the processes that the agent started for it and all
 /// their descendants, even if they change their parent, session or environment.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use mesos_checkpoint::{CheckpointError, FORKED_PID, Layout, SENTINEL, Write};
 
-use super::process_tree::{self, Stat};
+use mesos_process_tree::Stat;
 
 /// How long to wait for killed processes to exit. A process that takes longer is blocked in the kernel and
 /// runs no more user code.
@@ -56,7 +56,7 @@ pub fn kill_all(
             break;
         }
         for pid in left {
-            killed.extend(process_tree::kill_any_tree(pid));
+            killed.extend(mesos_process_tree::kill_any_tree(pid));
         }
         std::thread::sleep(PAUSE);
     }
@@ -76,7 +76,9 @@ pub fn has_apache_containers(layout: &Layout, boot_id: &str) -> bool {
         let file = run.join(FORKED_PID);
         let pid = fs::read_to_string(&file).ok().and_then(|pid| pid.trim().parse().ok());
         let pid = pid.filter(|_| !file.with_file_name(STARTED).exists());
-        pid.is_some_and(|pid| is_inside(pid) || process_tree::descendants(pid).into_iter().any(is_inside))
+        pid.is_some_and(|pid| {
+            is_inside(pid) || mesos_process_tree::descendants(pid).into_iter().any(is_inside)
+        })
     };
     let same_boot = fs::read_to_string(layout.boot_id()).is_ok_and(|then| then.trim() == boot_id);
     same_boot && unfinished_runs(layout).iter().any(runs)
@@ -131,8 +133,8 @@ fn sandbox_of(pid: u32) -> Option<PathBuf> {
 /// Kills the processes whose sandbox is under this directory.
 pub fn kill_below(directory: &Path) {
     let is_below = |pid: &u32| sandbox_of(*pid).is_some_and(|sandbox| sandbox.starts_with(directory));
-    for pid in process_tree::all().into_iter().filter(is_below) {
-        process_tree::kill_any_tree(pid);
+    for pid in mesos_process_tree::all().into_iter().filter(is_below) {
+        mesos_process_tree::kill_any_tree(pid);
     }
 }
 
@@ -151,11 +153,11 @@ fn in_sandboxes_of(layout: &Layout, in_image: &Path, kept: &BTreeSet<PathBuf>) -
             && (sees(pid, layout.work_dir(), layout.work_dir()) || sees(pid, &sandbox, in_image))
     };
     let own = std::process::id();
-    let mut found = process_tree::all();
+    let mut found = mesos_process_tree::all();
     found.retain(|&pid| {
         sandbox_of(pid).is_some_and(|sandbox| is_left(pid, sandbox))
             && pid != own
-            && !process_tree::descendants(pid).contains(&own)
+            && !mesos_process_tree::descendants(pid).contains(&own)
     });
     found
 }
@@ -168,6 +170,7 @@ mod tests {
     use mesos_testkit::eventually;
 
     use super::*;
+    use crate::tracker::process_tree;
 
     fn sleeper(directory: &str) -> Child {
         let (mut command, go) = process_tree::in_own_session("exec sleep 1000");

@@ -1,4 +1,4 @@
-//! Process trees: finds the descendants of a process, and kills a whole tree.
+//! Containers as process trees.
 //!
 //! No process can escape its container's tree. The container's first process is a subreaper
 //! (`PR_SET_CHILD_SUBREAPER`; see prctl(2)), so orphaned descendants stay under it even after `setsid` or a
@@ -13,21 +13,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io::{self, Read as _};
+use std::io;
 use std::process::{Output, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesos_api::v1::ContainerId;
+use mesos_process_tree::{
+    Stat, adopt_orphans, children, descendants, kill_any_tree, read, signal, signal_by_number,
+};
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, kill};
+use nix::sys::signal::Signal;
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpgrp, getsid};
-use procfs::FromRead;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{
-    PidfdFlags, Resource, Rlimit, WaitId, WaitIdOptions, getrlimit, pidfd_open, prlimit, waitid,
-};
+use rustix::process::{PidfdFlags, Resource, Rlimit, getrlimit, pidfd_open, prlimit};
 
 use super::Tracker;
 use crate::images::Stop;
@@ -309,135 +309,8 @@ fn surviving_processes(adopted: &Adopted) -> Vec<u32> {
     found
 }
 
-/// Makes this process a subreaper, so that orphaned descendants become its children.
-pub(crate) fn adopt_orphans() -> io::Result<()> {
-    nix::sys::prctl::set_child_subreaper(true).map_err(io::Error::from)
-}
-
-/// Returns whether this process has children, including zombies. Much cheaper than scanning `/proc`.
-pub(crate) fn has_children() -> bool {
-    // `__WALL` includes children that send no signal on exit.
-    let all = WaitIdOptions::from_bits_retain(nix::libc::__WALL as u32);
-    let peek = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT | all;
-    !matches!(waitid(WaitId::All, peek), Err(rustix::io::Errno::CHILD))
-}
-
-/// Reads a `/proc` file. These report size 0, so `fs::read_to_string` would use many small reads.
-fn read(path: &str) -> io::Result<String> {
-    let mut bytes = Vec::with_capacity(4096);
-    // `take` avoids the system calls that query the size.
-    fs::File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
-    // A process can give itself a name that is not UTF-8.
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-fn parse_pids(text: &str) -> impl Iterator<Item = u32> {
-    text.split_ascii_whitespace().filter_map(|pid| pid.parse().ok())
-}
-
-/// Returns the numeric entries of a `/proc` directory.
-fn pids_in(directory: &str) -> Vec<u32> {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
-}
-
-/// Returns the pids of all processes.
-pub(crate) fn all() -> Vec<u32> {
-    pids_in("/proc")
-}
-
-/// The children of `pid`, zombies included.
-fn children(pid: u32) -> Vec<u32> {
-    let mut found = Vec::new();
-    for thread in pids_in(&format!("/proc/{pid}/task")) {
-        match read(&format!("/proc/{pid}/task/{thread}/children")) {
-            Ok(list) => found.extend(parse_pids(&list)),
-            Err(_) if fs::exists("/proc/thread-self/children").unwrap_or(false) => {}
-            // This kernel has no `children` files, so scan all processes.
-            Err(_) => {
-                let is_child = |child: &u32| Stat::of(*child).is_some_and(|stat| stat.parent == pid);
-                return all().into_iter().filter(is_child).collect();
-            }
-        }
-    }
-    found
-}
-
-/// All descendants of `pid`, parents before children, without `pid` itself.
-pub fn descendants(pid: u32) -> Vec<u32> {
-    let mut found = children(pid);
-    let mut seen: BTreeSet<u32> = found.iter().copied().collect();
-    let mut at = 0;
-    while let Some(parent) = found.get(at).copied() {
-        found.extend(children(parent).into_iter().filter(|child| seen.insert(*child)));
-        at += 1;
-    }
-    found
-}
-
-/// The fields of `/proc/<pid>/stat` that the agent uses. See proc(5).
-#[derive(Debug, Clone, Copy, PartialEq)]
-pub struct Stat {
-    /// The parent's pid.
-    pub parent: u32,
-    /// The process group id.
-    pub group: u32,
-    /// The session id.
-    pub session: u32,
-    /// `R`, `S`, `Z` and so on.
-    pub state: char,
-    /// User CPU time in clock ticks, including reaped children.
-    pub user_ticks: u64,
-    /// System CPU time in clock ticks, including reaped children.
-    pub system_ticks: u64,
-    /// The number of threads.
-    pub threads: u32,
-    /// The resident set size, in pages.
-    pub resident_pages: u64,
-    /// The start time, in clock ticks since boot.
-    pub started_ticks: u64,
-}
-
-impl Stat {
-    /// Reads a process's stat file. Returns `None` if there is no such process.
-    pub fn of(pid: u32) -> Option<Stat> {
-        Stat::parse(&read(&format!("/proc/{pid}/stat")).ok()?)
-    }
-
-    fn parse(text: &str) -> Option<Stat> {
-        let stat = procfs::process::Stat::from_read(text.as_bytes()).ok()?;
-        Some(Stat {
-            state: stat.state,
-            parent: stat.ppid.try_into().ok()?,
-            group: stat.pgrp.try_into().ok()?,
-            session: stat.session.try_into().ok()?,
-            user_ticks: stat.utime.checked_add_signed(stat.cutime)?,
-            system_ticks: stat.stime.checked_add_signed(stat.cstime)?,
-            threads: stat.num_threads.try_into().ok()?,
-            resident_pages: stat.rss,
-            started_ticks: stat.starttime,
-        })
-    }
-}
-
-/// The number of clock ticks per second.
-pub(crate) fn ticks_per_second() -> f64 {
-    nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK).ok().flatten().map_or(100.0, |ticks| ticks as f64)
-}
-
-fn signal(pid: u32, signal: Signal) {
-    // The process may have exited already. If the signal failed for another reason, the next sweep finds the
-    // process again.
-    let _ = kill(Pid::from_raw(pid as i32), signal);
-}
-
 /// Tells a container's init to wait for the processes that outlive the program. Executors ignore this signal by default.
 pub(crate) const WAIT_FOR_ALL: Signal = Signal::SIGURG;
-
-/// Whether any descendant of `pid` has yet to exit.
-pub fn has_live_descendants(pid: u32) -> bool {
-    descendants(pid).into_iter().filter_map(Stat::of).any(|it| it.state != 'Z' || it.threads > 1)
-}
 
 /// Asks a program to exit. `launcher` is the executor or the container's first process that has started it.
 pub fn request_stop(launcher: u32, stop: Stop) {
@@ -454,59 +327,6 @@ pub fn request_stop(launcher: u32, stop: Stop) {
         Stop::Main(number) => processes.take(1).for_each(|pid| signal_by_number(pid, number)),
         Stop::All(number) | Stop::Shell(number) => processes.for_each(|pid| signal_by_number(pid, number)),
     }
-}
-
-/// Sends a signal, which may be a real-time signal. Ignores a process that has exited.
-pub fn signal_by_number(pid: u32, number: i32) {
-    // SAFETY: kill(2) touches no memory.
-    unsafe { nix::libc::kill(pid.cast_signed(), number) };
-}
-
-/// Kills `top`, a child of this process, and all its descendants. First stops them with SIGSTOP, parents
-/// before children, until no new ones appear, because a stopped process cannot fork.
-///
-/// A child keeps its pid until it is reaped. If `top` is no longer a child, the pid may have been reused, and
-/// nothing is killed.
-pub fn kill_tree(top: u32) {
-    if Stat::of(top).is_none_or(|stat| stat.parent != std::process::id()) {
-        return;
-    }
-    kill_any_tree(top);
-}
-
-/// Kills any process and all its descendants, and returns their pids.
-pub(crate) fn kill_any_tree(top: u32) -> BTreeSet<u32> {
-    signal(top, Signal::SIGSTOP);
-    kill_all(top, BTreeSet::from([top]))
-}
-
-/// Kills all descendants of `pid`, but not `pid` itself.
-pub fn kill_descendants(pid: u32) {
-    if pid != std::process::id() || has_children() {
-        kill_all(pid, BTreeSet::new());
-    }
-}
-
-/// Sends SIGSTOP to the descendants of `top` until no new ones appear, and returns their pids.
-pub fn stop_descendants(top: u32) -> BTreeSet<u32> {
-    let mut stopped = BTreeSet::new();
-    loop {
-        let new: Vec<u32> = descendants(top).into_iter().filter(|pid| stopped.insert(*pid)).collect();
-        if new.is_empty() {
-            return stopped;
-        }
-        for pid in new {
-            signal(pid, Signal::SIGSTOP);
-        }
-    }
-}
-
-fn kill_all(top: u32, mut stopped: BTreeSet<u32>) -> BTreeSet<u32> {
-    stopped.extend(stop_descendants(top));
-    for pid in &stopped {
-        signal(*pid, Signal::SIGKILL);
-    }
-    stopped
 }
 
 /// Returns a shell command that starts a new session once a line is written to the pipe, as the launcher
@@ -527,28 +347,6 @@ mod tests {
     use mesos_testkit::eventually;
 
     use super::*;
-
-    #[test]
-    fn a_stat_line_is_read_whatever_the_process_is_called() {
-        let line = "42 (a) b) S 7 42 40 0 -1 4194560 500 900 0 0 11 22 33 44 20 0 3 0 12345 9999 77 1844 0 \
-                    0 0 0 0 0 0 0 0 0 0 0 17 1 0 0 0 0 0 0 0 0 0 0 0 0 0\n";
-        let stat = Stat::parse(line).unwrap();
-        assert_eq!((stat.parent, stat.group, stat.session, stat.state), (7, 42, 40, 'S'));
-        assert_eq!((stat.user_ticks, stat.system_ticks), (11 + 33, 22 + 44));
-        assert_eq!((stat.threads, stat.resident_pages, stat.started_ticks), (3, 77, 12345));
-        assert_eq!(Stat::parse("42 (x"), None);
-    }
-
-    #[test]
-    fn a_process_name_need_not_be_utf8() {
-        std::thread::spawn(|| {
-            nix::sys::prctl::set_name(c"\xff) (\n\xfe").unwrap();
-            let stat = Stat::of(nix::unistd::gettid().as_raw() as u32).unwrap();
-            assert_eq!(stat.parent, std::os::unix::process::parent_id());
-        })
-        .join()
-        .unwrap();
-    }
 
     #[test]
     fn cleanup_kills_orphans_but_not_another_agents_processes() {
@@ -572,31 +370,6 @@ mod tests {
         // Dropping a tracker kills its containers.
         drop(theirs);
         assert!(others.into_iter().all(|pid| Stat::of(pid).is_none()));
-    }
-
-    #[test]
-    fn nothing_but_a_child_of_this_process_is_killed() {
-        let mut child = Command::new("/bin/sh").args(["-c", "sleep 100 & wait"]).spawn().unwrap();
-        eventually(Duration::from_secs(10), "the grandchild starts", || !descendants(child.id()).is_empty());
-        let grandchild = descendants(child.id())[0];
-        kill_tree(grandchild);
-        let stat = Stat::of(grandchild).unwrap();
-        assert!(!"TZ".contains(stat.state), "it was killed: {stat:?}");
-        kill_tree(child.id());
-        child.wait().unwrap();
-    }
-
-    #[test]
-    fn a_grandchild_is_killed_with_its_tree() {
-        let mut child = Command::new("/bin/sh").args(["-c", "sleep 100 & wait"]).spawn().unwrap();
-        eventually(Duration::from_secs(10), "the grandchild starts", || !descendants(child.id()).is_empty());
-        let grandchild = descendants(child.id())[0];
-        assert!(descendants(std::process::id()).contains(&grandchild));
-        kill_tree(child.id());
-        child.wait().unwrap();
-        eventually(Duration::from_secs(10), "the grandchild is killed", || {
-            Stat::of(grandchild).is_none_or(|stat| stat.state == 'Z')
-        });
     }
 
     #[test]

@@ -8,7 +8,6 @@ use mesos_api::try_eprintln;
 use mesos_api::v1::CommandInfo;
 use mesos_containerizer::docker::Supervisor;
 use mesos_containerizer::output_tail::OutputTail;
-use mesos_containerizer::tracker::process_tree;
 
 use super::{CheckPlan, Probe, ProbeResult, docker, probe_network};
 use crate::command::running::CommandLaunch;
@@ -118,7 +117,7 @@ impl Checker {
             if let Some((_, pid, _)) = checker.running.as_ref().filter(|(number, ..)| *number == run) {
                 checker.timed_out = true;
                 let pid = *pid;
-                drop(ctx.blocking(move || process_tree::kill_tree(pid)));
+                drop(ctx.blocking(move || mesos_process_tree::kill_tree(pid)));
             }
         });
         self.running = Some((run, pid, timer));
@@ -163,7 +162,7 @@ impl Process for Checker {
 
     fn finalize(&mut self, _ctx: &mut Context<Self>) {
         if let Some((_, pid, _)) = self.running.take() {
-            process_tree::kill_tree(pid);
+            mesos_process_tree::kill_tree(pid);
         }
     }
 }

@@ -151,14 +151,14 @@ pub(crate) fn grace(requested: Option<KillPolicy>, own: Option<KillPolicy>) -> D
 pub(crate) fn request_stop(pid: u32, stop: Stop) {
     match stop {
         // Each thread has its own children, so the task need not be listed before a check.
-        Stop::Main(signal) => process_tree::signal_by_number(pid, signal),
+        Stop::Main(signal) => mesos_process_tree::signal_by_number(pid, signal),
         Stop::All(_) | Stop::Shell(_) => process_tree::request_stop(std::process::id(), stop),
     }
 }
 
 /// Kills all descendants of this process.
 pub(crate) fn kill_all() {
-    process_tree::kill_descendants(std::process::id());
+    mesos_process_tree::kill_descendants(std::process::id());
 }
 
 #[cfg(test)]

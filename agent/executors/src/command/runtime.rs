@@ -13,7 +13,6 @@ use mesos_containerizer::docker::{
     ContainerRequest, CreateRequest, Exit, RunError, Supervisor, SupervisorConfig,
 };
 use mesos_containerizer::images::Stop;
-use mesos_containerizer::tracker::process_tree;
 use mesos_containerizer::{ResourceLimits, logger};
 use mesos_driver::ExecutorCalls;
 use serde_json::Value;
@@ -135,7 +134,7 @@ impl CommandExecutor {
     ) {
         if matches!(stop, Stop::Shell(_))
             && self.is_in_grace_period(calls)
-            && process_tree::has_live_descendants(std::process::id())
+            && mesos_process_tree::has_live_descendants(std::process::id())
         {
             calls.after(EXIT_INTERVAL, move |executor, calls| {
                 // The shell's own status does not show that its children ran out of time.

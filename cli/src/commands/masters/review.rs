@@ -14,8 +14,8 @@ use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::master::call;
 use mesos_api::v1::master::response::GetState;
 use mesos_api::v1::{AgentId, MachineId};
+use mesos_host::{Consequence, Difference, LoadError, RestorePlan};
 use mesos_master::{MachineKey, PendingRestore, Registry};
-use mesos_services::host::{Consequence, Difference, LoadError, RestorePlan};
 
 use super::backup::download;
 use crate::change::ChangeFlags;

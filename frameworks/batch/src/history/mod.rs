@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, Job, JobId, JobRow, State};
-use mesos_services::host::{Entry, LoadError};
+use mesos_host::{Entry, LoadError};
 use serde::{Deserialize, Serialize};
 
 pub use self::read::Page;

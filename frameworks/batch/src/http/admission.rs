@@ -8,7 +8,7 @@ use mesos_auth::admission::{self, NOBODY, Needs, Nesting};
 use mesos_auth::directory::Directory;
 use mesos_auth::directory::secrets::{SecretError, SecretName};
 use mesos_batch_api::{Access, JobSpec, Owner, Program, Submission};
-use mesos_services::access::{self, Denied};
+use mesos_host::access::{self, Denied};
 use nix::unistd::User;
 
 use super::ApiError;

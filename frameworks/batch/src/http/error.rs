@@ -2,8 +2,8 @@
 
 use libprocess::http::{Response, StatusCode};
 use libprocess::quoted;
-use mesos_services::access::Denied;
-use mesos_services::host::{BodyError, FULL};
+use mesos_host::access::Denied;
+use mesos_host::{BodyError, FULL};
 
 use crate::queue::QueueError;
 

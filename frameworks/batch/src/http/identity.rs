@@ -8,7 +8,7 @@ use mesos_auth::{Action, Permissions};
 use mesos_batch_api::protocol::AttemptId;
 use mesos_batch_api::{Access, Job};
 use mesos_detector::HostPort;
-use mesos_services::access::{self, Denied};
+use mesos_host::access::{self, Denied};
 use nix::unistd::{Uid, User, geteuid};
 
 use super::ApiError;

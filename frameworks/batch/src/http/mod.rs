@@ -19,8 +19,8 @@ use mesos_auth::Permissions;
 use mesos_auth::gate::ACCOUNT_HEADER;
 use mesos_batch_api::JobId;
 use mesos_batch_api::protocol::AttemptId;
-use mesos_services::access;
-use mesos_services::host::{DeferredEffect, Exchange, Hosted, parse_body};
+use mesos_host::access;
+use mesos_host::{DeferredEffect, Exchange, Hosted, parse_body};
 use ring::signature::{ED25519, UnparsedPublicKey};
 use serde::de::DeserializeOwned;
 

@@ -8,8 +8,8 @@ use mesos_api::store::Size;
 use mesos_auth::AccountToken;
 use mesos_batch_api::protocol::QueueAccess;
 use mesos_batch_api::{Action, Attach, ClusterView, Control, JobRef, Query, Refusal, Submission, Watch};
-use mesos_services::access;
-use mesos_services::host::{Hosted, response};
+use mesos_host::access;
+use mesos_host::{Hosted, response};
 use serde::Serialize;
 
 use super::error::{ROLE_LEN_MAX, ROLES_MAX, TEAM_ROLES_MAX};

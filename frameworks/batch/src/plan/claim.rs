@@ -6,7 +6,7 @@ use mesos_api::Timestamp;
 use mesos_api::clock::ClockStep;
 use mesos_batch_api::{JobId, NodeState};
 use mesos_capacity::{Amounts, Availability, Capacity, amounts};
-use mesos_services::host::{Entry, LoadError};
+use mesos_host::{Entry, LoadError};
 use serde::{Deserialize, Serialize};
 
 use super::Planner;

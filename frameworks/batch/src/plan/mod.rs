@@ -36,7 +36,7 @@ use mesos_api::v1::{Offer, OfferId};
 use mesos_batch_api::{Job, JobId, NodeRow, NodeShare, UserUsage};
 use mesos_capacity::RoleCapacity;
 pub use mesos_capacity::{Capacity, CapacityRequest};
-use mesos_services::host::{Entry, LoadError};
+use mesos_host::{Entry, LoadError};
 use node::Node;
 use offers::OfferPool;
 use pass::{Booking, Outlook, Pass};

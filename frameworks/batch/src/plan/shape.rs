@@ -7,7 +7,7 @@ use std::ops::Range;
 use mesos_api::Timestamp;
 use mesos_api::resources::{Limits, Name, Quantities, Scalar};
 use mesos_batch_api::{Gpus, JobSpec, Memory, Request};
-use mesos_services::definition::Constraint;
+use mesos_host::constraints::{Constraint, are_satisfied};
 
 use super::node::Node;
 
@@ -100,7 +100,7 @@ impl Shape {
         !self.excluded.contains(node.host())
             && (self.required.len() < self.nodes_max as usize || self.required.contains(node.host()))
             && (features.is_empty() || features.iter().any(|all| all.iter().all(|it| node.has_feature(it))))
-            && mesos_services::satisfies_constraints(&self.constraints, &node.description)
+            && are_satisfied(&self.constraints, &node.description, std::iter::empty(), None)
     }
 
     /// Returns the resources of a part.

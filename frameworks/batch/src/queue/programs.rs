@@ -9,7 +9,7 @@ use std::mem::take;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use mesos_api::Timestamp;
 use mesos_batch_api::{JobId, Program};
-use mesos_services::host::{Entry, LoadError};
+use mesos_host::{Entry, LoadError};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use mesos_api::Timestamp;
 use mesos_batch_api::JobId;
-use mesos_services::host::{Consequence, Difference, Inventory};
+use mesos_host::{Consequence, Difference, Inventory};
 
 use super::slot::{LEASE_MARGIN_MS, Slot, SlotId};
 use super::{Queue, parse_worker_id};

@@ -8,7 +8,7 @@ use std::mem::take;
 
 use mesos_api::Timestamp;
 use mesos_batch_api::{IndexSet, JobId};
-use mesos_services::host::{Entry, LoadError};
+use mesos_host::{Entry, LoadError};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 

@@ -1,5 +1,6 @@
 //! Describes a worker as a Mesos task.
 
+use mesos_api::built_in::BATCH_WORKER_COMMAND;
 use mesos_api::json;
 use mesos_api::resources::Resources;
 use mesos_api::v1::value::Scalar;
@@ -7,7 +8,7 @@ use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Offer, TaskInfo, container_info, image,
 };
 use mesos_batch_api::Program;
-use mesos_batch_api::protocol::{Launch, WORKER_COMMAND};
+use mesos_batch_api::protocol::Launch;
 use mesos_driver::OfferRemainder;
 
 /// An executor needs some resource to have a role. It gets no CPUs, so that the next job need not wait for it to exit.
@@ -44,7 +45,7 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
 pub(crate) fn command(program: &Program, user: &str) -> CommandInfo {
     CommandInfo {
         shell: Some(false),
-        value: Some(WORKER_COMMAND.to_owned()),
+        value: Some(BATCH_WORKER_COMMAND.to_owned()),
         user: Some(user.to_owned()),
         environment: Some(Environment { variables: program.secret_env.clone() }),
         ..CommandInfo::default()

@@ -27,7 +27,7 @@ use mesos_batch_api::Owner;
 use mesos_batch_api::protocol::{QueueAccess, ToWorker};
 use mesos_batch_shipping::protocol::Frame;
 use mesos_driver::{ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
-use mesos_services::host::{
+use mesos_host::{
     DeferredEffect, Difference, Entry, Exchange, Hosted, Inventory, LoadError, PendingWrites, subscribe_roles,
 };
 

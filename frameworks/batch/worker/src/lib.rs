@@ -53,14 +53,9 @@ pub fn main() -> ExitCode {
 
 fn run() -> Result<(), Box<dyn Error>> {
     processes::become_reaper()?;
-    ExecutorDriver::run_on_this_thread(executor::Worker::default(), mesos_executors::environment()?)?;
+    ExecutorDriver::run_on_this_thread(
+        executor::Worker::default(),
+        mesos_driver::ExecutorEnvironment::of_built_in()?,
+    )?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_agent_knows_the_command_of_the_protocol() {
-        assert_eq!(mesos_executors::BATCH_WORKER_COMMAND, mesos_batch_api::protocol::WORKER_COMMAND);
-    }
 }

@@ -11,7 +11,7 @@ use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use mesos_batch_api::{Exit, Usage};
-use mesos_containerizer::tracker::process_tree::{self, Stat};
+use mesos_process_tree::Stat;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sys::resource::{UsageWho, getrusage};
@@ -68,7 +68,7 @@ impl ProcessGroup {
     }
 
     pub(crate) fn signal_leader(&self, signal: i32) {
-        process_tree::signal_by_number(self.leader.as_raw().cast_unsigned(), signal);
+        mesos_process_tree::signal_by_number(self.leader.as_raw().cast_unsigned(), signal);
     }
 
     pub(crate) fn signal(&self, signal: i32) {
@@ -151,7 +151,7 @@ fn own_peak_kib(max_rss: libc::c_long) -> u64 {
 }
 
 pub(crate) fn descendants() -> Vec<Pid> {
-    process_tree::descendants(std::process::id())
+    mesos_process_tree::descendants(std::process::id())
         .into_iter()
         .map(|pid| Pid::from_raw(pid.cast_signed()))
         .collect()
@@ -159,19 +159,19 @@ pub(crate) fn descendants() -> Vec<Pid> {
 
 /// Returns the sum of the resident set sizes. `ru_maxrss` has only the largest process.
 pub(crate) fn resident_kib() -> u64 {
-    let stats = process_tree::descendants(std::process::id()).into_iter().filter_map(Stat::of);
+    let stats = mesos_process_tree::descendants(std::process::id()).into_iter().filter_map(Stat::of);
     let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(4096) as u64;
     stats.map(|stat| stat.resident_pages).sum::<u64>() * page_bytes / 1024
 }
 
 pub(crate) fn stop_all() -> BTreeSet<u32> {
-    process_tree::stop_descendants(std::process::id())
+    mesos_process_tree::stop_descendants(std::process::id())
 }
 
 /// Continues children before their parents, so that a shell with job control never sees a stopped child.
 pub(crate) fn continue_all() {
-    for pid in process_tree::descendants(std::process::id()).into_iter().rev() {
-        process_tree::signal_by_number(pid, libc::SIGCONT);
+    for pid in mesos_process_tree::descendants(std::process::id()).into_iter().rev() {
+        mesos_process_tree::signal_by_number(pid, libc::SIGCONT);
     }
 }
 
@@ -181,15 +181,16 @@ pub(crate) fn continue_all() {
 /// it runs only the trap for SIGCONT.
 #[expect(clippy::disallowed_methods, reason = "the runner is not an actor")]
 pub(crate) fn terminate_all() {
-    let send =
-        |pids: &[u32], signal| pids.iter().rev().for_each(|pid| process_tree::signal_by_number(*pid, signal));
+    let send = |pids: &[u32], signal| {
+        pids.iter().rev().for_each(|pid| mesos_process_tree::signal_by_number(*pid, signal))
+    };
     let (early, late): (Vec<_>, Vec<_>) =
         stop_all().into_iter().partition(|pid| catches(*pid, libc::SIGCONT));
     if !early.is_empty() {
         send(&early, libc::SIGCONT);
         std::thread::sleep(SIGCONT_LEAD);
     }
-    send(&Vec::from_iter(process_tree::descendants(std::process::id())), libc::SIGTERM);
+    send(&Vec::from_iter(mesos_process_tree::descendants(std::process::id())), libc::SIGTERM);
     send(&late, libc::SIGCONT);
 }
 
@@ -202,5 +203,5 @@ fn catches(pid: u32, signal: i32) -> bool {
 }
 
 pub(crate) fn kill_all() {
-    process_tree::kill_descendants(std::process::id());
+    mesos_process_tree::kill_descendants(std::process::id());
 }

@@ -56,6 +56,28 @@ pub enum EnvironmentError {
 }
 
 impl ExecutorEnvironment {
+    /// Like [`from_env`](Self::from_env), for an executor that is built into the agent. It shares its environment with its
+    /// task, so it ignores `LIBPROCESS_PORT` and an invalid `LIBPROCESS_IP`, which may be meant for the task.
+    ///
+    /// # Errors
+    ///
+    /// [`EnvironmentError`] if a variable is missing or invalid.
+    pub fn of_built_in() -> Result<ExecutorEnvironment, EnvironmentError> {
+        let variable = |name: &str| {
+            std::env::var(name).ok().filter(|value| match name {
+                "LIBPROCESS_PORT" => false,
+                "LIBPROCESS_IP" => value.parse::<IpAddr>().is_ok(),
+                _ => true,
+            })
+        };
+        let mut environment = ExecutorEnvironment::read(variable)?;
+        // The executor runs on the agent's host, so it can listen on the agent's address.
+        environment.ip = environment.ip.or(Some(environment.agent.address().ip()));
+        let port = variable(mesos_api::built_in::EXECUTOR_PORT_VARIABLE);
+        environment.port = port.and_then(|port| port.parse().ok()).unwrap_or(0);
+        Ok(environment)
+    }
+
     /// Reads the environment of the current process.
     ///
     /// # Errors

@@ -14,7 +14,7 @@ use crate::access::Audience;
 use crate::core::{Group, ManagedService, Request, StartedDeployment, Timestamp};
 use crate::definition;
 use crate::definition::{App, Invalid, PathId, RequestBudget, length_of};
-use crate::host::{FULL, Hosted as _};
+use mesos_host::{FULL, Hosted as _};
 
 /// Serializes a sequence lazily. As `Value`s, 10,000 apps would take 100 MB.
 pub(super) struct LazySeq<I>(pub(super) I);

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use super::Call;
 use crate::core::Services;
 use crate::definition::{Invalid, PathId, RequestBudget, refuse_ignored};
-use crate::host::EXTENSIONS_HEADER;
+use mesos_host::EXTENSIONS_HEADER;
 
 const FIELD: &str = "extensions";
 /// Clients and proxies limit the size of headers.

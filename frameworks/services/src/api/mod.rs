@@ -41,7 +41,7 @@ use serde_json::{Map, Value, json};
 use super::core::{ChangeError, StartedDeployment, Timestamp};
 use super::definition::{IgnoredField, Invalid, PathId};
 use super::scheduler::{Calls, Marathon};
-use crate::host::{BodyError, check_query, has_flag, parse_body, response};
+use mesos_host::{BodyError, check_query, has_flag, parse_body, response};
 
 /// The maximum request body size in bytes.
 const BODY_MAX: usize = 8 << 20;

@@ -2,7 +2,7 @@
 
 use libprocess::http::Method;
 
-use crate::host::Parameter::{self, Flag, Number, Text, Word};
+use mesos_host::Parameter::{self, Flag, Number, Text, Word};
 
 /// Overrides running deployments. Accepted on every write, and a no-op if no deployment conflicts.
 const FORCE: Parameter = Flag("force");

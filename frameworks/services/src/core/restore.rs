@@ -18,7 +18,7 @@ use super::{Instance, ManagedService, Phase, Services, Task, Timestamp};
 use crate::definition::extensions::lifecycle::Restart;
 use crate::definition::extensions::volumes::parse_persistence_id;
 use crate::definition::{App, PathId};
-use crate::host::{Consequence, Difference, Inventory};
+use mesos_host::{Consequence, Difference, Inventory};
 
 /// The running tasks, by instance ID.
 type RunningTasks<'a> = BTreeMap<&'a str, Vec<&'a v1::Task>>;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::named_volumes::NamedVolumes;
 use super::{Deployment, Group, Instance, ManagedService, Services, Timestamp, groups, volumes};
 use crate::definition::PathId;
-use crate::host::{Entry, LoadError};
+use mesos_host::{Entry, LoadError};
 
 /// The keys of the two shared entries. Services are keyed by their path, instances by their ID.
 const DEPLOYMENTS: &str = "deployments";

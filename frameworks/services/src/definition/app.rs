@@ -204,7 +204,7 @@ pub fn read(definition: Map<String, Value>, group: &PathId) -> Result<(PathId, A
 
 /// Like [`read`], for one of several definitions that share a request's `budget`. Fields without an effect are
 /// noted in `budget` instead of being rejected.
-pub fn read_within(
+pub(crate) fn read_within(
     mut definition: Map<String, Value>,
     group: &PathId,
     budget: &mut RequestBudget,
@@ -268,7 +268,7 @@ fn has_volume(definition: &Map<String, Value>, kind: &str) -> bool {
 }
 
 /// Applies a partial update to a definition. `null` resets a field to its default.
-pub fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Value> {
+pub(crate) fn merged(app: &App, changes: Map<String, Value>) -> Map<String, Value> {
     let Ok(Value::Object(mut definition)) = serde_json::to_value(app) else { return changes };
     let mut changes = changes;
     normalize::enums(&mut changes);

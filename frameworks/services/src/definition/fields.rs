@@ -56,7 +56,7 @@ pub fn nearest_match<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -
 
 /// Returns whether a value is null, false or empty. Clients send such values for every field they know,
 /// including fields of other Marathon versions.
-pub fn is_blank(value: &Value) -> bool {
+pub(crate) fn is_blank(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
@@ -147,18 +147,13 @@ fn refuse(fields: impl IntoIterator<Item = UnknownField>) -> Result<(), Invalid>
 }
 
 /// Rejects the fields that are neither `known` nor blank.
-pub fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
+pub(crate) fn refuse_other_fields(object: &Map<String, Value>, known: &[&str]) -> Result<(), Invalid> {
     refuse(other_fields(object, known))
 }
 
 pub(crate) fn other_fields(object: &Map<String, Value>, known: &[&str]) -> Vec<UnknownField> {
     let others = object.iter().filter(|(name, value)| !known.contains(&name.as_str()) && !is_blank(value));
     others.take(SHORT_LIST_MAX).map(|(name, _)| UnknownField::new(&[], name, known)).collect()
-}
-
-/// Rejects the non-blank fields of `given` that were dropped when it was deserialized into `read`.
-pub fn refuse_lost_fields<T: Serialize + DeserializeOwned>(given: &Value, read: &T) -> Result<(), Invalid> {
-    refuse(lost_fields(given, read))
 }
 
 pub(super) fn lost_fields<T: Serialize + DeserializeOwned>(given: &Value, read: &T) -> Vec<UnknownField> {

@@ -27,7 +27,7 @@ const LOWERCASE: [&str; 6] = [
 ];
 
 /// Removes `null` fields, which some clients send for unset values, and turns numbers such as `1.0` into integers.
-pub fn normalize_scalars(object: &mut Map<String, Value>) {
+pub(crate) fn normalize_scalars(object: &mut Map<String, Value>) {
     fn visit(value: &mut Value) {
         match value {
             Value::Object(object) => normalize_scalars(object),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+pub use mesos_host::constraints::Constraint;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
@@ -180,33 +181,6 @@ pub struct Port<'a> {
     pub(crate) container: Option<u16>,
     pub(crate) service: u16,
     pub(crate) networks: &'a [String],
-}
-
-/// A placement constraint. An app encodes it as a JSON array.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Constraint {
-    /// An agent attribute, or a built-in field such as `hostname`.
-    pub field_name: String,
-    /// A Marathon constraint operator such as `UNIQUE`, `GROUP_BY` or `LIKE`.
-    #[serde(default)]
-    pub operator: String,
-    /// The operand, if the operator takes one.
-    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "text")]
-    pub value: Option<String>,
-}
-
-/// Formats the constraint as `rack:LIKE:r1`.
-impl std::fmt::Display for Constraint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}:{}", self.field_name, self.operator)?;
-        self.value.iter().try_for_each(|value| write!(f, ":{value}"))
-    }
-}
-
-/// Accepts numbers as well as strings, because old definitions use both.
-fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
-    Ok(Option::<Value>::deserialize(deserializer)?.map(as_text))
 }
 
 fn as_text(value: Value) -> String {

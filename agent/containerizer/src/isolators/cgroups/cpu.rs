@@ -7,7 +7,7 @@ use mesos_api::v1::{Resource, ResourceStatistics};
 
 use super::{CgroupFiles, Controller, amount};
 use crate::ResourceLimits;
-use crate::tracker::process_tree::ticks_per_second;
+use mesos_process_tree::ticks_per_second;
 
 /// The weight per CPU, in cgroups v1 and v2.
 const WEIGHTS: [f64; 2] = [1024.0, 100.0];

@@ -4,8 +4,8 @@ use mesos_api::v1::master::response::get_agents::Agent;
 use mesos_api::v1::{self, AgentInfo};
 
 use super::*;
-use crate::host::Consequence::{self, *};
-use crate::host::{Difference, Inventory};
+use mesos_host::Consequence::{self, *};
+use mesos_host::{Difference, Inventory};
 
 /// Compares the stored entries with agent `a`, and commits the writes. Returns the sorted differences.
 fn differences(world: &mut ServicesFixture) -> Vec<Difference> {

@@ -24,7 +24,7 @@ use super::parts::{
 use super::{Command, PathId};
 
 /// The maximum number of instances per service.
-pub const INSTANCES_MAX: usize = 100_000;
+pub(crate) const INSTANCES_MAX: usize = 100_000;
 /// The maximum number of problems reported in one response.
 const PROBLEMS_MAX: usize = 100;
 
@@ -112,7 +112,7 @@ impl Validator {
 
     fn result(mut self, budget: &mut RequestBudget) -> Result<(), Invalid> {
         for (path, text) in std::mem::take(&mut self.patterns) {
-            if let Err(error) = budget.check_pattern(&text) {
+            if let Err(error) = budget.patterns.check(&text) {
                 self.reject_if(true, path, format_args!("needs a valid regular expression: {error}"));
                 break;
             }

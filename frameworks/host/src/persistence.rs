@@ -75,7 +75,7 @@ impl<S: Hosted> PendingWrites<S> {
     }
 
     /// Returns the size of the entries whose keys `is_own` accepts. Takes time in proportion to the whole store.
-    pub(crate) fn size_of(&self, is_own: impl Fn(&str) -> bool) -> Size {
+    pub fn size_of(&self, is_own: impl Fn(&str) -> bool) -> Size {
         self.usage.size_of(|name| name.split_once(':').is_some_and(|(_, key)| is_own(key)))
     }
 
@@ -95,7 +95,7 @@ impl<S: Hosted> PendingWrites<S> {
 
     /// Returns whether there is room to launch. The limit is higher, so that terminated instances are still
     /// replaced while client writes are rejected.
-    pub(crate) fn has_room_to_launch(&self) -> bool {
+    pub fn has_room_to_launch(&self) -> bool {
         self.usage.stays_below(97, Size::default())
     }
 

@@ -1,7 +1,6 @@
 //! Generates requests from fuzzer input: takes a valid request and replaces or duplicates some of its values.
 
 use libprocess::http::Method;
-use mesos_services::definition::length_of;
 use serde_json::{Value, json};
 
 /// Paths that together return all stored state.
@@ -157,7 +156,7 @@ impl<'a> Generator<'a> {
             Value::Array(list) => {
                 let Some(first) = list.first().cloned() else { return };
                 let (n, is_chain) =
-                    (self.pick(&COUNTS).min(GROWTH_MAX / length_of(&first)), self.below(2) == 0);
+                    (self.pick(&COUNTS).min(GROWTH_MAX / first.to_string().len()), self.below(2) == 0);
                 list.extend((0..n).map(|n| numbered(&first, n, is_chain)));
             }
             Value::String(text) if descends => *text = self.text(),

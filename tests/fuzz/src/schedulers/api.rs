@@ -10,9 +10,8 @@ use libprocess::{Context, Future, Process, Upid};
 use mesos_api::store::{CHANGE_MAX, Entry, List, NAME_MAX, Query, Store, StoreError, Transaction, Version};
 use mesos_auth::{Acls, Permissions};
 use mesos_detector::{CONTENDER, Leader, LeaderIs, WatchLeader};
+use mesos_host::Options;
 use mesos_services as services;
-use mesos_services::definition::length_of;
-use mesos_services::host::Options;
 
 /// An in-memory store that enforces the same name and write size limits as the masters' store.
 #[derive(Default)]
@@ -35,7 +34,9 @@ impl Store for MemoryStore {
     }
 
     fn change(&self, change: Transaction) -> Future<Result<Version, StoreError>> {
-        if change.set.keys().any(|name| name.len() > NAME_MAX) || length_of(&change) > CHANGE_MAX {
+        if change.set.keys().any(|name| name.len() > NAME_MAX)
+            || serde_json::to_vec(&change).map_or(0, |it| it.len()) > CHANGE_MAX
+        {
             return Future::ready(Err(StoreError::Refused("the change is too large".to_owned())));
         }
         let mut entries = self.entries();
@@ -99,8 +100,10 @@ impl Api {
             }
         };
         simulation.spawn(node, services::ID, services::Host::new(options(), None)).expect("the id is free");
-        let settings = crate::Settings::default();
-        simulation.spawn(node, crate::ID, crate::Host::new(options(), settings)).expect("the id is free");
+        let settings = mesos_batch::Settings::default();
+        simulation
+            .spawn(node, mesos_batch::ID, mesos_batch::Host::new(options(), settings))
+            .expect("the id is free");
         simulation.settle();
         Api { store, acls, simulation, node }
     }
@@ -117,7 +120,7 @@ impl Api {
     /// Sends a request and returns the response's status and body. Paths under `/v2` go to the services
     /// scheduler, all others to the queue.
     pub(super) fn send(&mut self, method: Method, path: &str, body: String) -> (u16, String) {
-        let host = if path.starts_with("/v2") { services::ID } else { crate::ID };
+        let host = if path.starts_with("/v2") { services::ID } else { mesos_batch::ID };
         let (sender, answers) = mpsc::channel();
         let answer = self.simulation.request(self.node, method, &format!("/{host}{path}"), body);
         answer.settled(move |answer| _ = sender.send(answer));

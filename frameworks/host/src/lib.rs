@@ -9,10 +9,13 @@
 //! | `requests`, `proxy`, `responses` | routes requests to the active scheduler, on this node or another |
 //! | `restore` | holds a scheduler after a restore, and plans what it will do when it resumes |
 //! | `roles` | subscribes to the roles of the workloads |
+//! | `access`, `constraints` | who may see and run a workload, and where it may run |
 //! | `usage` | store usage, to reject changes before the store is full |
 
+pub mod access;
 mod body;
 mod commits;
+pub mod constraints;
 mod deferred;
 mod parts;
 mod persistence;
@@ -278,7 +281,7 @@ impl<S: Hosted> Host<S> {
     }
 
     /// Loads the stored state and starts the scheduler, if it should run on this node.
-    pub(super) fn begin(&mut self, ctx: &mut Context<Self>) {
+    fn begin(&mut self, ctx: &mut Context<Self>) {
         if self.master.is_none() {
             return;
         }
@@ -396,7 +399,7 @@ impl<S: Hosted> Host<S> {
     }
 
     /// Stops the scheduler. Its tasks keep running.
-    pub(super) fn stop_scheduler(&mut self, ctx: &mut Context<Self>) {
+    fn stop_scheduler(&mut self, ctx: &mut Context<Self>) {
         self.n_starts += 1;
         S::on_stopped(&self.listener);
         if let Some(scheduler) = self.scheduler.take() {

@@ -1,5 +1,4 @@
 //! Sends generated requests to the APIs of services and the batch queue, for the `services` fuzz target.
-//! Not a public API.
 //!
 //! Each request must complete within a fixed stack size, and within CPU time and memory limits that are
 //! linear in the size of the request and the stored state. Afterwards a restarted scheduler must load that

@@ -61,7 +61,7 @@ fn find_unnested(text: &str, wanted: char) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use crate::definition::compile_pattern;
+    use crate::constraints::compile_pattern;
 
     #[test]
     fn lookaheads_match_as_in_java() {

@@ -11,9 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Exit, Job, JobId, NodeShare, Program, SignalTarget, State, StepRow, Usage, is_default};
 
-/// The `CommandInfo.value` of a worker, without a shell. The agent runs the worker that is built into its own binary.
-pub const WORKER_COMMAND: &str = "mesos-batch-worker";
-
 /// Everything that a worker needs to start.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]

@@ -185,7 +185,7 @@ fn a_rollback_deletes_no_data() {
     let at = &first["version"];
     let instance = json!({
         "id": "db.instance-1", "launches": 2, "agentId": "a", "host": "h", "role": "marathon", "version": at, "config": at,
-        "stagedAt": at, "tasks": [], "volumes": [{"containerPath": "data", "uuid": "u", "persistenceId": "p"}],
+        "stagedAt": at, "sequence": 1, "volumes": [{"containerPath": "data", "uuid": "u", "persistenceId": "p"}],
     });
     let stored = json!({"service": "/db", "instance": instance}).to_string();
     api.store.entries().insert("services:db.instance-1".to_owned(), stored);
