@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::frame::{self, EXTENSION, Extension, Frame, FrameError, Name, ReceivedNames, SentNames};
+use super::frame::{self, Frame, FrameError, Name, ReceivedNames, SentNames};
 use super::handshake::Handshake;
 use super::keepalive::{KeepaliveAction, KeepaliveConfig, KeepaliveState, SILENT_TICKS, TICK, Traffic};
 use super::order::{Epoch, next_epoch};
@@ -126,8 +126,9 @@ impl Connection {
 
     /// Marks the start of this link's use for sending. See `order`.
     pub(crate) fn begin_epoch(&self) {
-        let _ =
-            self.outbox.append(40, |out, _| Extension::BeginEpoch(self.address, next_epoch()).append(out));
+        let _ = self
+            .outbox
+            .append(40, |out, _| frame::append(&Frame::BeginEpoch(self.address, next_epoch()), out));
     }
 
     /// Queues a message.
@@ -148,7 +149,7 @@ impl Connection {
         let address = (from.address() != own).then(|| from.address());
         let sent = self.outbox.append(body.len() + 64, |out, sent_names| {
             let start = out.len();
-            trace.inspect(|trace| Extension::Trace(trace.trace_id, trace.span_id).append(out));
+            trace.inspect(|trace| frame::append(&Frame::Trace(trace.trace_id, trace.span_id), out));
             sent_names
                 .append_message(out, to.id(), (from.id(), address), name, body)
                 .inspect_err(|_| out.truncate(start))
@@ -168,8 +169,7 @@ impl Connection {
             // Without a reason, the peer reports an unknown one.
             let _ = crate::codec::encode(&reason.truncated(), &mut encoded);
             let _ = self.outbox.append(id.len() + encoded.len() + 48, |out, _| {
-                Extension::ExitReason(&encoded).append(out);
-                frame::append(&Frame::Exited(id), out);
+                frame::append(&Frame::Exited(id, &encoded), out)
             });
         }
     }
@@ -186,7 +186,7 @@ impl Connection {
     /// Closes the connection after a grace period. The peer may not know the replacement connection yet, and
     /// would treat an immediate close as the loss of this node.
     pub(crate) fn retire(&self) {
-        let _ = self.outbox.append(32, |out, _| Extension::EndEpoch.append(out));
+        let _ = self.outbox.append(32, |out, _| frame::append(&Frame::EndEpoch, out));
         self.retired.store(true, Ordering::Relaxed);
     }
 
@@ -236,7 +236,6 @@ impl Connection {
             epoch: None,
             next_epoch: None,
             unread: Bytes::new(),
-            exit_reason: None,
             exit_order: ExitOrder::Unchecked,
             trace: None,
         };
@@ -419,14 +418,13 @@ struct Receiver {
     names: ReceivedNames<ResolvedName>,
     unhandled: Arc<Unhandled>,
     peer: Arc<Peer>,
-    /// `None` if the peer is too old to send epochs.
+    /// `None` until the peer sends its messages on this link.
     epoch: Option<Epoch>,
     /// An epoch that must begin before the next frame is handled.
     next_epoch: Option<Epoch>,
     /// The complete frames after the start of that epoch, or from an exit that must wait.
     unread: Bytes,
-    /// What extensions have said about the next frame.
-    exit_reason: Option<ExitReason>,
+    /// The trace of the next message.
     trace: Option<TraceContext>,
     exit_order: ExitOrder,
 }
@@ -468,18 +466,19 @@ impl Receiver {
             while let (from_frame, Some(frame)) = (rest, frame::next(&mut rest)?) {
                 asked |= !matches!(frame, Frame::Keepalive);
                 match frame {
-                    Frame::Message(envelope) if envelope.to == EXTENSION => {
-                        self.extension(envelope.body);
-                        if self.next_epoch.is_some() {
-                            self.unread = chunk.slice_ref(rest);
-                            return Ok(asked);
-                        }
+                    Frame::BeginEpoch(address, number) => {
+                        self.next_epoch =
+                            Some(self.peer.inbound.epoch((self.connection.incarnation, address), number));
+                        self.unread = chunk.slice_ref(rest);
+                        return Ok(asked);
                     }
+                    Frame::EndEpoch => self.epoch.iter().for_each(Epoch::end),
+                    Frame::Trace(trace_id, span_id) => self.trace = Some(TraceContext { trace_id, span_id }),
                     Frame::Message(envelope) => self.message(&node, &chunk, &envelope)?,
                     Frame::Keepalive => {}
                     Frame::Forget => self.names.forget(),
                     Frame::Link(id) => self.link(&node, id),
-                    Frame::Exited(_)
+                    Frame::Exited(..)
                         if self.exit_order == ExitOrder::Unchecked
                             && self.epoch.is_none()
                             && self.peer.has_two_links() =>
@@ -487,8 +486,9 @@ impl Receiver {
                         (self.exit_order, self.unread) = (ExitOrder::MustWait, chunk.slice_ref(from_frame));
                         return Ok(asked);
                     }
-                    Frame::Exited(id) => {
-                        let reason = self.exit_reason.take().unwrap_or(ExitReason::Unknown);
+                    Frame::Exited(id, encoded) => {
+                        let reason = crate::codec::decode::<ExitReason>("ExitReason", encoded)
+                            .map_or(ExitReason::Unknown, |reason| reason.truncated());
                         if self.peer.has_two_links() {
                             node.fail_asks_after(REPLY_GRACE, &Upid::new(id, self.peer.address), &reason);
                         }
@@ -496,24 +496,6 @@ impl Receiver {
                     }
                 }
             }
-        }
-    }
-
-    fn extension(&mut self, body: &[u8]) {
-        match Extension::decode(body) {
-            Some(Extension::BeginEpoch(address, number)) => {
-                self.next_epoch =
-                    Some(self.peer.inbound.epoch((self.connection.incarnation, address), number));
-            }
-            Some(Extension::EndEpoch) => self.epoch.iter().for_each(Epoch::end),
-            Some(Extension::ExitReason(encoded)) => {
-                let reason = crate::codec::decode("ExitReason", encoded).ok();
-                self.exit_reason = reason.as_ref().map(ExitReason::truncated);
-            }
-            Some(Extension::Trace(trace_id, span_id)) => {
-                self.trace = Some(TraceContext { trace_id, span_id })
-            }
-            None => {}
         }
     }
 

@@ -28,10 +28,16 @@ pub(crate) enum Frame<'a> {
     Message(Envelope<'a>),
     /// Asks the peer to report when its process with this ID exits.
     Link(&'a str),
-    /// The process with this ID has exited or does not exist.
-    Exited(&'a str),
+    /// The process with this ID has exited or does not exist, with the encoded reason.
+    Exited(&'a str, &'a [u8]),
     /// Resets the table of interned names.
     Forget,
+    /// The following messages belong to this epoch. The address is the receiver's, as the sender knows it. See `order`.
+    BeginEpoch(SocketAddr, u64),
+    /// The sender has moved to another link.
+    EndEpoch,
+    /// The trace ID and the parent span ID of the next message.
+    Trace([u8; 16], u64),
 }
 
 /// A message with its receiver, sender and name.
@@ -43,44 +49,6 @@ pub(crate) struct Envelope<'a> {
     pub(crate) from_address: Option<SocketAddr>,
     pub(crate) name: Name<'a>,
     pub(crate) body: &'a [u8],
-}
-
-/// The receiver of the messages that carry an [`Extension`].
-pub(crate) const EXTENSION: Name<'static> = Name::Once("__link__");
-
-/// An addition to version 2 of the protocol. It is sent as a message to a process that cannot exist, so older nodes
-/// drop it. A node ignores extensions that it cannot decode.
-#[derive(Debug, PartialEq, Encode, BorrowDecode)]
-pub(crate) enum Extension<'a> {
-    /// The following messages belong to this epoch. The address is the receiver's, as the sender knows it. See `order`.
-    BeginEpoch(SocketAddr, u64),
-    /// The sender has moved to another link.
-    EndEpoch,
-    /// The encoded reason for the next [`Frame::Exited`].
-    ExitReason(&'a [u8]),
-    /// The trace ID and the parent span ID of the next message.
-    Trace([u8; 16], u64),
-}
-
-impl Extension<'_> {
-    pub(crate) fn append(&self, out: &mut Vec<u8>) {
-        let (mut body, empty) = (Vec::new(), Name::Once(""));
-        codec::append(self, &mut body);
-        append(
-            &Frame::Message(Envelope {
-                to: EXTENSION,
-                from: empty,
-                from_address: None,
-                name: empty,
-                body: &body,
-            }),
-            out,
-        );
-    }
-
-    pub(crate) fn decode(body: &[u8]) -> Option<Extension<'_>> {
-        codec::borrow(body).ok().map(|(extension, _)| extension)
-    }
 }
 
 /// An id or a message's name.
@@ -295,7 +263,7 @@ pub(crate) fn read_all(stream: &[u8], size: usize) -> usize {
                         }
                     }
                     Frame::Forget => received_names.forget(),
-                    Frame::Keepalive | Frame::Link(_) | Frame::Exited(_) => {}
+                    _ => {}
                 }
                 n_frames += 1;
             }
@@ -337,10 +305,10 @@ mod tests {
         assert_eq!(read[1], envelope(Name::Known(0), Name::Known(1), Name::Known(2)));
     }
 
-    /// Links connect nodes of different versions, so changing these bytes requires a new link protocol
-    /// version.
+    /// Links connect nodes of different versions, so after 1.0, changing these bytes requires a new link
+    /// protocol version.
     #[test]
-    fn frames_of_the_first_version_are_read_and_written() {
+    fn frames_have_a_fixed_encoding() {
         let envelope = Envelope {
             to: Name::New("b"),
             from: Name::Known(7),
@@ -352,8 +320,11 @@ mod tests {
             (Frame::Keepalive, "0100000000"),
             (Frame::Message(envelope), "190000000101016200070100 0a000001fbba13 020450696e670378797a"),
             (Frame::Link("a"), "03000000020161"),
-            (Frame::Exited("a"), "03000000030161"),
+            (Frame::Exited("a", b"x"), "050000000301610178"),
             (Frame::Forget, "0100000004"),
+            (Frame::BeginEpoch(([10, 0, 0, 1], 5050).into(), 7), "0a00000005 000a000001fbba13 07"),
+            (Frame::EndEpoch, "0100000006"),
+            (Frame::Trace([1; 16], 2), "1200000007 01010101010101010101010101010101 02"),
         ];
         for (frame, written) in all {
             let mut out = Vec::new();

@@ -7,8 +7,7 @@
 //! A peer responds to every message with some frame within two seconds, so an active link detects a silent
 //! peer after four. An idle link multiplies these intervals by its *pace*, because one keepalive per second
 //! on 100,000 links would keep several CPUs busy. Each side proposes a pace in the `Libprocess-Pace` header
-//! of the handshake, and the slower one applies. An older node sends no such header, and gets the fastest
-//! pace.
+//! of the handshake, and the slower one applies.
 
 use std::fmt;
 use std::time::Duration;

@@ -51,7 +51,8 @@ fn a_peer_with_a_slow_pace_may_be_silent_until_it_is_sent_a_message() {
     // The node answers a frame long before the 15 s of its pace are over.
     let keepalive = b"\x01\x00\x00\x00\x00";
     read_until(&mut stream, b"silent");
-    stream.write_all(b"\x03\x00\x00\x00\x03\x01a").unwrap();
+    // The process `a` has exited, without a reason.
+    stream.write_all(b"\x04\x00\x00\x00\x03\x01a\x00").unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
     read_until(&mut stream, keepalive);
     assert!(
