@@ -25,7 +25,7 @@ pub use registrar::{
     RegistryFailure, SharedError, Storage,
 };
 pub use state::{
-    AGENT_DRAINING, AgentAdminState, ByAge, DIRECTORY, Drain, Entries, FrameworkOwner, InvalidRegistry,
-    MachineKey, MachineRename, Machines, Marked, Operation, PendingRestore, Prune, QUOTA_V2, QuotaError,
-    Quotas, Refused, Registry, RegistryOperation, STORE, StoreChange, WeightError, Weights,
+    AGENT_DRAINING, AgentAdminState, ByAge, Drain, Entries, FrameworkOwner, InvalidRegistry, MachineKey,
+    MachineRename, Machines, Marked, Operation, PendingRestore, Prune, QUOTA_V2, QuotaError, Quotas, Refused,
+    Registry, RegistryOperation, StoreChange, WeightError, Weights,
 };

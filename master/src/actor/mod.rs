@@ -41,7 +41,7 @@ use mesos_auth::session::LOGIN;
 use mesos_capacity::CapacityRequest;
 use mesos_discovery::{AgentFeatures, RouterStatus, TableUpdate};
 use mesos_http::files::PathResolver;
-use mesos_registry::{AGENT_DRAINING, DIRECTORY, Leadership, Lease, QUOTA_V2, Registrar, STORE};
+use mesos_registry::{AGENT_DRAINING, Leadership, Lease, QUOTA_V2, Registrar};
 use rate_limits::RateLimits;
 use streams::EventStreams;
 use uuid::Uuid;
@@ -62,7 +62,7 @@ use crate::metrics::{Gauges, PerFramework, counters};
 pub(crate) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The capabilities that a registry may require of this master.
-const CAPABILITIES: [&str; 4] = [AGENT_DRAINING, DIRECTORY, QUOTA_V2, STORE];
+const CAPABILITIES: [&str; 2] = [AGENT_DRAINING, QUOTA_V2];
 
 /// The process ID of the master. Make it the node's delegate.
 pub const PROCESS_ID: &str = "master";

@@ -14,8 +14,8 @@ const HEADER: &[u8] = b"mesos registry backup 1\n";
 /// Why bytes are not a usable backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The header is missing, or names another version of the format.
-    #[error("it is not a file of `mesos masters backup`, or a newer version wrote it")]
+    /// The header is missing.
+    #[error("it is not a file of `mesos masters backup`")]
     UnknownFormat,
     /// The checksum does not match.
     #[error("its checksum is wrong, so it is truncated or corrupt")]

@@ -10,9 +10,17 @@ use prost::Message as _;
 use super::Ancestry;
 use crate::state::{Batch, FrameworkOwner, PendingRestore, Refused, Registry, RegistryOperation};
 
+/// The version of all that the masters store, including the schedulers' entries. Logs, backups and new members all begin with a
+/// snapshot, so that is where it is checked. Increase it when a build could misread what the previous build wrote.
+const FORMAT_VERSION: u32 = 1;
+
 /// Why a snapshot or a log entry cannot be applied to the state machine.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReplayError {
+    #[error(
+        "the state has format version {found}, but this build reads only format version {FORMAT_VERSION}; use the build that wrote it"
+    )]
+    Format { found: u32 },
     #[error("the registry in the snapshot cannot be read ({error})")]
     UndecodableRegistry {
         #[source]
@@ -90,6 +98,8 @@ pub(crate) struct Image {
     pub(crate) pending_restore: Option<PendingRestore>,
     #[prost(message, optional, boxed, tag = "8")]
     pub(crate) directory: Option<Box<Directory>>,
+    #[prost(uint32, tag = "9")]
+    pub(crate) format: u32,
 }
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -131,11 +141,16 @@ impl StateMachine {
             ancestry: self.ancestry.clone(),
             pending_restore: self.registry.pending_restore().cloned(),
             directory: Some(&*self.registry.directory).filter(|it| it.version > 0).cloned().map(Box::new),
+            format: FORMAT_VERSION,
         }
     }
 
     /// Deserializes a state machine. The error describes what is wrong with the image.
     pub(crate) fn from_image(image: &Image) -> Result<StateMachine, ReplayError> {
+        // An unused disk has an empty image.
+        if image.format != FORMAT_VERSION && *image != Image::default() {
+            return Err(ReplayError::Format { found: image.format });
+        }
         let registry = RegistryProto::decode(&*image.registry)
             .map_err(|error| ReplayError::UndecodableRegistry { error })?;
         let registry =
@@ -158,6 +173,15 @@ impl StateMachine {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn another_format_version_is_refused_by_name() {
+        for format in [0, FORMAT_VERSION + 1] {
+            let image = Image { format, master_term: 1, ..StateMachine::default().to_image() };
+            let error = StateMachine::from_image(&image).unwrap_err().to_string();
+            assert!(error.contains(&format!("has format version {format}, but")), "{error}");
+        }
+    }
 
     #[test]
     fn a_snapshot_has_the_owners_of_frameworks() {

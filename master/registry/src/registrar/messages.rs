@@ -110,10 +110,9 @@ mod tests {
 
     use super::*;
 
-    /// Wire compatibility: these bytes come from the first release. Later versions must decode them, and
-    /// encode what the first release can decode.
+    /// Masters of two builds exchange these messages during an upgrade.
     #[test]
-    fn messages_of_the_first_version_are_read() {
+    fn messages_have_a_fixed_encoding() {
         let raft = RaftMessage { group: 9, bytes: vec![1, 2, 3] };
         check(&raft, "0903010203");
         let hello = Hello {

@@ -46,12 +46,6 @@ pub const AGENT_DRAINING: &str = "AGENT_DRAINING";
 /// The master capability required by quotas whose limits differ from their guarantees.
 pub const QUOTA_V2: &str = "QUOTA_V2";
 
-/// The master capability required by the frameworks' key-value store.
-pub const STORE: &str = "STORE";
-
-/// The master capability required by a cluster from `mesos init`.
-pub const DIRECTORY: &str = "DIRECTORY";
-
 /// Why the registry rejected an operation. The registry is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
@@ -295,7 +289,6 @@ impl Registry {
             }
             RegistryOperation::PatchDirectory(patch) => {
                 Arc::make_mut(&mut self.directory).apply(patch)?;
-                self.require(DIRECTORY, true);
                 Ok(())
             }
             RegistryOperation::AddOwner(owner) => self.add_owner(owner),

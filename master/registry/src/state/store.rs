@@ -7,7 +7,7 @@ use imbl::OrdMap;
 use mesos_api::store::{Entry, List, Size, Version};
 use prost::Message as _;
 
-use super::{Refused, Registry, STORE};
+use super::{Refused, Registry};
 
 /// The entries of all principals, by principal name.
 pub(super) type Store = OrdMap<String, Entries>;
@@ -162,7 +162,6 @@ impl Registry {
             0 => self.store.remove(&change.owner),
             _ => self.store.insert(change.owner.clone(), after),
         };
-        self.require(STORE, !self.store.is_empty());
         Ok(())
     }
 
