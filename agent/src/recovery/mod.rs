@@ -25,7 +25,7 @@ pub(crate) use self::reconfigured::reconfigured;
 pub(crate) struct RecoveredState {
     /// The checkpointed `AgentInfo`, including the ID. `None` if the agent never registered.
     pub(crate) info: Option<AgentInfo>,
-    /// `None` if no agent of this release has registered from the work directory.
+    /// `None` if no agent, or only that of Apache Mesos, has registered from the work directory.
     pub(crate) last_registration: Option<LastRegistration>,
     pub(crate) epoch: Option<WorkDirEpoch>,
     /// The fingerprint of the work directory at the last registration.

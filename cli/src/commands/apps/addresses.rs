@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesos_services::responses::ServiceAddresses;
 
-use super::api::{Services, is_missing};
+use super::api::Services;
 use crate::error::CommandError;
 use crate::output::print;
 
@@ -15,11 +15,8 @@ const POLLS_MAX: usize = 300;
 
 /// Returns the addresses of those `apps` that have any.
 pub(super) fn of(services: &Services, apps: &BTreeSet<&str>) -> anyhow::Result<Vec<ServiceAddresses>> {
-    match services.get_json::<Vec<ServiceAddresses>>("/addresses") {
-        // An older scheduler has no stable addresses.
-        Err(error) if is_missing(&error) => Ok(Vec::new()),
-        all => Ok(all?.into_iter().filter(|it| apps.contains(&*it.id)).collect()),
-    }
+    let all: Vec<ServiceAddresses> = services.get_json("/addresses")?;
+    Ok(all.into_iter().filter(|it| apps.contains(&*it.id)).collect())
 }
 
 /// Returns a text such as `80/tcp, 127.0.0.1:53/udp on every agent`.

@@ -11,7 +11,7 @@ pub(super) fn path_of(id: &str) -> String {
     format!("/rollouts/{}", percent_encode(id.trim_matches('/')))
 }
 
-/// Returns `None` if the service was deleted, or if the scheduler is from a release without rollouts.
+/// Returns `None` if the service was deleted.
 pub(crate) fn status(services: &Services, id: &str) -> anyhow::Result<Option<RolloutStatus>> {
     match services.get_json(&path_of(id)) {
         Err(error) if is_missing(&error) => Ok(None),

@@ -51,7 +51,7 @@ pub(crate) fn explain(services: &Services, name: &str) -> anyhow::Result<AppExpl
         }
         let framework = services.get_json::<Info>("/info")?.framework_id.unwrap_or_default();
         let asked = with_query("/views/why", &[("of", &framework)]);
-        // A standalone scheduler may be connected to a different cluster.
+        // A member may not see the scheduler's framework.
         if let Ok(answer) = services.client.get_json::<Value>(&asked) {
             let mut offers: WhyResponse = serde_json::from_value(answer.clone())?;
             // If offers were declined, more of the same offers would not help. A quota or a weight may.

@@ -83,7 +83,7 @@ fn volumes_of_marathon(client: &Client) -> Vec<(String, String)> {
         let mut labels = volume.reservations.iter().flat_map(|it| &it.labels).flat_map(|it| &it.labels);
         labels.any(|label| label.key == "marathon_framework_id")
     };
-    // A standalone scheduler can be used without access to the masters.
+    // With --service, the masters may be out of reach.
     let agents = reserved(&client.clone().without_leader_wait(), &[]).unwrap_or_else(|error| {
         eprintln!("warning: could not check whether Marathon has volumes of the new apps: {error}");
         Vec::new()
