@@ -19,49 +19,46 @@ use std::error::Error;
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use mesos_api::v1::scheduler::call;
 use mesos_api::v1::{ExecutorInfo, TaskGroupInfo, TaskInfo, TaskState, command_info, executor_info, offer};
-use mesos_benches::daemons::{Daemon, eventually, mesos, scratch};
+use mesos_benches::host::eventually;
 use mesos_benches::http::get_json;
 use mesos_benches::launch::{accept, accept_operation, offer_of, resources, task};
 use mesos_benches::scheduler::{Scheduler, of};
-use mesos_benches::{Target, daemons, is_full, ms, note, percentile, print_load, row, runs, sized};
+use mesos_benches::{Target, host, is_full, masters, ms, note, percentile, print_load, row, runs, sized};
+use mesos_testkit::Cluster;
 
 const RESOURCES: &str = "--resources=cpus:1000;mem:262144;disk:65536";
 const SLEEP: &str = "exec sleep 10000";
 
 fn main() {
-    daemons::run(bench)
+    host::run(bench)
 }
 
 fn bench() -> Result<(), Box<dyn Error>> {
-    daemons::binary()?;
     print_load();
-    let work = scratch()?;
-    let master = Daemon::master(&[&format!("--work_dir={}", work.join("master").display())])?;
     if runs("tasks") {
-        tasks(&master, &work)?;
+        tasks(start()?)?;
     }
     // Runs last because it keeps the disk busy for a while, and on a fresh agent because the first one has
     // been under load.
     if runs("fetch") {
-        let work_dir = format!("--work_dir={}", work.join("fresh").display());
-        let agent = Daemon::agent(&master, &[&*work_dir, RESOURCES])?;
-        fetch(&master)?;
-        agent.stop();
+        fetch(&start()?)?;
     }
     Ok(())
 }
 
-fn tasks(master: &Daemon, work: &Path) -> Result<(), Box<dyn Error>> {
-    let work_dir = format!("--work_dir={}", work.join("agent").display());
-    let reregistration_timeout = "--executor_reregistration_timeout=15secs";
-    let flags = [&*work_dir, RESOURCES, reregistration_timeout];
-    let agent = Daemon::agent(master, &flags)?;
-    let mut scheduler = Scheduler::subscribe(master.address)?;
+fn start() -> io::Result<Cluster> {
+    let flags = [RESOURCES, "--executor_reregistration_timeout=15secs", "--registration_backoff_factor=10ms"];
+    Ok(masters::cluster()?.agent_flags(&flags).start())
+}
+
+fn tasks(mut cluster: Cluster) -> Result<(), Box<dyn Error>> {
+    let (master, work) = (masters::leader_address(&cluster), &cluster.dir.path().to_owned());
+    let mut scheduler = Scheduler::subscribe(master)?;
     let mut took = Vec::new();
     for n in 0..sized(20) {
         took.push(launch_group(&mut scheduler, n)?);
@@ -87,7 +84,8 @@ fn tasks(master: &Daemon, work: &Path) -> Result<(), Box<dyn Error>> {
 
     let mut took = Vec::new();
     for _ in 0..sized(20) {
-        let mut command = mesos(&["exec", &format!("--master={}", master.address), "storm-1", "--", "true"])?;
+        let mut command = cluster.command();
+        command.args(["exec", "storm-1", "--", "true"]).stdin(Stdio::null()).stdout(Stdio::null());
         let start = Instant::now();
         let status = command.status()?;
         took.push(ms(start));
@@ -97,22 +95,19 @@ fn tasks(master: &Daemon, work: &Path) -> Result<(), Box<dyn Error>> {
     }
     row("mesos exec TASK -- true, median", percentile(&mut took, 0.5), "ms", Target::AtMost(40.0));
 
-    let port = agent.address.port();
-    agent.kill();
+    cluster.agents[0].kill();
     eventually("the master marks the agent inactive", || is_active(master) == Some(false))?;
     let start = Instant::now();
-    let agent = Daemon::agent_at(port, master, &flags)?;
+    cluster.start_agent(0);
     eventually("the agent reregisters", || is_active(master) == Some(true))?;
     row("agent recovery with 1,000 tasks", ms(start) / 1e3, "s", Target::AtMost(1.0));
-    let running = get_json(master.address, "/metrics/snapshot")?["master/tasks_running"].as_f64();
+    let running = get_json(master, "/metrics/snapshot")?["master/tasks_running"].as_f64();
     if running != Some(n_tasks as f64) {
         return Err(format!("{running:?} of {n_tasks} tasks run after the crash").into());
     }
     scheduler.call(of(call::Type::Teardown))?;
     scheduler.settle()?;
-    eventually("all tasks have exited", || daemons::processes_in(work).is_empty())?;
-
-    agent.stop();
+    eventually("all tasks have exited", || host::processes_in(work).is_empty())?;
     Ok(())
 }
 
@@ -134,8 +129,8 @@ fn floor(n: usize) -> io::Result<f64> {
 }
 
 /// Returns whether the master lists the agent as active.
-fn is_active(master: &Daemon) -> Option<bool> {
-    get_json(master.address, "/slaves").ok()?["slaves"][0]["active"].as_bool()
+fn is_active(master: SocketAddr) -> Option<bool> {
+    get_json(master, "/slaves").ok()?["slaves"][0]["active"].as_bool()
 }
 
 /// Returns the mean proportional set size of the launcher processes.
@@ -144,7 +139,7 @@ fn launcher_bytes(work: &Path) -> f64 {
         let line = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         line.split(|byte| *byte == 0).nth(2) == Some(b"launch")
     };
-    let pids: Vec<u32> = daemons::processes_in(work).into_iter().filter(is_launcher).collect();
+    let pids: Vec<u32> = host::processes_in(work).into_iter().filter(is_launcher).collect();
     let pss = |pid: &u32| {
         let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
         let line = text.lines().find_map(|line| line.strip_prefix("Pss:"));
@@ -190,12 +185,13 @@ fn launch_group(scheduler: &mut Scheduler, n: usize) -> io::Result<f64> {
 }
 
 /// Measures the fetcher cache with tasks that fetch the same URI.
-fn fetch(master: &Daemon) -> Result<(), Box<dyn Error>> {
+fn fetch(cluster: &Cluster) -> Result<(), Box<dyn Error>> {
+    let master = masters::leader_address(cluster);
     let bytes = if is_full() { 100_000_000 } else { 1_000_000 };
     let server = serve(archive(bytes)?)?;
     let mut took = Vec::new();
     for (round, n_tasks) in [1, sized(50)].into_iter().enumerate() {
-        let mut scheduler = Scheduler::subscribe(master.address)?;
+        let mut scheduler = Scheduler::subscribe(master)?;
         let offer = offer_of(&mut scheduler, "cpus:900")?;
         let tasks = (0..n_tasks).map(|n| {
             let mut task = task(&offer, format!("fetch-{round}-{n}"), "test -s data/9", "cpus:0.1;mem:32");

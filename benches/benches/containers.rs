@@ -21,14 +21,15 @@ use std::time::{Duration, Instant};
 
 use mesos_api::v1::scheduler::call;
 use mesos_api::v1::{ContainerInfo, Image, NetworkInfo, TaskState, container_info, image};
-use mesos_benches::daemons::{Daemon, eventually, scratch};
+use mesos_benches::host::{eventually, scratch};
 use mesos_benches::http::{Connection, JSON, get_json};
 use mesos_benches::images::{Registry, layer, programs};
 use mesos_benches::launch::{accept, offer_of, task};
 use mesos_benches::scheduler::{Scheduler, of};
 use mesos_benches::{
-    Target, chosen_parts, daemons, is_full, ms, note, peers, percentile, print_load, row, runs, sized,
+    Target, chosen_parts, host, is_full, masters, ms, note, peers, percentile, print_load, row, runs, sized,
 };
+use mesos_testkit::{Cluster, Role};
 use rand::RngCore;
 use serde_json::{Value, json};
 
@@ -36,21 +37,23 @@ const PARTS: [&str; 6] = ["start", "host", "bridge", "storm", "pull", "statistic
 const RESOURCES: &str = "--resources=cpus:1000;mem:262144;disk:65536";
 
 fn main() {
-    daemons::run(bench)
+    host::run(bench)
 }
 
-/// A single-agent cluster with one framework.
-struct Cluster {
-    agent: Daemon,
+/// A framework, on a cluster with one agent.
+struct Launcher {
     scheduler: Scheduler,
+    cluster: Cluster,
 }
 
-impl Cluster {
-    fn start(work: &Path, flags: &[&str]) -> io::Result<Cluster> {
-        let master = Daemon::master(&[&format!("--work_dir={}", work.join("master").display())])?;
-        let work_dir = format!("--work_dir={}", work.join("agent").display());
-        let agent = Daemon::agent(&master, &[&[&*work_dir, RESOURCES][..], flags].concat())?;
-        Ok(Cluster { agent, scheduler: Scheduler::subscribe(master.address)? })
+impl Launcher {
+    fn start(agent_flags: &[&str]) -> io::Result<Launcher> {
+        let cluster = masters::cluster()?.agent_flags(&[RESOURCES]).agent_flags(agent_flags).start();
+        Ok(Launcher { scheduler: Scheduler::subscribe(masters::leader_address(&cluster))?, cluster })
+    }
+
+    fn agent(&self) -> SocketAddr {
+        self.cluster.machines[0].address(Role::Agent)
     }
 
     /// Returns the milliseconds from the ACCEPT to TASK_RUNNING, then kills the task.
@@ -84,7 +87,7 @@ fn container(image: &str) -> ContainerInfo {
 }
 
 fn bench() -> Result<(), Box<dyn Error>> {
-    daemons::binary()?;
+    host::binary()?;
     if !nix::unistd::geteuid().is_root() {
         if std::env::var("CI").as_deref() == Ok("true") {
             return Err("the bench `containers` needs root".into());
@@ -109,18 +112,17 @@ fn bench() -> Result<(), Box<dyn Error>> {
         &format!("--cgroups_root={groups}"),
         &format!("--docker_registry=http://{}", registry.address),
     ];
-    let mut isolated = Cluster::start(&work.join("isolated"), &flags)?;
+    let mut isolated = Launcher::start(&flags)?;
 
     if runs("start") {
-        let mut plain = Cluster::start(&work.join("plain"), &[])?;
+        let mut plain = Launcher::start(&[])?;
         starts(&mut plain, &mut isolated)?;
-        plain.agent.stop();
     }
     if runs("host") {
-        on_host_network(&work.join("bundle"), isolated.agent.address)?;
+        on_host_network(&work.join("bundle"), isolated.agent())?;
     }
     if runs("bridge") {
-        on_bridge(&work.join("docker"), isolated.agent.address, &groups, &root)?;
+        on_bridge(&work.join("docker"), isolated.agent(), &groups, &root)?;
     }
     if runs("storm") {
         storm(&mut isolated.scheduler)?;
@@ -132,12 +134,12 @@ fn bench() -> Result<(), Box<dyn Error>> {
         statistics(&mut isolated)?;
     }
 
-    isolated.agent.stop();
-    daemons::remove_cgroups(&groups);
+    drop(isolated);
+    host::remove_cgroups(&groups);
     Ok(())
 }
 
-fn starts(plain: &mut Cluster, isolated: &mut Cluster) -> io::Result<()> {
+fn starts(plain: &mut Launcher, isolated: &mut Launcher) -> io::Result<()> {
     // Pull the image before measuring.
     isolated.launch("first", Some("layers"))?;
     let (mut without, mut with, mut in_image) = (Vec::new(), Vec::new(), Vec::new());
@@ -252,7 +254,7 @@ fn storm(scheduler: &mut Scheduler) -> io::Result<()> {
     scheduler.settle()
 }
 
-fn pulls(work: &Path, cluster: &mut Cluster, registry: &Registry, root: &[u8]) -> io::Result<()> {
+fn pulls(work: &Path, launcher: &mut Launcher, registry: &Registry, root: &[u8]) -> io::Result<()> {
     let has_peer = peers::is_installed("skopeo");
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
     let bytes = if is_full() { 20_000_000 } else { 100_000 };
@@ -265,7 +267,7 @@ fn pulls(work: &Path, cluster: &mut Cluster, registry: &Registry, root: &[u8]) -
         }
         let name = format!("large-{n}");
         registry.add(&name, layers);
-        ours.push(cluster.launch(&name, Some(&name))?);
+        ours.push(launcher.launch(&name, Some(&name))?);
         if has_peer {
             theirs.push(peers::copy_image(registry.address, &name, &work.join(&name))?);
             std::fs::remove_dir_all(work.join(&name))?;
@@ -283,29 +285,29 @@ fn pulls(work: &Path, cluster: &mut Cluster, registry: &Registry, root: &[u8]) -
     Ok(())
 }
 
-fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
+fn statistics(launcher: &mut Launcher) -> Result<(), Box<dyn Error>> {
     let n_tasks: usize = sized(1000);
-    let offer = offer_of(&mut cluster.scheduler, "cpus:900")?;
+    let offer = offer_of(&mut launcher.scheduler, "cpus:900")?;
     let tasks =
         (0..n_tasks).map(|n| task(&offer, format!("stays-{n}"), "exec sleep 10000", "cpus:0.1;mem:32"));
     let tasks = tasks.collect();
-    accept(&mut cluster.scheduler, offer, tasks)?;
+    accept(&mut launcher.scheduler, offer, tasks)?;
     for _ in 0..n_tasks {
-        cluster.scheduler.wait_for(TaskState::TaskRunning)?;
+        launcher.scheduler.wait_for(TaskState::TaskRunning)?;
     }
     let n_looks: usize = sized(20);
     let interval = if is_full() { Duration::from_secs(1) } else { Duration::ZERO };
     // Exclude the end of the launches, and the first request, which opens the files.
-    cluster.scheduler.settle()?;
-    get_json(cluster.agent.address, "/containers")?;
+    launcher.scheduler.settle()?;
+    get_json(launcher.agent(), "/containers")?;
     std::thread::sleep(interval);
-    let before = cluster.agent.cpu_time()?;
+    let before = launcher.cluster.agents[0].cpu_time();
     std::thread::sleep(interval * n_looks as u32);
-    let idle = (cluster.agent.cpu_time()? - before).as_secs_f64() / n_looks as f64;
-    let (mut took, before) = (Vec::new(), cluster.agent.cpu_time()?);
+    let idle = (launcher.cluster.agents[0].cpu_time() - before).as_secs_f64() / n_looks as f64;
+    let (mut took, before) = (Vec::new(), launcher.cluster.agents[0].cpu_time());
     for _ in 0..n_looks {
         let start = Instant::now();
-        let all = get_json(cluster.agent.address, "/containers")?;
+        let all = get_json(launcher.agent(), "/containers")?;
         took.push(ms(start));
         let all = all.as_array().into_iter().flatten();
         let staying = all.filter(|it| it["executor_id"].as_str().is_some_and(|id| id.starts_with("stays-")));
@@ -315,13 +317,13 @@ fn statistics(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
         }
         std::thread::sleep(interval.saturating_sub(start.elapsed()));
     }
-    let used = (cluster.agent.cpu_time()? - before).as_secs_f64() / n_looks as f64;
+    let used = (launcher.cluster.agents[0].cpu_time() - before).as_secs_f64() / n_looks as f64;
     row("statistics of 1,000 containers, median", percentile(&mut took, 0.5), "ms", Target::AtMost(50.0));
     note("  the agent without requests: of a core", idle * 100.0, "%");
     row("  added by one request per second", (used - idle) * 100.0, "%", Target::AtMost(3.0));
-    cluster.scheduler.call(of(call::Type::Teardown))?;
-    cluster.scheduler.settle()?;
-    let containers = || get_json(cluster.agent.address, "/containers").unwrap_or_default();
+    launcher.scheduler.call(of(call::Type::Teardown))?;
+    launcher.scheduler.settle()?;
+    let containers = || get_json(launcher.agent(), "/containers").unwrap_or_default();
     eventually("all tasks have exited", || containers().as_array().is_some_and(Vec::is_empty))?;
     Ok(())
 }

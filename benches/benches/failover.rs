@@ -19,12 +19,12 @@
 use std::error::Error;
 use std::path::Path;
 
-use mesos_benches::daemons::scratch;
 use mesos_benches::emulated::{Frameworks, Load, Racks};
-use mesos_benches::failover::registry::Group;
+use mesos_benches::failover::registry::Registrars;
 use mesos_benches::failover::storm::{Figures, Storm};
 use mesos_benches::failover::{group, storm};
-use mesos_benches::{Target, daemons, emulated, is_full, note, percentile, print_load, row, runs, sized};
+use mesos_benches::host::scratch;
+use mesos_benches::{Target, host, is_full, masters, note, percentile, print_load, row, runs, sized};
 
 /// The same global allocator as in the `mesos` binary.
 #[global_allocator]
@@ -37,7 +37,7 @@ const HUGE: Storm = Storm { n_agents: 40_000, n_tasks: 10, n_nodes: 100 };
 const WIDE: Storm = Storm { n_agents: 8_000, n_tasks: 10, n_nodes: 8_000 };
 
 fn main() {
-    daemons::run(bench)
+    host::run(bench)
 }
 
 fn bench() -> Result<(), Box<dyn Error>> {
@@ -63,20 +63,18 @@ fn bench() -> Result<(), Box<dyn Error>> {
         }
     }
     if runs("process") {
-        daemons::binary()?;
-        let figures = storm::with_a_process(HUGE.sized(), &work)?;
+        let figures = storm::with_a_process(HUGE.sized())?;
         let what = "40,000 agents, 10 tasks each, the master in its own process";
         row(what, figures.seconds, "s", Target::AtMost(3.0));
         let mb = figures.resident_bytes.unwrap_or_default() as f64 / 1e6;
         row("  resident memory of the master", mb, "MB", Target::AtMost(1000.0));
         show(&figures);
-        let figures = storm::with_a_process(WIDE.sized(), &work)?;
+        let figures = storm::with_a_process(WIDE.sized())?;
         row("8,000 agents, each with a connection of its own", figures.seconds, "s", Target::AtMost(0.6));
         show(&figures);
     }
     if runs("group") {
-        daemons::binary()?;
-        let figures = group::in_a_group(HUGE.sized(), &work)?;
+        let figures = group::in_a_group(HUGE.sized())?;
         note("40,000 agents, 10 tasks each, a group of three masters", figures.seconds, "s");
         // The bound is the lease duration.
         row("  longest time without a heartbeat", figures.heartbeat_gap_ms, "ms", Target::AtMost(675.0));
@@ -91,7 +89,7 @@ fn bench() -> Result<(), Box<dyn Error>> {
 }
 
 fn registry(work: &Path) -> Result<(), Box<dyn Error>> {
-    let group = Group::start(&work.join("registry"))?;
+    let group = Registrars::start(&work.join("registry"))?;
     let mut took = group.one_at_a_time(sized(200))?;
     row("registry operation, one at a time, median", percentile(&mut took, 0.5), "ms", Target::AtMost(5.0));
     note("  the slowest of 200", percentile(&mut took, 1.0), "ms");
@@ -107,29 +105,28 @@ fn show(figures: &Figures) {
 }
 
 fn takeover() -> Result<(), Box<dyn Error>> {
-    daemons::binary()?;
-    let mut masters = emulated::Group::start(&[])?;
-    let agents = Racks::start(&masters, sized(100), "cpus:64;mem:65536")?;
-    let framework = Frameworks::start(&masters, 1, Load::default())?;
+    let mut cluster = masters::start(3, &[])?;
+    let agents = Racks::start(&cluster, sized(100), "cpus:64;mem:65536")?;
+    let framework = Frameworks::start(&cluster, 1, Load::default())?;
     let mut took = Vec::new();
     for _ in 0..sized(50) {
-        took.push(framework.first_offer(masters.kill_leader())?.as_secs_f64());
-        masters.heal()?;
-        agents.wait_for_all(&masters)?;
+        took.push(framework.first_offer(masters::kill_leader(&mut cluster))?.as_secs_f64());
+        masters::heal(&mut cluster)?;
+        agents.wait_for_all(&cluster)?;
     }
     let (median, slowest) = (percentile(&mut took, 0.5), percentile(&mut took, 1.0));
     row("from killing the leader to the first offer, median of 50", median, "s", Target::AtMost(0.5));
     row("  the slowest", slowest, "s", Target::AtMost(3.0));
     let mut took = Vec::new();
     for _ in 0..sized(20) {
-        took.push(framework.first_offer(masters.transfer()?)?.as_secs_f64());
-        masters.heal()?;
-        agents.wait_for_all(&masters)?;
+        took.push(framework.first_offer(masters::transfer(&cluster)?)?.as_secs_f64());
+        masters::heal(&mut cluster)?;
+        agents.wait_for_all(&cluster)?;
     }
     let (median, slowest) = (percentile(&mut took, 0.5), percentile(&mut took, 1.0));
     row("from leadership transfer to the first offer, median of 20", median, "s", Target::AtMost(0.3));
     note("  the slowest", slowest, "s");
-    masters.stop();
+    drop(cluster);
     framework.stop();
     agents.stop();
     Ok(())

@@ -21,7 +21,7 @@ use mesos_api::internal::{StatusUpdate, StatusUpdateMessage};
 use mesos_api::v1::TaskStatus;
 use mesos_benches::peers::is_installed;
 use mesos_benches::simulated::{Cluster, Framework, STEP, expect};
-use mesos_benches::{Result, agents, chosen_parts, daemons};
+use mesos_benches::{Result, agents, chosen_parts, host};
 
 const BASELINE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/instructions.txt");
 /// In the order in which [`run_events`] measures them.
@@ -35,7 +35,7 @@ const INSIDE: &str = "under-callgrind";
 
 fn main() {
     let has = |part: &str| chosen_parts().iter().any(|it| it == part);
-    daemons::run(|| {
+    host::run(|| {
         if has(INSIDE) {
             run_events()
         } else if has("update") {
@@ -86,7 +86,7 @@ fn compare() -> Result<()> {
 
 /// Returns the instructions per event, for each of [`EVENTS`].
 fn count() -> Result<Vec<u64>> {
-    let (program, profile) = (std::env::current_exe()?, daemons::scratch()?.join("profile"));
+    let (program, profile) = (std::env::current_exe()?, host::scratch()?.join("profile"));
     let status = Command::new("valgrind")
         .args(["--quiet", "--tool=callgrind", "--compress-strings=no"])
         .args(["--zero-before=instructions::measure", "--dump-after=instructions::measure"])

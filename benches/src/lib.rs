@@ -5,12 +5,13 @@
 
 pub mod agents;
 pub mod allocator;
-pub mod daemons;
 pub mod emulated;
 pub mod failover;
+pub mod host;
 pub mod http;
 pub mod images;
 pub mod launch;
+pub mod masters;
 pub mod peers;
 pub mod pipeline;
 pub mod plot;

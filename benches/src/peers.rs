@@ -13,7 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
-use crate::daemons::eventually;
+use crate::host::eventually;
 use crate::images::programs;
 
 /// Returns whether `program` is installed, and prints a notice if not.

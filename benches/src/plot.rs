@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::shell::Shell;
-use crate::{chosen_parts, daemons, is_full};
+use crate::{chosen_parts, is_full};
 
 /// Returns today's date, the processor, the memory and the kernel, for the caption of a picture.
 pub fn date_and_machine() -> crate::Result<String> {
@@ -19,7 +19,7 @@ pub fn date_and_machine() -> crate::Result<String> {
 pub fn save(name: &str, svg: &str) -> crate::Result<()> {
     let path = match is_full() && chosen_parts().is_empty() {
         true => Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("docs/pictures").join(name),
-        false => daemons::profile_directory()?.join(name),
+        false => mesos_testkit::binary().with_file_name(name),
     };
     std::fs::write(&path, svg)?;
     println!("drawn: {}", path.display());

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::process::{Child, Stdio};
 
 use crate::Result;
-use crate::daemons::{eventually, free_port, scratch};
+use crate::host::{eventually, scratch};
 use crate::shell::Shell;
+use mesos_testkit::free_port;
 
 /// The daemons are killed on drop.
 pub struct Slurm {
@@ -23,7 +24,7 @@ impl Slurm {
         let Some(sbin) = directories.find(|it| it.join("slurmctld").exists()) else { return Ok(None) };
         // `PATH` may lead to our own `sbatch`.
         let path = format!("{0}:{0}/../bin:/usr/bin:/usr/sbin", sbin.display());
-        let (directory, controller_port, node_port) = (scratch()?, free_port()?, free_port()?);
+        let (directory, controller_port, node_port) = (scratch()?, free_port(), free_port());
         let dir = directory.display();
         let configuration = format!(
             "ClusterName=bench

@@ -75,7 +75,7 @@ pub(crate) fn invalid_actors_are_refused() {
 }
 
 pub(crate) fn a_killed_process_is_restarted() {
-    let mesos = kit::Cluster::start();
+    let mesos = kit::Cluster::open();
     let cluster = connect(mesos.port);
     let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
     let first = os_pid(&cluster, &counter);
@@ -85,7 +85,7 @@ pub(crate) fn a_killed_process_is_restarted() {
 }
 
 pub(crate) fn an_actor_moves_when_its_machine_dies() {
-    let mut mesos = kit::Cluster::start();
+    let mut mesos = kit::Cluster::open();
     let cluster = connect(mesos.port);
     let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
     let (first, placement) = (os_pid(&cluster, &counter), counter.ready().wait(SOON).unwrap().unwrap());
@@ -95,7 +95,7 @@ pub(crate) fn an_actor_moves_when_its_machine_dies() {
     kit::eventually(SOON, "the executor stops", || {
         std::fs::read_to_string(format!("/proc/{first}/stat")).unwrap().contains(") T ")
     });
-    mesos.agent = kit::agent(mesos.port, &mesos.dir.path().join("second"));
+    mesos.agents[0] = kit::agent(mesos.port, &mesos.dir.path().join("second"));
     let second = os_pid(&cluster, &counter);
     signal(first, "-KILL");
     assert_ne!(second, first);
@@ -127,7 +127,7 @@ pub(crate) fn an_actor_keeps_its_state_when_a_secure_master_restarts() {
 }
 
 pub(crate) fn a_program_that_cannot_run_fails_once_or_uses_another_agent() {
-    let mesos = kit::Cluster::start();
+    let mesos = kit::Cluster::open();
     let mut broken = kit::agent_command(mesos.port, &mesos.dir.path().join("broken"));
     let cluster = connect(mesos.port);
     // Fills most of the healthy agent, so that the broken agent is preferred.
@@ -145,7 +145,7 @@ pub(crate) fn a_program_that_cannot_run_fails_once_or_uses_another_agent() {
 }
 
 pub(crate) fn an_agent_downloads_the_program_once_for_all_runs() {
-    let mesos = kit::Cluster::start();
+    let mesos = kit::Cluster::open();
     for _ in 0..2 {
         let cluster = connect(mesos.port);
         os_pid(&cluster, &cluster.spawn("counter", Counter(0), RESOURCES).unwrap());

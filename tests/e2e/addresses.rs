@@ -2,44 +2,31 @@
 
 use std::net::TcpListener;
 
-use mesos_testkit::{
-    Daemon, SOON, address_list, capture, eventually, free_port, get, group_master_command, mesos,
-    wait_for_problem,
-};
+use mesos_testkit::{Cluster, Daemon, SOON, capture, eventually, free_port, get, mesos, wait_for_problem};
 
 use super::apps::{resolved, serves};
 
 #[test]
 fn addresses_follow_an_upgrade_and_outlive_the_masters() {
-    let dir = mesos_testkit::shared_dir();
-    let [ports, api_ports, dns_ports] = [(); 3].map(|()| [(); 3].map(|()| free_port()));
-    let all = address_list(&ports);
-    let start_master = |n: usize| {
-        Daemon::start(group_master_command(ports[n], &all, &dir.path().join(n.to_string())).args([
-            "--services",
-            &format!("--services_port={}", api_ports[n]),
-            &format!("--dns_port={}", dns_ports[n]),
-            "--logging_level=ERROR",
-        ]))
-    };
-    let agent_port = free_port();
-    let start_agent = || {
-        Daemon::start(mesos().args([
-            "agent",
-            "--ip=127.0.0.1",
-            &format!("--port={agent_port}"),
-            &format!("--master={all}"),
-            &format!("--work_dir={}", dir.path().join("agent").display()),
+    let mut cluster = Cluster::builder()
+        .open()
+        .masters(3)
+        .master_flags(&["--services", "--logging_level=ERROR"])
+        .agent_flags(&[
             "--resources=cpus:1;mem:512;ports:[30700-30799]",
             "--isolation=posix/cpu",
-            "--registration_backoff_factor=100ms",
             "--logging_level=ERROR",
-        ]))
-    };
+        ])
+        .build();
+    let (all, dns_ports) = (cluster.address(), [(); 3].map(|()| free_port()));
+    for (n, dns_port) in dns_ports.iter().enumerate() {
+        cluster.machines[n].master_flags.set(&[&format!("--dns_port={dns_port}")]);
+        cluster.start_master(n);
+    }
+    cluster.start_agent(0);
     let run = |words: &[&str]| {
         capture(mesos().args(words).env("MESOS_MASTER", &all).env_remove("MESOS_USER")).into_trimmed()
     };
-    let (masters, mut agent) = ([0, 1, 2].map(start_master), start_agent());
     eventually(SOON, "the scheduler serves", || run(&["apps"]).0 == 0);
 
     let port = free_port();
@@ -59,19 +46,16 @@ fn addresses_follow_an_upgrade_and_outlive_the_masters() {
     let resolves = |n: usize| resolved(dns_ports[n], "web.marathon.mesos", "A") == "127.0.0.1";
     eventually(SOON, "every master has the name", || (0..3).all(resolves));
     eventually(SOON, "the name is saved", || {
-        let saved = mesos_discovery::VersionedTable::load(&dir.path().join("0/service-table.json"));
+        let saved =
+            mesos_discovery::VersionedTable::load(&cluster.dir.path().join("master/service-table.json"));
         saved.table().services.values().any(|it| it.published_instances().count() > 0)
     });
 
-    drop(masters);
-    agent.signal("-KILL");
-    agent.wait(SOON);
-    let (_minority, mut agent) = (start_master(0), start_agent());
+    cluster.masters.iter_mut().for_each(Daemon::kill);
+    cluster.start_master(0);
+    cluster.start_agent(0);
     eventually(SOON, "the port answers without a leader", || page().as_deref() == Some("two\n"));
     eventually(SOON, "the name resolves without a leader", || resolves(0));
-    // Stops the instance.
-    agent.signal("-USR1");
-    agent.wait(SOON);
 }
 
 #[test]

@@ -23,12 +23,12 @@ fn kill_connections(pid: u32, port: u16) -> Option<()> {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_task_that_was_reported_lost_reports_nothing_more() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::plain(cluster.port);
     let command = unique_sleep();
     framework.launch("lost", &command);
     framework.until("lost", "TASK_RUNNING");
-    kill_connections(cluster.agent.pid(), cluster.port).expect("`ss -K` can close a connection");
+    kill_connections(cluster.agents[0].pid(), cluster.port).expect("`ss -K` can close a connection");
     framework.until("lost", "TASK_LOST");
     // The master tells the agent to kill the task when it reregisters.
     eventually(SOON, "the task has no process left", || processes_with(&command).is_empty());
@@ -39,7 +39,7 @@ fn a_task_that_was_reported_lost_reports_nothing_more() {
 
 #[test]
 fn a_second_agent_on_a_work_dir_is_refused() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let command = mesos_testkit::agent_command(cluster.port, cluster.dir.path());
     let mut second = Daemon::start(mesos_testkit::after("exec 2>&1", &command).stdout(Stdio::piped()));
     let status = second.wait(SOON);
@@ -62,7 +62,7 @@ fn an_agent_waits_a_moment_for_its_port() {
 
 #[test]
 fn stopped_executor_is_killed_with_its_task_or_framework() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     let stopped = |id: &str| {
         let command = unique_sleep();
@@ -86,7 +86,7 @@ fn stopped_executor_is_killed_with_its_task_or_framework() {
 
 #[test]
 fn a_sandbox_that_cannot_be_created_is_reported_to_the_framework() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch_with("first", &format!("touch ../../../blocked; {}", unique_sleep()), |task| {
         task.command.as_mut().expect("a command").user = Some("root".to_owned());

@@ -18,7 +18,7 @@ fn agents(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String) {
 
 #[test]
 fn operator_drains_and_reactivates_an_agent() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch("web", "sleep 1000");
     framework.until("web", "TASK_RUNNING");
@@ -36,7 +36,7 @@ fn operator_drains_and_reactivates_an_agent() {
 
 #[test]
 fn drain_kills_tasks_and_blocks_launches_until_reactivation() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch("one", "sleep 1000");
     framework.launch("two", "trap 'exit 0' TERM; sleep 1001 & wait");

@@ -3,72 +3,18 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use mesos_testkit::{
-    Daemon, SOON, address_list, eventually, eventually_some, free_port, get_json, group_master_command, mesos,
-};
+use mesos_testkit::{Cluster, Daemon, SOON, eventually, eventually_some, free_port, mesos};
 
 /// Timeout for `mesos pi` while two leaders are killed.
 const DONE: Duration = Duration::from_secs(120);
 
-struct Group {
-    ports: Vec<u16>,
-    masters: Vec<Daemon>,
-    dir: tempfile::TempDir,
-}
-
-impl Group {
-    fn start(n: usize) -> Group {
-        let ports = (0..n).map(|_| free_port()).collect();
-        let mut group = Group { ports, masters: Vec::new(), dir: tempfile::tempdir().expect("a directory") };
-        group.masters = (0..n).map(|n| group.master(n)).collect();
-        group
-    }
-
-    fn list(&self) -> String {
-        address_list(&self.ports)
-    }
-
-    fn master(&self, n: usize) -> Daemon {
-        let work_dir = self.dir.path().join(format!("master-{n}"));
-        Daemon::start(
-            group_master_command(self.ports[n], &self.list(), &work_dir).arg("--logging_level=ERROR"),
-        )
-    }
-
-    fn agent(&self, name: &str, masters: &str) -> Daemon {
-        Daemon::start(mesos().args([
-            "agent",
-            "--ip=127.0.0.1",
-            &format!("--port={}", free_port()),
-            &format!("--master={masters}"),
-            &format!("--work_dir={}", self.dir.path().join(name).display()),
-            "--resources=cpus:2;mem:1024;disk:1024;ports:[31000-31100]",
-            "--logging_level=ERROR",
-        ]))
-    }
-
-    /// Waits for a leader that has `n_agents` agents and whose state satisfies `also`.
-    fn leader(&self, n_agents: u64, what: &str, also: impl Fn(&serde_json::Value) -> bool) -> usize {
-        eventually_some(SOON, what, || self.find_leader(n_agents, &also))
-    }
-
-    fn find_leader(&self, n_agents: u64, also: impl Fn(&serde_json::Value) -> bool) -> Option<usize> {
-        (0..self.ports.len()).find(|n| {
-            let state = get_json(self.ports[*n], "/state");
-            state["activated_slaves"] == n_agents as f64 && also(&state)
-        })
-    }
-}
-
 #[test]
 fn the_result_of_pi_is_the_same_when_leaders_are_killed() {
-    let mut group = Group::start(3);
-    let list = group.list();
-    let _agents = [group.agent("one", &list), group.agent("two", &list)];
-    group.leader(2, "a master serves, with both agents", |_| true);
+    let mut cluster = Cluster::builder().masters(3).workers(2).dedicated_masters().start();
+    let (member, masters) = (cluster.member(), cluster.address());
     let pi = || {
-        let arguments = ["pi", "--tasks=400", "--points=100000", "--seed=3", &format!("--master={list}")];
-        Daemon::start(mesos().args(arguments).stdout(Stdio::piped()).stderr(Stdio::null()))
+        let arguments = ["pi", "--master", &masters, "--tasks=400", "--points=100000", "--seed=3"];
+        Daemon::start(member.command().args(arguments).stdout(Stdio::piped()).stderr(Stdio::null()))
     };
     let result = |mut pi: Daemon| {
         assert!(pi.wait(DONE).success());
@@ -90,25 +36,26 @@ fn the_result_of_pi_is_the_same_when_leaders_are_killed() {
             if n > 0 && !disturbed.is_running() {
                 return Some(None);
             }
-            group.find_leader(2, computes).map(Some)
+            let leader = cluster.find_leader()?;
+            let state = cluster.json(leader, "/state");
+            (state["activated_slaves"] == 2.0 && computes(&state)).then_some(Some(leader))
         });
         let Some(leader) = leader else { break };
-        group.masters[leader].signal("-KILL");
-        group.masters[leader].wait(SOON);
-        group.masters[leader] = group.master(leader);
+        cluster.start_master(leader);
     }
     assert_eq!(result(disturbed), undisturbed);
 }
 
 #[test]
 fn an_agent_registers_with_another_master_when_its_file_changes() {
-    let (one, other) = (Group::start(1), Group::start(1));
+    let [mut one, other] = [(); 2].map(|()| Cluster::builder().open().dedicated_masters().start());
     let file = one.dir.path().join("masters");
-    std::fs::write(&file, format!("# the first\n{}\n", one.list())).expect("written");
-    let _agent = one.agent("agent", &format!("file://{}", file.display()));
-    one.leader(1, "it is registered", |_| true);
-    std::fs::write(&file, other.list()).expect("written");
-    other.leader(1, "it is registered with the other", |_| true);
+    std::fs::write(&file, format!("# the first\n{}\n", one.address())).expect("written");
+    one.machines[0].agent_flags.set(&[&format!("--master=file://{}", file.display())]);
+    one.start_agent(0);
+    one.wait_for_agents(1);
+    std::fs::write(&file, other.address()).expect("written");
+    other.wait_for_agents(1);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use mesos_testkit::{Local, SOON, capture, eventually, get_json};
+use mesos_testkit::{Cluster, Local, SOON, capture, eventually, get_json};
 
 /// Runs `mesos WORDS` in a directory. Returns the exit code and the combined stdout and stderr.
 fn mesos(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> (i32, String) {
@@ -76,4 +76,32 @@ fn all_commands_take_the_same_task_flags() {
         let (code, text) = mesos(&cluster, path, words);
         assert_eq!(code, expected, "{words:?}: {text}");
     }
+}
+
+#[test]
+fn runs_go_on_after_a_launch_is_lost_with_the_master_and_the_agent() {
+    let (mut cluster, shared) = (Cluster::start(), mesos_testkit::shared_dir());
+    let ticks = shared.path().join("ticks");
+    cluster.ok(&[
+        "run",
+        "tick",
+        "--cpus=0.1",
+        "--cron=@yearly",
+        "--",
+        &format!("echo >> {}", ticks.display()),
+    ]);
+    cluster.agents[0].signal("-STOP");
+    cluster.ok(&["jobs", "run", "tick"]);
+    eventually(SOON, "the launch is on its way", || {
+        cluster.get("/state")["frameworks"][0]["tasks"][0]["state"] == "TASK_STAGING"
+    });
+    cluster.agents[0].kill();
+    cluster.start_master(0);
+    eventually(SOON, "the scheduler serves", || cluster.get("/services/v2/deployments").is_array());
+    cluster.start_agent(0);
+    eventually(SOON, "two more runs have ended", || {
+        // Refused while the previous run is active.
+        cluster.run(&["jobs", "run", "tick"]);
+        std::fs::read(&ticks).is_ok_and(|ticks| ticks.len() >= 2)
+    });
 }

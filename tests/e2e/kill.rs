@@ -19,7 +19,7 @@ fn no_process_left(marker: &str) {
 
 #[test]
 fn a_killed_task_fails() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let command = unique_sleep();
     let mut execute = cluster.execute("task", &command);
     signal(wait_for_sleeper(&command), "-KILL");
@@ -31,7 +31,7 @@ fn a_killed_task_fails() {
 
 #[test]
 fn a_killed_executor_fails_its_task_and_leaves_no_process() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let command = unique_sleep();
     // Without `exec`, the parent would be the shell.
     let mut execute = cluster.execute("executor", &format!("exec {command}"));
@@ -48,25 +48,25 @@ fn a_killed_executor_fails_its_task_and_leaves_no_process() {
 
 #[test]
 fn a_killed_agent_loses_its_tasks_within_the_ping_timeout() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let command = unique_sleep();
     let mut execute = cluster.execute("agent", &command);
     wait_for_sleeper(&command);
-    let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    let port = cluster.agent_port;
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
     assert_eq!(execute.wait(Duration::from_secs(30)).code(), Some(1));
     let output = execute.output();
     assert!(output.contains("TASK_LOST") || output.contains("TASK_UNREACHABLE"), "{output}");
     // The framework is gone. The restarted agent learns that from the master.
     let mut again = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
-    cluster.agent = mesos_testkit::Daemon::start(&mut again);
+    cluster.agents[0] = mesos_testkit::Daemon::start(&mut again);
     no_process_left(&command);
 }
 
 #[test]
 fn tasks_of_a_killed_driver_are_killed() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let command = unique_sleep();
     let mut execute = cluster.execute("driver", &command);
     wait_for_sleeper(&command);
@@ -81,13 +81,13 @@ fn tasks_of_a_killed_driver_are_killed() {
 
 #[test]
 fn a_restarted_master_finds_its_agents_frameworks_and_tasks() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let command = unique_sleep();
     let mut execute = cluster.execute("master", &command);
     let task = wait_for_sleeper(&command);
-    cluster.master.signal("-KILL");
-    cluster.master.wait(SOON);
-    cluster.master = mesos_testkit::master(cluster.port, cluster.dir.path());
+    cluster.masters[0].signal("-KILL");
+    cluster.masters[0].wait(SOON);
+    cluster.masters[0] = mesos_testkit::master(cluster.port, cluster.dir.path());
     cluster.wait_for_agents(1);
     eventually(SOON, "the framework and its task are known again", || {
         let state = get_json(cluster.port, "/state");
@@ -104,11 +104,11 @@ fn a_restarted_master_finds_its_agents_frameworks_and_tasks() {
 
 #[test]
 fn master_with_a_full_disk_exits_with_an_error_and_loses_nothing() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let id = get_json(cluster.port, "/slaves")["slaves"][0]["id"].clone();
     assert!(id.is_string());
-    cluster.master.signal("-KILL");
-    cluster.master.wait(SOON);
+    cluster.masters[0].signal("-KILL");
+    cluster.masters[0].wait(SOON);
 
     // Limits files to 512 bytes. The log is already larger.
     let command = mesos_testkit::master_command(cluster.port, cluster.dir.path());
@@ -123,7 +123,7 @@ fn master_with_a_full_disk_exits_with_an_error_and_loses_nothing() {
     assert!(output.contains("File too large"), "{output}");
     assert!(output.contains("start this master again"), "{output}");
 
-    cluster.master = mesos_testkit::master(cluster.port, cluster.dir.path());
+    cluster.masters[0] = mesos_testkit::master(cluster.port, cluster.dir.path());
     cluster.wait_for_agents(1);
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["id"], id, "the agent keeps its id");
 }

@@ -7,46 +7,30 @@ use std::sync::mpsc::{Sender, channel};
 use libprocess::{Context, Message, Node, Process, Upid};
 use mesos_api::internal::{RegisterSlaveMessage, ShutdownMessage};
 use mesos_api::v1::AgentInfo;
-use mesos_testkit::{Daemon, SOON, eventually, free_port, get_json, master_command, post};
+use mesos_testkit::{Cluster, SOON, post};
 
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const SCHEDULER: &str = "/api/v1/scheduler";
 
-struct Master {
-    port: u16,
-    process: Daemon,
-    _dir: tempfile::TempDir,
+fn lone_master() -> Cluster {
+    // By default, a timer releases freed memory, so the peak would depend on the time between two requests.
+    Cluster::builder().open().dedicated_masters().env("MIMALLOC_PURGE_DELAY", "0").start()
 }
 
-impl Master {
-    fn start() -> Master {
-        let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());
-        // By default, a timer releases freed memory, so the peak would depend on the time between two requests.
-        let process = Daemon::start(master_command(port, dir.path()).env("MIMALLOC_PURGE_DELAY", "0"));
-        eventually(SOON, "the master serves", || get_json(port, "/state")["id"].is_string());
-        Master { port, process, _dir: dir }
-    }
+/// Returns the master's peak RSS in MB.
+fn peak_mb(cluster: &Cluster) -> u64 {
+    cluster.masters[0].memory("VmHWM") >> 20
+}
 
-    /// Returns the peak RSS in MB.
-    fn peak_mb(&self) -> u64 {
-        let status =
-            std::fs::read_to_string(format!("/proc/{}/status", self.process.pid())).expect("it runs");
-        let line = status.lines().find(|line| line.starts_with("VmHWM:")).expect("the peak");
-        line.split_whitespace().nth(1).and_then(|kb| kb.parse::<u64>().ok()).expect("a number") / 1024
-    }
-
-    /// Asserts that the master is serving and that its peak RSS is below `mb`.
-    fn check(&mut self, mb: u64) {
-        let state = get_json(self.port, "/state");
-        assert_eq!(state["activated_slaves"], 0.0, "the master serves");
-        assert!(self.process.is_running());
-        assert!(self.peak_mb() < mb, "{} MB", self.peak_mb());
-    }
+/// Asserts that the master is serving and that its peak RSS is below `mb`.
+fn check(cluster: &Cluster, mb: u64) {
+    assert_eq!(cluster.get("/state")["activated_slaves"], 0.0, "the master serves");
+    assert!(peak_mb(cluster) < mb, "{} MB", peak_mb(cluster));
 }
 
 #[test]
 fn a_framework_with_a_huge_name_or_many_roles_is_refused() {
-    let mut master = Master::start();
+    let cluster = lone_master();
     let roles: Vec<String> = (0..20_000).map(|n| format!("\"r{n}\"")).collect();
     let subscribe = |name: &str| {
         let call = format!(
@@ -54,7 +38,7 @@ fn a_framework_with_a_huge_name_or_many_roles_is_refused() {
                 "capabilities":[{{"type":"MULTI_ROLE"}}],"roles":[{}]}}}}}}"#,
             roles.join(",")
         );
-        post(master.port, SCHEDULER, &[JSON], call.as_bytes()).expect("an answer")
+        post(cluster.port, SCHEDULER, &[JSON], call.as_bytes()).expect("an answer")
     };
     let (status, body) = subscribe(&"n".repeat(1_000_000));
     assert!(status == 200, "{status} {body}");
@@ -62,14 +46,14 @@ fn a_framework_with_a_huge_name_or_many_roles_is_refused() {
     let (status, body) = subscribe("n");
     assert!(status == 200, "{status} {body}");
     assert!(body.contains("There are 20000 roles; at most 1000 are accepted"), "{status} {body}");
-    master.check(300);
+    check(&cluster, 300);
 }
 
 #[test]
 fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
-    let mut master = Master::start();
+    let cluster = lone_master();
     let subscribe = r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"root","name":"n"}}}"#;
-    let mut stream = TcpStream::connect(("127.0.0.1", master.port)).expect("connected");
+    let mut stream = TcpStream::connect(("127.0.0.1", cluster.port)).expect("connected");
     stream.set_read_timeout(Some(SOON)).expect("set");
     let (name, media) = JSON;
     write!(
@@ -103,7 +87,7 @@ fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
             tasks.join(",")
         );
         let headers = [JSON, ("Mesos-Stream-Id", stream_id.as_str())];
-        post(master.port, SCHEDULER, &headers, call.as_bytes()).expect("an answer")
+        post(cluster.port, SCHEDULER, &headers, call.as_bytes()).expect("an answer")
     };
     let (status, body) = accept(&"o".repeat(3 << 20), &tasks);
     assert!(status == 400, "{status} {body}");
@@ -115,7 +99,7 @@ fn an_accept_with_a_huge_offer_id_or_many_tasks_is_refused() {
     let (status, body) = accept(&"o".repeat(255), &tasks[..5_000]);
     assert_eq!((status, body.as_str()), (202, ""));
     after("\"t4999\"", '"');
-    master.check(400);
+    check(&cluster, 400);
 }
 
 /// Registers as an agent with a huge hostname, and forwards the master's reply.
@@ -140,10 +124,10 @@ fn registration(hostname: usize) -> RegisterSlaveMessage {
 
 #[test]
 fn an_agent_with_a_huge_hostname_is_refused() {
-    let mut master = Master::start();
+    let cluster = lone_master();
     let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
     let (sender, answers) = channel();
-    let to = Upid::new("master", ([127, 0, 0, 1], master.port).into());
+    let to = Upid::new("master", ([127, 0, 0, 1], cluster.port).into());
     let agent = node.spawn("slave(1)", FakeAgent { master: to, answers: sender }).expect("spawned");
     let why = answers.recv_timeout(SOON).expect("the master answers");
     assert_eq!(why, "The agent's hostname has 62914560 bytes; at most 255 are accepted");
@@ -153,7 +137,7 @@ fn an_agent_with_a_huge_hostname_is_refused() {
     let from = agent.upid().to_string();
     let mut body = Vec::new();
     registration(67_000_000).encode(&mut body).unwrap();
-    post(master.port, &path, &[("Libprocess-From", &from)], &body);
-    master.check(1_000);
+    post(cluster.port, &path, &[("Libprocess-From", &from)], &body);
+    check(&cluster, 1_000);
     let _ = node.shutdown().wait(SOON);
 }

@@ -3,107 +3,52 @@
 use std::process::Stdio;
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, address_list, capture, eventually, eventually_is, eventually_some, free_port, get,
-    get_json, group_master_command, master_command, mesos, post, processes_with, unique_sleep,
+    Cluster, Daemon, Machine, SOON, address_list, capture, eventually, eventually_is, eventually_ok,
+    eventually_some, free_port, get, get_json, master_command, mesos, post, processes_with, unique_sleep,
 };
 
-struct Masters {
-    ports: Vec<u16>,
-    running: Vec<Daemon>,
-    dir: tempfile::TempDir,
+/// Three masters without an agent.
+fn three_masters() -> Cluster {
+    Cluster::builder().open().masters(3).dedicated_masters().start()
 }
 
-impl Masters {
-    fn start() -> Masters {
-        let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
-        let mut masters =
-            Masters { ports, running: Vec::new(), dir: tempfile::tempdir().expect("a directory") };
-        for n in 0..3 {
-            let master = masters.master(n);
-            masters.running.push(master);
-        }
-        masters
-    }
+/// Like `three_masters`, with an agent on the first machine.
+fn with_an_agent() -> Cluster {
+    let mut cluster = three_masters();
+    cluster.start_agent(0);
+    cluster.wait_for_agents(1);
+    cluster
+}
 
-    fn list(&self) -> String {
-        address_list(&self.ports)
-    }
+/// Runs `mesos masters` with these arguments. Returns the exit code, stdout and stderr.
+fn change(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
+    capture(cluster.command().arg("masters").args(words)).into_parts()
+}
 
-    fn master(&self, n: usize) -> Daemon {
-        self.master_of(n, &self.list())
-    }
+/// Transfers leadership and returns the command's listing. Retries, because a master that is still catching up refuses.
+fn transfer(cluster: &Cluster, to: usize) -> String {
+    eventually_ok(SOON, "the lead is handed over", || {
+        let (code, listed, error) = change(cluster, &["transfer", &cluster.machines[to].master()]);
+        if code == Some(0) { Ok(listed) } else { Err(error) }
+    })
+}
 
-    fn master_of(&self, n: usize, list: &str) -> Daemon {
-        let work_dir = self.dir.path().join(format!("master-{n}"));
-        Daemon::start(group_master_command(self.ports[n], list, &work_dir).arg("--logging_level=WARNING"))
-    }
+/// Parses the address and role of each listed master.
+fn roles(listed: &str) -> Vec<(String, String)> {
+    let rows = listed.lines().filter(|line| line.starts_with("127.0.0.1:"));
+    let word = |line: &str, n| line.split_whitespace().nth(n).unwrap_or_default().to_owned();
+    rows.map(|line| (word(line, 0), word(line, 1))).collect()
+}
 
-    fn agent(&self) -> Daemon {
-        Daemon::start(mesos().args([
-            "agent",
-            "--ip=127.0.0.1",
-            &format!("--port={}", free_port()),
-            &format!("--master={}", self.list()),
-            &format!("--work_dir={}", self.dir.path().join("agent").display()),
-            "--resources=cpus:4;mem:2048;disk:1024;ports:[31000-31100]",
-            "--registration_backoff_factor=100ms",
-            "--logging_level=WARNING",
-        ]))
-    }
-
-    fn at(&self, n: usize) -> String {
-        format!("127.0.0.1:{}", self.ports[n])
-    }
-
-    /// Runs `mesos masters` with these arguments. Returns the exit code, stdout and stderr.
-    fn change(&self, words: &[&str]) -> (Option<i32>, String, String) {
-        let list = format!("--master={}", self.list());
-        // `restore` contacts no master.
-        let list = (words.first() != Some(&"restore")).then_some(list);
-        capture(mesos().arg("masters").args(words).args(list)).into_parts()
-    }
-
-    /// Transfers leadership and returns the command's listing. Retries, because a master that is still
-    /// catching up refuses.
-    fn transfer(&self, to: usize) -> String {
-        let mut listed = String::new();
-        eventually_is(SOON, "the lead is handed over", Ok(()), || {
-            let (code, out, error) = self.change(&["transfer", &self.at(to)]);
-            listed = out;
-            if code == Some(0) { Ok(()) } else { Err(error) }
-        });
-        listed
-    }
-
-    /// Parses the address and role of each listed master.
-    fn roles(&self, listed: &str) -> Vec<(String, String)> {
-        let rows = listed.lines().filter(|line| line.starts_with("127.0.0.1:"));
-        let word = |line: &str, n| line.split_whitespace().nth(n).unwrap_or_default().to_owned();
-        rows.map(|line| (word(line, 0), word(line, 1))).collect()
-    }
-
-    fn status(&self, n: usize, path: &str) -> Option<u16> {
-        get(self.ports[n], path).map(|(status, _)| status)
-    }
-
-    /// Waits until one of these masters serves with `n_agents` agents.
-    fn leader_among(&self, candidates: &[usize], n_agents: u64) -> usize {
-        eventually_some(SOON, "a master serves, with its agents", || {
-            candidates
-                .iter()
-                .copied()
-                .find(|n| get_json(self.ports[*n], "/state")["activated_slaves"] == n_agents as f64)
-        })
-    }
+fn status_of_state(cluster: &Cluster, n: usize) -> Option<u16> {
+    cluster.ask(n, "/state").map(|response| response.status)
 }
 
 #[test]
 fn a_task_survives_killed_and_stopped_leaders() {
-    let mut masters = Masters::start();
-    let mut agent = masters.agent();
-    masters.leader_among(&[0, 1, 2], 1);
+    let mut cluster = with_an_agent();
     let command = unique_sleep();
-    let list = masters.list();
+    let list = cluster.address();
     let mut execute = Daemon::start(
         mesos()
             .args(["execute", &format!("--master={list}"), &format!("--command={command}")])
@@ -111,7 +56,7 @@ fn a_task_survives_killed_and_stopped_leaders() {
             .stderr(Stdio::inherit()),
     );
     // On a busy host leadership may change at any time, so each step looks up the leader again.
-    let ports = masters.ports.clone();
+    let ports = Vec::from_iter(cluster.machines.iter().map(|machine| machine.port));
     let leader_with_task = |but: Option<usize>| {
         let has_task = |n: &usize| {
             let state = get_json(ports[*n], "/state");
@@ -124,74 +69,72 @@ fn a_task_survives_killed_and_stopped_leaders() {
             (0..3).filter(|n| Some(*n) != but).find(has_task)
         })
     };
-    let all_are_there = |masters: &Masters| {
+    let all_are_there = |cluster: &Cluster| {
         eventually_is(SOON, "one serves, and two stand by", [200, 307, 307], || {
-            let mut answers = [0, 1, 2].map(|n| masters.status(n, "/state").unwrap_or_default());
+            let mut answers = [0, 1, 2].map(|n| status_of_state(cluster, n).unwrap_or_default());
             answers.sort_unstable();
             answers
         });
     };
 
     let killed = leader_with_task(None);
-    masters.running[killed].signal("-KILL");
-    masters.running[killed].wait(SOON);
+    cluster.masters[killed].kill();
     leader_with_task(Some(killed));
-    masters.running[killed] = masters.master(killed);
-    all_are_there(&masters);
+    cluster.start_master(killed);
+    all_are_there(&cluster);
 
     let stopped = leader_with_task(None);
-    masters.running[stopped].signal("-STOP");
+    cluster.masters[stopped].signal("-STOP");
     leader_with_task(Some(stopped));
-    masters.running[stopped].signal("-CONT");
-    assert_ne!(masters.status(stopped, "/state"), Some(200), "a master does not serve with an expired lease");
-    all_are_there(&masters);
+    cluster.masters[stopped].signal("-CONT");
+    assert_ne!(
+        get(ports[stopped], "/state").map(|(status, _)| status),
+        Some(200),
+        "a master does not serve with an expired lease"
+    );
+    all_are_there(&cluster);
 
     eventually(SOON, "the command lists the leader and two standbys", || {
-        let (leader, (code, listed, _)) = (leader_with_task(None), masters.change(&["list"]));
-        let is_listed = masters.roles(&listed).contains(&(masters.at(leader), "leader".into()));
+        let (leader, (code, listed, _)) = (leader_with_task(None), change(&cluster, &["list"]));
+        let is_listed = roles(&listed).contains(&(cluster.machines[leader].master(), "leader".into()));
         code == Some(0) && is_listed && listed.matches("standby").count() == 2
     });
 
     assert!(execute.is_running(), "the task still runs");
     assert!(!processes_with(&command).is_empty());
-    // The task would outlive a killed agent.
-    agent.signal("-USR1");
-    agent.wait(SOON);
 }
 
 #[test]
 fn watched_lists_resume_after_failover() {
-    let masters = Masters::start();
-    let first = masters.leader_among(&[0, 1, 2], 0);
+    let mut cluster = three_masters();
+    let first = cluster.leader();
     let follow = |list: &str| {
-        let log = masters.dir.path().join(list);
+        let log = cluster.dir.path().join(list);
         let mut command = mesos();
-        command.args([list, "-w", "-o", "jsonl", &format!("--master={}", masters.list())]);
+        command.args([list, "-w", "-o", "jsonl", &format!("--master={}", cluster.address())]);
         (Daemon::start(command.stdout(std::fs::File::create(&log).expect("a file"))), log)
     };
     let followers = [follow("events"), follow("tasks")];
-    let _agent = masters.agent();
+    cluster.start_agent(0);
     let is_seen = |name: &str| {
         eventually(SOON, "both lists show the task", || {
-            let master = format!("--master={}", masters.list());
+            let master = format!("--master={}", cluster.address());
             mesos().args(["execute", "--command=true", "--name", name, &master]).output().expect("it runs");
             followers.iter().all(|(_, log)| std::fs::read_to_string(log).is_ok_and(|it| it.contains(name)))
         });
     };
     is_seen("before");
-    masters.transfer((first + 1) % 3);
+    transfer(&cluster, (first + 1) % 3);
     is_seen("afterwards");
 }
 
 #[test]
 fn the_drain_of_an_agent_whose_tasks_are_unknown_needs_confirmation() {
-    let masters = Masters::start();
-    let mut agent = masters.agent();
-    let first = masters.leader_among(&[0, 1, 2], 1);
-    agent.signal("-KILL");
-    agent.wait(SOON);
-    masters.transfer((first + 1) % 3);
-    let master = format!("--master={}", masters.list());
+    let mut cluster = with_an_agent();
+    let first = cluster.leader();
+    cluster.agents[0].kill();
+    transfer(&cluster, (first + 1) % 3);
+    let master = format!("--master={}", cluster.address());
     eventually(SOON, "the drain is refused without --yes", || {
         let mut drain = mesos();
         drain.args(["agents", "drain", "state:recovering", "--no-wait", &master]).stdin(Stdio::null());
@@ -203,109 +146,101 @@ fn the_drain_of_an_agent_whose_tasks_are_unknown_needs_confirmation() {
 
 #[test]
 fn masters_are_added_removed_and_replaced() {
-    let mut masters = Masters::start();
-    let first = masters.leader_among(&[0, 1, 2], 0);
+    let mut cluster = three_masters();
+    let first = cluster.leader();
     let second = (first + 1) % 3;
-    let listed = masters.transfer(second);
-    assert!(masters.roles(&listed).contains(&(masters.at(second), "leader".into())), "{listed}");
+    let listed = transfer(&cluster, second);
+    assert!(roles(&listed).contains(&(cluster.machines[second].master(), "leader".into())), "{listed}");
 
     // A fourth master can be added only when it runs.
-    masters.ports.push(free_port());
-    let (code, _, error) = masters.change(&["add", &masters.at(3)]);
+    cluster.machines.push(Machine::on_loopback(&cluster.machine_dir("m4")));
+    cluster.masters.push(Daemon::default());
+    let (code, _, error) = change(&cluster, &["add", &cluster.machines[3].master()]);
     assert_eq!(code, Some(1));
     assert!(error.contains("does not answer"), "{error}");
-    let list = masters.list();
-    let fourth = masters.master_of(3, &list);
-    masters.running.push(fourth);
+    cluster.start_master(3);
     eventually(SOON, "it waits to be added", || {
-        get_json(masters.ports[3], "/masters")["waits"]
+        get_json(cluster.machines[3].port, "/masters")["waits"]
             .as_str()
             .is_some_and(|it| it.contains("mesos masters add"))
     });
-    let (code, listed, error) = masters.change(&["add", &masters.at(3)]);
+    let (code, listed, error) = change(&cluster, &["add", &cluster.machines[3].master()]);
     assert_eq!(code, Some(0), "{error}");
-    assert!(masters.roles(&listed).contains(&(masters.at(3), "standby".into())), "{listed}");
+    assert!(roles(&listed).contains(&(cluster.machines[3].master(), "standby".into())), "{listed}");
 
     // Remove the leader, which transfers leadership first.
-    let (code, listed, error) = masters.change(&["remove", &masters.at(second)]);
+    let (code, listed, error) = change(&cluster, &["remove", &cluster.machines[second].master()]);
     assert_eq!(code, Some(0), "{error}");
-    let roles = masters.roles(&listed);
-    assert_eq!(roles.len(), 3, "{listed}");
-    assert!(roles.iter().any(|(_, role)| role == "leader"), "{listed}");
-    masters.running[second].signal("-KILL");
-    masters.running[second].wait(SOON);
+    assert_eq!(roles(&listed).len(), 3, "{listed}");
+    assert!(roles(&listed).iter().any(|(_, role)| role == "leader"), "{listed}");
+    cluster.masters[second].kill();
 
     // A master that lost its disk has to be added again.
     let lost = first;
-    masters.running[lost].signal("-KILL");
-    masters.running[lost].wait(SOON);
-    std::fs::remove_dir_all(masters.dir.path().join(format!("master-{lost}"))).expect("removed");
-    masters.running[lost] = masters.master_of(lost, &list);
+    cluster.masters[lost].kill();
+    std::fs::remove_dir_all(cluster.machines[lost].dir.join("master")).expect("removed");
+    cluster.start_master(lost);
     eventually(SOON, "it waits to be added", || {
-        get_json(masters.ports[lost], "/masters")["waits"]
+        get_json(cluster.machines[lost].port, "/masters")["waits"]
             .as_str()
             .is_some_and(|it| it.contains("another disk"))
     });
-    let (code, listed, error) = masters.change(&["add", &masters.at(lost)]);
+    let (code, listed, error) = change(&cluster, &["add", &cluster.machines[lost].master()]);
     assert_eq!(code, Some(0), "{error}");
-    assert_eq!(masters.roles(&listed).len(), 3, "{listed}");
+    assert_eq!(roles(&listed).len(), 3, "{listed}");
 
-    let (code, listed, error) = masters.change(&["remove", "127.0.0.1:1"]);
+    let (code, listed, error) = change(&cluster, &["remove", "127.0.0.1:1"]);
     assert_eq!((code, listed.as_str()), (Some(1), ""));
     assert!(error.contains("127.0.0.1:1 is not a member"), "{error}");
-    assert!(error.contains(&masters.at(3)), "{error}");
+    assert!(error.contains(&cluster.machines[3].master()), "{error}");
 }
 
 #[test]
 fn a_new_group_starts_from_the_copy_of_one_registry() {
-    let mut masters = Masters::start();
-    let agent = masters.agent();
-    let leader = masters.leader_among(&[0, 1, 2], 1);
+    let mut cluster = with_an_agent();
+    let leader = cluster.leader();
     let id = |port| get_json(port, "/slaves")["slaves"][0]["id"].as_str().map(str::to_owned);
     let mut agent_id = None;
     eventually(SOON, "the id of the agent", || {
-        agent_id = masters.ports.iter().find_map(|port| id(*port));
+        agent_id = cluster.machines.iter().find_map(|machine| id(machine.port));
         agent_id.is_some()
     });
-    for master in &mut masters.running {
-        master.signal("-KILL");
-        master.wait(SOON);
-    }
-    let registry = |n: usize| masters.dir.path().join(format!("master-{n}/registry"));
-    let copy = masters.dir.path().join("copy");
+    cluster.masters.iter_mut().for_each(Daemon::kill);
+    let registry = |n: usize| cluster.machines[n].dir.join("master/registry");
+    let copy = cluster.dir.path().join("copy");
     std::fs::rename(registry(leader), &copy).expect("moved");
     let from = format!("--from={}", copy.display());
     let work_dir = format!("--work_dir={}", registry(0).parent().expect("a directory").display());
-    let restore = ["restore", &masters.at(0), &from, &work_dir];
+    let restore = ["restore", &cluster.machines[0].master(), &from, &work_dir];
     if leader != 0 {
-        let (code, _, error) = masters.change(&restore);
+        let (code, _, error) = change(&cluster, &restore);
         assert_eq!(code, Some(1));
         assert!(error.contains("already exists"), "{error}");
     }
     for n in 0..3 {
         let _ = std::fs::remove_dir_all(registry(n));
     }
-    let (code, printed, error) = masters.change(&restore);
+    let (code, printed, error) = change(&cluster, &restore);
     assert_eq!(code, Some(0), "{error}");
     assert!(printed.contains("begins with 1 agents, 0 unreachable and 0 gone"), "{printed}");
 
-    masters.running = (0..3).map(|n| masters.master(n)).collect();
-    assert_eq!(masters.leader_among(&[0], 1), 0);
-    assert_eq!(id(masters.ports[0]), agent_id, "the agent keeps its id");
+    (0..3).for_each(|n| cluster.start_master(n));
+    cluster.wait_for_agents(1);
+    assert_eq!(cluster.leader(), 0);
+    assert_eq!(id(cluster.machines[0].port), agent_id, "the agent keeps its id");
     for n in 1..3 {
         eventually(SOON, "it waits to be added", || {
-            get_json(masters.ports[n], "/masters")["waits"].is_string()
+            get_json(cluster.machines[n].port, "/masters")["waits"].is_string()
         });
-        let (code, listed, error) = masters.change(&["add", &masters.at(n)]);
+        let (code, listed, error) = change(&cluster, &["add", &cluster.machines[n].master()]);
         assert_eq!(code, Some(0), "{error}");
-        assert_eq!(masters.roles(&listed).len(), n + 1, "{listed}");
+        assert_eq!(roles(&listed).len(), n + 1, "{listed}");
     }
-    drop(agent);
 }
 
 #[test]
 fn tasks_survive_import_from_a_running_master() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let end = cluster.dir.path().join("end");
     let script = format!("until [ -e {} ]; do sleep 0.05; done; exit 5", end.display());
     let mut task = cluster.execute("stays", &script);
@@ -326,9 +261,9 @@ fn tasks_survive_import_from_a_running_master() {
         mesos().args(["masters", "import", &cluster.address(), &from, &work_dir]).output().expect("it runs");
     assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     assert!(String::from_utf8_lossy(&done.stdout).contains("begins with 1 agents"));
-    cluster.master.signal("-KILL");
-    cluster.master.wait(SOON);
-    cluster.master = Daemon::start(&mut master_command(cluster.port, &dir));
+    cluster.masters[0].signal("-KILL");
+    cluster.masters[0].wait(SOON);
+    cluster.masters[0] = Daemon::start(&mut master_command(cluster.port, &dir));
     cluster.wait_for_agents(1);
     assert_eq!(id(cluster.port), before, "the agent keeps its id");
     assert_eq!(get_json(cluster.port, "/weights")[0]["weight"], 3.5);

@@ -21,7 +21,7 @@ fn run(port: u16, words: &[&str]) -> (i32, String) {
 
 #[test]
 fn operator_changes_weights_quotas_reservations_and_volumes() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let host =
         get_json(cluster.port, "/slaves")["slaves"][0]["hostname"].as_str().expect("a name").to_owned();
     for (words, code, said) in [
@@ -89,7 +89,7 @@ fn operator_changes_weights_quotas_reservations_and_volumes() {
 
 #[test]
 fn operator_tears_down_a_framework_and_starts_maintenance() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch("web", "sleep 1000");
     framework.until("web", "TASK_RUNNING");

@@ -69,11 +69,11 @@ fn memory(of: &Daemon, what: &str) -> u64 {
 #[test]
 fn a_thousand_subscribers_of_whom_a_tenth_never_read_cost_little() {
     libprocess::open_files::raise_limit();
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch("first", "true");
     framework.until("first", "TASK_FINISHED");
-    let before = memory(&cluster.master, "VmRSS:");
+    let before = memory(&cluster.masters[0], "VmRSS:");
     let subscribe = |_| {
         let mut stream = connect(cluster.port);
         let call = r#"{"type":"SUBSCRIBE"}"#;
@@ -97,7 +97,7 @@ fn a_thousand_subscribers_of_whom_a_tenth_never_read_cost_little() {
         framework.until(task, "TASK_FINISHED");
     }
     eventually(SOON, "all have the events", || all_have("the-last"));
-    let more = memory(&cluster.master, "VmRSS:").saturating_sub(before);
+    let more = memory(&cluster.masters[0], "VmRSS:").saturating_sub(before);
     assert!(more < 100_000, "they take {more} kB");
 }
 
@@ -148,14 +148,15 @@ fn master_with_blocked_stderr_serves_and_exits_on_sigterm() {
 
 #[test]
 fn an_agent_raises_its_own_file_limit_but_not_that_of_its_tasks() {
-    let mut cluster = Cluster::start();
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    let mut cluster = Cluster::open();
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
     let agent = mesos_testkit::agent_command(cluster.port, cluster.dir.path());
-    cluster.agent = Daemon::start(&mut after("ulimit -S -n 777", &agent));
+    cluster.agents[0] = Daemon::start(&mut after("ulimit -S -n 777", &agent));
     let mut execute = cluster.execute("limits", "test $(ulimit -S -n) = 777");
     assert!(execute.wait(Duration::from_secs(30)).success(), "{}", execute.output());
-    let limits = std::fs::read_to_string(format!("/proc/{}/limits", cluster.agent.pid())).expect("it runs");
+    let limits =
+        std::fs::read_to_string(format!("/proc/{}/limits", cluster.agents[0].pid())).expect("it runs");
     let files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).expect("its limit");
     let files: Vec<_> = files.split_whitespace().take(2).collect();
     assert_eq!(files[0], files[1], "the agent has the hard limit");

@@ -6,8 +6,8 @@ use std::sync::mpsc;
 
 use libprocess::{Context, Message, Node, Pid, Process, Upid};
 use mesos_testkit::{
-    Daemon, SOON, address_list, eventually, eventually_some, free_port, get, get_json, group_master_command,
-    master, mesos, wait_for_master,
+    Cluster, Daemon, SOON, eventually, eventually_some, free_port, get, get_json, master, mesos,
+    wait_for_master,
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,16 +117,8 @@ fn term(port: u16) -> u64 {
 
 #[test]
 fn heartbeats_of_other_processes_do_not_change_the_term() {
-    let dir = tempfile::tempdir().unwrap();
-    let ports: Vec<u16> = (0..3).map(|_| free_port()).collect();
-    let list = address_list(&ports);
-    let _masters: Vec<Daemon> = ports
-        .iter()
-        .map(|port| {
-            let work_dir = dir.path().join(port.to_string());
-            Daemon::start(group_master_command(*port, &list, &work_dir).arg("--logging_level=ERROR"))
-        })
-        .collect();
+    let cluster = Cluster::builder().open().masters(3).dedicated_masters().start();
+    let ports: Vec<u16> = cluster.machines.iter().map(|machine| machine.port).collect();
     // A master that redirects to the leader has joined the group and knows its term.
     let standby = eventually_some(SOON, "a master stands by", || {
         ports.iter().copied().find(|port| get(*port, "/state").is_some_and(|it| it.0 == 307))

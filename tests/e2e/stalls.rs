@@ -1,5 +1,5 @@
 //! No task is lost when a real process is stopped with SIGSTOP for longer than its peers take to notice.
-//! `tests/privileged/stalls/run` covers one-minute stalls, network outages, and more kinds of frameworks.
+//! `tests/privileged/machines/stalls.rs` covers one-minute stalls, network outages, and more kinds of frameworks.
 
 use std::fs::File;
 use std::process::{Command, Stdio};
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesos_api::v1::{CommandInfo, HealthCheck, TaskInfo, health_check};
 use mesos_testkit::framework::{Framework, task};
-use mesos_testkit::{Cluster, Daemon, SOON, eventually, free_port};
+use mesos_testkit::{Cluster, Daemon, LONG_AGENT_TIMEOUT, SOON, eventually};
 
 /// A peer counts as unresponsive after 4 s.
 const STALL: Duration = Duration::from_secs(7);
@@ -53,12 +53,8 @@ fn checked(mut task: TaskInfo) -> TaskInfo {
 
 #[expect(clippy::disallowed_methods, reason = "the pause is the fault")]
 fn stall(victim: Victim) {
-    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
-    let (master, agent) = (
-        mesos_testkit::master_with_long_agent_timeout(port, dir.path()),
-        mesos_testkit::agent(port, dir.path()),
-    );
-    let cluster = Cluster { port, master, agent, dir };
+    let cluster = Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT).start();
+    let port = cluster.port;
     let file = |name: &str| cluster.dir.path().join(name);
     let wait_for = |name: &str| format!("until [ -e {} ]; do sleep 0.2; done", file(name).display());
     let command = format!("touch {}; {}", file("started").display(), wait_for("after"));
@@ -74,8 +70,8 @@ fn stall(victim: Victim) {
     framework.until_it("member", "is healthy", |status| status.healthy == Some(true));
 
     let pids = match victim {
-        Victim::Master => vec![cluster.master.pid()],
-        Victim::Agent => vec![cluster.agent.pid()],
+        Victim::Master => vec![cluster.masters[0].pid()],
+        Victim::Agent => vec![cluster.agents[0].pid()],
         Victim::Executors => contained(&cluster),
         Victim::Scheduler => vec![execute.pid()],
     };
@@ -108,7 +104,7 @@ fn stall_of_any_process_loses_no_tasks() {
 
 #[test]
 fn a_check_that_is_cut_short_by_the_exit_of_its_task_does_not_count() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::plain(cluster.port);
     let ids = ["a", "b", "c", "d"];
     let member = |id| {
@@ -129,9 +125,8 @@ fn a_check_that_is_cut_short_by_the_exit_of_its_task_does_not_count() {
 
 #[test]
 fn execute_prints_the_final_output_after_a_stall_of_the_agent() {
-    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
-    let master = mesos_testkit::master_with_long_agent_timeout(port, dir.path());
-    let cluster = Cluster { port, master, agent: mesos_testkit::agent(port, dir.path()), dir };
+    let cluster = Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT).start();
+    let port = cluster.port;
     let stderr = cluster.dir.path().join("stderr");
     let mut command = mesos_testkit::mesos();
     command.args(["execute", "--command=seq 500000"]).env("MESOS_MASTER", cluster.address());
@@ -140,12 +135,12 @@ fn execute_prints_the_final_output_after_a_stall_of_the_agent() {
     eventually(SOON, "the task has finished", || {
         mesos_testkit::get_json(port, "/metrics/snapshot")["master/tasks_finished"] == 1.0
     });
-    cluster.agent.signal("-STOP");
+    cluster.agents[0].signal("-STOP");
     let reader = std::thread::spawn(move || (execute.output(), execute.wait(SOON)));
     eventually(SOON, "a read times out", || {
         reader.is_finished() || std::fs::read_to_string(&stderr).unwrap().contains("reconnecting")
     });
-    cluster.agent.signal("-CONT");
+    cluster.agents[0].signal("-CONT");
     let (output, status) = reader.join().unwrap();
     assert_eq!((output.lines().count(), status.code()), (500_000, Some(0)));
 }

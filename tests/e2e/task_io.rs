@@ -21,7 +21,7 @@ fn run(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
 
 #[test]
 fn the_output_and_files_of_tasks_are_read() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch("writes", "mkdir sub; echo in > sub/file; echo one; echo two; echo bad >&2; sleep 1000");
     framework.launch("other", "echo three; sleep 1000");
@@ -79,10 +79,10 @@ fn the_output_and_files_of_tasks_are_read() {
 
     // A stalled agent is named, and does not prevent a debug bundle.
     let bundle = copies.join("debug.tar.gz");
-    cluster.agent.signal("-STOP");
+    cluster.agents[0].signal("-STOP");
     let files = run(&cluster, &["files", "writes"]);
     let debug = run(&cluster, &["debug", "--for=0s", &format!("--out={}", bundle.display())]);
-    cluster.agent.signal("-CONT");
+    cluster.agents[0].signal("-CONT");
     assert!(files.0 == Some(5), "{files:?}");
     assert!(files.2.starts_with("mesos: agent "), "{files:?}");
     assert!(debug.0 == Some(0), "{debug:?}");
@@ -92,7 +92,7 @@ fn the_output_and_files_of_tasks_are_read() {
 
 #[test]
 fn commands_fail_if_their_output_is_lost() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch("web", "echo hello; exec sleep 1000");
     eventually(SOON, "its output", || run(&cluster, &["logs", "web"]).1 == "hello\n");
@@ -123,7 +123,7 @@ fn commands_fail_if_their_output_is_lost() {
 
 #[test]
 fn exec_runs_a_command_in_a_task_container() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.launch_with("web", "export COLOR=red; touch here; exec sleep 1000", |task| {
         let environment = mesos_api::json::from_slice(br#"{"variables":[{"name":"COLOR","value":"green"}]}"#);
@@ -216,7 +216,7 @@ fn read_until(from: &mut impl Read, wanted: &str) -> String {
 
 #[test]
 fn cli_and_api_attach_to_a_task_terminal() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
     let framework = Framework::start(cluster.port);
     let window_size = Some(tty_info::WindowSize { rows: 31, columns: 97 });
@@ -231,9 +231,9 @@ fn cli_and_api_attach_to_a_task_terminal() {
     eventually(SOON, "its first line", || run(&cluster, &["logs", "talks"]).1 == "31 97\r\n");
     // The terminal survives another container's exit and an agent restart.
     assert_eq!(run(&cluster, &["exec", "talks", "--", "true"]).0, Some(0));
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
-    cluster.agent = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    cluster.agents[0] = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
     eventually(SOON, "the agent is back", || run(&cluster, &["exec", "talks", "--", "true"]).0 == Some(0));
 
     let line = format!("{} attach --master={} talks", env!("CARGO_BIN_EXE_mesos"), cluster.address());
@@ -303,7 +303,7 @@ fn cli_and_api_attach_to_a_task_terminal() {
 
 #[test]
 fn output_is_followed_from_before_the_start_to_the_end_even_if_the_agent_restarts() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
     let master = format!("--master={}", cluster.address());
     let mut follows = mesos();
@@ -312,9 +312,9 @@ fn output_is_followed_from_before_the_start_to_the_end_even_if_the_agent_restart
     let framework = Framework::start(cluster.port);
     framework.launch("later", "for n in 1 2 3 4 5 6; do echo $n; sleep 0.3; done; exit 3");
     framework.until("later", "TASK_RUNNING");
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
-    cluster.agent = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    cluster.agents[0] = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
     framework.until("later", "TASK_FAILED");
     assert!(follows.wait(SOON).success());
     assert_eq!(follows.output(), "1\n2\n3\n4\n5\n6\n");
@@ -322,7 +322,7 @@ fn output_is_followed_from_before_the_start_to_the_end_even_if_the_agent_restart
 
 #[test]
 fn execute_follows_output_across_rotations_or_reports_the_gap() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let execute = |kept: u32| {
         let limits = serde_json::json!({
             "CONTAINER_LOGGER_MAX_STDOUT_SIZE": "4KB",
@@ -340,11 +340,11 @@ fn execute_follows_output_across_rotations_or_reports_the_gap() {
 
 #[test]
 fn output_is_kept_in_files_of_limited_size_and_read_as_one() {
-    let mut cluster = Cluster::start();
-    cluster.agent.signal("-USR1");
-    cluster.agent.wait(SOON);
+    let mut cluster = Cluster::open();
+    cluster.agents[0].signal("-USR1");
+    cluster.agents[0].wait(SOON);
     let limits = ["--max_stdout_size=64KB", "--logrotate_stdout_options=rotate 9"];
-    cluster.agent = Daemon::start(agent_command(cluster.port, cluster.dir.path()).args(limits));
+    cluster.agents[0] = Daemon::start(agent_command(cluster.port, cluster.dir.path()).args(limits));
     let framework = Framework::start(cluster.port);
     framework.launch("stays", "while sleep 0.1; do echo more; done");
     framework.until("stays", "TASK_RUNNING");
@@ -372,7 +372,7 @@ fn output_is_kept_in_files_of_limited_size_and_read_as_one() {
 
 #[test]
 fn execute_streams_task_output() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let (code, out, error) = run(&cluster, &["execute", "--command=echo one; echo bad >&2; exit 3"]);
     assert_eq!((code, out.as_str()), (Some(3), "one\n"), "{out}{error}");
     assert!(error.contains("\nbad\nTASK_FAILED"), "{out}{error}");

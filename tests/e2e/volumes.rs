@@ -137,7 +137,7 @@ fn directory(cluster: &Cluster, id: &str) -> PathBuf {
 #[ignore = "needs root: cargo xtask privileged"]
 fn the_volume_of_a_user_is_closed_to_other_users() {
     use std::os::unix::fs::{MetadataExt, PermissionsExt};
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     fs::set_permissions(cluster.dir.path(), fs::Permissions::from_mode(0o755)).expect("opened");
     let framework = Framework::start(cluster.port);
     let mem = json!({"name": "mem", "type": "SCALAR", "scalar": {"value": 32}});
@@ -154,7 +154,7 @@ fn the_volume_of_a_user_is_closed_to_other_users() {
 
 #[test]
 fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     framework.accept(&[
         json!({"type": "RESERVE", "reserve": {"resources": [reserved("disk", 64.0), reserved("mem", 32.0)]}}),
@@ -166,10 +166,10 @@ fn the_data_of_a_volume_outlives_its_tasks_and_the_agent() {
     assert_eq!(String::from_utf8_lossy(&read.expect("it runs").stdout), "kept\n");
     assert_eq!(fs::read_to_string(directory(&cluster, "v").join("file")).expect("written"), "kept\n");
     let port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16;
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
     framework.shared.lock().offered.clear();
-    cluster.agent = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
+    cluster.agents[0] = Daemon::start(&mut agent_command_at(port, cluster.port, cluster.dir.path()));
     eventually(SOON, "the volume is offered again", || framework.is_offered("v"));
     let mut read_only = volume("v");
     read_only["disk"]["volume"] = json!({"container_path": "input", "mode": "RO"});
@@ -218,7 +218,7 @@ fn an_agent_takes_over_the_volumes_of_apache_mesos_and_leaves_them_for_a_rollbac
     let dir = tempfile::tempdir().expect("a directory");
     let work_dir = dir.path().join("agent");
     leave_as_apache_1_7(&work_dir);
-    let cluster = Cluster::start_in(dir);
+    let cluster = Cluster::open_in(dir);
     assert_eq!(get_json(cluster.port, "/slaves")["slaves"][0]["id"], "apache-S7");
 
     let from = format!("--from={}", cluster.address());
@@ -255,11 +255,11 @@ fn launch_in_group(id: &str, command: &str, resources: &[Value]) -> Value {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn volume_is_unmounted_with_its_task_and_readable_from_outside() {
-    let mut cluster = Cluster::start();
-    cluster.agent.signal("-USR1");
-    cluster.agent.wait(SOON);
+    let mut cluster = Cluster::open();
+    cluster.agents[0].signal("-USR1");
+    cluster.agents[0].wait(SOON);
     let mut command = agent_command(cluster.port, cluster.dir.path());
-    cluster.agent = Daemon::start(command.arg("--isolation=filesystem/linux,namespaces/pid"));
+    cluster.agents[0] = Daemon::start(command.arg("--isolation=filesystem/linux,namespaces/pid"));
     cluster.wait_for_agents(1);
     let framework = Framework::start(cluster.port);
     let mem = json!({"name": "mem", "type": "SCALAR", "scalar": {"value": 32}});
@@ -296,12 +296,12 @@ fn volume_is_unmounted_with_its_task_and_readable_from_outside() {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_shared_volume_keeps_its_group_for_all_users() {
-    let mut cluster = Cluster::start();
-    cluster.agent.signal("-USR1");
-    cluster.agent.wait(SOON);
+    let mut cluster = Cluster::open();
+    cluster.agents[0].signal("-USR1");
+    cluster.agents[0].wait(SOON);
     let mut command = agent_command(cluster.port, cluster.dir.path());
     command.args(["--isolation=filesystem/linux", "--volume_gid_range=[40000-40009]"]);
-    cluster.agent = Daemon::start(&mut command);
+    cluster.agents[0] = Daemon::start(&mut command);
     cluster.wait_for_agents(1);
     let framework = Framework::start(cluster.port);
     let mut shared = volume("v");
@@ -325,7 +325,7 @@ fn a_shared_volume_keeps_its_group_for_all_users() {
 
 #[test]
 fn operators_reserve_and_make_volumes_of_what_is_free() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     // Everything is offered, so the master must rescind the offer first.
     let framework = Framework::start(cluster.port);
     framework.accept(&[]);

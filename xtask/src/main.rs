@@ -38,7 +38,7 @@ const TASKS: &[Task] = &[
         name: "instructions",
         about: "Compare the instruction counts of the hot paths with their baseline; takes [update] (needs valgrind)",
         // The counts depend on the build settings, so these are the settings of `.ci/run`.
-        script: "CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 CARGO_PROFILE_DEV_DEBUG=false \
+        script: "CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 \
                  cargo test --workspace --bench instructions -- \"$@\"",
     },
     Task {
@@ -52,10 +52,15 @@ const TASKS: &[Task] = &[
         script: "tests/privileged/run \"$@\"",
     },
     Task {
+        name: "machines",
+        about: "Test partitions, stalls, NAT and reboots on networks of machines; takes [FILTER…] (root)",
+        script: "tests/privileged/machines/run \"$@\"",
+    },
+    Task {
         name: "nemesis",
         about: "Inject random faults into a busy cluster; takes [SEEDS [SECONDS]], by default 1-20 120 (root)",
         script: "NEMESIS_SEEDS=${1:-1-20} NEMESIS_SECONDS=${2:-120} \
-                 cargo test --workspace --test nemesis -- --ignored --nocapture",
+                 tests/privileged/machines/run nemesis:: --nocapture",
     },
     Task {
         name: "simulations",
@@ -76,13 +81,6 @@ const TASKS: &[Task] = &[
     suite!("guides", "guides", "Build and run the program of each guide as a package outside the workspace"),
     suite!("reference", "reference", "Compare the book's reference pages with the binary; takes [update]"),
     suite!("ui", "e2e/ui", "Test the web UI in Chromium"),
-    suite!("failover", "privileged/failover", "Test master failover across network namespaces (root)"),
-    suite!(
-        "stack",
-        "privileged/stack",
-        "Upgrade and drain nginx, PostgreSQL and Redis on three machines (root)"
-    ),
-    suite!("stalls", "privileged/stalls", "Test stalled processes and network outages (root)"),
     suite!("vm", "privileged/vm", "Test cgroup v2, disk quotas and systemd in QEMU (root)"),
     Task {
         name: "book",

@@ -4,9 +4,8 @@ use std::time::Instant;
 
 use libprocess::{Context, Message, Process};
 use mesos_actors::{ActorRef, ActorTypes, Cluster, ConnectOptions};
-use mesos_benches::daemons::{Daemon, eventually, scratch};
-use mesos_benches::http::get_json;
-use mesos_benches::{Result, TIMEOUT, Target, ms, note, percentile, row, sized};
+use mesos_benches::host::eventually;
+use mesos_benches::{Result, TIMEOUT, Target, masters, ms, note, percentile, row, sized};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -29,10 +28,8 @@ pub(crate) fn types() -> ActorTypes {
 }
 
 pub(crate) fn measure(types: ActorTypes) -> Result<()> {
-    let work_dir = || scratch().map(|path| format!("--work_dir={}", path.display()));
-    let master = Daemon::master(&[&work_dir()?])?;
-    let _agent = Daemon::agent(&master, &[&work_dir()?, "--resources=cpus:4;mem:1024"])?;
-    let cluster = Cluster::connect(types, ConnectOptions::new(&master.address.to_string())?)?;
+    let mesos = masters::cluster()?.start();
+    let cluster = Cluster::connect(types, ConnectOptions::new(&mesos.address())?)?;
     let pid_of = |actor: &ActorRef| cluster.node().ask(actor, GetPid, TIMEOUT).wait(TIMEOUT);
     let (mut placed, mut replaced) = (Vec::new(), Vec::new());
     for _ in 0..sized(41) {
@@ -51,8 +48,7 @@ pub(crate) fn measure(types: ActorTypes) -> Result<()> {
         actor.stop().wait(TIMEOUT)??;
         // Otherwise the next spawn would be timed together with the destruction of this container.
         eventually("the executor is gone", || {
-            get_json(master.address, "/state")
-                .is_ok_and(|state| state["frameworks"][0]["executors"][0].is_null())
+            mesos.get("/state")["frameworks"][0].as_object().is_some_and(|it| it["executors"][0].is_null())
         })?;
     }
     note("size of the program", std::fs::metadata("/proc/self/exe")?.len() as f64 / 1e6, "MB");

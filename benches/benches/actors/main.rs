@@ -20,7 +20,7 @@ mod with_ractor;
 use std::sync::mpsc;
 use std::time::Duration;
 
-use mesos_benches::{TIMEOUT, best_of, daemons, is_full, print_load, runs, sized, timed};
+use mesos_benches::{TIMEOUT, best_of, host, is_full, print_load, runs, sized, timed};
 
 const N_ROUNDS: usize = 6;
 const N_RUNS: usize = 2;
@@ -78,7 +78,7 @@ fn tokio_with(n_threads: usize) -> tokio::runtime::Runtime {
 fn main() {
     let types = cluster::types().run_if_executor();
     print_load();
-    daemons::run(|| {
+    host::run(|| {
         if runs("local") {
             compare_local();
         }

@@ -1,9 +1,7 @@
 //! The time per task of a durable array, beside `xargs -P` and HyperQueue.
 
 use mesos_benches::shell::Shell;
-use mesos_benches::{Result, Target, is_full, note, row};
-
-use crate::Cluster;
+use mesos_benches::{Result, Target, is_full, masters, note, row};
 
 /// Submits `n` programs to a local two-core HyperQueue cluster and prints the milliseconds per program.
 const HYPERQUEUE: &str = "
@@ -22,8 +20,8 @@ with LocalCluster(worker_config=WorkerConfig(cores=2)) as cluster:
 ";
 
 pub(crate) fn bench() -> Result<()> {
-    let (cluster, n) = (Cluster::start(1, 2)?, if is_full() { 100_000_u32 } else { 100 });
-    let shell = &cluster.shell;
+    let ((cluster, shell), n) = (crate::start(1, 2)?, if is_full() { 100_000_u32 } else { 100 });
+    let shell = &shell;
     // The machine's speed drifts, so xargs runs before and after.
     let n_sample = n / 10;
     let xargs = || shell.time(&format!("seq {n_sample} | xargs -n1 -P2 true"));
@@ -32,7 +30,7 @@ pub(crate) fn bench() -> Result<()> {
     let n_results = shell.run(r#"grep -c '"exit":0' true.results/results.jsonl"#)?;
     assert_eq!(n_results, n.to_string(), "each task has one result");
     note("an array of 100,000 `true`: time per task", ours, "ms");
-    note("  the master's memory afterwards", cluster.masters.leader().resident_bytes()? as f64 / 1e6, "MB");
+    note("  the master's memory afterwards", masters::leader(&cluster).memory("VmRSS") as f64 / 1e6, "MB");
     let xargs = (xargs_before + xargs()?) / f64::from(2 * n_sample);
     note("  with `xargs -P2`, for 20,000 tasks", xargs, "ms");
     row("  speed against xargs", xargs / ours, "x", Target::AtLeast(1.0));
@@ -45,7 +43,6 @@ pub(crate) fn bench() -> Result<()> {
         Some(Err(error)) => println!("HyperQueue cannot be compared: {error}"),
         None => {}
     }
-    cluster.stop();
     Ok(())
 }
 

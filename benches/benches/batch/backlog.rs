@@ -3,25 +3,23 @@
 use std::time::{Duration, Instant};
 
 use mesos_batch_api::{Command, JobSpec, Origin, Program, Submission};
-use mesos_benches::daemons::eventually;
+use mesos_benches::host::eventually;
 use mesos_benches::shell::Shell;
-use mesos_benches::{Result, Target, is_full, ms, note, percentile, row};
+use mesos_benches::{Result, Target, is_full, masters, ms, note, percentile, row};
 use mesos_client::queue::QueueClient;
 use mesos_client::{Client, HttpClient};
-
-use crate::Cluster;
 
 const SCRIPT: &str = "touch started; exec sleep 999";
 const N_SUBMITTERS: usize = 10;
 
 pub(crate) fn bench() -> Result<()> {
-    let mut cluster = Cluster::start(3, 1)?;
-    let (shell, n_jobs) = (&cluster.shell, if is_full() { 50_000 } else { 20 });
+    let (mut cluster, shell) = crate::start(3, 1)?;
+    let (shell, n_jobs) = (&shell, if is_full() { 50_000 } else { 20 });
     // The first job holds the only CPU, so that all others are eligible and wait.
     shell.run("mkfifo gate; sbatch --wrap 'touch blocks; cat gate'")?;
     eventually("the first job runs", || shell.directory.join("blocks").exists())?;
     shell.run(&format!("sbatch --array=1-1000000 --wrap '{SCRIPT}'"))?;
-    let queue = QueueClient::new(Client::new(&cluster.masters.list(), HttpClient::new())?);
+    let queue = QueueClient::new(Client::new(&masters::list(&cluster), HttpClient::new())?);
     flood("50,000 submissions", shell, N_SUBMITTERS, |first| {
         for n in (first..n_jobs).step_by(N_SUBMITTERS) {
             queue.submit(&submission(shell, n))?;
@@ -32,9 +30,8 @@ pub(crate) fn bench() -> Result<()> {
     let last = shell.run(&format!("sbatch --parsable --wrap '{SCRIPT}'"))?;
     let squeue = shell.latency(&format!("squeue -j {last}"))?;
     row("a million tasks and 50,000 jobs wait: `squeue -j`", squeue, "ms", Target::AtMost(50.0));
-    cluster.masters.find_leader()?;
-    note("  the leader's memory", cluster.masters.leader().resident_bytes()? as f64 / 1e6, "MB");
-    let killed = cluster.masters.kill_leader();
+    note("  the leader's memory", masters::leader(&cluster).memory("VmRSS") as f64 / 1e6, "MB");
+    let killed = masters::kill_leader(&mut cluster);
     shell.run("echo >gate")?;
     eventually("the next job starts", || shell.directory.join("started").exists())?;
     row("  from killing the leader until the next job starts", ms(killed) / 1e3, "s", Target::AtMost(3.0));
@@ -49,7 +46,6 @@ pub(crate) fn bench() -> Result<()> {
         assert_eq!(n_cancelled, n_jobs.to_string(), "the history has all jobs");
         Ok(())
     })?;
-    cluster.stop();
     Ok(())
 }
 

@@ -15,19 +15,19 @@ mod backlog;
 use std::os::unix::fs::PermissionsExt;
 
 use mesos_api::resources::Resources;
-use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
-use mesos_benches::emulated::Group;
+use mesos_benches::host::scratch;
 use mesos_benches::shell::Shell;
 use mesos_benches::slurm::Slurm;
-use mesos_benches::{Result, Target, daemons, is_full, note, print_load, row, runs, sized};
+use mesos_benches::{Result, Target, host, is_full, masters, note, print_load, row, runs, sized};
 use mesos_simulate::queue::{self, Nodes, Policy};
+use mesos_testkit::Cluster;
 
 /// The number of separate jobs, and the CPUs that the node declares for them. Even when tuned, Slurm refills a freed CPU only
 /// about once per second, so a node with fewer CPUs would measure that interval.
 const N_JOBS: u32 = 1000;
 
 fn main() {
-    daemons::run(|| {
+    host::run(|| {
         print_load();
         let parts = [
             ("jobs", jobs as fn() -> _),
@@ -39,41 +39,23 @@ fn main() {
     })
 }
 
-/// Masters with their registry on disk, one agent, and a shell that has our Slurm commands.
-struct Cluster {
-    masters: Group,
-    agent: Daemon,
-    shell: Shell,
-}
-
-impl Cluster {
-    fn start(n_masters: usize, cpus: u32) -> Result<Cluster> {
-        let (masters, directory, links) = (Group::of(n_masters, &[])?, scratch()?, scratch()?);
-        let (list, work_dir) =
-            (format!("--master={}", masters.list()), format!("--work_dir={}", scratch()?.display()));
-        let resources = format!("--resources=cpus:{cpus};mem:{}", 1024 * cpus);
-        let agent = Daemon::start(&["agent", &list, &work_dir, &resources], free_port()?)?;
-        eventually("the agent is registered", || masters.count("agents", "") == Some(1))?;
-        // The build directory may be closed to other users.
-        let (binary, link) = (daemons::binary()?, links.join("mesos"));
-        std::fs::hard_link(&binary, &link).or_else(|_| std::fs::copy(&binary, &link).map(drop))?;
-        for path in [&directory, &links] {
-            std::fs::set_permissions(path, PermissionsExt::from_mode(0o755))?;
-        }
-        let path = format!("{}:/usr/bin:/bin", links.display());
-        let shell = Shell {
-            directory,
-            uid: None,
-            env: vec![("PATH", path), ("MESOS_MASTER", masters.list().to_string())],
-        };
-        shell.run(&format!("mesos slurm install '{}'", links.display()))?;
-        Ok(Cluster { masters, agent, shell })
+/// Starts masters and one agent. Returns them with a shell that has our Slurm commands.
+fn start(n_masters: usize, cpus: u32) -> Result<(Cluster, Shell)> {
+    let (mut cluster, directory, links) = (masters::start(n_masters, &[])?, scratch()?, scratch()?);
+    cluster.machines[0].agent_flags.set(&[&format!("--resources=cpus:{cpus};mem:{}", 1024 * cpus)]);
+    cluster.start_agent(0);
+    cluster.wait_for_agents(1);
+    // The build directory may be closed to other users.
+    let (binary, link) = (host::binary()?, links.join("mesos"));
+    std::fs::hard_link(&binary, &link).or_else(|_| std::fs::copy(&binary, &link).map(drop))?;
+    for path in [&directory, &links] {
+        std::fs::set_permissions(path, PermissionsExt::from_mode(0o755))?;
     }
-
-    fn stop(self) {
-        self.agent.stop();
-        self.masters.stop();
-    }
+    let path = format!("{}:/usr/bin:/bin", links.display());
+    let shell =
+        Shell { directory, uid: None, env: vec![("PATH", path), ("MESOS_MASTER", cluster.address())] };
+    shell.run(&format!("mesos slurm install '{}'", links.display()))?;
+    Ok((cluster, shell))
 }
 
 /// Returns the milliseconds of `srun true`, and the seconds from the first of 1,000 submissions to the last end.
@@ -90,9 +72,9 @@ fn measure_jobs(name: &str, shell: &Shell) -> Result<(f64, f64)> {
 }
 
 fn jobs() -> Result<()> {
-    let cluster = Cluster::start(1, N_JOBS)?;
-    let (srun, all) = measure_jobs("Mesos", &cluster.shell)?;
-    cluster.stop();
+    let (cluster, shell) = start(1, N_JOBS)?;
+    let (srun, all) = measure_jobs("Mesos", &shell)?;
+    drop(cluster);
     if is_full() {
         let Some(slurm) = Slurm::start(N_JOBS)? else {
             println!("Slurm is not installed, skipping the comparison");
@@ -114,7 +96,7 @@ fn utilization() -> Result<()> {
         note(&format!("{}: utilization", replay.policy.name()), 100.0 * replay.utilization(), "%");
         note("  mean wait", mesos_simulate::mean(&replay.waits(1)) / 3600.0, "h");
     }
-    let path = daemons::binary()?.with_file_name("queue.svg");
+    let path = host::binary()?.with_file_name("queue.svg");
     std::fs::write(&path, queue::plot("Small jobs and gangs on 16 nodes", &replays)?)?;
     println!("drawn: {}", path.display());
     Ok(())

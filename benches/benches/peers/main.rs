@@ -29,11 +29,11 @@ mod processes;
 
 use std::time::{Duration, Instant};
 
-use mesos_benches::daemons::scratch;
+use mesos_benches::host::scratch;
 use mesos_benches::peers::leave_host_network;
 use mesos_benches::shell::Shell;
 use mesos_benches::slurm::Slurm;
-use mesos_benches::{Result, chosen_parts, daemons, is_full, ms, note, percentile, print_load, sized};
+use mesos_benches::{Result, chosen_parts, host, is_full, ms, note, percentile, print_load, sized};
 
 const SYSTEMS: [&str; 5] = ["mesos", "floor", "nomad", "slurm", "hyperqueue"];
 const METRICS: [&str; 4] = ["command", "tasks", "service", "failover"];
@@ -149,7 +149,7 @@ fn n_cores() -> usize {
 }
 
 fn main() {
-    daemons::run(|| {
+    host::run(|| {
         print_load();
         let chosen = chosen_parts();
         if is_full() || SYSTEMS[2..].iter().any(|peer| chosen.iter().any(|it| it == peer)) {

@@ -1,16 +1,16 @@
 //! Mesos, with its registry on disk.
 
+use std::net::SocketAddr;
 use std::time::Instant;
 
-use mesos_benches::daemons::{self, Daemon, free_port, remove_cgroups, scratch};
-use mesos_benches::emulated::Group;
+use mesos_benches::host::{self, remove_cgroups};
 use mesos_benches::http::{get_json, request};
-use mesos_benches::{Result, is_full, ms};
+use mesos_benches::{Result, is_full, masters, ms};
+use mesos_testkit::{Cluster, Role};
 use serde_json::{Value, json};
 
 use crate::{FAILOVER, METRICS, Results, is_chosen, median, shell, until};
 
-const FLAGS: [&str; 2] = ["--services", "--services_port=0"];
 const APPS: &str = "/services/v2/apps";
 
 pub(crate) fn bench(results: &mut Results) -> Result<()> {
@@ -35,25 +35,24 @@ fn app(id: &str, instances: usize) -> Value {
 }
 
 /// Starts masters that have an app without instances.
-fn start_masters(n: usize) -> Result<Group> {
-    let mut masters = Group::of(n, &FLAGS)?;
+fn start_masters(n: usize) -> Result<Cluster> {
+    let cluster = masters::start(n, &["--services"])?;
     until("the services scheduler accepts an app", || {
-        masters.find_leader()?;
-        Ok(request(masters.leader().address, "PUT", APPS, &app("/service", 0)).is_ok())
+        Ok(request(masters::leader_address(&cluster), "PUT", APPS, &app("/service", 0)).is_ok())
     })?;
-    Ok(masters)
+    Ok(cluster)
 }
 
 fn on_one_agent(results: &mut Results, system: &'static str, flags: &[&str]) -> Result<()> {
-    let (masters, shell, work_dir) =
-        (start_masters(1)?, shell()?, format!("--work_dir={}", scratch()?.display()));
-    let (master, address) = (format!("--master={}", masters.list()), masters.leader().address);
-    let arguments = [&["agent", &master, &work_dir, "--resources=cpus:64;mem:65536"], flags].concat();
-    let agent = Daemon::start(&arguments, free_port()?)?;
-    until("the agent is registered", || Ok(masters.count("agents", "") == Some(1)))?;
+    let (mut cluster, shell) = (start_masters(1)?, shell()?);
+    let (master, address) = (format!("--master={}", cluster.address()), masters::leader_address(&cluster));
+    cluster.machines[0].agent_flags.set(&[&["--resources=cpus:64;mem:65536"], flags].concat());
+    cluster.start_agent(0);
+    cluster.wait_for_agents(1);
 
-    let execute = format!("exec '{}' execute {master} --cpus=0.1 --mem=32", daemons::binary()?.display());
-    let n_finished = || masters.count("tasks", "state:finished").ok_or("the master does not list its tasks");
+    let execute = format!("exec '{}' execute {master} --cpus=0.1 --mem=32", host::binary()?.display());
+    let n_finished =
+        || masters::count(&cluster, "tasks", "state:finished").ok_or("the master does not list its tasks");
     results.run_tasks(system, |program, n| {
         let (before, start) = (n_finished()?, Instant::now());
         let has_succeeded = shell.run(&format!("{execute} --instances={n} -- '{program}'")).is_ok();
@@ -70,22 +69,19 @@ fn on_one_agent(results: &mut Results, system: &'static str, flags: &[&str]) -> 
             n_running,
         )?;
     }
-    agent.stop();
-    masters.stop();
     Ok(())
 }
 
 /// Returns the seconds from the kill until an app is created.
 fn fail_over() -> Result<f64> {
-    let mut masters = start_masters(3)?;
-    let killed = masters.kill_leader();
-    let accepts = |master: &Daemon| request(master.address, "PUT", APPS, &app("/new", 0)).is_ok();
-    until("a master accepts an app", || Ok(masters.running().iter().any(accepts)))?;
+    let mut cluster = start_masters(3)?;
+    let addresses = Vec::from_iter(cluster.machines.iter().map(|machine| machine.address(Role::Master)));
+    let killed = masters::kill_leader(&mut cluster);
+    let accepts = |master: &SocketAddr| request(*master, "PUT", APPS, &app("/new", 0)).is_ok();
+    until("a master accepts an app", || Ok(addresses.iter().any(accepts)))?;
     let took = ms(killed) / 1e3;
-    let has_both = |master: &Daemon| {
-        ["service", "new"].iter().all(|id| get_json(master.address, &format!("{APPS}/{id}")).is_ok())
-    };
-    until("the leader has both apps", || Ok(masters.running().iter().any(has_both)))?;
-    masters.stop();
+    until("the leader has both apps", || {
+        Ok(["service", "new"].iter().all(|id| cluster.get(&format!("{APPS}/{id}")).is_object()))
+    })?;
     Ok(took)
 }

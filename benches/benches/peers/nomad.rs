@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::process::{Child, Stdio};
 use std::time::Instant;
 
-use mesos_benches::daemons::{free_port, remove_cgroups};
+use mesos_benches::host::remove_cgroups;
 use mesos_benches::http::{get_json, request};
 use mesos_benches::shell::Shell;
 use mesos_benches::{Result, ms};
+use mesos_testkit::free_port;
 use serde_json::{Value, json};
 
 use crate::{FAILOVER, METRICS, Results, is_chosen, median, shell, until};
@@ -46,11 +47,11 @@ impl Agent {
                 "fingerprint.denylist": "env_aws,env_azure,env_digitalocean,env_gce",
             },
         });
-        Agent::start(free_port()?, "client", settings)
+        Agent::start(free_port(), "client", settings)
     }
 
     fn start(serf_port: u16, role: &str, settings: Value) -> Result<Agent> {
-        let (shell, http_port, rpc_port) = (nomad_shell()?, free_port()?, free_port()?);
+        let (shell, http_port, rpc_port) = (nomad_shell()?, free_port(), free_port());
         let configuration = json!({
             "name": format!("{role}-{serf_port}"),
             "data_dir": shell.directory.join("data"),
@@ -136,7 +137,7 @@ pub(crate) fn bench(results: &mut Results) -> Result<()> {
 }
 
 fn on_one_agent(results: &mut Results, shell: &Shell) -> Result<()> {
-    let (agent, mut n_jobs) = (Agent::server(&[free_port()?], 0)?, 0);
+    let (agent, mut n_jobs) = (Agent::server(&[free_port()], 0)?, 0);
     // A client that is too early tries again only after 15 s.
     until("Nomad's server has a key", || {
         Ok(get_json(agent.http, "/.well-known/jwks.json").is_ok_and(|it| it["keys"][0].is_object()))
@@ -168,7 +169,7 @@ fn on_one_agent(results: &mut Results, shell: &Shell) -> Result<()> {
 
 /// Returns the seconds from the kill until a job is registered.
 fn fail_over() -> Result<f64> {
-    let ports = [free_port()?, free_port()?, free_port()?];
+    let ports = [free_port(), free_port(), free_port()];
     let mut servers = (0..3).map(|n| Agent::server(&ports, n)).collect::<Result<Vec<_>>>()?;
     until("Nomad accepts a job", || Ok(servers[0].register(&service("service", 0)).is_ok()))?;
     let has_job = |server: &Agent| get_json(server.http, "/v1/job/service?stale").is_ok();

@@ -1,23 +1,17 @@
 //! The stable address of a service on three machines in network namespaces: lost requests and throughput.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::path::Path;
-use std::process::Command;
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::sync::mpsc::{TryRecvError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use mesos_benches::daemons::{Daemon, eventually, scratch};
+use mesos_benches::host::eventually;
 use mesos_benches::http::{Connection, JSON, get_json, request};
-use mesos_benches::{Result, Target, chosen_parts, is_full, note, percentile, row, sized};
-use nix::sched::{CloneFlags, setns, unshare};
+use mesos_benches::{Result, Target, chosen_parts, is_full, masters, note, percentile, row, sized};
 use serde_json::{Value, json};
 
-const TRUSTED: &str = "--trusted_networks=10.0.0.0/24";
-/// The machine of the master and the clients. The agents are on machines 1 to 3.
-const CLIENT: u8 = 100;
+const MASTER: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::new(10, 0, 0, 1), 5050));
 const PUBLISHED: u16 = 8000;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: web\r\n\r\n";
 const RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
@@ -37,8 +31,9 @@ pub(super) fn serve() -> io::Result<()> {
     Ok(())
 }
 
+/// An address of one of the workers, 1 to 3.
 fn at(machine: u8, port: u16) -> SocketAddr {
-    ([10, 0, 0, machine], port).into()
+    ([10, 0, 0, 10 + machine], port).into()
 }
 
 fn connect(to: SocketAddr) -> io::Result<TcpStream> {
@@ -51,43 +46,12 @@ fn ask(mut stream: &TcpStream) -> io::Result<()> {
     stream.read_exact(&mut [0; RESPONSE.len()])
 }
 
-/// Moves this thread to a new LAN with three more machines.
-fn create_machines() -> io::Result<()> {
-    unshare(CloneFlags::CLONE_NEWNET | CloneFlags::CLONE_NEWNS)?;
-    let script = format!(
-        "mount --make-rprivate /; mount -t tmpfs tmpfs /run; ip link set lo up
-        ip link add switch up type bridge; ip address add 10.0.0.{CLIENT}/24 dev switch
-        for n in 1 2 3; do
-            ip netns add m$n; ip link add name m$n up master switch type veth peer name eth0 netns m$n
-            ip -n m$n address add 10.0.0.$n/24 dev eth0; ip -n m$n link set eth0 up; ip -n m$n link set lo up
-        done"
-    );
-    let status = Command::new("sh").args(["-ec", &script]).status()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other("cannot create the network namespaces")) }
-}
-
-fn start_agent(machine: u8, work: &Path) -> io::Result<Daemon> {
-    let flags = [
-        "agent",
-        TRUSTED,
-        "--isolation=filesystem/linux,network/cni",
-        &format!("--master={}", at(CLIENT, 5050)),
-        &format!("--hostname=10.0.0.{machine}"),
-        &format!("--work_dir={}/{machine}", work.display()),
-    ];
-    let own = File::open("/proc/thread-self/ns/net")?;
-    setns(File::open(format!("/run/netns/m{machine}"))?, CloneFlags::CLONE_NEWNET)?;
-    let agent = Daemon::start_at(&flags, at(machine, 5051));
-    setns(own, CloneFlags::CLONE_NEWNET)?;
-    agent
-}
-
 fn get(path: &str) -> Value {
-    get_json(at(CLIENT, 5050), path).unwrap_or_default()
+    get_json(MASTER, path).unwrap_or_default()
 }
 
 fn agent_on(machine: u8) -> Value {
-    let is_it = |it: &&Value| it["hostname"] == format!("10.0.0.{machine}") && it["active"] == true;
+    let is_it = |it: &&Value| it["hostname"] == format!("w{machine}") && it["active"] == true;
     get("/slaves")["slaves"].as_array().and_then(|all| all.iter().find(is_it).cloned()).unwrap_or_default()
 }
 
@@ -103,7 +67,7 @@ fn settle() -> io::Result<()> {
 fn deploy(command: &str, instances: usize, machines: &str) -> io::Result<()> {
     let app = json!([{
         "id": "/shop/web", "cmd": command, "instances": instances, "cpus": 0.1, "mem": 32,
-        "constraints": [["hostname", "LIKE", format!("10.0.0.[{machines}]")]],
+        "constraints": [["hostname", "LIKE", format!("w[{machines}]")]],
         "networks": [{ "mode": "container/bridge" }],
         "container": { "type": "MESOS", "portMappings": [{ "containerPort": 80, "hostPort": 0 }] },
         "extensions": {
@@ -112,7 +76,7 @@ fn deploy(command: &str, instances: usize, machines: &str) -> io::Result<()> {
         },
     }]);
     let (headers, body) = ([JSON[0], ("Mesos-Extensions", "1")], app.to_string());
-    Connection::open(at(CLIENT, 5050))?.request(
+    Connection::open(MASTER)?.request(
         "PUT",
         "/services/v2/apps",
         &headers,
@@ -186,15 +150,13 @@ fn compare_throughput() -> io::Result<()> {
 }
 
 fn measure() -> io::Result<()> {
-    create_machines()?;
-    let work = scratch()?;
-    let work_dir = format!("--work_dir={}/master", work.display());
-    let master = Daemon::start_at(
-        &["master", "--services", "--services_port=0", TRUSTED, &work_dir],
-        at(CLIENT, 5050),
-    )?;
-    let mut agents = (1..=3).map(|n| start_agent(n, &work)).collect::<io::Result<Vec<_>>>()?;
-    eventually("all agents are registered", || (1..=3).all(|n| agent_on(n).is_object()))?;
+    let mut cluster = masters::cluster()?
+        .network()
+        .workers(3)
+        .dedicated_masters()
+        .master_flags(&["--services"])
+        .agent_flags(&["--isolation=filesystem/linux,network/cni"])
+        .start();
     settle()?;
     let program = format!("'{}' serve", std::env::current_exe()?.display());
     let version = |n: usize| format!("exec {program} {n}");
@@ -212,9 +174,9 @@ fn measure() -> io::Result<()> {
         settle()
     })?;
     count_losses("a restart of an agent", || {
-        agents.remove(0).kill();
+        cluster.agents[1].kill();
         thread::sleep(Duration::from_secs(1));
-        agents.push(start_agent(1, &work)?);
+        cluster.start_agent(1);
         eventually("the agent has reregistered", || agent_on(1)["reregistered_time"].is_number())?;
         thread::sleep(Duration::from_secs(2));
         Ok(())
@@ -222,14 +184,13 @@ fn measure() -> io::Result<()> {
     count_losses("a drain", || {
         let id = app()["tasks"][0]["slaveId"].clone();
         let drain = json!({ "agent_id": { "value": id }, "max_grace_period": { "seconds": 600 } });
-        request(master.address, "POST", "/api/v1", &json!({ "type": "DRAIN_AGENT", "drain_agent": drain }))?;
+        request(MASTER, "POST", "/api/v1", &json!({ "type": "DRAIN_AGENT", "drain_agent": drain }))?;
         eventually("the instances have moved", || {
             app()["tasks"]
                 .as_array()
                 .is_some_and(|all| all.len() == 3 && all.iter().all(|it| it["slaveId"] != id))
         })
     })?;
-    agents.into_iter().chain([master]).for_each(Daemon::stop);
     Ok(())
 }
 

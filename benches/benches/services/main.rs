@@ -11,19 +11,17 @@ mod address;
 use std::io;
 use std::time::Instant;
 
-use mesos_benches::daemons::{Daemon, eventually, free_port, scratch};
-use mesos_benches::emulated::Group;
-use mesos_benches::http::{get_json, request};
-use mesos_benches::{Result, Target, daemons, ms, print_load, row, runs, sized};
+use mesos_benches::host::eventually;
+use mesos_benches::http::request;
+use mesos_benches::{Result, Target, host, masters, ms, print_load, row, runs, sized};
+use mesos_testkit::Cluster;
 use serde_json::{Value, json};
-
-const FLAGS: [&str; 2] = ["--services", "--services_port=0"];
 
 fn main() -> io::Result<()> {
     if std::env::args().nth(1).is_some_and(|it| it == "serve") {
         return address::serve();
     }
-    daemons::run(|| {
+    host::run(|| {
         print_load();
         let parts = [("start", start as fn() -> _), ("address", address::bench)];
         parts.into_iter().filter(|(name, _)| runs(name)).try_for_each(|(_, part)| part())
@@ -34,29 +32,24 @@ fn app(id: &str, instances: usize) -> Value {
     json!({"id": id, "cmd": "sleep infinity", "cpus": 0.1, "mem": 32, "instances": instances})
 }
 
-fn get(masters: &Group, path: &str) -> Value {
-    get_json(masters.leader().address, &format!("/services/v2/{path}")).unwrap_or_default()
-}
-
 /// Waits until the scheduler is serving and has no running deployment.
-fn settle(masters: &Group) -> io::Result<()> {
-    eventually("no deployment is left", || get(masters, "deployments") == json!([]))
+fn settle(cluster: &Cluster) -> io::Result<()> {
+    eventually("no deployment is left", || cluster.get("/services/v2/deployments") == json!([]))
 }
 
 /// Deploys `apps` and returns the milliseconds until the deployment finishes.
-fn deploy(masters: &Group, apps: Vec<Value>) -> io::Result<f64> {
-    settle(masters)?;
-    let start = Instant::now();
-    request(masters.leader().address, "PUT", "/services/v2/apps", &apps.into())?;
-    settle(masters).map(|()| ms(start))
+fn deploy(cluster: &Cluster, apps: Vec<Value>) -> io::Result<f64> {
+    settle(cluster)?;
+    let (leader, start) = (masters::leader_address(cluster), Instant::now());
+    request(leader, "PUT", "/services/v2/apps", &apps.into())?;
+    settle(cluster).map(|()| ms(start))
 }
 
 /// Kills the leader, and waits until the new leader reports the instances of `/app-0`.
-fn fail_over(masters: &mut Group, n_instances: usize) -> io::Result<()> {
-    let killed = masters.kill_leader();
-    masters.find_leader()?;
+fn fail_over(cluster: &mut Cluster, n_instances: usize) -> io::Result<()> {
+    let killed = masters::kill_leader(cluster);
     eventually("the next leader has the app", || {
-        get(masters, "apps/app-0")["app"]["tasksRunning"] == n_instances
+        cluster.get("/services/v2/apps/app-0")["app"]["tasksRunning"] == n_instances
     })?;
     row(
         "  from killing the leader until the next one serves /v2",
@@ -68,19 +61,15 @@ fn fail_over(masters: &mut Group, n_instances: usize) -> io::Result<()> {
 }
 
 fn start() -> Result<()> {
-    let (mut masters, work) = (Group::start(&FLAGS)?, scratch()?);
-    let (list, n_agents) = (format!("--master={}", masters.list()), sized(20));
-    let agent = |n| {
-        let work_dir = format!("--work_dir={}/{n}", work.display());
-        Daemon::start(&["agent", &list, &work_dir, "--resources=cpus:5;mem:4096"], free_port()?)
-    };
-    let agents = (0..n_agents).map(agent).collect::<io::Result<Vec<_>>>()?;
-    eventually("all agents are registered", || masters.count("agents", "") == Some(n_agents))?;
-    deploy(&masters, vec![app("/app-0", 0)])?;
-    let took = deploy(&masters, vec![app("/app-0", sized(1_000))])?;
+    let mut cluster = masters::cluster()?
+        .masters(3)
+        .workers(sized(20))
+        .dedicated_masters()
+        .master_flags(&["--services"])
+        .agent_flags(&["--resources=cpus:5;mem:4096"])
+        .start();
+    deploy(&cluster, vec![app("/app-0", 0)])?;
+    let took = deploy(&cluster, vec![app("/app-0", sized(1_000))])?;
     row("from 0 to 1,000 instances on 20 agents", took / 1e3, "s", Target::AtMost(10.0));
-    fail_over(&mut masters, sized(1_000))?;
-    masters.stop();
-    agents.into_iter().for_each(Daemon::stop);
-    Ok(())
+    Ok(fail_over(&mut cluster, sized(1_000))?)
 }

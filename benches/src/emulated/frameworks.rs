@@ -11,10 +11,10 @@ use mesos_api::resources::{Name, Resources};
 use mesos_api::v1::{FrameworkInfo, MasterInfo, Offer, TaskState, TaskStatus};
 use mesos_detector::Masters;
 use mesos_driver::{Scheduler, SchedulerCalls, SchedulerDriver, ids_of, refuse_for};
+use mesos_testkit::Cluster;
 
-use super::Group;
 use crate::launch::task;
-use crate::{Result, TIMEOUT};
+use crate::{Result, TIMEOUT, masters};
 
 /// The resources of every task.
 const SLOT: &str = "cpus:1;mem:1024";
@@ -60,23 +60,21 @@ impl Frameworks {
     /// # Errors
     ///
     /// Fails if a node or driver cannot start, or the frameworks do not register in time.
-    pub fn start(group: &Group, n: usize, load: Load) -> Result<Frameworks> {
+    pub fn start(cluster: &Cluster, n: usize, load: Load) -> Result<Frameworks> {
         let runtime = Runtime::new(1)?;
         let node = |_| Ok(Node::builder().listen("127.0.0.1:0").runtime(runtime.clone()).start()?);
         let nodes = (0..=n).map(node).collect::<Result<Vec<_>>>()?;
         let (load, (offered, first_offers)) = (Arc::new(load), mpsc::channel());
         for (n, node) in nodes.iter().enumerate().skip(1) {
             let filler = Filler { load: load.clone(), offered: offered.clone(), has_new_master: false };
-            SchedulerDriver::start(node, filler, info(&format!("load-{n}")), group.list())?;
+            SchedulerDriver::start(node, filler, info(&format!("load-{n}")), masters::list(cluster))?;
         }
-        let count = || group.count("frameworks", "load-");
-        crate::daemons::eventually("the frameworks are registered", || count() == Some(n)).map_err(
-            |error| {
-                let seen = count().map_or("no longer leads".to_owned(), |n| format!("has {n}"));
-                format!("{error}; the leader {seen}")
-            },
-        )?;
-        Ok(Frameworks { load, nodes, masters: group.list(), first_offers })
+        let count = || masters::count(cluster, "frameworks", "load-");
+        crate::host::eventually("the frameworks are registered", || count() == Some(n)).map_err(|error| {
+            let seen = count().map_or("no longer leads".to_owned(), |n| format!("has {n}"));
+            format!("{error}; the leader {seen}")
+        })?;
+        Ok(Frameworks { load, nodes, masters: masters::list(cluster), first_offers })
     }
 
     /// Returns the time from `since` to a new leader's first offer.

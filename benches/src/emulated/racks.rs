@@ -8,12 +8,12 @@ use libprocess::{Context, Id, Node, Pid, Process, Runtime};
 use mesos_api::v1::AgentInfo;
 use mesos_detector::{Follower, Leader, Masters};
 use mesos_simulate::EmulatedAgent;
+use mesos_testkit::Cluster;
 use rand::Rng as _;
 
-use super::Group;
-use crate::daemons::eventually;
+use crate::host::eventually;
 use crate::launch::resources;
-use crate::{Result, TIMEOUT};
+use crate::{Result, TIMEOUT, masters};
 
 const RACKS_MAX: usize = 1_000;
 
@@ -25,10 +25,10 @@ pub struct Racks {
 
 impl Racks {
     /// Starts `n_agents` agents with the resources `each`, and waits until they are registered.
-    pub fn start(group: &Group, n_agents: usize, each: &str) -> Result<Racks> {
+    pub fn start(cluster: &Cluster, n_agents: usize, each: &str) -> Result<Racks> {
         let addresses = vec![SocketAddr::from(([127, 0, 0, 1], 0)); n_agents.min(RACKS_MAX)];
-        let racks = Racks::spawn(&addresses, &group.list(), n_agents, each)?;
-        racks.wait_for_all(group)?;
+        let racks = Racks::spawn(&addresses, &masters::list(cluster), n_agents, each)?;
+        racks.wait_for_all(cluster)?;
         Ok(racks)
     }
 
@@ -51,8 +51,8 @@ impl Racks {
     }
 
     /// Waits until all agents are registered with the leader.
-    pub fn wait_for_all(&self, group: &Group) -> Result<()> {
-        let is_complete = || group.metric("master/slaves_active") == Some(self.n_agents as f64);
+    pub fn wait_for_all(&self, cluster: &Cluster) -> Result<()> {
+        let is_complete = || masters::metric(cluster, "master/slaves_active") == Some(self.n_agents as f64);
         Ok(eventually("all agents are registered", is_complete)?)
     }
 

@@ -1,19 +1,18 @@
 //! Measures whether a reregistration storm delays heartbeats and pings in a group of three masters.
 
 use std::io;
-use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use libprocess::Upid;
+use mesos_testkit::{Cluster, Daemon, Role};
 use serde_json::Value;
 
 use super::storm::{INTERVAL, Storm, observed};
 use super::{Result, registry};
 use crate::agents::Fleet;
-use crate::daemons::{Daemon, eventually, free_port};
-use crate::http::{Connection, JSON, get_json};
+use crate::host::eventually;
+use crate::http::{Connection, get_json, request};
 use crate::{is_full, sized};
 
 /// The time between two pings of an agent.
@@ -37,10 +36,10 @@ pub struct Figures {
 /// # Errors
 ///
 /// Fails if setup fails, leadership changes, or the leader loses an agent.
-pub fn in_a_group(storm: Storm, work: &Path) -> Result<Figures> {
-    let work_dir = tempfile::tempdir_in(work)?;
-    let group = Group::start(work_dir.path(), storm.n_agents)?;
-    let leader = Upid::new(mesos_master::PROCESS_ID, group.leader());
+pub fn in_a_group(storm: Storm) -> Result<Figures> {
+    let mut cluster = three_masters(storm.n_agents)?;
+    let address = cluster.machines[0].address(Role::Master);
+    let leader = Upid::new(mesos_master::PROCESS_ID, address);
     let n_early = sized(1_000);
     let early = Fleet::start(&leader, 10, 0..n_early, storm.n_tasks)?;
     let late = Fleet::start(&leader, storm.n_nodes, n_early..storm.n_agents, storm.n_tasks)?;
@@ -49,7 +48,7 @@ pub fn in_a_group(storm: Storm, work: &Path) -> Result<Figures> {
     eventually("the early agents are registered", || early.is_reregistered())?;
     let n_pings = || early.counters.n_pings.load(Ordering::Relaxed);
     eventually("the early agents are pinged", || n_pings() >= 2 * n_early)?;
-    let mut connection = Connection::open(group.leader())?;
+    let mut connection = Connection::open(address)?;
     let before = Status::ask(&mut connection)?;
     let (mut heartbeat_gap_ms, mut answer_gap_ms) = (0.0f64, 0.0f64);
     let start = Instant::now();
@@ -74,13 +73,14 @@ pub fn in_a_group(storm: Storm, work: &Path) -> Result<Figures> {
     // Wait until every early agent has been pinged after the storm, so that the longest gap is recorded.
     let n_pings_before = n_pings();
     eventually("the early agents are pinged after the storm", || n_pings() >= n_pings_before + 2 * n_early)?;
-    let metrics = get_json(group.leader(), "/metrics/snapshot")?;
+    let metrics = get_json(address, "/metrics/snapshot")?;
     let (active, lost) = (&metrics["master/slaves_active"], &metrics["master/slave_removals"]);
     if (active.as_f64(), lost.as_f64()) != (Some(storm.n_agents as f64), Some(0.0)) {
         return Err(format!("{active} of {} agents are active, {lost} were removed", storm.n_agents).into());
     }
     let ping_gap = Duration::from_micros(early.counters.ping_gap_us_max.load(Ordering::Relaxed));
-    group.stop();
+    // The standbys first, so that none of them is elected.
+    cluster.masters.iter_mut().rev().for_each(Daemon::kill);
     early.stop();
     late.stop();
     Ok(Figures { seconds, heartbeat_gap_ms, ping_gap_seconds: ping_gap.as_secs_f64(), answer_gap_ms })
@@ -114,50 +114,26 @@ impl Status {
     }
 }
 
-/// Three masters. The first starts with a prepared registry, and the other two join its group.
-struct Group(Vec<Daemon>);
-
-impl Group {
-    fn start(work: &Path, n_agents: usize) -> Result<Group> {
-        registry::prepare(&work.join("0").join("registry"), n_agents)?;
-        let ports = [free_port()?, free_port()?, free_port()?];
-        let list = ports.map(|port| format!("127.0.0.1:{port}"));
-        let ping_interval = if is_full() { PING_INTERVAL } else { PING_INTERVAL / 2 };
-        let ping = format!("--agent_ping_timeout={}secs", ping_interval.as_secs());
-        let mut group = Group(Vec::new());
-        for (n, port) in ports.iter().enumerate() {
-            let masters = format!("--masters={}", list.join(","));
-            let work_dir = format!("--work_dir={}", work.join(n.to_string()).display());
-            group.0.push(Daemon::group_master(&[&masters, &work_dir, &ping], *port)?);
-        }
-        eventually("the first master leads", || {
-            let metrics = get_json(group.leader(), "/metrics/snapshot").unwrap_or_default();
-            metrics["master/elected"].as_f64() == Some(1.0)
+/// The first master starts with a prepared registry, and the other two join its group.
+fn three_masters(n_agents: usize) -> Result<Cluster> {
+    let ping_interval = if is_full() { PING_INTERVAL } else { PING_INTERVAL / 2 };
+    let ping = format!("--agent_ping_timeout={}secs", ping_interval.as_secs());
+    let mut cluster = crate::masters::cluster()?.masters(3).master_flags(&[&ping]).build();
+    registry::prepare(&cluster.machines[0].dir.join("master/registry"), n_agents)?;
+    (0..3).for_each(|n| cluster.start_master(n));
+    let leader = cluster.machines[cluster.leader()].address(Role::Master);
+    for n in 1..3 {
+        eventually("the master waits to be added", || cluster.json(n, "/masters")["waits"].is_string())?;
+        request(
+            leader,
+            "POST",
+            &format!("/masters/add?master={}", cluster.machines[n].master()),
+            &Value::Null,
+        )?;
+        eventually("the master belongs to the group", || {
+            let status = Connection::open(leader).and_then(|mut connection| Status::ask(&mut connection));
+            status.is_ok_and(|it| it.n_voters == n + 1 && it.caught_up)
         })?;
-        for (n, master) in list.iter().enumerate().skip(1) {
-            group.add(master)?;
-            eventually("the master belongs to the group", || {
-                group.ask().is_ok_and(|it| it.n_voters == n + 1 && it.caught_up)
-            })?;
-        }
-        Ok(group)
     }
-
-    fn leader(&self) -> SocketAddr {
-        self.0[0].address
-    }
-
-    fn ask(&self) -> io::Result<Status> {
-        Status::ask(&mut Connection::open(self.leader())?)
-    }
-
-    fn add(&self, master: &str) -> io::Result<()> {
-        let path = format!("/master/masters/add?master={master}");
-        Connection::open(self.leader())?.request("POST", &path, &JSON, b"", &mut Vec::new())
-    }
-
-    /// Kills the standbys first, so that none of them is elected.
-    fn stop(self) {
-        self.0.into_iter().rev().for_each(Daemon::kill);
-    }
+    Ok(cluster)
 }

@@ -9,7 +9,7 @@ use mesos_api::v1::MasterInfo;
 use mesos_master::{InitialGroup, Registrar, RegistryOperation, Storage};
 
 use super::Result;
-use crate::daemons::eventually;
+use crate::host::eventually;
 use crate::{TIMEOUT, agents};
 
 /// The number of operations in flight while [`prepare`] writes a registry.
@@ -47,7 +47,7 @@ fn is_open(directory: &Path) -> bool {
 }
 
 /// Three in-process registrars with real connections and one shared disk.
-pub struct Group {
+pub struct Registrars {
     nodes: Vec<Node>,
     leader: Pid<Registrar>,
     leader_node: usize,
@@ -107,9 +107,9 @@ impl Client {
 
 impl Process for Client {}
 
-impl Group {
+impl Registrars {
     /// Starts the group with its files below `work`, and waits for a leader.
-    pub fn start(work: &Path) -> Result<Group> {
+    pub fn start(work: &Path) -> Result<Registrars> {
         let nodes: std::result::Result<Vec<Node>, _> =
             (0..3).map(|_| Node::builder().listen("127.0.0.1:0").start()).collect();
         let nodes = nodes?;
@@ -134,7 +134,7 @@ impl Group {
         }
         let leader_node = receiver.recv_timeout(TIMEOUT)?;
         let leader = registrars.swap_remove(leader_node);
-        Ok(Group { nodes, leader, leader_node })
+        Ok(Registrars { nodes, leader, leader_node })
     }
 
     /// Applies `n` operations sequentially and returns the latency of each in milliseconds.

@@ -10,7 +10,7 @@ use libprocess::{Node, Runtime, Upid};
 use super::scheduling_delay::SchedulingProbes;
 use super::{Result, cpu_seconds, registry};
 use crate::agents::Fleet;
-use crate::daemons::{Daemon, eventually};
+use crate::host::eventually;
 use crate::http::Connection;
 use crate::{TIMEOUT, sized};
 
@@ -98,14 +98,15 @@ pub fn in_one_process(storm: Storm, work: &Path) -> Result<Figures> {
 
 /// Runs a storm with the master in its own OS process and the agents in this process. The longest wait is the
 /// longest gap between two responses to `/health`, which is polled every 2 ms.
-pub fn with_a_process(storm: Storm, work: &Path) -> Result<Figures> {
-    let work_dir = tempfile::tempdir_in(work)?;
-    registry::prepare(&work_dir.path().join("registry"), storm.n_agents)?;
-    let master = Daemon::master(&[&format!("--work_dir={}", work_dir.path().display())])?;
-    let address = Upid::new(mesos_master::PROCESS_ID, master.address);
+pub fn with_a_process(storm: Storm) -> Result<Figures> {
+    let mut cluster = crate::masters::cluster()?.build();
+    registry::prepare(&cluster.dir.path().join("master/registry"), storm.n_agents)?;
+    cluster.start_master(0);
+    let master = crate::masters::leader_address(&cluster);
+    let address = Upid::new(mesos_master::PROCESS_ID, master);
     let fleet = Fleet::start(&address, storm.n_nodes, 0..storm.n_agents, storm.n_tasks)?;
     eventually("every node is linked to the master", || fleet.is_linked())?;
-    let mut connection = Connection::open(master.address)?;
+    let mut connection = Connection::open(master)?;
     let (mut longest_wait_ms, mut body) = (0.0f64, Vec::new());
     let start = Instant::now();
     let storm = || {
@@ -124,9 +125,9 @@ pub fn with_a_process(storm: Storm, work: &Path) -> Result<Figures> {
         cpu_seconds: f64::NAN,
         longest_wait_ms,
         n_deferred: fleet.counters.n_deferred.load(Ordering::Relaxed),
-        resident_bytes: Some(master.resident_bytes()?),
+        resident_bytes: Some(cluster.masters[0].memory("VmRSS")),
     };
-    master.kill();
+    drop(cluster);
     fleet.stop();
     Ok(figures)
 }

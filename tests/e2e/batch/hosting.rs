@@ -1,7 +1,7 @@
 //! The queue in a plain master, and the identity of its clients.
 
 use mesos_testkit::{
-    Cluster, ManagedCluster, SOON, binary, capture, eventually, eventually_some, get_json, post, shared_dir,
+    Cluster, SOON, binary, capture, eventually, eventually_some, get_json, post, shared_dir,
 };
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ use super::Site;
 
 #[test]
 fn a_plain_master_registers_the_queue_on_first_use_and_ignores_a_claimed_user() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     assert_eq!(get_json(cluster.port, "/frameworks")["frameworks"], json!([]));
 
     let program = json!({"command": {"argv": ["true"]}, "directory": "/"});
@@ -45,7 +45,7 @@ fn a_job_submits_with_its_token_until_it_ends() {
 
 #[test]
 fn a_job_reaches_the_queue_of_a_tls_cluster_without_the_login_of_its_owner() {
-    let (cluster, dir) = (ManagedCluster::start(), shared_dir());
+    let (cluster, dir) = (Cluster::start(), shared_dir());
     let script = format!(
         "{0} slurm squeue -h -o %j && ({0} submit --detach --hold -- true && {0} jobs) > inner 2>&1",
         binary().display()

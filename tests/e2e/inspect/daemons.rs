@@ -2,24 +2,20 @@
 
 use std::fs::{File, read_to_string};
 
-use mesos_testkit::{
-    Cluster, Daemon, SOON, agent_command_at, eventually, free_port, get, get_json, master_command, mesos,
-};
+use mesos_testkit::{Cluster, Daemon, Role, SHORT_AGENT_TIMEOUT, SOON, eventually, get, get_json, mesos};
 
 use super::run;
 
 /// Starts a cluster that logs to `logs/`, with a quiet master. Returns it with the agent's port.
 fn start() -> (Cluster, u16) {
-    let (dir, port, agent_port) = (tempfile::tempdir().expect("a directory"), free_port(), free_port());
-    let flags = [format!("--log_dir={}/logs", dir.path().display()), "--logbufsecs=1".to_owned()];
-    let stderr = |name: &str| File::create(dir.path().join(name)).expect("a file");
-    let master = Daemon::start(
-        master_command(port, dir.path()).args(&flags).arg("--quiet").stderr(stderr("master.err")),
-    );
-    let agent = Daemon::start(
-        agent_command_at(agent_port, port, dir.path()).args(&flags).stderr(stderr("agent.err")),
-    );
-    let cluster = Cluster { port, master, agent, dir };
+    let mut cluster = Cluster::builder().open().master_flags(&SHORT_AGENT_TIMEOUT).build();
+    let dir = cluster.dir.path().to_owned();
+    let flags = [format!("--log_dir={}/logs", dir.display()), "--logbufsecs=1".to_owned()];
+    let stderr = |name: &str| File::create(dir.join(name)).expect("a file");
+    let [mut master, mut agent] = [Role::Master, Role::Agent].map(|role| cluster.daemon_command(0, role));
+    cluster.masters[0] = Daemon::start(master.args(&flags).arg("--quiet").stderr(stderr("master.err")));
+    cluster.agents[0] = Daemon::start(agent.args(&flags).stderr(stderr("agent.err")));
+    let agent_port = cluster.agent_port;
     cluster.wait_for_agents(1);
     (cluster, agent_port)
 }

@@ -28,7 +28,7 @@ fn columns(line: &str) -> Vec<&str> {
 
 #[test]
 fn why_explains_the_latest_run_of_a_program() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     cluster.execute("backup2", "exit 4").wait(SOON);
     for (script, answer) in [("exit 3", "Task backup failed"), ("true", "Task backup finished")] {
         cluster.execute("backup", script).wait(SOON);
@@ -40,7 +40,7 @@ fn why_explains_the_latest_run_of_a_program() {
 
 #[test]
 fn lists_show_what_runs_and_what_failed() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let sleep = unique_sleep();
     let _web = cluster.execute("web", &sleep);
     assert_eq!(run(&cluster, &["tasks", "web", "--until=state:running", "--timeout=1mins"]).0, Some(0));
@@ -122,7 +122,7 @@ fn lists_show_what_runs_and_what_failed() {
 
 #[test]
 fn errors_say_what_to_do_and_have_their_exit_codes() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     for (words, code, why) in [
         (&["agents", "show", "m77"][..], 3, "no agent `m77`"),
         (
@@ -149,7 +149,7 @@ fn errors_say_what_to_do_and_have_their_exit_codes() {
 
 #[test]
 fn a_task_that_cannot_start_is_explained_at_once() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     assert_eq!(run(&cluster, &["quota", "set", "eng", "--guarantee=cpus:4"]).0, Some(0));
     assert_eq!(run(&cluster, &["reservations", "add", "S0", "disk:1000", "--role=db"]).0, Some(0));
     for (resources, why) in [
@@ -178,7 +178,7 @@ fn a_task_that_cannot_start_is_explained_at_once() {
 
 #[test]
 fn events_stream_until_stdout_closes() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let log = cluster.dir.path().join("events.log");
     let mut follows = Daemon::start(
         mesos()
@@ -203,16 +203,16 @@ fn events_stream_until_stdout_closes() {
 
 #[test]
 fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let host = run(&cluster, &["agents", "-o", "name"]).1;
     let hosts = |state: &str| {
         let events = mesos_testkit::get_json(cluster.port, &format!("/views/events?filter=state:{state}"));
         events["rows"][0]["name"].as_str().map(|name| format!("{name}\n"))
     };
     assert_eq!(hosts("unreachable"), None);
-    cluster.agent.signal("-STOP");
+    cluster.agents[0].signal("-STOP");
     eventually(SOON, "it is unreachable", || hosts("unreachable,gone").is_some());
-    cluster.agent.signal("-CONT");
+    cluster.agents[0].signal("-CONT");
     assert_eq!((hosts("unreachable"), hosts("gone")), (Some(host.clone()), None));
     cluster.wait_for_agents(1);
     let (code, _, error) = run(&cluster, &["maintenance", "start", host.trim(), "--yes"]);
@@ -223,7 +223,7 @@ fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
 
 #[test]
 fn a_followed_list_shows_the_rows_that_leave_its_filter() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let log = cluster.dir.path().join("tasks.log");
     let mut follows = mesos();
     follows.args(["tasks", "state:running", "-w", &format!("--master={}", cluster.address())]);
@@ -238,7 +238,7 @@ fn a_followed_list_shows_the_rows_that_leave_its_filter() {
 
 #[test]
 fn watch_prints_changes() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let watch = |name: &str, words: &[&str]| {
         let log = cluster.dir.path().join(name);
         let mut command = mesos();
@@ -257,7 +257,7 @@ fn watch_prints_changes() {
 
 #[test]
 fn a_followed_list_has_one_line_for_each_change() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let log = cluster.dir.path().join("tasks.log");
     let _follows = Daemon::start(
         mesos()
@@ -284,7 +284,7 @@ fn a_followed_list_has_one_line_for_each_change() {
 
 #[test]
 fn contexts_name_clusters() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let run = |words: &[&str]| {
         capture(mesos().args(words).env("XDG_CONFIG_HOME", cluster.dir.path())).into_combined()
     };
@@ -351,7 +351,7 @@ fn packages_get_a_manual_page_for_each_command() {
 
 #[test]
 fn the_actors_of_a_master_and_of_an_agent_are_listed() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     assert_eq!(run(&cluster, &["agents", "--until=state:active", "--timeout=1mins"]).0, Some(0));
     let (_, agents, _) = run(&cluster, &["agents", "-o", "jsonl"]);
     let agent: serde_json::Value = serde_json::from_str(&agents).expect("one agent");
@@ -371,7 +371,7 @@ fn the_actors_of_a_master_and_of_an_agent_are_listed() {
 
 #[test]
 fn the_state_of_a_cluster_is_collected_without_secrets() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let mut web = mesos();
     web.args(["execute", "--name=web", r#"--env={"KEY":"hidden"}"#, "--command=sleep 901"]);
     let _web = Daemon::start(web.arg(format!("--master={}", cluster.address())).stderr(Stdio::null()));

@@ -67,7 +67,7 @@ impl Drop for Terminal {
 
 #[test]
 fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let long = "long-".repeat(13) + "name";
     let mut events = Terminal::start(&cluster.address(), "events");
     // Two rounds, because later rows reuse the column widths of the first.
@@ -118,7 +118,7 @@ fn output_fits_on_a_terminal_and_is_whole_in_a_pipe() {
 
 #[test]
 fn top_begins_with_a_filter_and_follows_keys() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     cluster.execute("backup", "exit 3").wait(SOON);
     cluster.execute("report", "true").wait(SOON);
     let mut top = Terminal::start(&cluster.address(), "top tasks state:failed");

@@ -6,8 +6,8 @@ use std::process::Command;
 
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent_command, eventually, eventually_is, free_port, get, get_json, master, post,
-    program, sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
+    Cluster, Daemon, Role, SOON, agent_command, eventually, eventually_is, get, get_json, post, program,
+    sleepers, unique_sleep, wait_for_no_problems, wait_for_problem,
 };
 use serde_json::{Value, json};
 
@@ -36,15 +36,11 @@ fn cluster_on(mount: &str) -> (Cluster, SmallDisk) {
     let dir = tempfile::tempdir().expect("a directory");
     shell(dir.path(), &format!("mkdir agent; {mount}"));
     let disk = SmallDisk(dir.path().join("agent"));
-    (Cluster::start_in(dir), disk)
-}
-
-fn agent_port(cluster: &Cluster) -> u16 {
-    get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port") as u16
+    (Cluster::open_in(dir), disk)
 }
 
 fn agent_metric(cluster: &Cluster, name: &str) -> f64 {
-    get_json(agent_port(cluster), "/metrics/snapshot")[name].as_f64().expect("a metric")
+    get_json(cluster.agent_port, "/metrics/snapshot")[name].as_f64().expect("a metric")
 }
 
 /// Checks that the fault is reported as `text` everywhere, and that a new task runs only after `repair`.
@@ -55,7 +51,7 @@ fn assert_unhealthy_until(cluster: &Cluster, framework: &Framework, text: &str, 
     assert_eq!(row["state"], "unhealthy");
     let why = cluster.run(&["why", row["id"].as_str().expect("an ID")]);
     assert!(why.stdout.contains(text), "{why:?}");
-    let health = || get(agent_port(cluster), "/health").expect("a response");
+    let health = || get(cluster.agent_port, "/health").expect("a response");
     assert!(matches!(health(), (503, body) if body.contains(text)));
     assert_eq!(get_json(cluster.port, "/metrics/snapshot")["master/slaves_unhealthy"], 1.0);
     assert!(framework.states("waits").is_empty());
@@ -72,7 +68,7 @@ fn use_up_inodes(dir: &Path) {
 
 #[test]
 fn an_agent_that_cannot_create_sandboxes_gets_no_tasks() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     let sandboxes = cluster.dir.path().join("agent/slaves");
     fs::write(&sandboxes, "not a directory").expect("written");
@@ -84,13 +80,12 @@ fn an_agent_that_cannot_create_sandboxes_gets_no_tasks() {
 
 #[test]
 fn an_agent_that_cannot_launch_containers_gets_no_tasks() {
-    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
-    let original = agent_command(port, dir.path());
-    shell(dir.path(), &format!("cp '{}' mesos", mesos_testkit::binary().display()));
-    let master = master(port, dir.path());
-    let agent =
-        Daemon::start(program(&dir.path().join("mesos")).args(original.get_args()).arg("--ip=127.0.0.1"));
-    let cluster = Cluster { port, master, agent, dir };
+    let mut cluster = Cluster::builder().open().build();
+    let (port, original) = (cluster.port, cluster.daemon_command(0, Role::Agent));
+    shell(cluster.dir.path(), &format!("cp '{}' mesos", mesos_testkit::binary().display()));
+    cluster.start_master(0);
+    let mut copy = program(&cluster.dir.path().join("mesos"));
+    cluster.agents[0] = Daemon::start(copy.args(original.get_args()).arg("--ip=127.0.0.1"));
     cluster.wait_for_agents(1);
     shell(cluster.dir.path(), "chmod a-x mesos");
     let framework = Framework::start(port);
@@ -105,7 +100,7 @@ fn an_agent_that_cannot_launch_containers_gets_no_tasks() {
 
 #[test]
 fn the_failed_launches_of_a_tenant_leave_the_agent_healthy() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let framework = Framework::start(cluster.port);
     for round in [1.0, 2.0] {
         for id in ["a", "b", "c"].map(|id| format!("{id}{round}")) {
@@ -146,7 +141,7 @@ fn a_full_disk_stops_new_tasks_and_spares_running_tasks() {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_read_only_sandbox_disk_stops_new_tasks() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     shell(cluster.dir.path(), "mkdir agent/slaves; mount -t tmpfs -o ro tmpfs agent/slaves");
     let _disk = SmallDisk(cluster.dir.path().join("agent/slaves"));
     assert_unhealthy_until(&cluster, &Framework::start(cluster.port), "Read-only file system", || {
@@ -221,13 +216,13 @@ fn a_volume_that_fills_the_disk_can_be_destroyed() {
 
 #[test]
 fn a_restarted_agent_collects_sandboxes_that_have_no_checkpoint() {
-    let mut cluster = Cluster::start();
+    let mut cluster = Cluster::open();
     let id = get_json(cluster.port, "/slaves")["slaves"][0]["id"].as_str().expect("an ID").to_owned();
-    cluster.agent.signal("-TERM");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-TERM");
+    cluster.agents[0].wait(SOON);
     let framework = cluster.dir.path().join(format!("agent/slaves/{id}/frameworks/f"));
     fs::create_dir_all(framework.join("executors/e/runs/c")).expect("a sandbox");
-    cluster.agent =
+    cluster.agents[0] =
         Daemon::start(agent_command(cluster.port, cluster.dir.path()).arg("--gc_max_directories=0"));
     eventually(SOON, "the sandbox is deleted", || !framework.exists());
 }
@@ -250,4 +245,17 @@ fn a_full_data_disk_is_reported_and_leaves_the_agent_healthy() {
     assert_eq!(get_json(local.port, "/metrics/snapshot")["master/slaves_unhealthy"], 0.0);
     fs::remove_file(disk.0.join("rows")).expect("removed");
     wait_for_no_problems(&masters);
+}
+
+/// Each launch is a write to the disks of all masters.
+#[test]
+fn a_run_that_an_agent_drops_is_not_launched_in_a_loop() {
+    let cluster = Cluster::builder().open().master_flags(&["--services"]).start();
+    let sandboxes = cluster.dir.path().join("agent/slaves");
+    fs::write(&sandboxes, "not a directory").expect("written");
+    cluster.ok(&["run", "report", "--cpus=0.1", "--cron=@yearly", "--", "true"]);
+    cluster.ok(&["jobs", "run", "report"]);
+    wait_for_problem(&cluster.address(), "its disk is not writable");
+    let n_dropped = cluster.get("/metrics/snapshot")["master/tasks_dropped"].as_f64();
+    assert!(n_dropped.is_some_and(|n| n <= 20.0), "{n_dropped:?}");
 }

@@ -1,4 +1,4 @@
-//! Drivers that accept no connections. `tests/privileged/network/run` tries real NAT and firewalls.
+//! Drivers that accept no connections. `tests/privileged/machines/routes.rs` tries real NAT and firewalls.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ fn run_unreachable(masters: Masters, task: TaskInfo) {
 
 #[test]
 fn two_unreachable_drivers_with_the_same_address_run_tasks_at_once() {
-    let (cluster, dir) = (Cluster::start(), mesos_testkit::shared_dir());
+    let (cluster, dir) = (Cluster::open(), mesos_testkit::shared_dir());
     std::thread::scope(|scope| {
         for (own, other) in [("a", "b"), ("b", "a")] {
             let command =
@@ -37,7 +37,7 @@ fn two_unreachable_drivers_with_the_same_address_run_tasks_at_once() {
 
 #[test]
 fn an_unreachable_driver_ships_its_program_through_the_master() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let masters: Masters = cluster.address().parse().unwrap();
     let program = ExecutorCommand::ship("--list", &masters).unwrap();
     let mut command = program.to_command_info();

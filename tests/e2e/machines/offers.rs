@@ -9,7 +9,7 @@ use mesos_testkit::{
 
 #[test]
 fn status_and_why_name_a_framework_that_does_not_answer() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::open();
     let subscribe = r#"{"type":"SUBSCRIBE","subscribe":{"framework_info":{"user":"root","name":"mute"}}}"#;
     let mut curl = program(Path::new("curl"));
     curl.args(["-sN", "--noproxy", "*", "-H", "Content-Type: application/json", "-d", subscribe]);

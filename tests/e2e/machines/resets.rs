@@ -4,8 +4,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent, eventually, eventually_some, free_port, get_json, master_command, mesos,
-    sleepers, unique_sleep, wait_for_no_problems,
+    Cluster, Daemon, SOON, eventually, eventually_some, get_json, master_command, mesos, sleepers,
+    unique_sleep, wait_for_no_problems,
 };
 
 /// Forwards connections to `port`. Returns the proxy's port, and the sockets of its connections.
@@ -30,11 +30,15 @@ fn proxy(port: u16) -> (u16, Receiver<TcpStream>) {
 
 #[test]
 fn tasks_survive_a_broken_connection_but_not_ctrl_c() {
-    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
+    let mut cluster = Cluster::builder().open().build();
+    let port = cluster.port;
     let (proxy_port, sockets) = proxy(port);
-    let advertised = ["--advertise_ip=127.0.0.1", &format!("--advertise_port={proxy_port}")];
-    let master = Daemon::start(master_command(port, dir.path()).args(advertised));
-    let cluster = Cluster { port: proxy_port, master, agent: agent(proxy_port, dir.path()), dir };
+    cluster.masters[0] = Daemon::start(
+        master_command(port, cluster.dir.path())
+            .args(["--advertise_ip=127.0.0.1", &format!("--advertise_port={proxy_port}")]),
+    );
+    (cluster.port, cluster.machines[0].port) = (proxy_port, proxy_port);
+    cluster.start_agent(0);
     cluster.wait_for_agents(1);
     let metric = |name: &str| get_json(port, "/metrics/snapshot")[format!("master/{name}")].as_f64();
     // Spare the agent's connections.

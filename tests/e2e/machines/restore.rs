@@ -5,21 +5,19 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, address_list, agent, agent_command_at, capture, eventually, eventually_is,
-    free_port, get, get_json, group_master_command, mesos, request, sleepers, unique_sleep, wait_for_master,
+    Cluster, Daemon, Machine, Role, SOON, address_list, agent, agent_command_at, capture, eventually,
+    eventually_is, free_port, get, get_json, mesos, request, sleepers, unique_sleep, wait_for_master,
     wait_for_no_problems, wait_for_problem,
 };
 use serde_json::json;
 
 /// Starts a single master in `dir/master`.
 fn master(port: u16, dir: &Path, flags: &[&str]) -> Daemon {
-    let mut command = group_master_command(port, &address_list(&[port]), &dir.join("master"));
-    Daemon::start(command.arg("--logging_level=ERROR").args(flags))
-}
-
-fn crash(daemon: &mut Daemon) {
-    daemon.signal("-KILL");
-    daemon.wait(SOON);
+    let mut machine = Machine::on_loopback(dir);
+    machine.port = port;
+    machine.master_flags.set(&[&format!("--masters={}", machine.master()), "--logging_level=ERROR"]);
+    machine.master_flags.set(flags);
+    Daemon::start(&mut machine.daemon_command(Role::Master, ""))
 }
 
 /// Runs a command in `dir` against the master on `port`, asserts its exit code, and returns its output.
@@ -44,10 +42,11 @@ fn restore(port: u16, dir: &Path) {
 
 #[test]
 fn a_restore_changes_nothing_until_it_is_accepted() {
-    let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
-    let dir = temporary.path().to_owned();
+    let mut cluster = Cluster::builder().open().build();
+    let (port, dir) = (cluster.port, cluster.dir.path().to_owned());
     let start = |dir: &Path| master(port, dir, &["--services", &format!("--services_port={}", free_port())]);
-    let mut cluster = Cluster { port, master: start(&dir), agent: agent(port, &dir), dir: temporary };
+    cluster.masters[0] = start(&dir);
+    cluster.start_agent(0);
     cluster.wait_for_agents(1);
     let deploy = |app: serde_json::Value| {
         fs::write(dir.join("app.json"), app.to_string()).expect("written");
@@ -70,8 +69,8 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
     restore(port, &dir);
     // The second start is a failover, which must not end the hold.
     for _ in 0..2 {
-        crash(&mut cluster.master);
-        cluster.master = start(&dir.join("new"));
+        cluster.masters[0].kill();
+        cluster.masters[0] = start(&dir.join("new"));
         cluster.wait_for_agents(1);
         wait_for_problem(&cluster.address(), "A restore awaits your review");
     }
@@ -97,10 +96,11 @@ fn a_restore_changes_nothing_until_it_is_accepted() {
 
 #[test]
 fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
-    let (port, temporary) = (free_port(), mesos_testkit::shared_dir());
-    let dir = temporary.path().to_owned();
+    let mut cluster = Cluster::builder().open().build();
+    let (port, dir) = (cluster.port, cluster.dir.path().to_owned());
     let start = || master(port, &dir, &["--services", &format!("--services_port={}", free_port())]);
-    let mut cluster = Cluster { port, master: start(), agent: agent(port, &dir), dir: temporary };
+    cluster.masters[0] = start();
+    cluster.start_agent(0);
     cluster.wait_for_agents(1);
     // This keeps the framework active on the agent.
     run(port, &dir, &["run", "web", "--cpus=0.1", "--", &unique_sleep()], 0);
@@ -110,8 +110,8 @@ fn the_outcome_and_the_log_of_a_scheduled_run_survive_a_restart() {
     eventually(SOON, "the update is acknowledged", || {
         get_json(port, "/state")["frameworks"][0]["completed_tasks"].to_string().contains("mail.instance")
     });
-    crash(&mut cluster.master);
-    cluster.master = start();
+    cluster.masters[0].kill();
+    cluster.masters[0] = start();
     wait_for_problem(&cluster.address(), "stderr: bounced");
     assert!(run(port, &dir, &["logs", "app:mail"], 0).contains("bounced"));
     run(port, &dir, &["apps", "update", "mail", "--", "true"], 0);

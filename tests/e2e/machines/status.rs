@@ -1,10 +1,7 @@
 //! `mesos status` and `mesos why` compare what is wanted with what runs.
 
-use std::process::Stdio;
-
 use mesos_testkit::{
-    Cluster, Daemon, SOON, address_list, agent, capture, eventually, free_port, get_json,
-    group_master_command, master_with_long_agent_timeout, mesos, pinging_master, post, unique_sleep,
+    Cluster, Daemon, Flags, LONG_AGENT_TIMEOUT, SOON, eventually, get_json, post, unique_sleep,
     wait_for_no_problems, wait_for_problem,
 };
 use serde_json::json;
@@ -16,13 +13,9 @@ struct Fixture {
 
 impl Fixture {
     fn start() -> Fixture {
-        let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
-        let flags = ["--services", "--services_port=0", "--max_agent_ping_timeouts=60"];
-        let (master, agent) =
-            (Daemon::start(pinging_master(port, dir.path()).args(flags)), agent(port, dir.path()));
-        let cluster = Cluster { port, master, agent, dir };
-        cluster.wait_for_agents(1);
-        eventually(SOON, "the scheduler serves", || get_json(port, "/services/v2/deployments").is_array());
+        let cluster =
+            Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT).master_flags(&["--services"]).start();
+        eventually(SOON, "the scheduler serves", || cluster.get("/services/v2/deployments").is_array());
         Fixture { cluster }
     }
 
@@ -154,7 +147,7 @@ fn nothing_is_running_on_a_silent_agent() {
     eventually(SOON, "the scheduler knows it", || {
         get_json(it.cluster.port, "/services/v2/apps/web")["app"]["tasksRunning"] == 1
     });
-    it.cluster.agent.signal("-STOP");
+    it.cluster.agents[0].signal("-STOP");
     wait_for_problem(&masters, "App /web is on an absent agent  0 of 1 up");
     for command in [&["apps"][..], &["tasks"], &["why", "app:web"], &["why", "task:web"]] {
         let output = it.run(command);
@@ -166,7 +159,7 @@ fn nothing_is_running_on_a_silent_agent() {
         1,
         "as in Marathon"
     );
-    it.cluster.agent.signal("-CONT");
+    it.cluster.agents[0].signal("-CONT");
     wait_for_no_problems(&masters);
     it.run(&["apps", "remove", "web", "--yes"]);
 }
@@ -181,37 +174,31 @@ fn a_scheduler_without_tasks_is_missed_even_after_a_failover() {
     });
     // Its response follows all earlier writes.
     it.create(json!({"id": "db", "instances": 0, "cmd": "true"}));
-    it.cluster.master.signal("-KILL");
-    it.cluster.master.wait(SOON);
-    it.cluster.master = master_with_long_agent_timeout(it.cluster.port, it.cluster.dir.path());
+    it.cluster.masters[0].signal("-KILL");
+    it.cluster.masters[0].wait(SOON);
+    it.cluster.machines[0].master_flags = Flags::default();
+    it.cluster.machines[0].master_flags.set(&LONG_AGENT_TIMEOUT);
+    it.cluster.start_master(0);
     wait_for_problem(&masters, "The scheduler of services is missing");
 }
 
 #[test]
 fn status_names_the_masters_that_never_came_back() {
-    let (ports, dir) = ([(); 3].map(|()| free_port()), tempfile::tempdir().expect("a directory"));
-    let masters = address_list(&ports);
-    let start = |port: u16| {
-        Daemon::start(
-            group_master_command(port, &masters, &dir.path().join(port.to_string())).stderr(Stdio::null()),
-        )
-    };
-    let run = |args: &[&str]| capture(mesos().args(args).env("MESOS_MASTER", &masters));
-    let daemons = ports.map(start);
+    let mut cluster = Cluster::builder().open().masters(3).dedicated_masters().start();
     eventually(SOON, "all masters have the log", || {
-        run(&["masters", "behind:0", "not:state:joining", "-o", "name"]).stdout.lines().count() == 3
+        cluster.run(&["masters", "behind:0", "not:state:joining", "-o", "name"]).stdout.lines().count() == 3
     });
-    for mut daemon in daemons {
-        daemon.signal("-KILL");
-        daemon.wait(SOON);
-    }
-    let _first = start(ports[0]);
+    cluster.masters.iter_mut().for_each(Daemon::kill);
+    cluster.start_master(0);
     eventually(SOON, "the missing quorum is reported", || {
-        let output = run(&["status"]);
+        let output = cluster.run(&["status"]);
         output.code == Some(5) && output.stderr.contains("no quorum: 1 of 3 masters respond")
     });
-    let _second = start(ports[1]);
-    wait_for_problem(&masters, &format!("Master 127.0.0.1:{} is not responding", ports[2]));
-    let _third = start(ports[2]);
-    wait_for_no_problems(&masters);
+    cluster.start_master(1);
+    wait_for_problem(
+        &cluster.address(),
+        &format!("Master {} is not responding", cluster.machines[2].master()),
+    );
+    cluster.start_master(2);
+    wait_for_no_problems(&cluster.address());
 }

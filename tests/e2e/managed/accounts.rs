@@ -9,8 +9,7 @@ use std::process::Stdio;
 use libprocess::Tls;
 use mesos_auth::Account;
 use mesos_client::{Body, HttpClient, Response};
-use mesos_testkit::managed::ManagedCluster;
-use mesos_testkit::{Daemon, SOON, capture, eventually, free_port, mesos};
+use mesos_testkit::{Cluster, Daemon, SOON, capture, eventually, free_port, mesos};
 use serde_json::{Value, json};
 
 /// The header that authenticates a request.
@@ -72,8 +71,8 @@ fn assert_reset(mut stream: Body) {
 
 #[test]
 fn a_person_signs_in_with_what_accounts_add_prints() {
-    let cluster = ManagedCluster::start();
-    let api = Api::new(&cluster.master_keys, cluster.master_port);
+    let cluster = Cluster::start();
+    let api = Api::new(&cluster.master_keys(), cluster.port);
     let added = cluster.admin().ok(&["accounts", "add", "alice"]);
     let after = |prefix| added.lines().find_map(|line| line.strip_prefix(prefix)).unwrap();
     let (password, login) = (after("password: "), after("sign in with: mesos "));
@@ -91,7 +90,7 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
         assert_eq!(output.code, Some(code), "{line}: {output:?}");
         output.stdout.trim().to_owned()
     };
-    alice(&format!("login 127.0.0.1:{} --account alice --password-file old", cluster.master_port), 2);
+    alice(&format!("login 127.0.0.1:{} --account alice --password-file old", cluster.port), 2);
     alice(&format!("{login} --password-file new"), 4);
     alice(&format!("{login} --password-file old"), 0);
     assert_eq!(alice("accounts list -o name", 0), "alice");
@@ -123,8 +122,8 @@ fn a_person_signs_in_with_what_accounts_add_prints() {
 
 #[test]
 fn every_revocation_closes_streams_and_drivers() {
-    let cluster = ManagedCluster::start();
-    let (api, admin) = (Api::new(&cluster.master_keys, cluster.master_port), cluster.admin());
+    let cluster = Cluster::start();
+    let (api, admin) = (Api::new(&cluster.master_keys(), cluster.port), cluster.admin());
     cluster.add_team("eng");
     let people = ["removed", "revoked", "demoted"].map(|name| cluster.add_person(name, "eng", "member"));
     let [removed, revoked, demoted] = &people;
@@ -140,8 +139,7 @@ fn every_revocation_closes_streams_and_drivers() {
                 (scope.spawn(move || person.run(&["execute", "--command=true"]).into_trimmed()), why)
             });
         eventually(SOON, "the drivers subscribe", || {
-            let (_, frameworks) =
-                cluster.request(cluster.master_port, "GET", "/frameworks", Some(&admin.token), "");
+            let (_, frameworks) = cluster.request(cluster.port, "GET", "/frameworks", Some(&admin.token), "");
             ["removed", "revoked", "demoted"].iter().all(|name| frameworks.contains(&format!("\"{name}\"")))
         });
         admin.ok(&["accounts", "remove", "removed", "--yes"]);

@@ -7,8 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use mesos_testkit::managed::{ManagedCluster, Person};
-use mesos_testkit::{Daemon, SOON, eventually, eventually_some};
+use mesos_testkit::{Cluster, Daemon, Person, SOON, eventually, eventually_some};
 use serde_json::{Value, json};
 
 const MARKER: &str = "confidential";
@@ -39,7 +38,7 @@ fn host_volume(path: &Path) -> Value {
     json!({"type": "MESOS", "volumes": [{"mode": "RO", "container_path": "v", "host_path": path}]})
 }
 
-fn directory(cluster: &ManagedCluster, name: &str, mode: u32) -> PathBuf {
+fn directory(cluster: &Cluster, name: &str, mode: u32) -> PathBuf {
     let path = cluster.dir.path().join(name);
     fs::create_dir(&path).expect("a directory");
     fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("its mode");
@@ -61,7 +60,7 @@ fn assert_fails(person: &Person, task: &str, reason: &str) {
 
 #[test]
 fn a_member_gets_no_other_user_and_no_privilege() {
-    let cluster = ManagedCluster::start_with(&["--agent_flag=switch_user=false"]);
+    let cluster = Cluster::builder().agent_flags(&["--switch_user=false"]).start();
     cluster.add_team("eng");
     let mallory = cluster.add_person("mallory", "eng", "member");
 
@@ -129,7 +128,7 @@ fn a_member_gets_no_other_user_and_no_privilege() {
     // The scheduler would send these checks from a master's machine.
     for protocol in ["HTTP", "HTTPS", "TCP"] {
         let (status, body) =
-            post(&app(json!({"healthChecks": [{"protocol": protocol, "port": cluster.master_port}]})));
+            post(&app(json!({"healthChecks": [{"protocol": protocol, "port": cluster.port}]})));
         assert_eq!(status, 422, "{protocol}: {body}");
     }
     cluster.admin().ok(&["teams", "allow", "eng", "host-path=/etc"]);
@@ -139,7 +138,7 @@ fn a_member_gets_no_other_user_and_no_privilege() {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_member_reads_no_marker_of_root_or_of_another_team() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let [mallory, bob] = [("mallory", "eng"), ("bob", "ops")].map(|(name, team)| {
         cluster.add_team(team);
         cluster.add_person(name, team, "member")
@@ -191,8 +190,8 @@ fn a_member_reads_no_marker_of_root_or_of_another_team() {
 fn fetchers_checks_and_nested_containers_stay_confined() {
     let hadoop = tempfile::tempdir().unwrap();
     fs::set_permissions(hadoop.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let home = format!("--agent_flag=hadoop_home={}", hadoop.path().display());
-    let cluster = ManagedCluster::start_with(&[&home, "--agent_flag=executor_registration_timeout=10mins"]);
+    let home = format!("--hadoop_home={}", hadoop.path().display());
+    let cluster = Cluster::builder().agent_flags(&[&home, "--executor_registration_timeout=10mins"]).start();
     cluster.add_team("eng");
     cluster.admin().ok(&["teams", "allow", "eng", "uri-scheme=hdfs"]);
     let mallory = cluster.add_person("mallory", "eng", "member");
@@ -260,7 +259,7 @@ fn serve(respond: impl Fn(&str) -> String + Send + 'static) -> u16 {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn uris_and_registries_lead_to_no_file_or_identity_of_the_host() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     cluster.add_team("eng");
     let mallory = cluster.add_person("mallory", "eng", "member");
     let marker = directory(&cluster, "open", 0o755).join("marker");
@@ -307,11 +306,11 @@ fn uris_and_registries_lead_to_no_file_or_identity_of_the_host() {
 #[test]
 #[ignore = "needs root: cargo xtask privileged"]
 fn standalone_containers_are_a_privilege_and_pass_admission() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     cluster.add_team("eng");
     let mallory = cluster.add_person("mallory", "eng", "member");
     let out = directory(&cluster, "out", 0o777).join("uid");
-    let get = |path: &str| cluster.request(cluster.master_port, "GET", path, Some(&mallory.token), "");
+    let get = |path: &str| cluster.request(cluster.port, "GET", path, Some(&mallory.token), "");
     let field = |path: &str, pointer: &str| {
         let body: Value = serde_json::from_str(&get(path).1).unwrap();
         body.pointer(pointer).unwrap().as_str().unwrap().to_owned()

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use mesos_auth::audit::{Entry, Outcome};
-use mesos_testkit::{ManagedCluster, eventually};
+use mesos_testkit::{Cluster, eventually};
 
 #[test]
 fn the_log_names_who_changed_something_and_who_was_refused() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     cluster.add_team("eng");
     let (admin, alice) = (cluster.admin(), cluster.add_person("alice", "eng", "member"));
-    let post = |path, token, body| cluster.request(cluster.master_port, "POST", path, token, body).0;
+    let post = |path, token, body| cluster.request(cluster.port, "POST", path, token, body).0;
     let token = Some(alice.token.as_str());
     let app = r#"{"id":"/eng/web","cmd":"true","instances":0,"env":{"name":"s3cret"}}"#;
     eventually(Duration::from_secs(60), "the app is created", || {
@@ -23,7 +23,7 @@ fn the_log_names_who_changed_something_and_who_was_refused() {
     assert_eq!(post("/login", None, r#"{"principal":"alice","secret":"s3cret"}"#), 403);
     let (code, output) = admin.run(&["execute", "--name=probe", "--command=true"]).into_combined();
     assert_eq!(code, Some(0), "{output}");
-    assert_eq!(cluster.request(cluster.master_port, "GET", "/allocator/roles", token, "").0, 403);
+    assert_eq!(cluster.request(cluster.port, "GET", "/allocator/roles", token, "").0, 403);
     assert_ne!(alice.run(&["audit"]).into_combined().0, Some(0));
 
     let (code, log, errors) = admin.run(&["audit", "--limit=10000", "-o", "json"]).into_parts();

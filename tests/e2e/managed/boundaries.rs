@@ -1,11 +1,11 @@
 //! The protections that apply to every feature: one team does not act on another team or on an admin.
 
-use mesos_testkit::{ManagedCluster, SOON, eventually_some};
+use mesos_testkit::{Cluster, SOON, eventually_some};
 use serde_json::{Value, json};
 
 #[test]
 fn the_admin_of_a_team_does_not_attract_the_work_of_others() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
     let (admin, lead) = (cluster.admin(), cluster.add_person("lead", "eng", "admin"));
     let (bob, viewer) =
@@ -29,19 +29,13 @@ fn the_admin_of_a_team_does_not_attract_the_work_of_others() {
 
 #[test]
 fn a_team_fills_at_most_its_share_and_writes_to_no_terminal() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
     let (alice, bob) =
         (cluster.add_person("alice", "eng", "member"), cluster.add_person("bob", "ops", "member"));
     let put = |token: &str, apps: Vec<Value>| {
         let send = || {
-            cluster.request(
-                cluster.master_port,
-                "PUT",
-                "/services/v2/apps",
-                Some(token),
-                &json!(apps).to_string(),
-            )
+            cluster.request(cluster.port, "PUT", "/services/v2/apps", Some(token), &json!(apps).to_string())
         };
         eventually_some(SOON, "the scheduler serves", || Some(send()).filter(|(status, _)| *status != 503))
     };
@@ -65,14 +59,14 @@ fn a_team_fills_at_most_its_share_and_writes_to_no_terminal() {
 #[test]
 fn metrics_name_nothing_that_the_lists_hide() {
     let acls = json!({"get_endpoints": [{"principals": {"values": ["bob"]}, "paths": {"values": ["/metrics/snapshot"]}}]});
-    let cluster = ManagedCluster::start_with(&[&format!("--master_flag=acls={acls}")]);
+    let cluster = Cluster::builder().master_flags(&[&format!("--acls={acls}")]).start();
     ["eng", "ops"].into_iter().for_each(|team| cluster.add_team(team));
     let (admin, bob) = (cluster.admin(), cluster.add_person("bob", "ops", "member"));
     admin.ok(&["quota", "set", "eng", "--limit", "cpus:1", "--yes"]);
     admin.ok(&["execute", "--name=classified", "--command=true"]);
     for path in ["/metrics/snapshot", "/metrics"] {
         let names = |token: &str| {
-            let (status, text) = cluster.request(cluster.master_port, "GET", path, Some(token), "");
+            let (status, text) = cluster.request(cluster.port, "GET", path, Some(token), "");
             assert!(status == 200 && text.contains("uptime_secs"), "{status} {text}");
             let text = text.replace('_', "/");
             ["roles/eng/", "/calls/subscribe"].map(|it| text.contains(it))

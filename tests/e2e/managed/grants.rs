@@ -4,14 +4,14 @@ use std::net::SocketAddr;
 
 use libprocess::Tls;
 use mesos_client::HttpClient;
-use mesos_testkit::{ManagedCluster, SOON, eventually};
+use mesos_testkit::{Cluster, SOON, eventually};
 use serde_json::{Value, json};
 
 #[test]
 fn a_token_opens_one_object_of_one_agent() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let admin = cluster.admin();
-    let master = |path: &str, token: &str| cluster.request(cluster.master_port, "GET", path, Some(token), "");
+    let master = |path: &str, token: &str| cluster.request(cluster.port, "GET", path, Some(token), "");
     let get = |path: &str| serde_json::from_str::<Value>(&master(path, &admin.token).1).unwrap();
     let text = |value: &Value| value.as_str().unwrap().to_owned();
     admin.ok(&["run", "web", "--", "echo marker; sleep 1000"]);
@@ -43,7 +43,7 @@ fn a_token_opens_one_object_of_one_agent() {
     }
     assert_eq!(cluster.request(cluster.agent_port, "GET", &download, Some(&admin.token), "").0, 401);
 
-    let tls = Tls::anonymous(Some(cluster.master_keys.join("authority.crt")));
+    let tls = Tls::anonymous(Some(cluster.master_keys().join("authority.crt")));
     let for_other_task = text(&get(&exec.replace(&task, "other"))["token"]);
     let client =
         HttpClient::new().with_tls(&tls).unwrap().with_authorization(format!("Bearer {for_other_task}"));
@@ -64,9 +64,9 @@ fn a_token_opens_one_object_of_one_agent() {
 
 #[test]
 fn a_new_team_does_not_reach_the_tasks_of_a_removed_team_with_its_name() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let admin = cluster.admin();
-    let master = |path: &str, token: &str| cluster.request(cluster.master_port, "GET", path, Some(token), "");
+    let master = |path: &str, token: &str| cluster.request(cluster.port, "GET", path, Some(token), "");
     let first_task =
         || serde_json::from_str::<Value>(&master("/tasks", &admin.token).1).unwrap()["tasks"][0].clone();
     cluster.add_team("eng");
@@ -74,7 +74,7 @@ fn a_new_team_does_not_reach_the_tasks_of_a_removed_team_with_its_name() {
     // Whether the task starts does not matter. Without root, the agent cannot switch to the team's user.
     let app = json!({ "id": "/eng/web", "cmd": "sleep 1000", "cpus": 0.1 }).to_string();
     eventually(SOON, "the app is created", || {
-        cluster.request(cluster.master_port, "POST", "/services/v2/apps", Some(&alice.token), &app).0 == 201
+        cluster.request(cluster.port, "POST", "/services/v2/apps", Some(&alice.token), &app).0 == 201
     });
     eventually(SOON, "a task is launched", || first_task().is_object());
     let task = first_task();

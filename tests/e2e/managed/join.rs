@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesos_auth::authority::{Authority, NodeCertificate, NodeKey};
 use mesos_auth::directory::nodes::NodeRole;
-use mesos_testkit::{ManagedCluster, SOON, capture, eventually, eventually_is, free_port};
+use mesos_testkit::{Cluster, SOON, capture, eventually, eventually_is, free_port};
 use rcgen::{CertificateParams, KeyPair};
 
 fn read(dir: &Path, file: &str) -> String {
@@ -23,15 +23,15 @@ fn dir_flag(dir: &Path) -> String {
 }
 
 #[track_caller]
-fn wait_for_agents(cluster: &ManagedCluster, n: usize) {
+fn wait_for_agents(cluster: &Cluster, n: usize) {
     eventually_is(SOON, "the agents are active", n, || {
         cluster.admin().run(&["agents", "state:active", "-o", "name"]).stdout.lines().count()
     });
 }
 
 /// Replaces a node's certificate with a certificate that expired in 2001.
-fn expire(cluster: &ManagedCluster, keys: &Path, role: NodeRole) {
-    let bundle = read(&cluster.master_keys, "authority.key");
+fn expire(cluster: &Cluster, keys: &Path, role: NodeRole) {
+    let bundle = read(&cluster.master_keys(), "authority.key");
     let authority = Authority::from_bundle(&bundle, Duration::from_secs(60)).unwrap();
     let csr =
         CertificateParams::default().serialize_request(&KeyPair::from_pem(&read(keys, "node.key")).unwrap());
@@ -42,7 +42,7 @@ fn expire(cluster: &ManagedCluster, keys: &Path, role: NodeRole) {
 
 #[test]
 fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let admin = cluster.admin();
     let token = admin.ok(&["nodes", "token"]);
     let refused = |name: &str, args: &[&str], why: &str| {
@@ -62,38 +62,38 @@ fn a_token_admits_only_its_role_to_its_cluster_until_it_is_revoked() {
     assert_eq!(joined.code, Some(0), "{joined:?}");
     assert_eq!(cluster.join("a2", &[&token]).code, Some(6));
     assert_eq!(
-        admin.run(&["init", &dir_flag(&cluster.machine("a2")), &format!("--port={}", free_port())]).code,
+        admin.run(&["init", &dir_flag(&cluster.machine_dir("a2")), &format!("--port={}", free_port())]).code,
         Some(6)
     );
     wait_for_agents(&cluster, 2);
-    let keys = cluster.machine("a2").join("agent-keys");
+    let keys = cluster.machine_dir("a2").join("agent-keys");
     assert_eq!(keys.metadata().unwrap().permissions().mode() & 0o777, 0o700);
-    let work_dir = cluster.machine("a2").join("agent").metadata().unwrap();
+    let work_dir = cluster.machine_dir("a2").join("agent").metadata().unwrap();
     assert_eq!(work_dir.permissions().mode() & 0o777, 0o711, "a task must not be able to lock it");
     assert!(!keys.join("authority.key").exists() && !keys.join("token.key").exists());
 
     admin.ok(&["nodes", "revoke", &token]);
     refused("a3", &[&token], "was revoked");
     assert_eq!(
-        admin.run(&["nodes", "remove", &certificate(&cluster.master_keys).name, "--yes"]).code,
+        admin.run(&["nodes", "remove", &certificate(&cluster.master_keys()).name, "--yes"]).code,
         Some(6)
     );
     admin.ok(&["nodes", "remove", &certificate(&keys).name, "--yes"]);
     wait_for_agents(&cluster, 1);
-    let removed = dir_flag(&cluster.machine("a2"));
+    let removed = dir_flag(&cluster.machine_dir("a2"));
     admin.ok(&["nodes", "stop", &removed]);
     let started = admin.run(&["nodes", "start", &removed]);
     assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
     assert!(started.stderr.contains("tasks may still be running"), "{started:?}");
     // The removal also explains a daemon that cannot start.
-    fs::write(cluster.machine("a2").join("agent.env"), "MESOS_PORT=none\n").unwrap();
+    fs::write(cluster.machine_dir("a2").join("agent.env"), "MESOS_PORT=none\n").unwrap();
     let started = admin.run(&["nodes", "start", &removed]);
     assert!(started.code == Some(4) && started.stderr.contains("was removed"), "{started:?}");
 }
 
 #[test]
 fn a_master_that_fails_after_it_listens_is_not_reported_as_running() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
     admin.ok(&["nodes", "stop", &dir]);
     // The port of the services is the last thing that a master opens.
@@ -110,22 +110,23 @@ fn a_master_that_fails_after_it_listens_is_not_reported_as_running() {
 
 #[test]
 fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), dir_flag(cluster.dir.path()));
-    let first = certificate(&cluster.agent_keys);
+    let first = certificate(&cluster.agent_keys());
     admin.ok(&["nodes", "stop", &dir]);
-    expire(&cluster, &cluster.master_keys, NodeRole::Master);
-    expire(&cluster, &cluster.agent_keys, NodeRole::Agent);
+    expire(&cluster, &cluster.master_keys(), NodeRole::Master);
+    expire(&cluster, &cluster.agent_keys(), NodeRole::Agent);
     admin.ok(&["nodes", "start", &dir]);
     wait_for_agents(&cluster, 1);
-    assert_eq!(certificate(&cluster.agent_keys).name, first.name);
+    assert_eq!(certificate(&cluster.agent_keys()).name, first.name);
     let output = admin.ok(&["execute", "--command=echo renewed"]);
     assert!(output.contains("renewed"), "{output}");
     let log = admin.ok(&["audit", "--account", &first.name, "--outcome=ok"]);
     assert!(log.matches("/nodes/certificate").count() >= 2, "the join and the renewal: {log}");
 
     // Running daemons renew too.
-    for (keys, role) in [(&cluster.agent_keys, NodeRole::Agent), (&cluster.master_keys, NodeRole::Master)] {
+    for (keys, role) in [(&cluster.agent_keys(), NodeRole::Agent), (&cluster.master_keys(), NodeRole::Master)]
+    {
         expire(&cluster, keys, role);
         eventually(SOON, "the certificate is renewed", || certificate(keys).expires_at >= first.expires_at);
     }
@@ -133,7 +134,7 @@ fn certificates_are_renewed_after_they_expired_while_the_cluster_was_off() {
 
 #[test]
 fn joined_masters_take_over_the_agents_and_the_ca() {
-    let cluster = ManagedCluster::start_with(&["--master_flag=cluster=prod"]);
+    let cluster = Cluster::builder().master_flags(&["--cluster=prod"]).start();
     cluster.add_team("eng");
     let laptop = cluster.add_person("alice", "eng", "member");
     let admin = cluster.admin();
@@ -152,7 +153,7 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
     fs::write(&bundle, fs::read_to_string(login.join("authority.crt")).unwrap().repeat(2)).unwrap();
     for (ca, code) in [(login.join("authority.crt"), 0), (bundle, 4)] {
         let mut teams = laptop.command();
-        teams.args(["teams", &format!("--master=127.0.0.1:{}", cluster.master_port)]);
+        teams.args(["teams", &format!("--master=127.0.0.1:{}", cluster.port)]);
         let output = capture(teams.env("LIBPROCESS_SSL_ENABLED", "true").env("LIBPROCESS_SSL_CA_FILE", ca));
         assert_eq!(output.code, Some(code), "{output:?}");
     }
@@ -174,19 +175,19 @@ fn joined_masters_take_over_the_agents_and_the_ca() {
 
 #[test]
 fn a_join_that_was_interrupted_after_the_membership_change_resumes() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let token = cluster.admin().ok(&["nodes", "token", "--role=master"]);
     let ports = ["port", "services_port"].map(|flag| format!("--{flag}={}", free_port()));
     for _ in 0..2 {
         let joined = cluster.join("m2", &[&token, "--master", &ports[0], &ports[1]]);
         assert_eq!(joined.code, Some(0), "{joined:?}");
-        fs::remove_file(cluster.machine("m2").join("master-keys/joined")).unwrap();
+        fs::remove_file(cluster.machine_dir("m2").join("master-keys/joined")).unwrap();
     }
 }
 
 #[test]
 fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let (admin, dir) = (cluster.admin(), cluster.dir.path());
     let backup = dir.join("backup").display().to_string();
     cluster.add_team("eng");
@@ -202,12 +203,12 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
         assert!(output.contains("are valid again"), "{output}");
     };
 
-    let keyless = cluster.machine("m2");
+    let keyless = cluster.machine_dir("m2");
     restore(&keyless);
     // The machine's agent has kept its keys.
     fs::create_dir(keyless.join("agent-keys")).unwrap();
     for file in ["authority.crt", "node.crt", "node.key"] {
-        fs::copy(cluster.agent_keys.join(file), keyless.join("agent-keys").join(file)).unwrap();
+        fs::copy(cluster.agent_keys().join(file), keyless.join("agent-keys").join(file)).unwrap();
     }
     let ports = ["port", "agent_port"].map(|flag| format!("--{flag}={}", free_port()));
     let init = || admin.run(&["init", "--ip=127.0.0.1", &dir_flag(&keyless), &ports[0], &ports[1]]);
@@ -216,7 +217,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     let wrong_keys = keyless.join("master-keys");
     fs::create_dir_all(&wrong_keys).unwrap();
     for file in ["authority.crt", "authority.key"] {
-        fs::copy(cluster.master_keys.join(file), wrong_keys.join(file)).unwrap();
+        fs::copy(cluster.master_keys().join(file), wrong_keys.join(file)).unwrap();
     }
     fs::write(wrong_keys.join("token.key"), [7; 32]).unwrap();
     let refused = init();
@@ -228,7 +229,7 @@ fn a_restore_needs_the_keys_and_lists_agents_that_joined_after_the_backup() {
     admin.ok(&["nodes", "start", &dir_flag(dir)]);
     wait_for_agents(&cluster, 2);
     assert!(admin.run(&["masters", "diff"]).stdout.contains("are valid again"));
-    let name = certificate(&cluster.machine("a2").join("agent-keys")).name;
+    let name = certificate(&cluster.machine_dir("a2").join("agent-keys")).name;
     eventually(SOON, "the node is listed", || admin.run(&["nodes"]).stdout.contains(&name));
     admin.ok(&["nodes", "remove", &name, "--yes"]);
     wait_for_agents(&cluster, 1);

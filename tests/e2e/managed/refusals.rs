@@ -2,15 +2,15 @@
 
 use std::fs::{self, File};
 
-use mesos_testkit::{Daemon, ManagedCluster, SOON, eventually, free_port, mesos};
+use mesos_testkit::{Cluster, Daemon, SOON, eventually, free_port, mesos};
 
 #[test]
 fn refusals_lead_to_commands() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let path = |name: &str| cluster.dir.path().join(name).display().to_string();
     let mut keyless = mesos();
     keyless.args(["agent", "--ip=127.0.0.1", "--launcher=posix", "--work_dir", &path("keyless")]);
-    keyless.args([format!("--master=127.0.0.1:{}", cluster.master_port), format!("--port={}", free_port())]);
+    keyless.args([format!("--master=127.0.0.1:{}", cluster.port), format!("--port={}", free_port())]);
     let _keyless = Daemon::start(keyless.stderr(File::create(path("keyless.log")).unwrap()));
 
     cluster.add_team("eng");
@@ -29,7 +29,7 @@ fn refusals_lead_to_commands() {
             "{args:?}: {output}"
         );
     }
-    let (status, body) = cluster.request(cluster.master_port, "GET", "/state", None, "");
+    let (status, body) = cluster.request(cluster.port, "GET", "/state", None, "");
     assert!(status == 401 && body.contains("`mesos login`"), "{status} {body}");
     eventually(SOON, "the agent names `mesos join`", || {
         fs::read_to_string(path("keyless.log")).unwrap().contains("`mesos join TOKEN`")

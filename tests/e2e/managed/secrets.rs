@@ -5,15 +5,14 @@ use std::process::Command;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use mesos_testkit::managed::{ManagedCluster, Person};
-use mesos_testkit::{SOON, capture, eventually_is};
+use mesos_testkit::{Cluster, Person, SOON, capture, eventually_is};
 
 /// The prefix of all values. Its length is a multiple of 3, so its Base64 is a prefix of theirs.
 const MARKER: &str = "correcthorse";
 
 /// A cluster with the team `eng`, whose tasks run as the test's user, and a member of that team.
-fn cluster_with_member() -> (ManagedCluster, Person) {
-    let cluster = ManagedCluster::start();
+fn cluster_with_member() -> (Cluster, Person) {
+    let cluster = Cluster::start();
     let user = capture(Command::new("id").arg("-un")).stdout;
     cluster.admin().ok(&["teams", "add", "eng", "--user", user.trim()]);
     let alice = cluster.add_person("alice", "eng", "member");
@@ -51,7 +50,7 @@ fn apps_and_scheduled_runs_get_the_current_value_and_no_file_or_endpoint_has_it(
 
     admin.ok(&["masters", "backup", cluster.dir.path().join("backup").to_str().unwrap()]);
     let get = |path: &str| {
-        let (status, body) = cluster.request(cluster.master_port, "GET", path, Some(&admin.token), "");
+        let (status, body) = cluster.request(cluster.port, "GET", path, Some(&admin.token), "");
         assert_eq!(status, 200, "{path}: {body}");
         body
     };
@@ -82,7 +81,7 @@ fn only_members_change_or_use_the_secrets_of_a_team() {
         (&cluster.admin(), "GET", "/secrets/eng/db", 405),
     ] {
         let body = if method == "POST" { r#"{"value":"eA=="}"# } else { "" };
-        let response = cluster.request(cluster.master_port, method, path, Some(&person.token), body);
+        let response = cluster.request(cluster.port, method, path, Some(&person.token), body);
         assert_eq!(response.0, status, "{method} {path}: {response:?}");
     }
     let assert_refused = |person: &Person, team: &str, why: &str| {

@@ -18,7 +18,7 @@ use mesos_auth::grant::Grant;
 use mesos_auth::token::Key;
 use mesos_client::HttpClient;
 use mesos_detector::WatchLeader;
-use mesos_testkit::{ManagedCluster, SOON, eventually, eventually_ok, free_port};
+use mesos_testkit::{Cluster, SOON, eventually, eventually_ok, free_port};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -78,13 +78,13 @@ fn request(keys: &Path, port: u16, method: &str, path: &str) -> mesos_client::Re
     eventually_ok(SOON, "the daemon responds", || client.send(&address(port).into(), method, path, ""))
 }
 
-fn inspect(cluster: &ManagedCluster, port: u16, path: &str) -> Value {
-    serde_json::from_str(&request(&cluster.master_keys, port, "GET", path).body).expect("JSON")
+fn inspect(cluster: &Cluster, port: u16, path: &str) -> Value {
+    serde_json::from_str(&request(&cluster.master_keys(), port, "GET", path).body).expect("JSON")
 }
 
 /// Repeats `attack` until a counter of the daemon at `port` has increased.
 #[track_caller]
-fn until_counted(cluster: &ManagedCluster, port: u16, counter: &str, attack: impl Fn()) {
+fn until_counted(cluster: &Cluster, port: u16, counter: &str, attack: impl Fn()) {
     let count = || inspect(cluster, port, "/metrics/snapshot")[counter].as_f64().unwrap_or(0.0);
     let before = count();
     eventually(SOON, counter, || {
@@ -99,11 +99,11 @@ fn kill(dir: &Path, daemon: &str) {
 }
 
 /// Starts a cluster with a second agent, stops that agent, and returns its keys.
-fn steal() -> (ManagedCluster, PathBuf) {
-    let cluster = ManagedCluster::start();
+fn steal() -> (Cluster, PathBuf) {
+    let cluster = Cluster::start();
     let joined = cluster.join("stolen", &[&cluster.admin().ok(&["nodes", "token"])]);
     assert_eq!(joined.code, Some(0), "{joined:?}");
-    let machine = cluster.machine("stolen");
+    let machine = cluster.machine_dir("stolen");
     kill(&machine, "agent");
     (cluster, machine.join("agent-keys"))
 }
@@ -111,7 +111,7 @@ fn steal() -> (ManagedCluster, PathBuf) {
 #[test]
 fn stolen_keys_make_no_user_framework_or_master() {
     let (cluster, keys) = steal();
-    let (master, agent) = (cluster.master_port, cluster.agent_port);
+    let (master, agent) = (cluster.port, cluster.agent_port);
     let thief = Impostor::start(&keys, "thief", free_port());
 
     // A user, by certificate and by forged token.
@@ -129,7 +129,7 @@ fn stolen_keys_make_no_user_framework_or_master() {
     }
     let (key, now) = (Key::read(&keys.join("node.key")).unwrap(), thief.node.clock().wall_time());
     let own_ca = mesos_auth::authority::Authority::generate(0, SOON).unwrap();
-    let local_agent = std::fs::read_to_string(cluster.agent_keys.join("node.crt")).unwrap();
+    let local_agent = std::fs::read_to_string(cluster.agent_keys().join("node.crt")).unwrap();
     let local_agent = mesos_auth::authority::NodeCertificate::parse(&local_agent).unwrap().name;
     for token in [
         key.account_token("admin", now + SOON),
@@ -169,7 +169,7 @@ fn stolen_keys_make_no_user_framework_or_master() {
 #[test]
 fn stolen_keys_make_no_other_agent_and_can_be_revoked() {
     let (cluster, keys) = steal();
-    let master = cluster.master_port;
+    let master = cluster.port;
     let victim = inspect(&cluster, cluster.agent_port, "/state")["id"].as_str().unwrap().to_owned();
     let active = || cluster.admin().ok(&["agents", "state:active", "-o", "name"]).lines().count();
     kill(cluster.dir.path(), "agent");

@@ -22,14 +22,14 @@ use mesos_auth::keyring::ClusterKeys;
 use mesos_batch_shipping::protocol::{Data, Operation, Request};
 use mesos_client::HttpClient;
 use mesos_testkit::{
-    ManagedCluster, Person, SOON, binary, capture, eventually, eventually_is, eventually_some, free_port,
-    mesos, shared_dir,
+    Cluster, Person, SOON, binary, capture, eventually, eventually_is, eventually_some, free_port, mesos,
+    shared_dir,
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
 /// Adds the team `eng` with the secrets `eng/db` and `eng/other`, and returns its member.
-fn alice(cluster: &ManagedCluster) -> Person {
+fn alice(cluster: &Cluster) -> Person {
     // An agent that is not root can run tasks only as its own user.
     let user = if nix::unistd::geteuid().is_root() { "nobody".to_owned() } else { mesos_driver::user() };
     cluster.admin().ok(&["teams", "add", "eng", "--user", &user]);
@@ -47,7 +47,7 @@ fn submit(who: &Person, flags: &[&str]) -> String {
     who.ok(&[&["slurm", "sbatch"], flags, &job].concat())
 }
 
-fn state_of(cluster: &ManagedCluster, id: &str) -> String {
+fn state_of(cluster: &Cluster, id: &str) -> String {
     let printed =
         cluster.admin().run(&["slurm", "sacct", "-a", "-X", "-n", "-P", "-j", id, "-o", "state"]).stdout;
     printed.split_whitespace().next().unwrap_or_default().to_owned()
@@ -64,7 +64,7 @@ fn sandbox_on(machine: &Path) -> PathBuf {
 
 #[test]
 fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
-    let (cluster, dir) = (ManagedCluster::start(), shared_dir());
+    let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
     let mut outer = alice.command();
     outer.args(["submit", "--detach", "--secret_env=DB=eng/db", "--", "sleep", "600"]).current_dir(&dir);
@@ -72,7 +72,7 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     let token = fs::read_to_string(sandbox_on(cluster.dir.path()).join(".token.mesos-private")).unwrap();
     let send = |token: &str, route: &str, body: Value| {
         cluster.request(
-            cluster.master_port,
+            cluster.port,
             "POST",
             &format!("/jobs/nested/{route}"),
             Some(token),
@@ -97,7 +97,7 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
     assert_eq!(send(&token, "attach", json!({"id": of_alice, "key": ""})).0, 403);
     let (attempt, signature) = token.rsplit_once(".1.").unwrap();
     assert_eq!(send(&format!("{attempt}.2.{signature}"), "query", json!({})).0, 403);
-    assert_eq!(cluster.request(cluster.master_port, "GET", "/secrets", Some(&token), "").0, 401);
+    assert_eq!(cluster.request(cluster.port, "GET", "/secrets", Some(&token), "").0, 401);
 
     let nodes = admin.ok(&["nodes", "-o", "name"]);
     admin.ok(&["nodes", "remove", nodes.lines().find(|it| it.starts_with("agent:")).unwrap(), "--yes"]);
@@ -109,10 +109,10 @@ fn a_job_token_has_only_the_secrets_of_its_job_and_ends_with_its_machine() {
 
 #[test]
 fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
     let send = |token: &str, route: &str, body: Value| {
-        cluster.request(cluster.master_port, "POST", route, Some(token), &body.to_string())
+        cluster.request(cluster.port, "POST", route, Some(token), &body.to_string())
     };
     admin.ok(&["teams", "add", "ops"]);
     admin.ok(&["teams", "set-member", "ops", "alice"]);
@@ -138,7 +138,7 @@ fn a_job_learns_nothing_of_the_files_that_its_owner_has_shipped_for_another_team
 
 #[test]
 fn a_backup_has_no_credential_and_a_workers_key_ends_with_its_account() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
     let (id, join_token) = (submit(&alice, &[]), admin.ok(&["nodes", "token"]));
     let (sandbox, loot) = (sandbox_on(cluster.dir.path()), tempfile::tempdir().unwrap());
@@ -170,7 +170,7 @@ fn a_backup_has_no_credential_and_a_workers_key_ends_with_its_account() {
 
 #[test]
 fn a_shell_in_a_job_is_audited_and_ends_with_the_token_that_opened_it() {
-    let (cluster, dir) = (ManagedCluster::start(), shared_dir());
+    let (cluster, dir) = (Cluster::start(), shared_dir());
     let (admin, alice) = (cluster.admin(), alice(&cluster));
     let (id, started) = (submit(&alice, &[]), dir.path().join("pid"));
     sandbox_on(cluster.dir.path());
@@ -225,16 +225,16 @@ impl Loot {
 
 #[test]
 fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
-    let cluster = ManagedCluster::start();
+    let cluster = Cluster::start();
     let (admin, alice) = (cluster.admin(), alice(&cluster));
-    let (token, mut ports) = (admin.ok(&["nodes", "token", "--role=master"]), vec![cluster.master_port]);
+    let (token, mut ports) = (admin.ok(&["nodes", "token", "--role=master"]), vec![cluster.port]);
     for (name, ip) in [("m2", "--ip=127.0.0.1"), ("m3", "--ip=127.0.0.1"), ("stolen", "--ip=127.0.0.2")] {
         ports.push(free_port());
         let flags =
             [format!("--port={}", ports[ports.len() - 1]), format!("--services_port={}", free_port())];
         assert_eq!(cluster.join(name, &[&token, "--master", ip, &flags[0], &flags[1]]).code, Some(0));
     }
-    let (stolen, stolen_port) = (cluster.machine("stolen"), ports.pop().unwrap());
+    let (stolen, stolen_port) = (cluster.machine_dir("stolen"), ports.pop().unwrap());
     let loot = Loot::of(&stolen.join("master-keys"));
     let stop = |machine: &Path| admin.ok(&["nodes", "stop", &format!("--dir={}", machine.display())]);
     stop(&stolen);
@@ -266,17 +266,17 @@ fn a_rotation_locks_out_the_thief_of_a_master_and_nobody_else() {
     let printed = admin.ok(&["nodes", "rotate-keys", "--yes"]);
     eventually(SOON, "the old CA opens nothing", || !ports.iter().any(is_admin_at));
     let new_ca =
-        Anchor::parse(fs::read_to_string(cluster.master_keys.join("authority.crt")).unwrap()).unwrap();
+        Anchor::parse(fs::read_to_string(cluster.master_keys().join("authority.crt")).unwrap()).unwrap();
     assert!(printed.ends_with(new_ca.fingerprint()) && new_ca != *loot.keys.authority.anchor(), "{printed}");
     // The thief has the stolen master's key, has seen the requests of the others, and may have a copy of a disk.
     for (machine, ca) in [
         (&stolen, &new_ca),
-        (&cluster.machine("m2"), loot.keys.authority.anchor()),
-        (&cluster.machine("m2"), &new_ca),
+        (&cluster.machine_dir("m2"), loot.keys.authority.anchor()),
+        (&cluster.machine_dir("m2"), &new_ca),
     ] {
         let csr =
             NodeKey::csr(&fs::read_to_string(machine.join("master-keys/node.key")).unwrap(), ca).unwrap();
-        let fetch = || cluster.request(cluster.master_port, "POST", "/nodes/keys", None, &csr).0;
+        let fetch = || cluster.request(cluster.port, "POST", "/nodes/keys", None, &csr).0;
         eventually_is(SOON, "the new keys are refused", 403, fetch);
     }
     assert_ne!(cluster.join("late", &[&token]).code, Some(0));

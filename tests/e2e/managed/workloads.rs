@@ -5,36 +5,36 @@ use std::net::SocketAddr;
 
 use libprocess::Tls;
 use mesos_client::{Body, HttpClient};
-use mesos_testkit::{ManagedCluster, Person, SOON, eventually};
+use mesos_testkit::{Cluster, Person, SOON, eventually};
 use serde_json::{Value, json};
 
 const APPS: &str = "/services/v2/apps";
 const GROUPS: &str = "/services/v2/groups";
 
-fn start() -> ManagedCluster {
-    let cluster = ManagedCluster::start();
+fn start() -> Cluster {
+    let cluster = Cluster::start();
     eventually(SOON, "the scheduler serves", || {
         send(&cluster, &cluster.admin(), "GET", APPS, &Value::Null).0 == 200
     });
     cluster
 }
 
-fn send(cluster: &ManagedCluster, who: &Person, method: &str, path: &str, body: &Value) -> (u16, String) {
+fn send(cluster: &Cluster, who: &Person, method: &str, path: &str, body: &Value) -> (u16, String) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    cluster.request(cluster.master_port, method, path, Some(&who.token), &body)
+    cluster.request(cluster.port, method, path, Some(&who.token), &body)
 }
 
 #[track_caller]
-fn create(cluster: &ManagedCluster, who: &Person, path: &str, body: &Value) {
+fn create(cluster: &Cluster, who: &Person, path: &str, body: &Value) {
     let (status, text) = send(cluster, who, "POST", path, body);
     assert_eq!(status, 201, "{body}: {text}");
 }
 
-fn subscribe(cluster: &ManagedCluster, who: &Person, path: &str) -> Lines<Body> {
-    let tls = Tls::anonymous(Some(cluster.master_keys.join("authority.crt")));
+fn subscribe(cluster: &Cluster, who: &Person, path: &str) -> Lines<Body> {
+    let tls = Tls::anonymous(Some(cluster.master_keys().join("authority.crt")));
     let client =
         HttpClient::new().with_tls(&tls).expect("a CA").with_authorization(format!("Bearer {}", who.token));
-    let address = SocketAddr::from(([127, 0, 0, 1], cluster.master_port)).into();
+    let address = SocketAddr::from(([127, 0, 0, 1], cluster.port)).into();
     let mut connection = client.connect(&address, SOON).expect("the master listens");
     let response =
         connection.request("GET", path, &[("Accept", "text/event-stream")], b"").expect("a response");
@@ -129,7 +129,7 @@ fn a_member_cannot_reach_beyond_the_team() {
         ("POST", APPS, web("dependencies", json!(["/ops"])), 422),
         ("POST", APPS, web("healthChecks", json!([{"protocol": "HTTP", "port": 5051}])), 422),
         ("POST", APPS, web("extensions", publishes(25)), 422),
-        ("POST", APPS, web("extensions", publishes(cluster.master_port)), 422),
+        ("POST", APPS, web("extensions", publishes(cluster.port)), 422),
         ("POST", APPS, mounting_app.clone(), 403),
         ("DELETE", GROUPS, Value::Null, 403),
         ("PUT", GROUPS, json!({"scaleBy": 0}), 403),

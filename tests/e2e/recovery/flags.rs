@@ -37,7 +37,7 @@ fn cleanup_kills_tasks_and_resets_the_agent_id() {
     let _framework = it.killed_under(&command);
     assert!(!processes_with(&command).is_empty());
     it.start_agent_with(&["--recover=cleanup"]);
-    assert!(it.cluster.agent.wait(SOON).success());
+    assert!(it.cluster.agents[0].wait(SOON).success());
     assert!(processes_with(&command).is_empty());
     it.start_agent();
     eventually(SOON, "another id", || it.agents().0.iter().any(|id| !before.contains(id)));
@@ -170,13 +170,13 @@ fn an_agent_that_unregisters_during_recovery_stops_its_tasks_gracefully() {
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut agent = it.agent_command();
     agent.arg("--executor_reregistration_timeout=15secs");
-    it.cluster.agent = mesos_testkit::Daemon::start(agent.stderr(log.reopen().expect("a file")));
+    it.cluster.agents[0] = mesos_testkit::Daemon::start(agent.stderr(log.reopen().expect("a file")));
     eventually(SOON, "the agent has started", || it.metric("slave/registered").is_some());
-    it.cluster.agent.signal("-USR1");
+    it.cluster.agents[0].signal("-USR1");
     eventually(SOON, "the agent has handled the signal", || {
         fs::read_to_string(log.path()).expect("text").contains("agent shutting down")
     });
     signal("-CONT");
-    assert!(it.cluster.agent.wait(SOON).success());
+    assert!(it.cluster.agents[0].wait(SOON).success());
     assert!(saved.exists(), "the task got no stop signal");
 }

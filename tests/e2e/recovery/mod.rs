@@ -23,14 +23,14 @@ struct Restarting {
 
 impl Restarting {
     fn start() -> Restarting {
-        let cluster = Cluster::start();
+        let cluster = Cluster::open();
         let agent_port = get_json(cluster.port, "/slaves")["slaves"][0]["port"].as_u64().expect("a port");
         Restarting { cluster, agent_port: agent_port.try_into().expect("a port") }
     }
 
     fn stop_agent(&mut self, signal: &str) {
-        self.cluster.agent.signal(signal);
-        self.cluster.agent.wait(SOON);
+        self.cluster.agents[0].signal(signal);
+        self.cluster.agents[0].wait(SOON);
     }
 
     /// Starts a cluster whose agent has additional flags.
@@ -48,7 +48,7 @@ impl Restarting {
     }
 
     fn start_agent_with(&mut self, flags: &[&str]) {
-        self.cluster.agent = Daemon::start(self.agent_command().args(flags));
+        self.cluster.agents[0] = Daemon::start(self.agent_command().args(flags));
     }
 
     fn metric(&self, name: &str) -> Option<f64> {

@@ -123,3 +123,24 @@ fn a_scheduler_that_the_acls_lock_out_says_so() {
             .is_some_and(|(_, body)| body.contains("allow the principal `services` in register_frameworks"))
     });
 }
+
+/// Docker runs an image as root unless the image says otherwise.
+#[test]
+fn a_docker_app_needs_the_right_to_run_as_root() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let [accounts, _] = accounts(dir.path());
+    let acls = json!({"run_tasks": [
+        {"principals": {"values": ["alice"]}, "users": {"values": ["nobody"]}},
+        {"principals": {"values": ["alice"]}, "users": {"type": "NONE"}},
+    ]});
+    let (_master, port) =
+        lone_master(&[&accounts, &format!("--acls={acls}"), "--authenticate_http_readwrite"]);
+    wait_for(port);
+    for (who, id, kind, expected) in
+        [("alice", "a", "MESOS", 201), ("alice", "b", "DOCKER", 403), ("admin", "c", "DOCKER", 201)]
+    {
+        let app =
+            json!({"id": id, "user": "nobody", "container": {"type": kind, "docker": {"image": "web:1"}}});
+        assert_eq!(status(port, who, "POST", "/v2/apps", &app), Some(expected), "{who}: {kind}");
+    }
+}

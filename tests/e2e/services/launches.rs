@@ -1,6 +1,6 @@
 //! Instance launches: secrets, volumes and readiness.
 
-use mesos_testkit::{Local, agent_command};
+use mesos_testkit::Local;
 
 use super::*;
 
@@ -40,14 +40,14 @@ fn an_old_instance_runs_until_the_new_one_is_ready() {
 #[test]
 fn a_secret_reaches_its_task_and_never_the_masters() {
     const SECRET: &str = "swordfish-4711";
-    let (dir, port) = (mesos_testkit::shared_dir(), free_port());
+    let dir = mesos_testkit::shared_dir();
     let (secrets, seen) = (dir.path().join("secrets"), dir.path().join("seen"));
     std::fs::create_dir_all(secrets.join("db")).expect("a directory");
     std::fs::write(secrets.join("db/password"), SECRET).expect("it is written");
-    let master = Daemon::start(master_command(port, dir.path()).args(["--services", "--services_port=0"]));
-    let agent =
-        Daemon::start(agent_command(port, dir.path()).arg(format!("--secret_dir={}", secrets.display())));
-    let _cluster = Cluster { port, master, agent, dir };
+    let secret_dir = format!("--secret_dir={}", secrets.display());
+    let cluster =
+        Cluster::builder().open().master_flags(&["--services"]).agent_flags(&[&secret_dir]).dir(dir).start();
+    let port = cluster.port;
     let app = |id: &str, source: &str| {
         json!({
             "id": id, "cmd": format!("printf %s $PASSWORD > {}; exec sleep 1000", seen.display()),

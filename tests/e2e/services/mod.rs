@@ -7,8 +7,7 @@ mod launches;
 use std::process::Stdio;
 
 use mesos_testkit::{
-    Cluster, Daemon, SOON, address_list, capture, eventually, eventually_some, free_port, get, get_json,
-    group_master_command, master_command, mesos, request,
+    Cluster, Daemon, SOON, eventually, free_port, get, get_json, master_command, mesos, request,
 };
 use serde_json::{Value, json};
 
@@ -27,68 +26,27 @@ fn lone_master(flags: &[&str]) -> (Daemon, u16) {
     (Daemon::start(master.args(flags)), port)
 }
 
-/// Three masters that run the service scheduler.
-struct Masters {
-    ports: Vec<u16>,
-    services_ports: [u16; 3],
-    running: Vec<Daemon>,
-    dir: tempfile::TempDir,
-}
-
-impl Masters {
-    fn start() -> Masters {
-        let ports = (0..3).map(|_| free_port()).collect();
-        let mut masters = Masters {
-            ports,
-            services_ports: [(); 3].map(|()| free_port()),
-            running: Vec::new(),
-            dir: tempfile::tempdir().expect("a directory"),
-        };
-        masters.running = (0..3).map(|n| masters.master(n)).collect();
-        masters
-    }
-
-    fn list(&self) -> String {
-        address_list(&self.ports)
-    }
-
-    fn master(&self, n: usize) -> Daemon {
-        let work_dir = self.dir.path().join(format!("master-{n}"));
-        Daemon::start(group_master_command(self.ports[n], &self.list(), &work_dir).args([
-            "--services",
-            &format!("--services_port={}", self.services_ports[n]),
-            "--logging_level=WARNING",
-        ]))
-    }
-
-    /// Waits for a leader with one agent.
-    fn leader(&self) -> usize {
-        eventually_some(SOON, "a master leads, with the agent", || {
-            self.ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"] == 1.0)
-        })
-    }
+/// Three masters that run the service scheduler, without an agent.
+fn three_masters() -> Cluster {
+    Cluster::builder().open().masters(3).dedicated_masters().master_flags(&["--services"]).start()
 }
 
 #[test]
 fn a_new_leader_does_not_call_a_cluster_with_an_old_problem_healthy() {
-    let mut masters = Masters::start();
-    let (list, ports) = (format!("--master={}", masters.list()), masters.ports.clone());
-    let status = || capture(mesos().args(["status", &list])).into_trimmed();
+    let mut cluster = three_masters();
+    let status = |cluster: &Cluster| cluster.run(&["status"]).into_trimmed();
     // There is no agent.
     let app = json!({"id": "web", "cmd": "true"}).to_string();
     eventually(SOON, "the app is created", || {
-        request(masters.services_ports[0], "PUT", "/v2/apps/web", &[JSON], app.as_bytes());
-        get_json(masters.services_ports[0], "/v2/apps/web")["app"].is_object()
+        request(cluster.services_port, "PUT", "/v2/apps/web", &[JSON], app.as_bytes());
+        get_json(cluster.services_port, "/v2/apps/web")["app"].is_object()
     });
-    eventually(SOON, "the app is reported", || status().1.contains("App /web"));
+    eventually(SOON, "the app is reported", || status(&cluster).1.contains("App /web"));
 
-    let leader = eventually_some(SOON, "a master leads", || {
-        ports.iter().position(|port| get_json(*port, "/state")["activated_slaves"].is_number())
-    });
-    masters.running[leader].signal("-KILL");
-    masters.running[leader].wait(SOON);
+    let leader = cluster.leader();
+    cluster.masters[leader].kill();
     eventually(SOON, "the new leader reports the app", || {
-        let (code, text) = status();
+        let (code, text) = status(&cluster);
         assert_ne!(code, 0, "{text}");
         text.contains("App /web")
     });
@@ -97,62 +55,51 @@ fn a_new_leader_does_not_call_a_cluster_with_an_old_problem_healthy() {
 #[test]
 fn new_leader_resumes_a_deployment() {
     const N: u64 = 30;
-    let mut masters = Masters::start();
-    let agent_port = free_port();
-    let mut agent = Daemon::start(mesos().args([
-        "agent",
-        "--ip=127.0.0.1",
-        &format!("--port={agent_port}"),
-        &format!("--master={}", masters.list()),
-        &format!("--work_dir={}", masters.dir.path().join("agent").display()),
-        "--resources=cpus:4;mem:2048;disk:1024;ports:[31000-31100]",
-        "--registration_backoff_factor=100ms",
-        "--logging_level=WARNING",
-    ]));
-    let first = masters.leader();
+    let mut cluster = three_masters();
+    cluster.start_agent(0);
+    cluster.wait_for_agents(1);
+    let first = cluster.leader();
     assert_eq!(
-        get_json(masters.ports[first], "/frameworks")["frameworks"],
+        get_json(cluster.machines[first].port, "/frameworks")["frameworks"],
         json!([]),
         "nobody needs one yet"
     );
     let app = json!({"id": "web", "cmd": "exec sleep 1000", "cpus": 0.01, "mem": 8, "instances": N});
-    let proxy = masters.services_ports[(first + 1) % 3];
+    let proxy = cluster.machines[(first + 1) % 3].services_port;
     eventually(SOON, "a standby passes requests on", || {
-        get_json(proxy, "/v2/leader")["leader"] == format!("127.0.0.1:{}", masters.services_ports[first])
+        get_json(proxy, "/v2/leader")["leader"]
+            == format!("127.0.0.1:{}", cluster.machines[first].services_port)
     });
     assert_eq!(get(proxy, "/v2/events").expect("an answer").0, 302);
     let foreign = request(proxy, "POST", "/v2/apps", &[("Origin", "http://example.org")], b"{}");
     assert_eq!(foreign.expect("an answer").0, 403, "the standby checks what the leader cannot see");
     let created = send(proxy, "POST", "/v2/apps", &app);
     assert_eq!(created.0, 201, "{}", created.1);
-    let standby = masters.ports[(first + 1) % 3];
+    let standby = cluster.machines[(first + 1) % 3].port;
     assert_eq!(get(standby, "/services/v2/apps").expect("an answer").0, 307);
 
     // Leadership may change spontaneously while this many executors start. Only the leader responds.
-    let ports = masters.ports.clone();
+    let ports = Vec::from_iter(cluster.machines.iter().map(|machine| machine.port));
     let ask = |path: &str| ports.iter().map(|port| get_json(*port, path)).find(|it| !it.is_null());
     let running = || ask("/services/v2/apps/web")?["app"]["tasksRunning"].as_u64();
     eventually(SOON, "some instances run", || running() > Some(2));
-    let killed = masters.leader();
-    masters.running[killed].signal("-KILL");
-    masters.running[killed].wait(SOON);
+    let killed = cluster.leader();
+    cluster.masters[killed].kill();
     eventually(SOON, "the deployment is complete", || {
         ask("/services/v2/deployments") == Some(json!([])) && running() == Some(N)
     });
     // No instance was started twice or lost.
-    let state = get_json(agent_port, "/state");
+    let state = get_json(cluster.agent_port, "/state");
     let executors = |kind: &str| state["frameworks"][0][kind].as_array().map_or(0, Vec::len);
     assert_eq!((executors("executors"), executors("completed_executors")), (30, 0));
 
     let mut change = (0, String::new());
     eventually(SOON, "a leader takes the change", || {
-        change = send(ports[masters.leader()], "PUT", "/services/v2/apps/web", &json!({"instances": 0}));
+        change = send(ports[cluster.leader()], "PUT", "/services/v2/apps/web", &json!({"instances": 0}));
         !matches!(change.0, 307 | 503)
     });
     assert_eq!(change.0, 200, "{}", change.1);
     eventually(SOON, "all have ended", || running() == Some(0));
-    agent.signal("-USR1");
-    agent.wait(SOON);
 }
 
 #[test]

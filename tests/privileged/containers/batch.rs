@@ -8,7 +8,7 @@ use super::*;
 #[ignore = "needs root: cargo xtask privileged"]
 fn a_batch_job_and_its_steps_run_in_an_image_within_their_memory() {
     let (test, images, dir) = ("batch_image", shared_dir(), shared_dir());
-    TestImage::new().save(&images.path().join("test:1.tar"));
+    TestImage::default().save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
     let (cluster, _) = cluster(test, &[isolation, "--image_providers=docker", &registry]);

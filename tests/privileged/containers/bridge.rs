@@ -100,10 +100,10 @@ fn an_agent_on_loopback_recovers_its_bridge_and_removes_it() {
     let framework = Framework::start(cluster.port);
     launch(&framework, "web", SERVE, Some(31_073));
     framework.until("web", "TASK_RUNNING");
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
     eventually(SOON, "it answers without its agent", || answers("127.0.0.1:31073"));
-    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually(SOON, "the agent has recovered", || {
         sh(&format!("{CURL} 20 127.0.0.1:{port}/containers || true")).contains("net_rx_bytes")
             && mesos_testkit::get_json(cluster.port, "/slaves")["slaves"][0]["reregistered_time"].is_number()
@@ -121,8 +121,8 @@ fn an_agent_on_loopback_recovers_its_bridge_and_removes_it() {
     eventually(SOON, "only the bridge device is left", || {
         sh("ip -o link").matches("mesosbr0ae7").count() == 1
     });
-    cluster.agent.signal("-TERM");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-TERM");
+    cluster.agents[0].wait(SOON);
     assert!(!is_on_host());
 }
 
@@ -193,8 +193,8 @@ fn another_agent_removes_the_network_of_a_killed_agent() {
     let framework = Framework::plain(killed.port);
     launch(&framework, "web", SERVE, Some(31_076));
     framework.until("web", "TASK_RUNNING");
-    killed.agent.signal("-KILL");
-    killed.agent.wait(SOON);
+    killed.agents[0].signal("-KILL");
+    killed.agents[0].wait(SOON);
     eventually(SOON, "the container has exited", || !sh("ip link").contains("mesosbr0aea0002"));
     let _next = cluster(test, &[ISOLATION]);
     eventually(SOON, "the network is gone", || !sh("ip link; nft list tables").contains("mesosbr0aea"));

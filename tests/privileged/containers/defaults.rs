@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use mesos_testkit::framework::task;
-use mesos_testkit::{Daemon, Local, ManagedCluster, SOON, agent_command_at, eventually_is, get, get_json};
+use mesos_testkit::{Cluster, Daemon, Local, SOON, agent_command_at, eventually_is, get, get_json};
 use serde_json::json;
 
 use super::{Framework, TestImage, cluster, cluster_with, container, until_end};
@@ -19,16 +19,28 @@ fn an_image_answers_on_its_port_after_init() {
         busybox unshare -U busybox true || exec busybox httpd -f -h /etc";
     image.config["config"]["Cmd"] = json!(["/bin/sh", "-c", script]);
     image.save(&images.path().join("web:1.tar"));
-    let cluster = ManagedCluster::start_with(&[
-        &format!("--agent_flag=docker_registry={}", images.path().display()),
-        "--agent_flag=resources=cpus:2;mem:1024;ports:[29950-29950]",
-    ]);
+    let cluster = Cluster::builder()
+        .agent_flags(&[
+            &format!("--docker_registry={}", images.path().display()),
+            "--resources=cpus:2;mem:1024;ports:[29950-29950]",
+        ])
+        .start();
     let unnamed = cluster.admin().run(&["execute", "--image=web:1"]);
     assert!(unnamed.stderr.contains("the image would run as root"), "{unnamed:?}");
     cluster.admin().ok(&["run", "web", "--image=web:1", "--port=80", "--user=root"]);
     // Root, with Docker's capabilities and a seccomp filter.
     let status = "Uid:\t0\t0\t0\t0\nCapEff:\t00000000a80425fb\nSeccomp:\t2\n".to_owned();
     eventually_is(SOON, "the app answers", Some((200, status)), || get(29950, "/"));
+}
+
+#[test]
+#[ignore = "needs root: cargo xtask privileged"]
+fn a_member_runs_an_image_as_the_user_of_the_team() {
+    let cluster = Cluster::start();
+    let output = cluster.ok(&["execute", "--image", cluster.image(), "--command=cat /etc/name; echo; id -u"]);
+    let [name, uid] = output.lines().collect::<Vec<_>>()[..] else { panic!("{output}") };
+    assert_eq!(name, "two");
+    assert!(uid.parse::<u32>().is_ok_and(|uid| uid >= 1000), "{uid}");
 }
 
 #[test]
@@ -101,10 +113,10 @@ fn tasks_survive_the_switch_to_auto() {
     for id in ["grouped", "old"] {
         framework.until(id, "TASK_RUNNING");
     }
-    cluster.agent.signal("-TERM");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-TERM");
+    cluster.agents[0].wait(SOON);
     let flags = ["--isolation=auto", "--executor_reregistration_timeout=15secs"];
-    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually_is(SOON, "the agent is registered", Some(1.0), || {
         get_json(port, "/metrics/snapshot")["slave/registered"].as_f64()
     });

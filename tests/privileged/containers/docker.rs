@@ -366,12 +366,12 @@ fn survive_a_killed_agent(
     let status = framework.until("orphan", "TASK_RUNNING");
     let supervisor = status.container_status.and_then(|it| it.executor_pid).expect("its pid");
     eventually(SOON, "the others are removed", || engine.containers().len() == 2);
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
     run("kill", &["-KILL", &supervisor.to_string()]);
     let root = format!("--cgroups_root={}", root_of("docker"));
     let mut again = agent_command_at(port, cluster.port, cluster.dir.path());
-    cluster.agent =
+    cluster.agents[0] =
         Daemon::start(again.args(flags).args([&root, "--executor_reregistration_timeout=15secs"]));
     framework.until("orphan", "TASK_FAILED");
     eventually(SOON, "the orphan is removed", || engine.containers().len() == 1);

@@ -79,7 +79,8 @@ fn docker_tasks_have_sessions_options_and_gpus() {
         stop_agent_during_sessions(&mut cluster, signal);
         let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
         change(command.arg("--executor_reregistration_timeout=15secs"));
-        cluster.agent = Daemon::start(command.arg(format!("--cgroups_root={}", root_of("docker-access"))));
+        cluster.agents[0] =
+            Daemon::start(command.arg(format!("--cgroups_root={}", root_of("docker-access"))));
         let files = eventually_some(SOON, "exec works again", || {
             Some(cluster.run(&["exec", "first", "--", "ls", "/"])).filter(|it| it.code == Some(0))
         });
@@ -117,8 +118,8 @@ fn stop_agent_during_sessions(cluster: &mut Cluster, signal: &str) {
         },
     );
     eventually_is(SOON, "the commands run", 3, || sleepers(&sleep).len());
-    cluster.agent.signal(signal);
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal(signal);
+    cluster.agents[0].wait(SOON);
     for client in &mut clients {
         let status = eventually_some(SOON, "the client exits", || client.try_wait().expect("a child"));
         assert_eq!(status.code(), Some(125), "{signal}");

@@ -97,7 +97,7 @@ fn the_links_of_an_image_do_not_lead_to_the_host() {
     let test = "the_links_of_an_image_do_not_lead_to_the_host";
     let (images, host) =
         (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    let mut image = TestImage::new();
+    let mut image = TestImage::default();
     let entry = |to: &mut tar::Builder<Vec<u8>>, path: &str, link: Option<&std::path::Path>| {
         let mut header = tar::Header::new_gnu();
         header.set_size(0);

@@ -76,11 +76,11 @@ fn a_task_can_open_only_its_own_gpus() {
     assert_eq!([launch("first"), launch("second")], [[true, false], [false, true]]);
 
     // The next agent recovers each task's GPU assignment.
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
     let mut command = mesos_testkit::agent_command_at(port, cluster.port, cluster.dir.path());
     change(command.arg("--executor_reregistration_timeout=15secs"));
-    cluster.agent = Daemon::start(command.arg(format!("--cgroups_root={}", root_of(test))));
+    cluster.agents[0] = Daemon::start(command.arg(format!("--cgroups_root={}", root_of(test))));
     framework.kill("second");
     framework.until("second", "TASK_KILLED");
     assert_eq!(launch("third"), [false, true]);

@@ -35,7 +35,7 @@ fn files_named(name: &str, directory: PathBuf) -> Vec<PathBuf> {
 /// descriptor 9.
 fn with_agent(test: &str, check: impl FnOnce(&Cluster, &Framework)) {
     let images = shared_dir();
-    let mut image = TestImage::new();
+    let mut image = TestImage::default();
     // Neither variable may take effect. See MESOS-7027.
     image.config["config"]["Env"] = json!(["HOME=", "LIBPROCESS_IP=192.0.2.1"]);
     image.save(&images.path().join("test:1.tar"));
@@ -54,7 +54,7 @@ fn with_agent(test: &str, check: impl FnOnce(&Cluster, &Framework)) {
 fn a_sandbox_path_in_an_image_leads_to_the_persistent_volume_at_that_path() {
     let (directory, port, services) = (shared_dir(), free_port(), free_port());
     let directory = directory.path();
-    TestImage::new().save(&directory.join("test:1.tar"));
+    TestImage::default().save(&directory.join("test:1.tar"));
     let _master = Daemon::start(
         master_command(port, directory).args(["--services", &format!("--services_port={services}")]),
     );
@@ -252,7 +252,7 @@ fn the_users_of_two_images_can_write_to_the_volume_of_their_group() {
     let (test, images) = ("users_of_two_images", shared_dir());
     let source = json!({ "type": "SANDBOX_PATH", "sandbox_path": { "type": "PARENT", "path": "common" } });
     let members = ["71", "72"].map(|user| {
-        let image = TestImage { config: json!({ "config": { "User": user } }), ..TestImage::new() };
+        let image = TestImage { config: json!({ "config": { "User": user } }), ..TestImage::default() };
         image.save(&images.path().join(format!("user:{user}.tar")));
         let mut member = task(user, &format!("touch /db/row{user} && echo end; sleep 1000"));
         member.container = described(json!({
@@ -277,7 +277,8 @@ fn the_users_of_two_images_can_write_to_the_volume_of_their_group() {
 fn an_imposed_user_can_write_to_the_volume_of_an_image() {
     let (directory, port, services) = (shared_dir(), free_port(), free_port());
     let directory = directory.path();
-    let image = TestImage { config: json!({ "config": { "Volumes": { "/db": {} } } }), ..TestImage::new() };
+    let image =
+        TestImage { config: json!({ "config": { "Volumes": { "/db": {} } } }), ..TestImage::default() };
     image.save(&directory.join("test:1.tar"));
     // With ACLs, an app runs as a user of the host, as it does in a team.
     let acls = r#"--acls={"run_tasks": [{"principals": {"type": "ANY"}, "users": {"type": "ANY"}}]}"#;

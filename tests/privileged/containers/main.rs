@@ -9,7 +9,6 @@ mod docker_access;
 mod escapes;
 mod gpus;
 mod groups;
-mod images;
 mod isolation_features;
 mod known_bugs;
 mod many;
@@ -27,7 +26,6 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use images::TestImage;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
     ContainerInfo, Image, NetworkInfo, RLimitInfo, Resource, Volume, container_info, image, network_info,
@@ -35,8 +33,8 @@ use mesos_api::v1::{
 };
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Cluster, Daemon, SOON, agent_command, eventually, eventually_is, eventually_ok, free_port, get_json,
-    master_with_long_agent_timeout, mesos, post,
+    Cluster, Daemon, LONG_AGENT_TIMEOUT, Role, SOON, TestImage, eventually, eventually_is, eventually_ok,
+    get_json, mesos, post,
 };
 use serde_json::json;
 
@@ -54,18 +52,14 @@ fn cluster(test: &str, flags: &[&str]) -> (Cluster, u16) {
 fn cluster_with(test: &str, change: &dyn Fn(&mut Command)) -> (Cluster, u16) {
     assert!(nix::unistd::geteuid().is_root(), "{test} needs root");
     let root = format!("--cgroups_root={}", root_of(test));
-    let (port, dir) = (free_port(), tempfile::tempdir().expect("a directory"));
-    let master = master_with_long_agent_timeout(port, dir.path());
-    let mut command = agent_command(port, dir.path());
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut cluster = Cluster::builder().open().master_flags(&LONG_AGENT_TIMEOUT).dir(dir).build();
+    cluster.start_master(0);
+    let mut command = cluster.daemon_command(0, Role::Agent);
     change(&mut command);
-    let cluster = Cluster { port, master, agent: Daemon::start(command.arg(root)), dir };
-    let mut port = 0;
-    eventually(SOON, "the agent is there", || {
-        let slaves = get_json(cluster.port, "/slaves");
-        let active = slaves["slaves"].as_array().into_iter().flatten().find(|slave| slave["active"] == true);
-        port = active.and_then(|slave| slave["port"].as_u64()).unwrap_or(0) as u16;
-        port > 0
-    });
+    cluster.agents[0] = Daemon::start(command.arg(root));
+    cluster.wait_for_agents(1);
+    let port = cluster.agent_port;
     (cluster, port)
 }
 
@@ -133,7 +127,7 @@ fn until_end(cluster: &Cluster, task: &str) -> String {
 fn a_task_runs_in_an_image() {
     let test = "a_task_runs_in_an_image";
     let images = tempfile::tempdir().expect("a directory");
-    TestImage::new().save(&images.path().join("test:1.tar"));
+    TestImage::default().save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let isolation = "--isolation=filesystem/linux,docker/runtime,namespaces/pid,cgroups/mem";
     let (cluster, port) = cluster(test, &[isolation, "--image_providers=docker", &registry]);

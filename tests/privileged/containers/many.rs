@@ -29,7 +29,7 @@ fn five_hundred_containers_leave_nothing_behind() {
     let path = |name: &str| directory.path().join(name);
     fs::create_dir(path("networks")).expect("made");
     fs::create_dir(path("images")).expect("made");
-    TestImage::new().save(&path("images").join("test:1.tar"));
+    TestImage::default().save(&path("images").join("test:1.tar"));
     let addresses = json!({ "type": "host-local", "dataDir": path("addresses"),
         "ranges": [[{ "subnet": "10.212.0.0/16" }]], "routes": [{ "dst": "0.0.0.0/0" }] });
     let bridge = json!({ "cniVersion": "1.0.0", "name": "many", "type": "bridge", "bridge": BRIDGE,
@@ -81,7 +81,7 @@ fn five_hundred_containers_leave_nothing_behind() {
     let mounts = fs::read_to_string("/proc/self/mountinfo").expect("mounts");
     assert!(!mounts.contains(&cluster.dir.path().display().to_string()), "{mounts}");
     // A namespace is destroyed with its last process, unless it is bind-mounted or held open.
-    let open = fs::read_dir(format!("/proc/{}/fd", cluster.agent.pid())).expect("its files").flatten();
+    let open = fs::read_dir(format!("/proc/{}/fd", cluster.agents[0].pid())).expect("its files").flatten();
     let open: Vec<_> = open.filter_map(|it| fs::read_link(it.path()).ok()).collect();
     let is_namespace = |it: &std::path::PathBuf| {
         ["net:", "mnt:", "pid:", "ipc:", "uts:"].iter().any(|kind| it.to_string_lossy().starts_with(kind))

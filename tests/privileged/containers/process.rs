@@ -153,9 +153,9 @@ fn checks_sessions_and_the_stop_signal_follow_the_launch_across_a_restart() {
         framework.until_it(id, "is healthy", |it| it.healthy == Some(true));
         assert_eq!(exec(&cluster, id), expected, "{id}");
     }
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
-    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     for id in ["single", "member"] {
         eventually_is(SOON, "a session after the restart", expected.to_owned(), || exec(&cluster, id));
         let mut message = None;

@@ -27,7 +27,7 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
     require("/sys/fs/cgroup/freezer");
     let directory = tempfile::tempdir().expect("a directory");
     let here = directory.path().display();
-    TestImage::new().save(&directory.path().join("test:1.tar"));
+    TestImage::default().save(&directory.path().join("test:1.tar"));
     let addresses = json!({ "type": "host-local", "dataDir": directory.path(),
         "ranges": [[{ "subnet": "10.211.0.0/24" }]], "routes": [{ "dst": "0.0.0.0/0" }] });
     let bridge = json!({ "cniVersion": "1.0.0", "name": "own", "type": "bridge", "bridge": BRIDGE,
@@ -80,15 +80,15 @@ fn restarted_agent_recovers_or_cleans_up_all_isolator_state() {
             Some(step) => eventually(SOON, "it is being launched", || things()[step] == 2),
             None => drop(framework.until(&id, "TASK_RUNNING")),
         }
-        cluster.agent.signal("-KILL");
-        cluster.agent.wait(SOON);
+        cluster.agents[0].signal("-KILL");
+        cluster.agents[0].wait(SOON);
         fs::write(directory.path().join(&id), "").expect("written");
         // Simulate an agent that was killed while the cgroups were frozen.
         for group in groups(test).iter().filter(|it| step.is_none() && it.contains("freezer")) {
             fs::write(format!("{group}/freezer.state"), "FROZEN").expect("frozen");
         }
         let mut next = agent_command_at(port, cluster.port, cluster.dir.path());
-        cluster.agent = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
+        cluster.agents[0] = Daemon::start(next.args(flags).arg(format!("--cgroups_root={}", root_of(test))));
         framework.until_it(&id, "has ended", |status| match step {
             Some(_) => status.state().is_terminal(),
             None => status.state().as_str_name() == "TASK_FINISHED",
@@ -143,11 +143,11 @@ fn cni_del_waits_for_the_plugin_of_a_killed_agent() {
     let framework = Framework::start(cluster.port);
     framework.launch_in(described(json!({ "network_infos": [{ "name": "slow" }] })), "waits", "true");
     eventually(SOON, "the plugin runs", || read("calls") == "ADD begins\n");
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
 
     let mut next = agent_command_at(port, cluster.port, cluster.dir.path());
-    cluster.agent = Daemon::start(next.args(flags).stderr(File::create(path("log")).expect("a file")));
+    cluster.agents[0] = Daemon::start(next.args(flags).stderr(File::create(path("log")).expect("a file")));
     eventually(SOON, "the next agent has found the network", || {
         read("log").contains("waiting for a network plugin") || read("calls").contains("DEL")
     });
@@ -177,8 +177,8 @@ fn addresses_are_released_after_a_reboot() {
     framework.until("runs", "TASK_RUNNING");
     let taken = directory.path().join("own/10.215.0.2");
     assert!(taken.exists());
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
 
     // Simulate a reboot: a different boot ID and no mounts.
     let work_dir = cluster.dir.path().join("agent");
@@ -194,7 +194,7 @@ fn addresses_are_released_after_a_reboot() {
                 .success()
         );
     }
-    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually(SOON, "the address is free, and forgotten", || !taken.exists() && networks().count() == 0);
 }
 
@@ -203,7 +203,7 @@ fn addresses_are_released_after_a_reboot() {
 fn restarted_agent_kills_uncheckpointed_container_with_image() {
     let test = "restarted_agent_kills_uncheckpointed_container_with_image";
     let images = tempfile::tempdir().expect("a directory");
-    TestImage::new().save(&images.path().join("test:1.tar"));
+    TestImage::default().save(&images.path().join("test:1.tar"));
     let registry = format!("--docker_registry={}", images.path().display());
     let flags =
         ["--isolation=filesystem/linux,docker/runtime", &registry, "--executor_shutdown_grace_period=2mins"];
@@ -213,8 +213,8 @@ fn restarted_agent_kills_uncheckpointed_container_with_image() {
     framework.launch_in(container("test:1"), "deaf", &format!("trap '' TERM; echo end; {marker}; :"));
     until_end(&cluster, "deaf");
     assert!(!processes_with(&marker).is_empty());
-    cluster.agent.signal("-KILL");
-    cluster.agent.wait(SOON);
-    cluster.agent = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
+    cluster.agents[0].signal("-KILL");
+    cluster.agents[0].wait(SOON);
+    cluster.agents[0] = Daemon::start(agent_command_at(port, cluster.port, cluster.dir.path()).args(flags));
     eventually(SOON, "the task has ended", || processes_with(&marker).is_empty());
 }

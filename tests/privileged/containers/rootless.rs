@@ -10,7 +10,7 @@ use mesos_testkit::{
 use serde_json::json;
 use tempfile::TempDir;
 
-use super::images::TestImage;
+use super::TestImage;
 use super::registries::{push_as, registry};
 use super::require;
 

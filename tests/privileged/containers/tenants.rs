@@ -53,7 +53,7 @@ fn volumes_are_opened_and_created_with_the_permissions_of_the_task() {
     let (host, allowed) = (directory.path(), other.path().join("hidden"));
     let open = host.join("hidden/open");
     symlink(&open, allowed.join("link")).expect("linked");
-    let mut image = TestImage::new();
+    let mut image = TestImage::default();
     image.save(&images.path().join("plain:1.tar"));
     image.config["config"]["WorkingDir"] = "/host/hidden/open".into();
     image.save(&images.path().join("inside:1.tar"));

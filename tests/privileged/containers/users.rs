@@ -8,7 +8,7 @@ use std::process::Command;
 
 use mesos_api::v1::{ContainerInfo, Volume, container_info, volume};
 
-use super::images::TestImage;
+use super::TestImage;
 use super::{Framework, cluster_with, container, until_end};
 
 /// `nobody`
@@ -38,7 +38,7 @@ fn unprivileged_agent_isolates_tasks() {
     let directory = tempfile::tempdir().expect("a directory");
     let images = directory.path().join("images");
     fs::create_dir(&images).expect("made");
-    TestImage::new().save(&images.join("test:1.tar"));
+    TestImage::default().save(&images.join("test:1.tar"));
     let (cluster, _) = cluster_with(test, &|command| {
         command.args([
             "--isolation=filesystem/linux,docker/runtime,namespaces/pid,namespaces/ipc",

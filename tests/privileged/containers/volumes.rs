@@ -61,7 +61,7 @@ fn images_have_volumes_and_are_volumes() {
     for backend in ["overlay", "copy"] {
         let directory = tempfile::tempdir().expect("a directory");
         let host = directory.path().display();
-        TestImage::new().save(&directory.path().join("test:1.tar"));
+        TestImage::default().save(&directory.path().join("test:1.tar"));
         let flags = [
             "--isolation=filesystem/linux,docker/runtime,volume/image",
             &format!("--docker_registry={host}"),

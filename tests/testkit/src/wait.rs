@@ -9,7 +9,7 @@ pub const SOON: Duration = Duration::from_secs(60);
 /// Polls until `poll` returns `Ok`, and returns the value. Panics with `what` and the last error after
 /// `timeout`.
 ///
-/// The interval grows from 1 ms to 10 ms, so that short waits stay short and long waits use little CPU.
+/// The interval grows from 1 ms to 100 ms, so that short waits stay short and long waits use little CPU.
 #[track_caller]
 pub fn eventually_ok<T, E: Display>(
     timeout: Duration,
@@ -22,7 +22,9 @@ pub fn eventually_ok<T, E: Display>(
             Ok(value) => return value,
             Err(seen) => assert!(start.elapsed() < timeout, "not within {timeout:?}: {what}: {seen}"),
         }
-        std::thread::sleep((start.elapsed() / 10).clamp(Duration::from_millis(1), Duration::from_millis(10)));
+        std::thread::sleep(
+            (start.elapsed() / 10).clamp(Duration::from_millis(1), Duration::from_millis(100)),
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use super::scene::{Client, Scene};
 
 /// Describes everything that has no row.
 pub(super) fn missing_rows(scene: &Scene, of_master: &[Row], of_agent: &[Row]) -> Vec<String> {
-    let (master_port, agent_port) = (scene.cluster.master_port, scene.cluster.agent_port);
+    let (master_port, agent_port) = (scene.cluster.port, scene.cluster.agent_port);
     let mut in_master = [routes(scene, master_port), views(scene)].concat();
     in_master.extend(
         (1..1000).filter_map(|n| Some(master::call::Type::try_from(n).ok()?.as_str_name().to_owned())),
@@ -59,7 +59,7 @@ pub(super) fn routes(scene: &Scene, port: u16) -> Vec<String> {
 
 /// The error for an unknown view lists all views.
 fn views(scene: &Scene) -> Vec<String> {
-    let (_, error) = scene.send(Client::Admin, scene.cluster.master_port, "GET", "/views/none", "");
+    let (_, error) = scene.send(Client::Admin, scene.cluster.port, "GET", "/views/none", "");
     let names = error.split_once("there are ").unwrap().1.replace(" and ", ", ");
     names.split(", ").map(|name| format!("/master/views/{}", name.trim())).collect()
 }

@@ -93,7 +93,7 @@ fn violations(scene: &Scene, port: u16, row: &Row) -> Vec<String> {
 #[test]
 fn every_route_and_call_serves_only_its_audience() {
     let mut scene = Scene::start();
-    let (master, agent) = (scene.cluster.master_port, scene.cluster.agent_port);
+    let (master, agent) = (scene.cluster.port, scene.cluster.agent_port);
     let mut events =
         scene.open(Client::Outsider, master, "POST", "/api/v1", &[], r#"{"type":"SUBSCRIBE"}"#).body;
     scene.populate();
@@ -151,7 +151,7 @@ fn subscribe(scene: &Scene, client: Client, mut info: Value) -> (Value, String, 
     let call =
         json!({ "type": "SUBSCRIBE", "framework_id": info["id"], "subscribe": { "framework_info": info } });
     let mut response =
-        scene.open(client, scene.cluster.master_port, "POST", "/api/v1/scheduler", &[], &call.to_string());
+        scene.open(client, scene.cluster.port, "POST", "/api/v1/scheduler", &[], &call.to_string());
     let stream = response.header("Mesos-Stream-Id").unwrap().to_owned();
     (serde_json::from_str(&next_record(&mut response.body)).unwrap(), stream, response.body)
 }
@@ -159,7 +159,7 @@ fn subscribe(scene: &Scene, client: Client, mut info: Value) -> (Value, String, 
 #[test]
 fn a_framework_is_controlled_only_by_its_team() {
     let scene = Scene::start();
-    let port = scene.cluster.master_port;
+    let port = scene.cluster.port;
     let (event, stream, mut events) =
         subscribe(&scene, Client::Member, json!({ "name": "f", "roles": ["alpha/ml"] }));
     let id = &event["subscribed"]["framework_id"];

@@ -8,8 +8,7 @@ use std::time::Duration;
 use libprocess::Tls;
 use mesos_auth::token::Key;
 use mesos_client::{Body, HttpClient, Response};
-use mesos_testkit::eventually_some;
-use mesos_testkit::managed::ManagedCluster;
+use mesos_testkit::{Cluster, eventually_some};
 use serde_json::{Value, json};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +37,7 @@ impl Client {
 }
 
 pub(super) struct Scene {
-    pub(super) cluster: ManagedCluster,
+    pub(super) cluster: Cluster,
     clients: BTreeMap<Client, HttpClient>,
     /// The values of the tables' variables.
     variables: Vec<(&'static str, String)>,
@@ -46,7 +45,7 @@ pub(super) struct Scene {
 
 impl Scene {
     pub(super) fn start() -> Scene {
-        let cluster = ManagedCluster::start();
+        let cluster = Cluster::start();
         // An agent without root can run tasks only as its own user.
         let user = (!nix::unistd::geteuid().is_root()).then(|| format!("--user={}", mesos_driver::user()));
         assert!(
@@ -61,7 +60,7 @@ impl Scene {
                 .success()
         );
         cluster.add_team("omega");
-        let ca = cluster.master_keys.join("authority.crt");
+        let ca = cluster.master_keys().join("authority.crt");
         let with_tls = |tls| HttpClient::new().with_tls(&tls).unwrap();
         let node = |keys: &Path| with_tls(Tls::new(keys.join("node.crt"), keys.join("node.key"), &ca));
         let nobody = with_tls(Tls::anonymous(Some(ca.clone())));
@@ -72,15 +71,15 @@ impl Scene {
         };
         let clients = BTreeMap::from([
             (Client::Nobody, nobody.clone()),
-            (Client::Node, node(&cluster.agent_keys)),
+            (Client::Node, node(&cluster.agent_keys())),
             (Client::Outsider, person("otto", "omega", "member")),
             (Client::Viewer, person("vic", "alpha", "viewer")),
             (Client::Member, person("mia", "alpha", "member")),
-            (Client::Admin, node(&cluster.master_keys)),
+            (Client::Admin, node(&cluster.master_keys())),
         ]);
         let mut scene = Scene { cluster, clients, variables: Vec::new() };
         let [_, framework, task, container] = scene.run_app(Client::Admin, "/other");
-        let key = Key::read(&scene.cluster.agent_keys.join("node.key")).unwrap().for_purpose("executors");
+        let key = Key::read(&scene.cluster.agent_keys().join("node.key")).unwrap().for_purpose("executors");
         let token = key.of_executor(&framework, &task, &container);
         scene.clients.insert(Client::Task, nobody.with_authorization(format!("Bearer {token}")));
         scene
@@ -196,7 +195,7 @@ impl Scene {
     /// Sends a request to the master until it succeeds, because a scheduler may still be starting.
     pub(super) fn ok(&self, client: Client, method: &str, path: &str, body: &str) -> Value {
         let (status, response) = eventually_some(TIMEOUT, path, || {
-            Some(self.send(client, self.cluster.master_port, method, path, body))
+            Some(self.send(client, self.cluster.port, method, path, body))
                 .filter(|(status, _)| !matches!(status, 409 | 503))
         });
         assert!(status < 300, "{method} {path} {body}: {status} {response}");

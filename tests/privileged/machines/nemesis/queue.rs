@@ -9,12 +9,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
-use mesos_testkit::{binary, capture, program};
+use mesos_testkit::{Cluster, binary, capture, program};
 use rand::Rng;
 
-use crate::SeededRng;
-use crate::cluster::{Cluster, MASTERS, cli_succeeds, wait_for};
-use crate::workload::{Client, lines};
+use super::SeededRng;
+use super::client::{MASTERS, cli_succeeds, wait_for};
+use super::workload::Client;
+use crate::lines;
 
 /// The first jobs run until the final check, so that every fault hits some job.
 const N_LONG_JOBS: usize = 4;
@@ -22,7 +23,7 @@ const N_LONG_JOBS: usize = 4;
 const SCRIPT: &str = r#"read token < /proc/sys/kernel/random/uuid
 exec ./mesos slurm srun sh -c "for n in \$(seq $2); do echo $token >> $1; [ -e hurry ] && break; sleep 0.2; done""#;
 
-pub(crate) struct BatchJobs {
+pub(super) struct BatchJobs {
     dir: PathBuf,
     n_submitted: usize,
     /// The name of each acknowledged job, by ID.
@@ -30,7 +31,7 @@ pub(crate) struct BatchJobs {
 }
 
 impl BatchJobs {
-    pub(crate) fn new(parent: &Path) -> BatchJobs {
+    pub(super) fn new(parent: &Path) -> BatchJobs {
         let dir = parent.join("queue");
         fs::create_dir(&dir).expect("a directory");
         for (path, mode) in [(parent, 0o755), (&dir, 0o777)] {

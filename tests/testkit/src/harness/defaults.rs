@@ -3,12 +3,13 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::PathBuf;
 use std::process::Command;
 
 use tempfile::TempDir;
 
 fn is_end_to_end_suite() -> bool {
-    let test = std::env::current_exe().expect("the path of the test executable");
+    let test = PathBuf::from(std::env::args_os().next().unwrap_or_default());
     test.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"e2e-"))
 }
 

@@ -1,6 +1,6 @@
 //! Injects faults into a cluster of four machines while clients use it, in the manner of Jepsen's nemesis.
 //!
-//! `cargo xtask privileged` runs a short, fixed list of faults. `cargo xtask nemesis` draws faults from seeds. Timing is
+//! `cargo xtask machines` runs a short, fixed list of faults. `cargo xtask nemesis` draws faults from seeds. Timing is
 //! real, so two runs of a seed are similar, not identical. `faults.rs` checks what `mesos status` reports, and
 //! `workload.rs` has the invariants. A violation is a panic, which keeps the logs.
 //!
@@ -10,11 +10,10 @@
 //! | `NEMESIS_SECONDS` | for how long each seed injects faults |
 //! | `NEMESIS_FAULTS` | draw only these faults, such as `Restore,FullDisk` |
 //! | `NEMESIS_JOBS` | how many seeds run at once; by default, one for each core |
-#![allow(clippy::disallowed_methods, reason = "faults take real time")]
 
-mod cluster;
+mod client;
 mod faults;
-mod machine;
+mod machines;
 mod queue;
 mod workload;
 
@@ -26,15 +25,14 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rand_xoshiro::Xoshiro256PlusPlus as SeededRng;
 
-use crate::cluster::Cluster;
-use crate::faults::{Fault, Length, Nemesis};
-use crate::workload::Workload;
+use self::faults::{Fault, Length, Nemesis};
+use self::workload::Workload;
 
 /// The time within which `mesos status` is documented to report a problem.
 const REPORT_WITHIN: Duration = Duration::from_secs(15);
 
 #[test]
-#[ignore = "needs root: cargo xtask privileged"]
+#[ignore = "needs root: cargo xtask machines"]
 fn the_cluster_reports_faults_and_recovers_from_them() {
     match std::env::var("NEMESIS_SEEDS") {
         Ok(seeds) => long_run(&seeds),
@@ -96,11 +94,11 @@ fn run(seed: u64, report_within: Duration, inject: impl FnOnce(&mut Nemesis<'_>)
     let dir = tempfile::Builder::new().prefix(&format!("nemesis-{seed}-")).tempdir().expect("a directory");
     let test = || {
         let mut rng = SeededRng::seed_from_u64(seed);
-        let mut cluster = Cluster::start(dir.path());
+        let mut cluster = machines::start(dir.path());
         let workload = Workload::start(dir.path(), rng.random());
         inject(&mut Nemesis { cluster: &mut cluster, workload: &workload, rng, report_within });
         workload.check(&cluster);
-        cluster.check_daemons();
+        machines::check_daemons(&mut cluster);
     };
     // The cluster moves its thread into new namespaces.
     let thread = std::thread::Builder::new().name(format!("seed {seed}"));

@@ -5,20 +5,21 @@ use std::fs::{self, File};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use mesos_testkit::{Cluster, Daemon, Machine, Role};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use serde_json::Value;
 
-use crate::cluster::{Cluster, MASTERS, WORKER, apply, cli, cli_succeeds, items, wait_for, wait_until_quiet};
-use crate::machine::{Machine, Role};
-use crate::workload::{Definition, FIRST_MARKER, Workload, service_processes};
-use crate::{SeededRng, log};
+use super::client::{MASTERS, apply, cli, cli_succeeds, items, wait_for, wait_until_quiet};
+use super::machines::{WORKER, check_daemons, power_off, power_on, set_clock, wait_for_agents};
+use super::workload::{Definition, FIRST_MARKER, Workload, service_processes};
+use super::{SeededRng, log};
 
 /// Longer than the agent timeout, and than the queue waits for the lease of a job.
 const LONG_FAULT: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Fault {
+pub(super) enum Fault {
     KillLeader,
     KillTwoMasters,
     KillAgent,
@@ -40,7 +41,7 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Fault; 14] = [
+    pub(super) const ALL: [Fault; 14] = [
         Fault::KillLeader,
         Fault::KillTwoMasters,
         Fault::KillAgent,
@@ -57,14 +58,14 @@ impl Fault {
         Fault::Restore,
     ];
 
-    pub(crate) fn named(name: &str) -> Fault {
+    pub(super) fn named(name: &str) -> Fault {
         let fault = Fault::ALL.into_iter().find(|fault| format!("{fault:?}") == name);
         fault.unwrap_or_else(|| panic!("`{name}` is not one of {:?}", Fault::ALL))
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Length {
+pub(super) enum Length {
     /// Up to 3 s. The next fault may hit the cluster while it recovers.
     Brief,
     UntilReported,
@@ -73,7 +74,7 @@ pub(crate) enum Length {
 }
 
 impl Length {
-    pub(crate) const ALL: [Length; 3] = [Length::Brief, Length::UntilReported, Length::Long];
+    pub(super) const ALL: [Length; 3] = [Length::Brief, Length::UntilReported, Length::Long];
 }
 
 /// What `mesos status` has to report.
@@ -106,16 +107,16 @@ impl Report {
     }
 }
 
-pub(crate) struct Nemesis<'a> {
-    pub(crate) cluster: &'a mut Cluster,
-    pub(crate) workload: &'a Workload,
-    pub(crate) rng: SeededRng,
-    pub(crate) report_within: Duration,
+pub(super) struct Nemesis<'a> {
+    pub(super) cluster: &'a mut Cluster,
+    pub(super) workload: &'a Workload,
+    pub(super) rng: SeededRng,
+    pub(super) report_within: Duration,
 }
 
 impl Nemesis<'_> {
     /// Injects a fault, and repairs it.
-    pub(crate) fn inject(&mut self, fault: Fault, length: Length) {
+    pub(super) fn inject(&mut self, fault: Fault, length: Length) {
         let (leader, any) = (self.cluster.leader(), self.rng.random_range(0..=WORKER));
         let n = match fault {
             Fault::KillAgent | Fault::PauseAgent | Fault::DisconnectAny | Fault::FullDisk => any,
@@ -123,7 +124,7 @@ impl Nemesis<'_> {
             Fault::WrongClock if any == WORKER => WORKER,
             _ => leader,
         };
-        let host = self.machine(n).hardware.hostname.clone();
+        let host = self.machine(n).hostname.clone();
         log(format!("{fault:?}, {length:?}, on {host}"));
         let (role, daemon_is_missing) = match fault {
             Fault::KillLeader | Fault::PauseLeader => (Role::Master, Report::problem(&["master", &host])),
@@ -131,15 +132,18 @@ impl Nemesis<'_> {
         };
         match fault {
             Fault::KillLeader | Fault::KillAgent => {
-                self.machine(n).kill(role);
+                self.daemon(n, role).kill();
                 self.hold(length, &daemon_is_missing);
-                self.machine(n).start(role);
+                match role {
+                    Role::Master => self.cluster.start_master(n),
+                    Role::Agent => self.cluster.start_agent(n),
+                }
             }
             Fault::KillTwoMasters => {
                 let pair = [any % 3, (any + 1) % 3];
-                pair.iter().for_each(|n| self.machine(*n).kill(Role::Master));
+                pair.iter().for_each(|n| self.cluster.masters[*n].kill());
                 self.hold(length, &Report::NoLeader);
-                pair.iter().for_each(|n| self.machine(*n).start(Role::Master));
+                pair.iter().for_each(|n| self.cluster.start_master(*n));
             }
             Fault::KillService => {
                 if let Some(pid) = service_processes(self.cluster).into_keys().choose(&mut self.rng) {
@@ -151,9 +155,9 @@ impl Nemesis<'_> {
                 }
             }
             Fault::PauseLeader | Fault::PauseAgent => {
-                self.machine(n).signal(role, "-STOP");
+                self.daemon(n, role).signal("-STOP");
                 self.hold(length, &daemon_is_missing);
-                self.machine(n).signal(role, "-CONT");
+                self.daemon(n, role).signal("-CONT");
             }
             Fault::DisconnectLeader | Fault::DisconnectAny => {
                 self.machine(n).set_connected(false);
@@ -161,39 +165,46 @@ impl Nemesis<'_> {
                 self.machine(n).set_connected(true);
             }
             Fault::PowerOffLeader => {
-                self.machine(n).power_off();
+                power_off(self.cluster, n);
                 self.hold(length, &daemon_is_missing);
-                self.machine(n).hardware.mem_mb -= 4;
-                self.machine(n).power_on();
+                self.machine(n).mem_mb -= 4;
+                power_on(self.cluster, n);
             }
             Fault::PowerOffAll => self.power_off_all(length),
             Fault::RebootChanged => {
-                self.machine(n).power_off();
+                power_off(self.cluster, n);
                 self.hold(length, &daemon_is_missing);
                 self.change_hardware(n);
-                self.machine(n).power_on();
+                power_on(self.cluster, n);
             }
             Fault::WrongClock => {
                 let hours = *[-365 * 24, -1, 1, 365 * 24].choose(&mut self.rng).expect("an offset");
                 log(format!("  by {hours} h"));
-                self.machine(n).set_clock(hours * 3600);
+                set_clock(self.machine(n), hours * 3600);
                 self.hold(length, &Report::problem(&["clock", &host]));
-                self.machine(n).set_clock(0);
+                set_clock(self.machine(n), 0);
             }
             Fault::FullDisk => self.fill_disk(n, length),
             Fault::Restore => self.restore(),
         }
         if length != Length::Brief {
             let repaired = Instant::now();
-            self.cluster.wait_for_agents();
+            wait_for_agents(self.cluster);
             wait_until_quiet();
             log(format!("  quiet after {:.1} s", repaired.elapsed().as_secs_f64()));
         }
-        self.cluster.check_daemons();
+        check_daemons(self.cluster);
     }
 
     fn machine(&mut self, n: usize) -> &mut Machine {
         &mut self.cluster.machines[n]
+    }
+
+    fn daemon(&mut self, n: usize, role: Role) -> &mut Daemon {
+        match role {
+            Role::Master => &mut self.cluster.masters[n],
+            Role::Agent => &mut self.cluster.agents[n],
+        }
     }
 
     fn hold(&mut self, length: Length, report: &Report) {
@@ -216,29 +227,30 @@ impl Nemesis<'_> {
     }
 
     fn power_off_all(&mut self, length: Length) {
-        self.cluster.machines.iter_mut().for_each(Machine::power_off);
+        (0..=WORKER).for_each(|n| power_off(self.cluster, n));
         self.hold(length, &Report::NoLeader);
         let mut order = Vec::from_iter(0..=WORKER);
         order.shuffle(&mut self.rng);
         for n in order {
-            self.machine(n).power_on();
+            power_on(self.cluster, n);
             std::thread::sleep(Duration::from_millis(self.rng.random_range(0..1500)));
         }
     }
 
     fn change_hardware(&mut self, n: usize) {
-        let hardware = &mut self.cluster.machines[n].hardware;
-        hardware.address = self.rng.random_range(10..250);
-        hardware.hostname = format!("worker-{}", hardware.address);
-        hardware.cpus = self.rng.random_range(2..8);
-        hardware.mem_mb = self.rng.random_range(3000..5000);
-        hardware.rack += 1;
+        let (machine, last_byte) = (&mut self.cluster.machines[n], self.rng.random_range(20..250));
+        machine.ip = [10, 0, 0, last_byte].into();
+        machine.hostname = format!("worker-{last_byte}");
+        machine.mem_mb = self.rng.random_range(3000..5000);
+        machine.agent_flags.set(&[
+            &format!("--resources=cpus:{}", self.rng.random_range(2..8)),
+            &format!("--attributes=master:false;rack:r{last_byte}"),
+        ]);
     }
 
     fn fill_disk(&mut self, n: usize, length: Length) {
         let (ballast, of_inodes) = (self.machine(n).dir.join("agent/ballast"), self.rng.random());
-        let report =
-            Report::problem(&[if of_inodes { "inode" } else { "disk" }, &self.machine(n).hardware.hostname]);
+        let report = Report::problem(&[if of_inodes { "inode" } else { "disk" }, &self.machine(n).hostname]);
         fs::create_dir(&ballast).expect("a directory");
         let mut files = (0_u64..).map(|n| ballast.join(n.to_string()));
         let mut fill = || {
@@ -274,18 +286,18 @@ impl Nemesis<'_> {
             found.map(|(pid, _)| pid).ok_or_else(|| anyhow::anyhow!("no process"))
         });
 
-        for machine in &mut self.cluster.machines[..WORKER] {
-            machine.kill(Role::Master);
+        self.cluster.masters.iter_mut().for_each(Daemon::kill);
+        for machine in &self.cluster.machines[..WORKER] {
             fs::remove_dir_all(machine.dir.join("master")).expect("removed");
         }
         let work_dir = format!("--work_dir={}", self.machine(0).dir.join("master").display());
         cli_succeeds(&["masters", "restore", MASTERS[0], &format!("--from={backup}"), &work_dir]);
-        (0..WORKER).for_each(|n| self.machine(n).start(Role::Master));
+        (0..WORKER).for_each(|n| self.cluster.start_master(n));
         self.hold(Length::UntilReported, &Report::problem(&["restore"]));
         for master in &MASTERS[1..] {
             cli_succeeds(&["masters", "add", master]);
         }
-        self.cluster.wait_for_agents();
+        wait_for_agents(self.cluster);
         wait_for("the difference names the newest app", || {
             let output = cli(&["masters", "diff"]);
             ensure!(output.stdout.contains("newest"), "{output:?}");

@@ -18,23 +18,24 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::ensure;
-use mesos_testkit::{Daemon, SOON, mesos};
+use mesos_testkit::{Cluster, Daemon, Machine, SOON, mesos};
 use parking_lot::{RwLock, RwLockWriteGuard};
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, MASTERS, Outcome, apply, get, items, request, wait_for, wait_until_quiet};
-use crate::machine::Machine;
-use crate::queue::BatchJobs;
-use crate::{SeededRng, log};
+use super::client::{MASTERS, Outcome, apply, get, items, request, wait_for, wait_until_quiet};
+use super::machines::wait_for_agents;
+use super::queue::BatchJobs;
+use super::{SeededRng, log};
+use crate::lines;
 
 /// Every service runs `sleep MARKER`, with a marker of at least this value that identifies its definition.
-pub(crate) const FIRST_MARKER: u64 = 100_000;
+pub(super) const FIRST_MARKER: u64 = 100_000;
 /// Each database's name and marker, and whether it runs beside a master.
 const DATABASES: [(&str, u64, bool); 2] = [("orders", 900_001, false), ("users", 900_002, true)];
 const ARRAY_STEPS: u64 = 100;
 
-pub(crate) trait Client: Send {
+pub(super) trait Client: Send {
     /// Makes one change.
     fn step(&mut self, rng: &mut SeededRng);
     /// Waits for the invariant, and returns a summary.
@@ -47,7 +48,7 @@ struct Running {
     thread: JoinHandle<Box<dyn Client>>,
 }
 
-pub(crate) struct Workload {
+pub(super) struct Workload {
     dir: PathBuf,
     clients: Vec<Running>,
     /// Each step of a client holds a read lock.
@@ -57,7 +58,7 @@ pub(crate) struct Workload {
 
 impl Workload {
     /// Tasks record their starts in `dir`.
-    pub(crate) fn start(dir: &Path, seed: u64) -> Workload {
+    pub(super) fn start(dir: &Path, seed: u64) -> Workload {
         start_databases(dir);
         let array = start_array(dir);
         let pause = Arc::new(RwLock::new(()));
@@ -87,18 +88,18 @@ impl Workload {
     }
 
     /// No client sends a request until the guard is dropped.
-    pub(crate) fn pause(&self) -> RwLockWriteGuard<'_, ()> {
+    pub(super) fn pause(&self) -> RwLockWriteGuard<'_, ()> {
         self.pause.write()
     }
 
     /// Stops the clients, checks all invariants, and checks that nothing remains when everything is deleted.
-    pub(crate) fn check(mut self, cluster: &Cluster) {
+    pub(super) fn check(mut self, cluster: &Cluster) {
         let stop = |Running { stop, thread }| {
             drop(stop);
             thread.join().expect("the client saw no violation")
         };
         let clients: Vec<_> = self.clients.into_iter().map(stop).collect();
-        cluster.wait_for_agents();
+        wait_for_agents(cluster);
         let mut summary: Vec<_> = clients.iter().map(|client| client.check(cluster)).collect();
         summary.push(check_databases(&self.dir));
         check_array(&self.dir, &mut self.array);
@@ -121,14 +122,10 @@ impl Workload {
 }
 
 /// The markers of all running services, by PID.
-pub(crate) fn service_processes(cluster: &Cluster) -> BTreeMap<u32, u64> {
+pub(super) fn service_processes(cluster: &Cluster) -> BTreeMap<u32, u64> {
     let all = cluster.machines.iter().flat_map(Machine::processes);
     let sleeping = all.filter_map(|(pid, line)| Some((pid, line.strip_prefix("sleep ")?.parse().ok()?)));
     sleeping.filter(|(_, marker)| *marker >= FIRST_MARKER).collect()
-}
-
-pub(crate) fn lines(file: PathBuf) -> Vec<String> {
-    fs::read_to_string(file).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
 /// Appends words to a shared list, by compare-and-set.
@@ -184,13 +181,13 @@ impl Client for Store {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Definition {
-    pub(crate) marker: u64,
-    pub(crate) instances: usize,
+pub(super) struct Definition {
+    pub(super) marker: u64,
+    pub(super) instances: usize,
 }
 
 impl Definition {
-    pub(crate) fn to_json(self) -> Value {
+    pub(super) fn to_json(self) -> Value {
         json!({ "cmd": format!("exec sleep {}", self.marker), "instances": self.instances, "cpus": 0.1, "mem": 32 })
     }
 
@@ -279,10 +276,10 @@ impl Client for Runs {
     }
 
     fn check(&self, _: &Cluster) -> String {
-        let before = lines(self.starts.clone()).len();
+        let before = lines(&self.starts).len();
         wait_for("another run starts", || {
             request("POST", Runs::START, &Value::Null);
-            ensure!(lines(self.starts.clone()).len() > before, "{}", get("/services/v2/views/apps")?);
+            ensure!(lines(&self.starts).len() > before, "{}", get("/services/v2/views/apps")?);
             Ok(())
         });
         wait_for("it ends", || {
@@ -290,7 +287,7 @@ impl Client for Runs {
             ensure!(view["rows"][0]["schedule"]["is_active"] == false, "{view}");
             Ok(())
         });
-        let (starts, mut seen) = (lines(self.starts.clone()), BTreeSet::new());
+        let (starts, mut seen) = (lines(&self.starts), BTreeSet::new());
         assert_eq!(starts.iter().find(|run| !seen.insert(*run)), None, "a run started twice");
         format!("{} runs", starts.len())
     }

@@ -9,18 +9,22 @@ use serde_json::{Value, json};
 
 /// A two-layer image built from the host's shell. The second layer deletes one file of the first and replaces
 /// another.
-pub(crate) struct TestImage {
-    pub(crate) layers: [Vec<u8>; 2],
-    pub(crate) config: Value,
+pub struct TestImage {
+    /// Uncompressed tar archives, lowest first.
+    pub layers: [Vec<u8>; 2],
+    /// The image configuration, as in the OCI image specification.
+    pub config: Value,
+}
+
+impl Default for TestImage {
+    fn default() -> TestImage {
+        TestImage::with(&["/bin/sh", "/bin/cat", "/bin/ls", "/bin/sleep", "/usr/bin/id", "/bin/touch"])
+    }
 }
 
 impl TestImage {
-    pub(crate) fn new() -> TestImage {
-        TestImage::with(&["/bin/sh", "/bin/cat", "/bin/ls", "/bin/sleep", "/usr/bin/id", "/bin/touch"])
-    }
-
     /// An image with these programs.
-    pub(crate) fn with(programs: &[&str]) -> TestImage {
+    pub fn with(programs: &[&str]) -> TestImage {
         let programs = programs.iter().map(|path| (*path).to_owned());
         let mut files: BTreeSet<String> = programs.collect();
         for program in files.clone() {
@@ -59,7 +63,7 @@ impl TestImage {
     }
 
     /// Writes the image in `docker save` format.
-    pub(crate) fn save(&self, path: &Path) {
+    pub fn save(&self, path: &Path) {
         let mut archive = tar::Builder::new(fs::File::create(path).expect("made"));
         let manifest = json!([{ "Config": "config.json", "RepoTags": ["test:1"], "Layers": ["a/layer.tar", "b/layer.tar"] }]);
         let files = [
