@@ -2,6 +2,7 @@
 services:
   proxy:
     image: nginx
+    user: root
     ports: ["80:80"]
     configs:
       - source: site
@@ -30,6 +31,7 @@ services:
 
   db:
     image: postgres
+    user: root
     environment:
       POSTGRES_PASSWORD_FILE: /run/secrets/db_password
     secrets: [db_password]
@@ -41,6 +43,7 @@ services:
 
   cache:
     image: redis
+    user: root
     healthcheck:
       test: [CMD, redis-cli, ping]
       interval: 2s
