@@ -48,7 +48,7 @@ impl Queue {
         let (newer_jobs, newer_slots): (BTreeSet<_>, Vec<_>) =
             seen.filter(|(_, slot)| *slot > self.counters.slot).unzip();
         for (id, slot) in &mut self.slots {
-            if slot.is_reusable || newer_jobs.contains(&slot.job) {
+            if !slot.survives_restore() || newer_jobs.contains(&slot.job) {
                 slot.is_condemned = true;
                 self.dirty.slots.insert(*id);
             }

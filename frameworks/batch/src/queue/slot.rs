@@ -146,6 +146,12 @@ impl Slot {
         self.workers.iter().filter(|worker| !worker.is_gone)
     }
 
+    /// Returns whether the workers keep their outcomes until they exit, so that a queue from any backup can continue with
+    /// them. The workers of an array forget the outcomes that are stored, and a restore loses those.
+    pub(super) fn survives_restore(&self) -> bool {
+        !self.is_reusable && self.last_sequence <= 1
+    }
+
     pub(super) fn nodes(&self) -> Vec<NodeShare> {
         self.workers.iter().map(|worker| worker.node.clone()).collect()
     }
@@ -285,7 +291,7 @@ impl Slot {
         }
         let mut message = ToWorker {
             renews: worker.report.as_ref().map_or(0, |report| report.clock_ms),
-            stored: worker.unacknowledged.clone(),
+            stored: if self.survives_restore() { Vec::new() } else { worker.unacknowledged.clone() },
             time_limit_secs: record.and_then(|record| record.job.spec.time_limit_secs),
             signals: self.signals.clone(),
             exits: self.is_retired,

@@ -160,6 +160,14 @@ impl Cluster {
         self.queue.start(self.now);
     }
 
+    pub(super) fn restore(&mut self, backup: BTreeMap<String, String>) {
+        self.store = backup;
+        self.fail_over();
+        let reachable = self.workers.iter().filter(|(_, it)| !self.partitioned.contains(&it.node().agent_id));
+        self.queue.prepare_restore(reachable.filter_map(|(task, _)| parse_worker_id(task)));
+        self.queue.start(self.now);
+    }
+
     pub(super) fn submit(&mut self, submission: Submission) -> JobId {
         let id = self.queue.submit(submission, alice(), self.now).unwrap().id;
         self.commit();

@@ -81,10 +81,28 @@ fn check_results(cluster: &Cluster, id: JobId) {
 }
 
 /// `SEEDS=5000` runs more histories.
+fn seeds(default: u64) -> impl Iterator<Item = u64> {
+    let n_seeds = std::env::var("SEEDS").map_or(default, |it| it.parse().unwrap());
+    (0..n_seeds).inspect(|seed| println!("seed {seed}"))
+}
+
+#[test]
+fn every_job_of_a_backup_ends_whatever_the_lost_leader_has_told_its_workers() {
+    for seed in seeds(60) {
+        let mut cluster = Cluster::new(seed);
+        let jobs = [(); 3].map(|()| submit(&mut cluster, 0));
+        (0..cluster.below(8)).for_each(|_| cluster.step());
+        let backup = cluster.store.clone();
+        (0..cluster.below(8)).for_each(|_| cluster.step());
+        cluster.restore(backup);
+        cluster.drain();
+        assert!(jobs.iter().flat_map(|id| cluster.rows(id)).all(|row| row.state.is_terminal()));
+    }
+}
+
 #[test]
 fn no_task_is_lost_or_runs_twice_at_once() {
-    for seed in 0..std::env::var("SEEDS").map_or(15, |it| it.parse().unwrap()) {
-        println!("seed {seed}");
+    for seed in seeds(15) {
         let mut cluster = Cluster::new(seed);
         cluster.loss_percent = [0, 5, 30][seed as usize % 3];
         let mut jobs = vec![submit(&mut cluster, 0)];

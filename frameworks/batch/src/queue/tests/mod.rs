@@ -70,9 +70,7 @@ fn a_restored_queue_repeats_no_id_and_waits_for_an_unreachable_orphan() {
     let lost = cluster.submit(job(1, 0));
     cluster.run(2);
     cluster.partitioned.insert(cluster.row(id).nodes[0].agent_id.clone());
-    cluster.store = backup;
-    cluster.fail_over();
-    cluster.queue.prepare_restore(std::iter::empty());
+    cluster.restore(backup);
     cluster.control(id, Action::Release);
     cluster.fail_over();
     let new = cluster.submit(job(1, 0));
