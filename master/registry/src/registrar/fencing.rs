@@ -70,13 +70,14 @@ impl Registrar {
         if let State::Fenced(_, by) = &self.state { Some(*by) } else { self.own_lineage() }
     }
 
-    /// If this group was restored, starts probing the masters that are not probed yet.
+    /// If this group was restored, starts probing the other masters that are not probed yet.
     pub(super) fn start_probes(&mut self, ctx: &mut Context<Self>) {
         let restored = self.member().map(|it| it.state_machine()).filter(|it| it.lineage().generation > 0);
         let Some(state) = restored else { return };
         let former = state.ancestry.former_masters.iter().filter_map(|master| master.parse().ok());
         let masters: BTreeSet<HostPort> = former.chain(self.known_masters.addresses().cloned()).collect();
-        for master in masters {
+        let own = self.own_address(ctx);
+        for master in masters.into_iter().filter(|master| master.to_string() != own) {
             if self.fencing.probed.values().all(|probed| *probed != master) {
                 let nonce = ctx.uuid().as_u64_pair().0;
                 self.fencing.probed.insert(nonce, master.clone());
