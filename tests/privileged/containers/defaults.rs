@@ -47,8 +47,8 @@ fn a_member_runs_an_image_as_the_user_of_the_team() {
 #[ignore = "needs root: cargo xtask privileged"]
 fn an_agent_in_an_unprivileged_container_says_what_it_left_out() {
     let (cluster, _) = cluster_with("left_out", &|command| {
-        // As under Docker: no writable cgroups, no SYS_ADMIN, and parts of /proc are masked.
-        let confine = r#"mount -t tmpfs -o ro none /sys/fs/cgroup && mount -t tmpfs none /proc/fs &&
+        // As in a container: no SYS_ADMIN, and the cgroups and parts of /proc are masked.
+        let confine = r#"mount -t tmpfs none /sys/fs/cgroup && mount -t tmpfs none /proc/fs &&
             exec setpriv --bounding-set=-sys_admin,-net_admin "$@" --isolation=auto --ip=127.0.0.1"#;
         let mut confined = Command::new("unshare");
         confined

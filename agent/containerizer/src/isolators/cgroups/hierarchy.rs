@@ -12,6 +12,7 @@ use std::path::Path;
 
 use cgroups_rs::fs::hierarchies::{UNIFIED_MOUNTPOINT, V1, V2, is_cgroup2_unified_mode};
 use cgroups_rs::fs::{Cgroup, Hierarchy as _};
+use nix::sys::statfs::{CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC, fstatfs};
 
 use super::files::RootCgroup;
 
@@ -53,7 +54,12 @@ impl Hierarchy {
         controllers: &[String],
     ) -> io::Result<(String, Vec<RootCgroup>)> {
         let open = |controller: String, path: &Path| -> io::Result<RootCgroup> {
-            Ok(RootCgroup { controller, directory: File::open(path)?.into(), path: path.to_owned() })
+            let directory = File::open(path)?;
+            // The mount table still lists a hierarchy that another mount hides. Limits would go to ordinary files.
+            if ![CGROUP_SUPER_MAGIC, CGROUP2_SUPER_MAGIC].contains(&fstatfs(&directory)?.filesystem_type()) {
+                return Err(io::Error::other(format!("`{}` is not on a cgroup filesystem", path.display())));
+            }
+            Ok(RootCgroup { controller, directory: directory.into(), path: path.to_owned() })
         };
         let name = name.trim_matches('/');
         let path = if matches!(self, Hierarchy::V2) { delegated(name)? } else { name.to_owned() };
