@@ -6,29 +6,32 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use mesos_testkit::{Daemon, Local, SOON, capture, eventually, free_port, get, get_json};
+use mesos_testkit::{Cluster, Daemon, SOON, capture, eventually, free_port, get, get_json};
 use serde_json::{Value, json};
 
 /// A cluster with the service scheduler.
 struct AppsFixture {
-    cluster: Local,
+    cluster: Cluster,
 }
 
 impl AppsFixture {
     /// Tests run concurrently on one host, so each needs its own `ports`.
     fn start(ports: &str) -> AppsFixture {
-        let resources = format!("--resources=cpus:4;mem:4096;disk:1000;ports:[{ports}]");
-        let cluster = Local::start(&[&resources, &format!("--services_port={}", free_port())]);
-        AppsFixture { cluster }
+        AppsFixture { cluster: Cluster::builder().agent_flags(&[&resources(ports)]).start() }
+    }
+
+    /// For tests that call Marathon's API, as its clients do.
+    fn open(master_flags: &[&str], agent_flags: &[&str]) -> AppsFixture {
+        let builder = Cluster::builder().open().master_flags(&["--services"]).master_flags(master_flags);
+        AppsFixture { cluster: builder.agent_flags(agent_flags).start() }
     }
 
     /// Runs `mesos WORDS`. Returns the exit code and the combined stdout and stderr.
     fn run(&self, words: &[&str]) -> (i32, String) {
-        let mut command = mesos_testkit::mesos();
+        let mut command = self.cluster.command();
         // `apps update` would take it as a change. Apps get their user from the scheduler.
         command.env_remove("MESOS_USER");
-        command.args(words).env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
-        capture(command.stdin(Stdio::null())).into_trimmed()
+        capture(command.args(words).stdin(Stdio::null())).into_trimmed()
     }
 
     /// Like `run`, but asserts the exit code and that the output contains `said`.
@@ -54,7 +57,7 @@ impl AppsFixture {
 
     /// Returns the ports of an app's instances.
     fn ports(&self, app: &str) -> Vec<u16> {
-        let tasks = get_json(self.cluster.port, &format!("/services/v2/apps/{app}/tasks"));
+        let tasks = self.cluster.get(&format!("/services/v2/apps/{app}/tasks"));
         let ports =
             tasks["tasks"].as_array().into_iter().flatten().filter_map(|task| task["ports"][0].as_u64());
         ports.map(|port| u16::try_from(port).expect("a port")).collect()
@@ -67,6 +70,13 @@ impl AppsFixture {
     }
 }
 
+fn resources(ports: &str) -> String {
+    format!("--resources=cpus:4;mem:4096;disk:1000;ports:[{ports}]")
+}
+
+/// The agents of concurrent tests cannot all route the addresses of stacks on one host.
+const NO_ISOLATION: &str = "--isolation=posix/cpu";
+const SERVICES: [&str; 2] = ["--services", "--services_port=0"];
 const SMALL: [&str; 2] = ["--cpus=0.1", "--mem=32"];
 
 /// A shell command that serves this text.
@@ -84,30 +94,31 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
     world.check(
         &[&run[..2], &["--dry-run"], &run[2..]].concat(),
         8,
-        "+ /web  2 instances, each with cpus 0.1",
+        "+ /dev/web  2 instances, each with cpus 0.1",
     );
-    world.check(&run, 0, "/web: 2 running at ");
-    world.check(&run, 6, "`mesos apps update /web` changes it");
-    world.check(&["apps"], 0, "/web  running      2/2        2   0.1  32 MB");
-    world.check(&["apps", "-o", "name", "state:running"], 0, "/web");
-    assert_eq!(world.served("web"), ["one", "one"]);
+    world.check(&run, 0, "/dev/web: 2 running at ");
+    world.check(&run, 6, "`mesos apps update /dev/web` changes it");
+    world.check(&["apps"], 0, "/dev/web  running      2/2        2   0.1  32 MB");
+    world.check(&["apps", "-o", "name", "state:running"], 0, "/dev/web");
+    assert_eq!(world.served("dev/web"), ["one", "one"]);
 
-    let upgrade = world.check(&["apps", "update", "web", "--env=A=1", "--", &two], 0, "/web: 2 running at");
-    assert!(upgrade.contains("~ /web  replaces 2 instances"), "{upgrade}");
+    let upgrade =
+        world.check(&["apps", "update", "web", "--env=A=1", "--", &two], 0, "/dev/web: 2 running at");
+    assert!(upgrade.contains("~ /dev/web  replaces 2 instances"), "{upgrade}");
     assert!(upgrade.contains("env.A: – → 1"), "{upgrade}");
-    assert_eq!(world.served("web"), ["two", "two"]);
+    assert_eq!(world.served("dev/web"), ["two", "two"]);
     world.check(&["apps", "rollback", "web"], 0, "env.A: 1 → –");
-    assert_eq!(world.served("web"), ["one", "one"]);
+    assert_eq!(world.served("dev/web"), ["one", "one"]);
     world.check(&["apps", "scale", "web", "1"], 0, "instances: 2 → 1");
     world.check(&["apps", "scale", "web", "1"], 0, "unchanged");
-    world.check(&["apps", "restart", "web"], 0, "/web: 1 running");
+    world.check(&["apps", "restart", "web"], 0, "/dev/web: 1 running");
     let shown = world.check(&["apps", "show", "web"], 0, "1 of 1");
     assert_eq!(shown.matches(".instance-").count(), 1, "{shown}");
-    world.check(&["apps", "show", "wob"], 3, "no app `wob`; there are /web");
-    world.check(&["logs", "app:/web"], 0, "GET /index.html");
+    world.check(&["apps", "show", "wob"], 3, "no app `wob`; there are /dev/web");
+    world.check(&["logs", "app:/dev/web"], 0, "GET /index.html");
 
-    world.check(&["apps", "remove", "web"], 2, "/web: 1 instance will be stopped; pass --yes to confirm");
-    world.check(&["apps", "remove", "web", "--yes"], 0, "/web: removed");
+    world.check(&["apps", "remove", "web"], 2, "/dev/web: 1 instance will be stopped; pass --yes to confirm");
+    world.check(&["apps", "remove", "web", "--yes"], 0, "/dev/web: removed");
     world.check(&["apps"], 0, "no apps");
 }
 
@@ -115,7 +126,7 @@ fn app_is_run_upgraded_rolled_back_and_removed() {
 fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
     let world = AppsFixture::start("29920-29949");
     world.check(&["run", "web", SMALL[0], SMALL[1], "--canaries=1", "--", "sleep 1000"], 0, "1 running");
-    let old = world.ports("web");
+    let old = world.ports("dev/web");
     let text = world.check(
         &["apps", "update", "web", "--min_healthy=1mins", "--", "echo no table >&2; exit 3"],
         1,
@@ -123,7 +134,7 @@ fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
     );
     assert!(text.contains("stderr: no table"), "{text}");
     world.check(&["apps", "rollback", "web"], 0, "unchanged");
-    assert_eq!(world.ports("web"), old);
+    assert_eq!(world.ports("dev/web"), old);
 
     world.check(&["apps", "promote", "web"], 6, "has no canaries");
     world.check(
@@ -133,7 +144,7 @@ fn a_bad_version_is_rolled_back_and_a_good_canary_is_promoted() {
     );
     world.check(&["apps"], 0, "/web  canary");
     world.check(&["apps", "promote", "web"], 0, "/web: 1 running");
-    assert_ne!(world.ports("web"), old);
+    assert_ne!(world.ports("dev/web"), old);
 }
 
 #[test]
@@ -141,7 +152,7 @@ fn repeating_a_failed_deployment_fails() {
     let world = AppsFixture::start("29900-29909");
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("app.json").display().to_string();
-    let app = json!({"id": "big", "cmd": "sleep 1000", "cpus": 900, "mem": 32});
+    let app = json!({"id": "/dev/big", "cmd": "sleep 1000", "cpus": 900, "mem": 32});
     std::fs::write(&file, json!([app, app]).to_string()).expect("it is written");
     world.check(&["deploy", &file], 2, "/big is defined twice");
     std::fs::write(&file, app.to_string()).expect("it is written");
@@ -149,10 +160,10 @@ fn repeating_a_failed_deployment_fails() {
         world.check(&["deploy", &file, "--timeout=1secs"], 7, "0 of 1 running");
     }
     for (cmd, code, said) in [("true", 0, "/once: finished"), ("false", 1, "exited with status 1")] {
-        let app = json!({"id": "once", "cmd": cmd, "extensions": {"lifecycle": {"restart": "no"}}});
+        let app = json!({"id": "/dev/once", "cmd": cmd, "extensions": {"lifecycle": {"restart": "no"}}});
         std::fs::write(&file, app.to_string()).expect("it is written");
         world.run(&["deploy", &file]);
-        eventually(SOON, "the command has exited", || world.ports("once").is_empty());
+        eventually(SOON, "the command has exited", || world.ports("dev/once").is_empty());
         world.check(&["deploy", &file], code, said);
     }
 }
@@ -171,18 +182,14 @@ fn misspelled_fields_and_lost_output_are_errors() {
         "unknown field `usr`",
     );
     let full = std::fs::File::create("/dev/full").expect("/dev/full");
-    let master = format!("--master=127.0.0.1:{}", world.cluster.port);
-    let listed = mesos_testkit::mesos()
-        .args(["agents", "-o", "json", &master])
-        .stdout(full)
-        .output()
-        .expect("it runs");
+    let listed =
+        (world.cluster.command()).args(["agents", "-o", "json"]).stdout(full).output().expect("it runs");
     assert_eq!(listed.status.code(), Some(1), "{listed:?}");
 }
 
 #[test]
 fn deploy_applies_definition_files() {
-    let world = AppsFixture::start("29100-29199");
+    let world = AppsFixture::open(&[], &[&resources("29100-29199")]);
     let dir = tempfile::tempdir().expect("a directory");
     let write = |name: &str, value: &Value| {
         std::fs::write(dir.path().join(name), value.to_string()).expect("it is written");
@@ -231,11 +238,14 @@ fn an_app_that_waits_says_why() {
     let world = AppsFixture::start("29200-29299");
     let run = ["run", "greedy", "--cpus=1000", "--mem=32", "--timeout=4secs", "--", "sleep 1000"];
     let text = world.check(&run, 7, "timed out after");
-    assert!(text.contains("/greedy: 0 of 1 running; too little cpus: it needs 1,000, they offer"), "{text}");
-    let text = world.check(&["why", "app:greedy"], 0, "/greedy has waited");
+    assert!(
+        text.contains("/dev/greedy: 0 of 1 running; too little cpus: it needs 1,000, they offer"),
+        "{text}"
+    );
+    let text = world.check(&["why", "app:greedy"], 0, "/dev/greedy has waited");
     assert!(text.contains("1  too little cpus  it needs 1,000"), "{text}");
     assert!(text.contains("marathon"), "{text}");
-    world.check(&["apps", "state:waiting"], 0, "/greedy  waiting");
+    world.check(&["apps", "state:waiting"], 0, "/dev/greedy  waiting");
     world.check(
         &["apps", "scale", "greedy", "2"],
         6,
@@ -245,7 +255,7 @@ fn an_app_that_waits_says_why() {
     let fails = ["run", "fails", SMALL[0], SMALL[1], "--", "exit 17"];
     let text = world.check(&fails, 1, "the last failure, on ");
     assert!(text.contains("17"), "{text}");
-    world.check(&["why", "app:/fails"], 0, "An instance failed");
+    world.check(&["why", "app:/dev/fails"], 0, "An instance failed");
 }
 
 /// Queries the DNS server on this port.
@@ -257,10 +267,9 @@ pub(super) fn resolved(port: u16, name: &str, kind: &str) -> String {
 
 #[test]
 fn dns_resolves_an_app_wherever_it_runs() {
-    let (port, dns_port) = (free_port(), free_port());
-    let resources = "--resources=cpus:4;mem:4096;disk:1000;ports:[29300-29399]";
-    let flags = [format!("--services_port={port}"), format!("--dns_port={dns_port}")];
-    let world = AppsFixture { cluster: Local::start(&[resources, &flags[0], &flags[1]]) };
+    let dns_port = free_port();
+    let world = AppsFixture::open(&[&format!("--dns_port={dns_port}")], &[&resources("29300-29399")]);
+    let port = world.cluster.services_port;
     eventually(SOON, "the scheduler serves", || get_json(port, "/v2/deployments").is_array());
     let mut events = endpoints(port);
     assert_eq!(events(), json!([]), "there is no app yet");
@@ -320,12 +329,12 @@ fn data_loss_is_announced_and_no_ops_fail() {
     let world = AppsFixture::start("29700-29709");
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("db.json");
-    let app = r#"{"id": "db", "cmd": "exec sleep 1000", "instances": 1, "container": {"type": "MESOS", "volumes": [
+    let app = r#"{"id": "/dev/db", "cmd": "exec sleep 1000", "instances": 1, "container": {"type": "MESOS", "volumes": [
         {"containerPath": "files", "mode": "RW", "persistent": {"size": 10}}]}}"#;
     std::fs::write(&file, app).expect("written");
     let file = file.display().to_string();
-    world.check(&["deploy", &file], 0, "/db");
-    let deleted = "/db: the data in its persistent volumes will be deleted: files (10 MB)";
+    world.check(&["deploy", &file], 0, "/dev/db");
+    let deleted = "/dev/db: the data in its persistent volumes will be deleted: files (10 MB)";
     world.check(&["apps", "remove", "db", "--dry-run"], 8, deleted);
     world.check(&["apps", "remove", "db"], 2, deleted);
     let volume: Value =
@@ -334,18 +343,18 @@ fn data_loss_is_announced_and_no_ops_fail() {
     for flag in ["--dry-run", "--yes"] {
         world.check(&["volumes", "destroy", host, id, flag], 6, "a task uses volume");
     }
-    world.check(&["agents", "gone", "state:active", "--dry-run"], 8, "persistent volumes is lost: db");
+    world.check(&["agents", "gone", "state:active", "--dry-run"], 8, "persistent volumes is lost: dev_db");
     world.check(
         &["agents", "drain", "state:active", "--gone", "--dry-run"],
         8,
-        "persistent volumes is lost: db",
+        "persistent volumes is lost: dev_db",
     );
     world.check(&["apps", "stop", "db"], 2, "mesos apps scale APP 0");
     world.check(&["apps", "sacle", "db", "2"], 2, "has no command `sacle`");
     world.check(&["tasks", "frobnicate", "db"], 2, "has no command `frobnicate`");
     world.check(&["apps", "update", "db"], 2, "nothing to update");
-    world.check(&["deploy", &file, "--prune=/none"], 3, "has no apps");
-    world.check(&["apps", "show", "db", "-o", "json"], 0, r#""id":"/db""#);
+    world.check(&["deploy", &file, "--prune=/dev/none"], 3, "has no apps");
+    world.check(&["apps", "show", "db", "-o", "json"], 0, r#""id":"/dev/db""#);
     world.check(&["apps", "remove", "db", "--yes"], 0, deleted);
 }
 
@@ -362,21 +371,20 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     );
     write(".env", "WORD=set");
     apps.check(&["deploy", path, "--strict"], 2, "services.old.dns: ignored");
-    apps.check(&["deploy", path, "--dry_run"], 8, "+ /my-shop/job");
-    apps.check(&["deploy", path], 0, "/my-shop/job: scheduled");
-    apps.check(&["jobs", "run", "/my-shop/job"], 0, "run started");
+    apps.check(&["deploy", path, "--dry_run"], 8, "+ /dev/my-shop/job");
+    apps.check(&["deploy", path], 0, "/dev/my-shop/job: scheduled");
+    apps.check(&["jobs", "run", "/dev/my-shop/job"], 0, "run started");
     eventually(SOON, "the run finishes", || apps.run(&["jobs"]).1.contains("finished"));
 
     write("compose.override.yaml", "");
-    apps.check(&["deploy", path, "--dry_run"], 0, "--prune=/my-shop removes it");
-    apps.check(&["deploy", path, "--prune=/my-shop", "--yes"], 0, "/my-shop/old: removed");
-    apps.check(&["apps", "remove", "/my-shop/", "--yes"], 0, "/my-shop/job: removed");
+    apps.check(&["deploy", path, "--dry_run"], 0, "--prune=/dev/my-shop removes it");
+    apps.check(&["deploy", path, "--prune=/dev/my-shop", "--yes"], 0, "/dev/my-shop/old: removed");
+    apps.check(&["apps", "remove", "/dev/my-shop/", "--yes"], 0, "/dev/my-shop/job: removed");
 }
 
 #[test]
 fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
-    let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
-    let apps = AppsFixture { cluster };
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     let directory = tempfile::tempdir().unwrap();
     let after = |service: &str, condition: &str| json!({"command": "exec sleep 1000", "depends_on": {service: {"condition": condition}}});
     let file = json!({"name": "s", "services": {"migrate": {"command": "exit 1"},
@@ -415,8 +423,7 @@ fn removing_a_failed_migration_does_not_deploy_the_services_that_it_blocks() {
 
 #[test]
 fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
-    let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
-    let apps = AppsFixture { cluster };
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     let directory = tempfile::tempdir().unwrap();
     let deploy = |migration: &str, server: &str, code| {
         let needs = json!({"migrate": {"condition": "service_completed_successfully"}});
@@ -491,8 +498,7 @@ fn rolling_back_a_failed_migration_drops_the_upgrades_that_wait_for_it() {
 
 #[test]
 fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
-    let cluster = Local::start(&["--resources=cpus:2;mem:2048", &format!("--services_port={}", free_port())]);
-    let apps = AppsFixture { cluster };
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION]);
     let get = |path: &str| mesos_testkit::get_json(apps.cluster.port, &format!("/services/v2/{path}"));
     let deploy = |migration: &str, server: &str| {
         let once = json!({"lifecycle": {"restart": "no"}, "update": {}});
@@ -548,7 +554,7 @@ fn rolling_back_a_group_drops_the_blocked_upgrades_of_other_groups() {
 #[expect(clippy::disallowed_methods, reason = "not an actor")]
 fn a_starting_master_does_not_deny_that_it_has_schedulers() {
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
-    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).arg("--services"));
+    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).args(SERVICES));
     // No pause between the attempts, because the first response matters.
     let started = std::time::Instant::now();
     let mut attempts =
@@ -561,7 +567,7 @@ fn a_starting_master_does_not_deny_that_it_has_schedulers() {
 fn commands_do_not_take_hidden_tasks_for_absent_ones() {
     let acls = r#"--acls={"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
     let (dir, port) = (tempfile::tempdir().unwrap(), free_port());
-    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).args(["--services", acls]));
+    let _master = Daemon::start(mesos_testkit::master_command(port, dir.path()).args(SERVICES).arg(acls));
     eventually(SOON, "the scheduler serves", || {
         mesos_testkit::get_json(port, "/services/v2/apps")["apps"] == json!([])
     });
@@ -607,12 +613,7 @@ fn a_change_is_repeated_only_while_it_has_had_no_effect() {
 
 #[test]
 fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
-    let cluster = Local::start(&[
-        "--isolation=posix/cpu",
-        "--resources=cpus:2;mem:2048",
-        &format!("--services_port={}", free_port()),
-    ]);
-    let apps = AppsFixture { cluster };
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:2;mem:2048"]);
     let directory = tempfile::tempdir().unwrap();
     std::fs::set_permissions(&directory, std::os::unix::fs::PermissionsExt::from_mode(0o777)).unwrap();
     let [file, needed, started] = ["web.json", "needed", "started"].map(|name| directory.path().join(name));
@@ -644,12 +645,7 @@ fn a_deploy_retries_a_failed_rollback_whose_cause_was_repaired() {
 
 #[test]
 fn a_compose_command_runs_on_an_agent_without_isolation() {
-    let cluster = Local::start(&[
-        "--isolation=posix/cpu",
-        "--resources=cpus:1;mem:512;disk:2000",
-        &format!("--services_port={}", free_port()),
-    ]);
-    let apps = AppsFixture { cluster };
+    let apps = AppsFixture::open(&[], &[NO_ISOLATION, "--resources=cpus:1;mem:512;disk:2000"]);
     let directory = tempfile::tempdir().unwrap();
     let deploy = |target: &str, code, expected| {
         let service = json!({"command": "cp c a/data/", "configs": ["c"], "volumes": [format!("v:{target}")], "mem_limit": "200m"});

@@ -2,16 +2,16 @@
 
 use std::process::{Command, Stdio};
 
-use mesos_testkit::{Cluster, Local, SOON, capture, eventually, get_json};
+use mesos_testkit::{Cluster, SOON, capture, eventually};
 
 /// Runs `mesos WORDS` in a directory. Returns the exit code and the combined stdout and stderr.
-fn mesos(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> (i32, String) {
+fn mesos(cluster: &Cluster, directory: &std::path::Path, words: &[&str]) -> (i32, String) {
     capture(&mut command(cluster, directory, words)).into_trimmed()
 }
 
-fn command(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> Command {
-    let mut command = mesos_testkit::mesos();
-    command.args(words).env("MESOS_MASTER", format!("127.0.0.1:{}", cluster.port));
+fn command(cluster: &Cluster, directory: &std::path::Path, words: &[&str]) -> Command {
+    let mut command = cluster.command();
+    command.args(words);
     command.current_dir(directory).stdin(Stdio::null());
     command
 }
@@ -19,7 +19,7 @@ fn command(cluster: &Local, directory: &std::path::Path, words: &[&str]) -> Comm
 #[test]
 fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
     let directory = mesos_testkit::shared_dir();
-    let (path, cluster) = (directory.path(), Local::start(&["--resources=cpus:4;mem:2048"]));
+    let (path, cluster) = (directory.path(), Cluster::start());
     let waits = format!("until rm {}/go; do sleep 0.1; done", path.display());
     for (words, code, said) in [
         (&["jobs"][..], 0, "no jobs"),
@@ -36,7 +36,7 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
         let (is, text) = mesos(&cluster, path, words);
         assert!(is == code && text.contains(said), "{words:?}: {is}, {text}");
     }
-    let status = || get_json(cluster.port, "/services/v2/views/apps")["rows"][0]["schedule"].take();
+    let status = || cluster.get("/services/v2/views/apps")["rows"][0]["schedule"].take();
     // Midnight in Tokyo is 15:00 UTC on the day before.
     assert!(status()["next_run_at"].as_str().unwrap().contains("-02-28T15:00"), "{}", status());
     std::fs::write(path.join("go"), "").unwrap();
@@ -47,7 +47,7 @@ fn a_scheduled_app_runs_on_demand_but_never_twice_at_once() {
 fn all_commands_take_the_same_task_flags() {
     let directory = mesos_testkit::shared_dir();
     let path = directory.path();
-    let cluster = Local::start(&["--resources=cpus:4;mem:8192"]);
+    let cluster = Cluster::builder().agent_flags(&["--resources=cpus:4;mem:8192"]).start();
     let commands: [(&[&str], _); 4] = [
         (&["execute"], ""),
         (&["submit"], ""),

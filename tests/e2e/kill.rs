@@ -19,7 +19,7 @@ fn no_process_left(marker: &str) {
 
 #[test]
 fn a_killed_task_fails() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let command = unique_sleep();
     let mut execute = cluster.execute("task", &command);
     signal(wait_for_sleeper(&command), "-KILL");
@@ -31,7 +31,7 @@ fn a_killed_task_fails() {
 
 #[test]
 fn a_killed_executor_fails_its_task_and_leaves_no_process() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let command = unique_sleep();
     // Without `exec`, the parent would be the shell.
     let mut execute = cluster.execute("executor", &format!("exec {command}"));

@@ -322,7 +322,7 @@ fn output_is_followed_from_before_the_start_to_the_end_even_if_the_agent_restart
 
 #[test]
 fn execute_follows_output_across_rotations_or_reports_the_gap() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let execute = |kept: u32| {
         let limits = serde_json::json!({
             "CONTAINER_LOGGER_MAX_STDOUT_SIZE": "4KB",

@@ -38,9 +38,8 @@ fn a_job_submits_with_its_token_until_it_ends() {
         "sbatch -W --export=NONE --wrap 'cat $MESOS_JOB_TOKEN_FILE > token; ./sbatch -J child --wrap true'",
     );
     assert_eq!(site.run("cat slurm-1.out"), "Submitted batch job 2\n");
-    let bearer = format!("Bearer {}", site.run("cat token").trim());
-    let response = post(site.cluster.port, "/jobs/nested/query", &[("Authorization", &bearer)], b"{}");
-    assert_eq!(response.unwrap().0, 403);
+    let (cluster, token) = (&site.cluster, site.run("cat token"));
+    assert_eq!(cluster.request(cluster.port, "POST", "/jobs/nested/query", Some(token.trim()), "{}").0, 403);
 }
 
 #[test]
@@ -51,7 +50,7 @@ fn a_job_reaches_the_queue_of_a_tls_cluster_without_the_login_of_its_owner() {
         binary().display()
     );
     let args = ["slurm", "sbatch", "-W", "-J", "outer", "--export=NONE", "--wrap", &script];
-    let output = capture(cluster.admin().command().args(args).current_dir(&dir));
+    let output = capture(cluster.command().args(args).current_dir(&dir));
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(std::fs::read_to_string(dir.path().join("slurm-1.out")).unwrap(), "outer\n");
 }

@@ -10,26 +10,25 @@ mod worker;
 
 use std::process::{Command, Stdio};
 
-use mesos_testkit::{Local, SOON, binary, capture, eventually_is, program, shared_dir};
+use mesos_testkit::{Cluster, SOON, binary, capture, eventually_is, shared_dir};
 
-/// Two nodes with two CPUs each.
+/// A member's shell, and two nodes with two CPUs each.
 struct Site {
-    cluster: Local,
+    cluster: Cluster,
     dir: tempfile::TempDir,
 }
 
 impl Site {
     fn start() -> Site {
-        let site =
-            Site { cluster: Local::start(&["--agents=2", "--resources=cpus:2;mem:1024"]), dir: shared_dir() };
+        let cluster = Cluster::builder().workers(1).agent_flags(&["--resources=cpus:2;mem:1024"]).start();
+        let site = Site { cluster, dir: shared_dir() };
         site.run(&format!("{} slurm install .", binary().display()));
         site
     }
 
     fn shell(&self, script: &str) -> Command {
-        let mut shell = program("sh".as_ref());
+        let mut shell = self.cluster.member().program("sh".as_ref());
         shell.args(["-c", &format!("PATH=$PWD:$PATH; {script}")]).current_dir(&self.dir).stdin(Stdio::null());
-        shell.env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port));
         shell
     }
 

@@ -1,6 +1,6 @@
 //! The planner with the real master and allocator.
 
-use mesos_testkit::{SOON, binary, eventually_is};
+use mesos_testkit::{SOON, TEAM, binary, eventually_is};
 
 use super::Site;
 
@@ -21,6 +21,7 @@ fn a_short_job_backfills_and_a_long_job_waits_for_the_gang() {
 
 #[test]
 fn a_gang_starts_although_one_offer_would_use_up_its_quota() {
-    let (site, mesos) = (Site::start(), binary().display().to_string());
-    site.run(&format!("{mesos} quota set lab --limit cpus:2 && {mesos} submit --role=lab --nodes=2 -- true"));
+    let site = Site::start();
+    site.cluster.admin().ok(&["quota", "set", TEAM, "--limit", "cpus:2", "--yes"]);
+    site.run(&format!("{} submit --nodes=2 -- true", binary().display()));
 }

@@ -1,6 +1,6 @@
 //! Jobs that run in a copy of the submitter's directory.
 
-use mesos_testkit::{Local, binary, shared_dir};
+use mesos_testkit::binary;
 
 use super::Site;
 
@@ -183,8 +183,8 @@ fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
     let output = run(&format!(
         "gate=$(dirname $PWD)/gate
         inner=\"echo begin > out; touch $gate.started; until [ -e $gate ]; do sleep 0.05; done; echo end >> out\"
-        mesos submit --ship=always --name=outer --user=$(id -un) --time=2mins -- \"
-            {} submit -d --name=inner --user=$(id -un) --time=2mins -- '$inner' || exit
+        mesos submit --ship=always --name=outer --time=2mins -- \"
+            {} submit -d --name=inner --time=2mins -- '$inner' || exit
             until [ -e $gate.started ]; do sleep 0.05; done\" >&2
         touch $gate; mesos jobs wait inner >&2; cat out",
         binary().display()
@@ -196,7 +196,7 @@ fn a_job_that_is_submitted_from_a_copy_outlives_that_copy() {
 fn a_dependency_is_never_missed_by_its_successor_or_from_another_directory() {
     let output = run(&format!(
         "echo 0 > checkpoint
-        mesos submit --ship=always --name=first --user=$(id -un) -- '{} submit -d --name=next --user=$(id -un) \\
+        mesos submit --ship=always --name=first -- '{} submit -d --name=next \\
             --after=$SLURM_JOB_ID -- cp checkpoint seen && echo 1 > checkpoint' >&2
         mesos jobs wait next >&2; cat seen
         mkdir sub; id=$(cd sub; mesos submit -d --ship=always -- 'echo new > data')
@@ -307,16 +307,17 @@ fn output_is_complete_and_a_refusal_leaves_nothing() {
 
 #[test]
 fn lost_input_is_shipped_again_and_lost_results_are_a_failure() {
-    let dir = shared_dir();
-    let cluster = Local::start(&[&format!("--work_dir={}/cluster", dir.path().display())]);
+    let site = Site::start();
+    std::os::unix::fs::symlink(site.cluster.dir.path().join("master"), site.dir.path().join("cluster"))
+        .unwrap();
     let script = "mesos submit -d --hold --name=held --ship=always -- 'echo again > input' >&2
         sweep() { mesos submit $1 --name=sweep --ship=always --array=1-2 -- 'echo {} > out-{}'; }
         id=$(sweep -d); (cd ..; mv project hidden; mesos jobs wait $id >&2; mv hidden project)
-        mv $(find ../cluster -maxdepth 3 -name shipping) ../lost
+        mv $(find ../cluster/ -maxdepth 3 -name shipping) ../lost
         mesos jobs wait $id > report || grep -c 'no longer have its files' report
         mesos jobs release held >&2; mesos jobs wait held >&2; sweep >&2
         cat input out-1 out-2";
-    assert_eq!(run_on(&Site { cluster, dir }, script), "1\nagain\n1\n2\n");
+    assert_eq!(run_on(&site, script), "1\nagain\n1\n2\n");
 }
 
 #[test]

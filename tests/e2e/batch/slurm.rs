@@ -20,7 +20,7 @@ fn jobs_are_submitted_changed_and_accounted() {
     wait_for(&site, "sinfo -h -o '%P %t %D'", "main* idle 2");
     let script = "#!/bin/sh\n#SBATCH -o %a.out\necho $1 $A ${B-unset} $(umask)\nexit $SLURM_ARRAY_TASK_ID";
     std::fs::write(site.dir.path().join("job"), script).unwrap();
-    let submit = "umask 027; A=1 B=2 sbatch --wait -a 0,3 --export=A job x";
+    let submit = "umask 027; A=1 B=2 sbatch --wait -a 0,3 --export=A job x 2>warnings";
     assert_eq!(outcome(&site, submit), (3, "Submitted batch job 1".into()));
     assert_eq!(site.run("cat 3.out"), "x 1 unset 0027\n");
     assert_eq!(site.run("sacct -nPX -j1 -o JobID,State,ExitCode"), "1_0|COMPLETED|0:0\n1_3|FAILED|3:0\n");
@@ -39,9 +39,12 @@ fn a_node_that_is_set_down_requeues_its_job() {
     wait_for(&site, "sinfo -ho %D", "2");
     site.run("sbatch --wrap 'echo run ${SLURM_RESTART_COUNT-0} > state; exec sleep 100'");
     wait_for(&site, "cat state", "run 0");
-    site.run("scontrol update NodeName=$(sinfo -ho %N) State=DOWN Reason=test");
+    let node = format!("NodeName={}", site.run("sinfo -ho %N").trim());
+    assert_eq!(outcome(&site, &format!("scontrol update {node} State=DOWN Reason=test")).0, 1);
+    let admin = site.cluster.admin();
+    admin.ok(&["slurm", "scontrol", "update", &node, "State=DOWN", "Reason=test"]);
     wait_for(&site, "squeue -ho %t; sinfo -ho %t", "PD\ndown");
-    site.run("scontrol update NodeName=$(sinfo -ho %N) State=RESUME");
+    admin.ok(&["slurm", "scontrol", "update", &node, "State=RESUME"]);
     wait_for(&site, "grep -c 'run [1-9]' state", "1");
     site.run("scancel 1");
     wait_for(&site, "squeue -h", "");

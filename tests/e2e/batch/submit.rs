@@ -3,30 +3,30 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Command, Stdio};
 
-use mesos_testkit::{Daemon, Local, SOON, capture, eventually};
+use mesos_testkit::{Cluster, Daemon, SOON, capture, eventually};
 
-/// A user's shell, in a directory that the agent shares.
+/// A member's shell, in a directory that the agent shares.
 struct Shell {
-    cluster: Local,
+    cluster: Cluster,
     directory: tempfile::TempDir,
 }
 
 impl Shell {
     fn new() -> Shell {
         Shell {
-            cluster: Local::start(&["--resources=cpus:2;mem:2048"]),
+            cluster: Cluster::builder().agent_flags(&["--resources=cpus:2;mem:2048"]).start(),
             directory: mesos_testkit::shared_dir(),
         }
     }
 
     /// Splits `line` at spaces. The text after ` -- ` is one argument.
     fn command(&self, line: &str) -> Command {
-        let mut command = mesos_testkit::mesos();
+        let mut command = self.cluster.command();
         match line.split_once(" -- ") {
             Some((words, script)) => command.args(words.split(' ')).args(["--", script]),
             None => command.args(line.split(' ')),
         };
-        command.env("MESOS_MASTER", format!("127.0.0.1:{}", self.cluster.port)).env("DATA_SET", "small");
+        command.env("DATA_SET", "small");
         command.current_dir(&self.directory).stdin(Stdio::null());
         command
     }

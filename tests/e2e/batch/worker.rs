@@ -15,7 +15,7 @@ fn a_script_has_the_submitters_limits_and_leaves_no_daemon() {
     let job =
         format!("umask; ulimit -n >&2; srun -i none sh -c \"ulimit -n\"; cat; setsid -f {sleep}; exit 3");
     let script = format!(
-        "umask 027; ulimit -Sn 333; echo input >in; sbatch -QW -J a -i in -o %x.out --wrap '{job}'; echo $?"
+        "echo input >in; umask 027; ulimit -Sn 333; sbatch -QW -J a -i in -o %x.out --wrap '{job}'; echo $?"
     );
     assert_eq!(site.run(&script), "3\n");
     assert_eq!(site.run("cat a.out; stat -c %a a.out"), "0027\n333\n333\ninput\n640\n");

@@ -11,15 +11,9 @@ use mesos_testkit::{
     Cluster, Daemon, SOON, capture, eventually, free_port, get, master, mesos, unique_sleep,
 };
 
-/// Runs `mesos` against the cluster. Returns the exit code, stdout and stderr.
+/// Runs `mesos` as a member. Returns the exit code, stdout and stderr.
 fn run(cluster: &Cluster, words: &[&str]) -> (Option<i32>, String, String) {
-    capture(
-        mesos()
-            .args(words)
-            .arg(format!("--master={}", cluster.address()))
-            .env("XDG_CONFIG_HOME", cluster.dir.path()),
-    )
-    .into_parts()
+    cluster.run(words).into_parts()
 }
 
 fn columns(line: &str) -> Vec<&str> {
@@ -28,7 +22,7 @@ fn columns(line: &str) -> Vec<&str> {
 
 #[test]
 fn why_explains_the_latest_run_of_a_program() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     cluster.execute("backup2", "exit 4").wait(SOON);
     for (script, answer) in [("exit 3", "Task backup failed"), ("true", "Task backup finished")] {
         cluster.execute("backup", script).wait(SOON);
@@ -40,7 +34,7 @@ fn why_explains_the_latest_run_of_a_program() {
 
 #[test]
 fn lists_show_what_runs_and_what_failed() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let sleep = unique_sleep();
     let _web = cluster.execute("web", &sleep);
     assert_eq!(run(&cluster, &["tasks", "web", "--until=state:running", "--timeout=1mins"]).0, Some(0));
@@ -92,7 +86,7 @@ fn lists_show_what_runs_and_what_failed() {
     assert!(frameworks.contains("web"), "{frameworks}");
     assert!(!frameworks.contains("backup"), "{frameworks}");
 
-    let ui = format!("http://{}/#/tasks?filter=state:failed\n", cluster.address());
+    let ui = format!("https://{}/#/tasks?filter=state:failed\n", cluster.address());
     assert_eq!(run(&cluster, &["ui", "tasks", "state:failed"]).1, ui);
     let text = run(&cluster, &["api", "GET_AGENTS"]).1;
     assert!(text.contains("agent_info"), "{text:?}");
@@ -100,9 +94,9 @@ fn lists_show_what_runs_and_what_failed() {
 
     // Lists are as wide as the terminal.
     let each = "for list in agents tasks frameworks roles masters quota; do $MESOS $list -o wide; done";
-    let mut terminal = std::process::Command::new("script");
+    let mut terminal = cluster.member().program("script".as_ref());
     terminal.args(["-qec", &format!("stty cols 80; {each}"), "/dev/null"]).env("NO_COLOR", "1");
-    terminal.env("MESOS", env!("CARGO_BIN_EXE_mesos")).env("MESOS_MASTER", cluster.address());
+    terminal.env("MESOS", env!("CARGO_BIN_EXE_mesos"));
     let mut terminal =
         terminal.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("`script` of util-linux");
     // `script` exits when its stdin closes.
@@ -122,7 +116,7 @@ fn lists_show_what_runs_and_what_failed() {
 
 #[test]
 fn errors_say_what_to_do_and_have_their_exit_codes() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     for (words, code, why) in [
         (&["agents", "show", "m77"][..], 3, "no agent `m77`"),
         (
@@ -134,7 +128,7 @@ fn errors_say_what_to_do_and_have_their_exit_codes() {
         (&["tasks", "--sort=wait"], 2, "`wait` is not a column; sort by one of id"),
         (&["why", "spark"], 3, "no framework or agent is called `spark`"),
         (&["agents", "--until=state:drained", "--timeout=10ms"], 7, "0 of 1 agents match `state:drained`"),
-        (&["agents", "--context=prod"], 2, "are mutually exclusive"),
+        (&["agents", "--context=prod", "--master=m1:5050"], 2, "are mutually exclusive"),
         (&["agent", "list"], 2, "`mesos agents` lists them"),
     ] {
         let (found, _, error) = run(&cluster, words);
@@ -178,11 +172,12 @@ fn a_task_that_cannot_start_is_explained_at_once() {
 
 #[test]
 fn events_stream_until_stdout_closes() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let log = cluster.dir.path().join("events.log");
     let mut follows = Daemon::start(
-        mesos()
-            .args(["events", "kind:task", "-o", "jsonl", &format!("--master={}", cluster.address())])
+        cluster
+            .command()
+            .args(["events", "kind:task", "-o", "jsonl"])
             .stdout(std::fs::File::create(&log).expect("a file")),
     );
     let seen = || std::fs::read_to_string(&log).unwrap_or_default();
@@ -223,10 +218,10 @@ fn events_name_the_host_of_an_agent_that_is_unreachable_or_gone() {
 
 #[test]
 fn a_followed_list_shows_the_rows_that_leave_its_filter() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let log = cluster.dir.path().join("tasks.log");
-    let mut follows = mesos();
-    follows.args(["tasks", "state:running", "-w", &format!("--master={}", cluster.address())]);
+    let mut follows = cluster.command();
+    follows.args(["tasks", "state:running", "-w"]);
     let _follows = Daemon::start(follows.stdout(std::fs::File::create(&log).expect("a file")));
     let seen = |state: &str| std::fs::read_to_string(&log).is_ok_and(|text| text.contains(state));
     let end = cluster.dir.path().join("end");
@@ -238,11 +233,11 @@ fn a_followed_list_shows_the_rows_that_leave_its_filter() {
 
 #[test]
 fn watch_prints_changes() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let watch = |name: &str, words: &[&str]| {
         let log = cluster.dir.path().join(name);
-        let mut command = mesos();
-        command.args(words).arg(format!("--master={}", cluster.address()));
+        let mut command = cluster.command();
+        command.args(words);
         (Daemon::start(command.stdout(std::fs::File::create(&log).expect("a file"))), log)
     };
     let (_status, problems) = watch("status.log", &["status", "-w"]);
@@ -257,10 +252,11 @@ fn watch_prints_changes() {
 
 #[test]
 fn a_followed_list_has_one_line_for_each_change() {
-    let cluster = Cluster::open();
+    let cluster = Cluster::start();
     let log = cluster.dir.path().join("tasks.log");
     let _follows = Daemon::start(
-        mesos()
+        cluster
+            .command()
             .args([
                 "tasks",
                 "-w",
@@ -269,7 +265,6 @@ fn a_followed_list_has_one_line_for_each_change() {
                 "state:finished",
                 // The reason may arrive after the state, as a separate change.
                 "reason:exited with status 0",
-                &format!("--master={}", cluster.address()),
             ])
             .stdout(std::fs::File::create(&log).expect("a file")),
     );

@@ -29,7 +29,7 @@ fn a_schedule_continues_after_the_date_is_corrected() {
     let port = free_port();
     let masters = address_list(&[port]);
     set_clock("+365d");
-    let _master = Daemon::start(daemon("master", port).arg("--services").envs([
+    let _master = Daemon::start(daemon("master", port).args(["--services", "--services_port=0"]).envs([
         // The dynamic loader expands `$LIB`; see ld.so(8).
         ("LD_PRELOAD", "/usr/$LIB/faketime/libfaketimeMT.so.1"),
         ("FAKETIME_TIMESTAMP_FILE", path("clock").as_str()),

@@ -165,7 +165,7 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
     cluster.start_master(0);
     (0..3).for_each(|n| cluster.start_agent(n));
     cluster.wait_for_agents(3);
-    let ([m1, w1, w2], stranger) =
+    let ([m1, w1, w2], outsider) =
         ([0, 1, 2].map(|n| Place(cluster.machines[n].pid())), Place(outsider.pid()));
     let (m1_ip, w1_ip, w2_ip, outsider_ip) = ("10.0.0.1", "10.0.0.11", "10.0.0.12", "10.0.0.200");
 
@@ -188,7 +188,7 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
         for (id, port) in [("/shop/web", 8001), ("/bridged", 8003), ("/host", 8004)] {
             for (machine, ip) in [(m1, m1_ip), (w2, w2_ip)] {
                 machine.expect(id, "127.0.0.1", port, code);
-                [stranger, m1, web].into_iter().for_each(|source| source.expect(id, ip, port, code));
+                [outsider, m1, web].into_iter().for_each(|source| source.expect(id, ip, port, code));
             }
         }
         w2.expect("/shop/db", "127.0.0.1", 8002, code);
@@ -198,14 +198,14 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
         Place::of_app("/shop/tool").expect("/shop/db", "db", 80, code);
     }
 
-    stranger.sh(&format!("ip route add default via {w1_ip}"));
+    outsider.sh(&format!("ip route add default via {w1_ip}"));
     let (db_addresses, db_entry) = (db.sh("hostname -I"), web.sh("getent hosts db"));
     let (bridge_ip, overlay_ip) = db_addresses.split_once(' ').expect("two addresses");
     let virtual_ip = db_entry.split(' ').next().expect("an address");
-    let mut closed = vec![(stranger, w1_ip, 8002, TCP.to_owned())];
+    let mut closed = vec![(outsider, w1_ip, 8002, TCP.to_owned())];
     closed.extend([overlay_ip, virtual_ip].map(|ip| (m1, ip, 80, TCP.to_owned())));
     closed.extend([TCP, UDP].map(|code| (w1, bridge_ip, 80, as_nobody(code))));
-    for source in [stranger, blog] {
+    for source in [outsider, blog] {
         closed.extend([bridge_ip, overlay_ip, virtual_ip].map(|ip| (source, ip, 80, TCP.to_owned())));
     }
     w1.expect("/shop/db", "127.0.0.1", 8002, &as_nobody(TCP));
@@ -223,14 +223,14 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
     }
 
     // An NFS server trusts the privileged ports of an agent.
-    for (source, machine, host) in [(Place::of_app("/bridged"), stranger, outsider_ip), (web, w2, "tool")] {
+    for (source, machine, host) in [(Place::of_app("/bridged"), outsider, outsider_ip), (web, w2, "tool")] {
         let server = machine.ready_client("", 2049, PEER_PORT);
         answer(source.client(host, 2049, FROM_PORT_700));
         assert!(answer(server).parse::<u16>().is_ok_and(|port| port >= 1024), "{host}");
     }
 
     // The forged packet is malformed, so the receiver counts it once it has left the tunnel. Only the last sender is trusted.
-    for (source, port) in [(stranger, 600), (web, 600), (db, 600), (m1, 6000), (m1, 600)] {
+    for (source, port) in [(outsider, 600), (web, 600), (db, 600), (m1, 6000), (m1, 600)] {
         assert_eq!(answer(source.client(w1_ip, 4799, &forge_from(port))), "sent");
     }
     let n_decapsulated = || cluster.machines[1].sh("nstat -asz IpInHdrErrors | awk 'NR == 2 { print $2 }'");
@@ -240,10 +240,10 @@ fn services_are_reached_by_those_who_may_and_by_nobody_else() {
     let connection = web.ready_client("db", 80, &TCP.replace("(to, 1)", "(to)"));
     cluster.masters[0].kill();
     cluster.agents[..2].iter_mut().for_each(|agent| agent.kill());
-    stranger.expect("/shop/web", w1_ip, 8001, TCP);
+    outsider.expect("/shop/web", w1_ip, 8001, TCP);
     w1.sh("nft flush ruleset");
     cluster.start_agent(1);
-    stranger.expect("/shop/web", w1_ip, 8001, TCP);
+    outsider.expect("/shop/web", w1_ip, 8001, TCP);
     assert_eq!(answer(connection), "/shop/db");
 
     cluster.agents[2].signal("-USR1");

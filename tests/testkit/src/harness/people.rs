@@ -6,7 +6,7 @@ use std::process::Command;
 
 use nix::unistd::geteuid;
 
-use crate::{CapturedOutput, Cluster, Role, capture, mesos, output_of};
+use crate::{CapturedOutput, Cluster, Role, binary, capture, output_of, program};
 
 /// The team of [`Cluster::member`].
 pub const TEAM: &str = "dev";
@@ -27,7 +27,12 @@ impl Person {
 
     /// The `mesos` binary, with this account's context.
     pub fn command(&self) -> Command {
-        let mut command = mesos();
+        self.program(&binary())
+    }
+
+    /// Like `command`, for a program that calls `mesos`, such as a shell.
+    pub fn program(&self, path: &Path) -> Command {
+        let mut command = program(path);
         command.env("XDG_CONFIG_HOME", &self.config).env_remove("SUDO_USER");
         // The master chooses the users.
         command.env_remove("MESOS_USER").env_remove("MESOS_SERVICES_USER");
