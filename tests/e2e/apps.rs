@@ -152,6 +152,8 @@ fn repeating_a_failed_deployment_fails() {
     let world = AppsFixture::start("29900-29909");
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("app.json").display().to_string();
+    std::fs::write(&file, json!({"id": "/big", "cmd": "true"}).to_string()).expect("it is written");
+    world.check(&["deploy", &file, "--dry-run"], 8, "would refuse this change: not authorized outside");
     let app = json!({"id": "/dev/big", "cmd": "sleep 1000", "cpus": 900, "mem": 32});
     std::fs::write(&file, json!([app, app]).to_string()).expect("it is written");
     world.check(&["deploy", &file], 2, "/big is defined twice");
@@ -363,7 +365,7 @@ fn a_compose_project_is_deployed_run_and_pruned() {
     let (apps, directory) = (AppsFixture::start("29710-29719"), tempfile::tempdir().unwrap());
     let path = directory.path().to_str().unwrap();
     let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
-    let job = "{command: 'test $WORD = set', network_mode: host, x-mesos: {schedule: '0 0 1 1 * 2199'}}";
+    let job = "{command: 'test $WORD = set', network_mode: host, x-mesos: {schedule: '@yearly'}}";
     write("compose.yaml", &format!("name: My_Shop\nservices: {{job: {job}}}"));
     write(
         "compose.override.yaml",

@@ -76,7 +76,8 @@ struct JobRow {
     failures: u64,
     /// When the latest run finished.
     last: Option<f64>,
-    outcome: &'static str,
+    /// How that run ended.
+    outcome: Option<&'static str>,
     #[serde(flatten)]
     queued: Option<QueuedRow>,
 }
@@ -96,8 +97,8 @@ static JOBS: List<JobRow> = List {
         }),
         amount("SUCCESSES", |row| number(row.successes as f64)),
         amount("FAILURES", |row| number(row.failures as f64)),
-        column("LAST", |row| match row.last {
-            Some(last) => format!("{} {} ago", row.outcome, span(now() - last)),
+        column("LAST", |row| match row.last.zip(row.outcome) {
+            Some((last, outcome)) => format!("{outcome} {} ago", span(now() - last)),
             None => "–".to_owned(),
         }),
     ],
@@ -180,7 +181,7 @@ fn app_row(app: AppRow) -> Option<JobRow> {
         successes: status.n_successes,
         failures: status.n_failures,
         last: status.last_run_at.map(seconds),
-        outcome: if status.has_last_run_failed { "failed" } else { "finished" },
+        outcome: status.last_run_at.map(|_| if status.has_last_run_failed { "failed" } else { "finished" }),
         queued: None,
     })
 }

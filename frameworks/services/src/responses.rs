@@ -79,12 +79,14 @@ pub struct ScheduleStatus {
     pub is_active: bool,
     /// When the last run ended.
     pub last_run_at: Option<Timestamp>,
-    /// Whether an instance of that run failed for good.
+    /// Whether an instance of that run failed for good, or the run was stopped.
     pub has_last_run_failed: bool,
     /// The number of runs whose instances all exited with status 0.
     pub n_successes: u64,
     /// The number of failed runs.
     pub n_failures: u64,
+    /// The number of runs that were due during the active run, and were skipped.
+    pub n_skipped: u64,
 }
 
 /// The runtime state of an app. In `GET /v2/apps`, these fields share one JSON object with the [`App`] definition.

@@ -193,7 +193,10 @@ impl Plan {
                 .fold(format!("~ {id:width$}  a group"), |text, field| format!("{text}\n      {field}")),
             StepKind::Unchanged => format!("  {id:width$}  unchanged"),
             StepKind::Change { old, new, fields, replaces } => {
-                let what = if *replaces && wanted(old) > 0.0 {
+                let is_scheduled = |app: &Value| app["extensions"]["lifecycle"]["schedule"].is_object();
+                let what = if is_scheduled(old) && is_scheduled(new) && wanted(new) > 0.0 {
+                    "changes its later runs".to_owned()
+                } else if *replaces && wanted(old) > 0.0 {
                     format!("replaces {}{}", instances(old), scope(old))
                 } else {
                     "changes".to_owned()

@@ -203,7 +203,7 @@ fn row(view: &JobView) -> JobRow {
         successes,
         failures: n_ended - successes,
         last: view.rows.iter().filter_map(|row| row.ended_at).max().map(seconds),
-        outcome: if n_ended == successes { "finished" } else { "failed" },
+        outcome: (n_ended > 0).then_some(if n_ended == successes { "finished" } else { "failed" }),
         queued: Some(QueuedRow {
             id: job.id,
             user: job.owner.name().to_owned(),

@@ -96,7 +96,7 @@ impl ApiError {
 
     /// Prefixes the paths of all validation errors with `outer`, for a nested definition.
     fn within(mut self, outer: &str) -> ApiError {
-        for detail in self.body["details"].as_array_mut().into_iter().flatten() {
+        for detail in self.body.get_mut("details").and_then(Value::as_array_mut).into_iter().flatten() {
             detail["path"] = format!("{outer}{}", detail["path"].as_str().unwrap_or_default()).into();
         }
         self

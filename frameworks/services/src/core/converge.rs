@@ -52,8 +52,11 @@ impl ManagedService {
         self.count(&|it| self.classify(it, it.config != self.config))
     }
 
-    /// Returns whether exactly the target number of instances is up to date and stable.
+    /// Returns whether exactly the target number of instances is up to date and stable. A scheduled run does not count.
     pub(crate) fn is_settled(&self) -> bool {
+        if self.schedule.is_some() {
+            return self.has_active_run() || self.instances.is_empty();
+        }
         let counts = self.counts();
         counts.are_done(self.wanted)
             && counts.new == self.wanted

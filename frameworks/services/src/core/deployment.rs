@@ -170,6 +170,13 @@ impl Services {
         for action in actions {
             let Some(managed) = self.all.get_mut(&action.id) else { continue };
             let (old, wanted_before) = (managed.enforced().clone(), managed.wanted);
+            if action.kind != ActionKind::Stop && managed.continue_run(now) {
+                self.dirty.instances.extend(managed.instances.keys().cloned());
+                self.dirty.services.insert(action.id.clone());
+                self.settle(&action.id, now);
+                continue;
+            }
+            managed.finish_run(now);
             if action.kind == ActionKind::Restart {
                 managed.begin_upgrade(now);
             }
@@ -185,7 +192,10 @@ impl Services {
                     managed.delay = managed::LaunchBackoff::default();
                 }
             }
-            managed.begin_schedule(now);
+            // No run starts before the dependencies of a new service are deployed.
+            if action.kind != ActionKind::Start {
+                managed.begin_schedule(now);
+            }
             managed.begin_lifecycle(action.kind == ActionKind::Restart);
             managed.exits.must_complete =
                 self.deployments[n].awaited.get(&action.id) == Some(&DependencyCondition::Completed);

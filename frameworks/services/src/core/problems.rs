@@ -63,7 +63,12 @@ impl Services {
             if causes.iter().all(Option::is_none) {
                 problems.extend(if deploying.contains(id) { it.deployment() } else { it.degraded() });
             }
-            problems.extend(causes.into_iter().flatten().chain(it.data_loss()).chain(it.late_rollback()));
+            problems.extend(
+                causes
+                    .into_iter()
+                    .flatten()
+                    .chain([it.data_loss(), it.late_rollback(), it.skipped_runs()].into_iter().flatten()),
+            );
         }
         problems
     }
@@ -96,6 +101,11 @@ impl Diagnosis<'_> {
         } else {
             format!("{first} and {} more", hosts.len() - 1)
         })
+    }
+
+    fn skipped_runs(&self) -> Option<WorkloadProblem> {
+        let n = self.managed.schedule.as_ref().map(|it| it.n_skipped).filter(|n| *n > 0)?;
+        Some(self.problem(Condition::Degraded, "overruns its schedule", &format!("runs skipped so far: {n}")))
     }
 
     fn crashes(&self) -> Option<WorkloadProblem> {

@@ -355,6 +355,9 @@ fn compare_tasks(
                 ),
             ),
             true => (Consequence::Replace, format!("restarts with, or rolls back to, {id} {definition}")),
+            false if managed.schedule.is_some() => {
+                (Consequence::Kill, "its run is not in the backup".to_owned())
+            }
             false => (Consequence::Kill, format!("{id} is scaled to {wanted}")),
         };
         for task in tasks {
@@ -378,6 +381,12 @@ fn compare_tasks(
         if managed.service().extensions.lifecycle.restart != Restart::Always {
             detail += "; it runs once more even if it has completed since the backup";
         }
+        differences.push(Consequence::Start.of(object, detail));
+    } else if let Some(due) = managed.schedule.as_ref().and_then(|it| it.next_run_at)
+        && due <= inventory.now
+        && wanted == 0
+    {
+        let detail = format!("its run of {due} starts, even if it has completed since the backup");
         differences.push(Consequence::Start.of(object, detail));
     }
     differences

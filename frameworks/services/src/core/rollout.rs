@@ -93,9 +93,9 @@ impl ManagedService {
         }
     }
 
-    /// Returns the policy, or `None` for a service with Marathon's behaviour, whose deployments never fail.
+    /// Returns the policy, or `None` if deployments never fail: with a schedule, or with Marathon's behaviour.
     pub(super) fn supervision(&self) -> Option<UpdatePolicy> {
-        self.enforced().extensions.update
+        self.enforced().extensions.update.filter(|_| self.schedule.is_none())
     }
 
     /// Returns the last healthy version, unless the instances already converge to its configuration.
@@ -134,7 +134,7 @@ impl ManagedService {
 
     /// Returns whether the later steps of the service's deployment wait until its failure is corrected.
     pub(super) fn is_stuck(&self) -> bool {
-        self.has_failed() || self.has_given_up()
+        self.schedule.is_none() && (self.has_failed() || self.has_given_up())
     }
 
     /// Forgets the failure of the previous change when a client changes the service. A pause keeps its explanation.
@@ -185,7 +185,7 @@ impl ManagedService {
 
     /// Records that the enforced version works, if it has settled. Returns whether the stored state changed.
     pub(super) fn finish_rollout(&mut self) -> bool {
-        if self.is_being_deleted || !self.is_settled() {
+        if self.is_being_deleted || self.schedule.is_some() || !self.is_settled() {
             return false;
         }
         if let Some(progress) = self.rollout.progress.take()

@@ -1,4 +1,7 @@
 //! Scheduled apps, which want instances only during a run. A run ends when `restart` has no instance left to replace.
+//!
+//! Runs and deployments are independent. A deployment changes the definition of later launches: it neither stops, skips nor
+//! awaits a run, and no run can fail it. Only a suspension or the removal of the schedule stops a run.
 
 use super::rollout::Rollout;
 use super::{ManagedService, Services, Timestamp};
@@ -17,17 +20,39 @@ pub(crate) enum RunError {
     Suspended,
     #[error("has not finished its previous run")]
     Active,
-    #[error("is being deployed")]
-    Deploying,
 }
 
 impl ManagedService {
-    /// Leaves a scheduled app without instances when a deployment reaches it. This stops an active run.
-    pub(super) fn begin_schedule(&mut self, now: Timestamp) {
-        self.plan_next_run(now);
-        if let Some(status) = &mut self.schedule {
-            (status.is_active, self.wanted) = (false, 0);
+    /// Returns whether a run of a scheduled app has instances that have not exited.
+    pub(super) fn has_active_run(&self) -> bool {
+        self.schedule.is_some() && self.wanted > 0
+    }
+
+    /// Enforces the latest version, if the active run can continue under it. Returns whether it can.
+    pub(super) fn continue_run(&mut self, now: Timestamp) -> bool {
+        let new = self.service();
+        if !self.has_active_run() || new.instances == 0 || new.extensions.lifecycle.schedule.is_none() {
+            return false;
         }
+        (self.enforced, self.config) = (self.latest(), self.latest_config());
+        self.instances.values_mut().for_each(|instance| instance.config = self.config);
+        self.change_schedule(now);
+        true
+    }
+
+    /// Leaves a scheduled app without instances until its next run.
+    pub(super) fn begin_schedule(&mut self, now: Timestamp) {
+        self.change_schedule(now);
+        if self.schedule.is_some() {
+            self.wanted = 0;
+        }
+    }
+
+    /// Follows the enforced version. A run that is already due stays due.
+    fn change_schedule(&mut self, now: Timestamp) {
+        let due = self.schedule.as_ref().and_then(|it| it.next_run_at).filter(|at| *at <= now);
+        self.plan_next_run(now);
+        self.schedule.iter_mut().flat_map(|it| &mut it.next_run_at).for_each(|at| *at = due.unwrap_or(*at));
     }
 
     fn plan_next_run(&mut self, now: Timestamp) {
@@ -45,12 +70,11 @@ impl ManagedService {
         });
     }
 
-    /// Records the result of a run that has ended. Returns whether there was one.
-    fn finish_run(&mut self, now: Timestamp) -> bool {
-        let has_failed = self.has_given_up();
-        let Some(status) = self.schedule.as_mut().filter(|it| it.is_active && self.wanted == 0) else {
-            return false;
-        };
+    /// Records the result of the latest run, unless it is recorded. A run that is still active counts as failed.
+    pub(super) fn finish_run(&mut self, now: Timestamp) -> bool {
+        let has_failed = self.has_given_up() || self.has_active_run();
+        let Some(status) = self.schedule.as_mut().filter(|it| it.is_active) else { return false };
+        status.n_skipped = 0;
         *if has_failed { &mut status.n_failures } else { &mut status.n_successes } += 1;
         (status.is_active, status.last_run_at, status.has_last_run_failed) = (false, Some(now), has_failed);
         true
@@ -68,7 +92,9 @@ impl Services {
             if needs_plan {
                 managed.plan_next_run(now);
             }
-            if managed.finish_run(now) || needs_plan {
+            let is_skipped = is_due && managed.has_active_run();
+            managed.schedule.iter_mut().for_each(|it| it.n_skipped += u64::from(is_skipped));
+            if (!managed.has_active_run() && managed.finish_run(now)) || needs_plan {
                 self.dirty.services.insert(id.clone());
             }
             due.extend(is_due.then(|| id.clone()));
@@ -80,17 +106,14 @@ impl Services {
         }
     }
 
-    /// Starts a run now. Runs of one app never overlap.
+    /// Starts a run now. Its predecessor must have ended.
     pub(crate) fn start_run(&mut self, id: &PathId, now: Timestamp) -> Result<(), RunError> {
         let managed =
             self.all.get_mut(id).filter(|it| it.schedule.is_some()).ok_or(RunError::NotScheduled)?;
-        if self.deployments.iter().flat_map(|it| it.actions()).any(|action| action.id == *id) {
-            return Err(RunError::Deploying);
-        }
         if managed.enforced().instances == 0 {
             return Err(RunError::Suspended);
         }
-        if managed.wanted > 0 {
+        if managed.has_active_run() || !managed.instances.is_empty() {
             return Err(RunError::Active);
         }
         managed.finish_run(now);

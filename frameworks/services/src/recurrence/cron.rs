@@ -1,4 +1,4 @@
-//! Cron expressions in wall-clock time: crontab(5), with the common extensions `L`, `W`, `#` and year.
+//! Cron expressions in wall-clock time: crontab(5), with the common extensions `L`, `W` and `#`.
 //!
 //! A stored schedule must keep its meaning, so a crate's dialect cannot replace this one. For example, a range may wrap
 //! around, and a bare `L` is Sunday.
@@ -28,13 +28,12 @@ const WEEKDAY: Field = Field {
     words: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
 };
 const WEEK: Field = Field { name: "number after #", min: 1, max: 5, words: &[] };
-const YEAR: Field = Field { name: "year", min: 1970, max: 2199, words: &[] };
 
 /// Why a text is not a cron expression.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)] // The messages document the variants.
 pub enum CronError {
-    #[error("it must have 5 fields: minute, hour, day, month, day of week. A year may follow")]
+    #[error("it must have 5 fields: minute, hour, day, month, day of week. There are no seconds and no year")]
     FieldCount,
     #[error("use @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually")]
     UnknownMacro,
@@ -49,7 +48,6 @@ pub(super) struct Cron {
     days: BTreeSet<Day>,
     months: BTreeSet<i16>,
     weekdays: BTreeSet<Day>,
-    years: Option<BTreeSet<i16>>,
     /// Whether a date must match both day fields. It is enough to match one, unless either starts with `*`.
     needs_both_days: bool,
     /// Whether the hour starts with `*`.
@@ -69,7 +67,7 @@ impl Cron {
             other => other,
         };
         let fields: Vec<_> = text.split_whitespace().collect();
-        let [minute, hour, day, month, weekday, ref year @ ..] = fields[..] else {
+        let [minute, hour, day, month, weekday] = fields[..] else {
             return Err(CronError::FieldCount);
         };
         Ok(Cron {
@@ -78,11 +76,6 @@ impl Cron {
             days: list(day, Day::parse_of_month)?,
             months: list(month, |it| MONTH.range(it))?,
             weekdays: list(weekday, Day::parse_of_week)?,
-            years: match year {
-                [] | ["*"] => None,
-                [year] => Some(list(year, |it| YEAR.range(it))?),
-                _ => return Err(CronError::FieldCount),
-            },
             needs_both_days: day.starts_with('*') || weekday.starts_with('*'),
             has_wildcard_hour: hour.starts_with('*'),
         })
@@ -91,12 +84,8 @@ impl Cron {
     /// Returns the first matching minute after `after`, or `None` if there is none.
     pub(super) fn next_after(&self, after: DateTime) -> Option<DateTime> {
         let from = after.checked_add(SignedDuration::from_mins(1)).ok()?;
-        let years: Vec<i16> = match &self.years {
-            Some(years) => years.range(from.year()..).copied().collect(),
-            None => (from.year()..=from.year() + GAP_YEARS_MAX).collect(),
-        };
-        let months =
-            years.into_iter().flat_map(|year| self.months.iter().map(move |month| (year, *month as i8)));
+        let years = from.year()..=from.year() + GAP_YEARS_MAX;
+        let months = years.flat_map(|year| self.months.iter().map(move |month| (year, *month as i8)));
         let months = months.filter(|month| *month >= (from.year(), from.month()));
         let dates =
             months.flat_map(|(year, month)| (1..=31).map_while(move |day| Date::new(year, month, day).ok()));
@@ -259,7 +248,6 @@ mod tests {
             ("0 0 1W 5 ?", "2027-05-03T00:00"),
             ("0 0 31W 1 ?", "2027-01-29T00:00"),
             ("0 0 LW * *", "2027-01-29T00:00"),
-            ("0 0 1 1 * 2150", "2150-01-01T00:00"),
         ] {
             assert_eq!(runs(text).next(), Some(first.parse().unwrap()), "{text}");
         }
@@ -273,7 +261,7 @@ mod tests {
             "1, * * * *",
             "* * 0 * *",
             "* * * * 1#6",
-            "* * * * * 5",
+            "0 0 12 * * ?",
             "* * * * * * *",
         ] {
             assert!(Cron::parse(text).is_err(), "{text}");

@@ -233,3 +233,13 @@ fn a_global_app_that_was_removed_after_the_backup_is_listed() {
     world.tasks.clear();
     assert_eq!(compare(&mut world), [Start]);
 }
+
+#[test]
+fn a_scheduled_run_that_may_be_repeated_is_listed() {
+    let lifecycle = json!({"restart": "no", "schedule": {"cron": "@hourly"}});
+    let mut world = ServicesFixture::new(&["a"]);
+    deploy(&mut world, json!([{"id": "/report", "cmd": "report", "extensions": {"lifecycle": lifecycle}}]));
+    assert_eq!(compare(&mut world), []);
+    world.now = world.now.after_secs(3600);
+    assert_eq!(compare(&mut world), [Start]);
+}

@@ -42,3 +42,84 @@ fn a_scheduled_app_runs_once_when_due_across_failovers_and_failures() {
     let status = world.services.all[&id("/backup")].schedule.as_ref().unwrap();
     assert_eq!((status.n_successes, status.n_failures), (1, 1));
 }
+
+/// A job that runs hourly. With `server`, it is part of a stack whose server takes a minute to become stable.
+fn stack(job: &str, server: Option<&str>, depends: bool) -> Value {
+    let lifecycle = json!({"restart": "no", "schedule": {"cron": "@hourly"}});
+    let dependencies = Vec::from_iter(depends.then_some("/server"));
+    let job = json!({"id": "/job", "cmd": job, "dependencies": dependencies, "extensions": {"update": {}, "lifecycle": lifecycle}});
+    let server = server
+        .map(|cmd| json!({"id": "/server", "cmd": cmd, "extensions": {"update": {"minHealthySeconds": 60}}}));
+    Value::from_iter(std::iter::once(job).chain(server))
+}
+
+fn results(world: &ServicesFixture) -> (u64, u64) {
+    let status = world.services.all[&id("/job")].schedule.as_ref().unwrap();
+    (status.n_successes, status.n_failures)
+}
+
+/// Like `wait`, in steps that are shorter than the deadline of a deployment. The command `hangs` never starts.
+fn step(world: &mut ServicesFixture, seconds: u64) {
+    world.now = world.now.after_secs(seconds);
+    world.services.tick(world.now);
+    let operations = world.answer("a");
+    world.act();
+    for task in world.apply_operations("a", operations) {
+        if world.tasks[&task].info.command.as_ref().unwrap().value() != "hangs" {
+            world.send_status(&task, TaskState::TaskRunning);
+        }
+    }
+    while let Some(task) = world.tasks.iter().find(|(_, it)| it.is_killed).map(|(id, _)| id.clone()) {
+        world.send_status(&task, TaskState::TaskKilled);
+    }
+}
+
+#[test]
+fn a_deployment_neither_stops_nor_skips_a_run_and_no_run_fails_it() {
+    let finish = |world: &mut ServicesFixture| {
+        (0..15).for_each(|_| step(world, 30));
+        assert!(world.services.deployments.is_empty());
+    };
+    let run = |world: &ServicesFixture| world.tasks.keys().find(|it| it.starts_with("job")).cloned();
+    for case in 0..24 {
+        println!("case {case}");
+        let (depends, fails, is_rolled_back) = (case & 1 > 0, case & 2 > 0, case & 4 > 0);
+        let mut world = ServicesFixture::new(&["a"]);
+        world.update(stack("old", Some("server 1"), depends), false).unwrap();
+        finish(&mut world);
+        // The deployment begins before the run, when it is due, or after its start.
+        world.now = Timestamp([3_595_000, 3_600_000, 3_600_000][case / 8]);
+        if case / 8 == 2 {
+            step(&mut world, 0);
+        }
+        let server = if is_rolled_back { "hangs" } else { "server 2" };
+        world.update(stack("new", Some(server), depends), false).unwrap();
+        step(&mut world, 6);
+        let task = run(&world).unwrap();
+        if !fails {
+            finish(&mut world);
+        }
+        assert_eq!(run(&world).as_ref(), Some(&task));
+        world.send_status(&task, if fails { TaskState::TaskFailed } else { TaskState::TaskFinished });
+        finish(&mut world);
+        assert_eq!(results(&world), (u64::from(!fails), u64::from(fails)));
+        step(&mut world, 3600);
+        let job = if is_rolled_back && depends { "old" } else { "new" };
+        assert_eq!(world.commands(), [job, if is_rolled_back { "server 1" } else { server }]);
+    }
+}
+
+#[test]
+fn a_skipped_run_is_a_problem_and_a_suspended_run_has_failed() {
+    let (mut world, mut apps) = (ServicesFixture::new(&["a"]), stack("job", None, false));
+    world.update(apps.clone(), false).unwrap();
+    for n_problems in [0, 1] {
+        wait(&mut world, 3600);
+        assert_eq!(world.services.problems(world.now).len(), n_problems);
+    }
+    apps[0]["instances"] = 0.into();
+    world.update(apps, false).unwrap();
+    wait(&mut world, 1);
+    assert!(world.tasks.is_empty() && world.services.problems(world.now).is_empty());
+    assert_eq!(results(&world), (0, 1));
+}
