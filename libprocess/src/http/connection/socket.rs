@@ -226,7 +226,7 @@ mod tests {
 
     /// Polls one read. Returns `None` if it would block.
     async fn read(connection: &mut Connection) -> Option<io::Result<Vec<u8>>> {
-        let mut bytes = [0; 65536];
+        let mut bytes = vec![0; 65536];
         let mut buf = ReadBuf::new(&mut bytes);
         poll_fn(|cx| {
             Poll::Ready(match Pin::new(&mut *connection).poll_read(cx, &mut buf) {
