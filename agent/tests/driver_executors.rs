@@ -20,25 +20,25 @@ struct FakeExecutor {
 
 impl Process for FakeExecutor {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|e: &mut Self, m: ExecutorRegisteredMessage, _: &mut Context<_>| {
+        ctx.install(|e, m: ExecutorRegisteredMessage, _| {
             e.received.push(format!("registered {} with {}", m.executor_info.executor_id, m.slave_id));
         });
-        ctx.install(|e: &mut Self, m: RunTaskMessage, _: &mut Context<_>| {
+        ctx.install(|e, m: RunTaskMessage, _| {
             e.received.push(format!("run {}", m.task.task_id));
         });
-        ctx.install(|e: &mut Self, m: KillTaskMessage, _: &mut Context<_>| {
+        ctx.install(|e, m: KillTaskMessage, _| {
             e.received.push(format!("kill {}", m.task_id));
         });
-        ctx.install(|e: &mut Self, m: FrameworkToExecutorMessage, _: &mut Context<_>| {
+        ctx.install(|e, m: FrameworkToExecutorMessage, _| {
             e.received.push(format!("message {}", String::from_utf8_lossy(&m.data)));
         });
-        ctx.install(|e: &mut Self, _: ShutdownExecutorMessage, _: &mut Context<_>| {
+        ctx.install(|e, _: ShutdownExecutorMessage, _| {
             e.received.push("shutdown".to_owned());
         });
-        ctx.install(|e: &mut Self, m: ExecutorReregisteredMessage, _: &mut Context<_>| {
+        ctx.install(|e, m: ExecutorReregisteredMessage, _| {
             e.received.push(format!("reregistered with {}", m.slave_id));
         });
-        ctx.install(|e: &mut Self, m: StatusUpdateAcknowledgementMessage, _: &mut Context<_>| {
+        ctx.install(|e, m: StatusUpdateAcknowledgementMessage, _| {
             e.confirmed.push(m.uuid);
         });
     }

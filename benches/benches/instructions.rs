@@ -147,7 +147,7 @@ struct Receiver(usize);
 
 impl Process for Receiver {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|it: &mut Self, _: StatusUpdateMessage, _: &mut Context<Self>| it.0 += 1);
+        ctx.install(|it, _: StatusUpdateMessage, _| it.0 += 1);
     }
 }
 

@@ -1,6 +1,7 @@
 //! `/profiler` and `/memory-profiler`: serves allocator statistics. Profiling requests are rejected with the
 //! reason.
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Node, Process, SpawnError};
 use mimalloc::MiMalloc;

@@ -1,7 +1,7 @@
 //! What processes are doing: the handler that each one is running, and on demand the messages that each one handles.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub(crate) struct HandlerId(pub(crate) u32);
 #[derive(Default)]
 struct HandlerNames {
     names: Vec<&'static str>,
-    ids: HashMap<&'static str, HandlerId>,
+    ids: BTreeMap<&'static str, HandlerId>,
 }
 
 static HANDLER_NAMES: LazyLock<RwLock<HandlerNames>> = LazyLock::new(RwLock::default);
@@ -81,9 +81,9 @@ impl Flow {
 
     pub(crate) fn between(from: &Upid, to: &Upid, name: &str) -> Flow {
         // Every `ask` has its own reply address.
-        let merged = |upid: &Upid| match crate::ask::token(upid.id()) {
-            Some(_) => upid.sibling("__ask__"),
-            None => upid.clone(),
+        let merged = |upid: &Upid| match crate::ask::asker(upid) {
+            asker if asker.id().is_empty() && asker != *upid => upid.sibling("__ask__"),
+            asker => asker,
         };
         Flow { to: merged(to), name: quoted(name).to_string(), from: Some(merged(from)) }
     }

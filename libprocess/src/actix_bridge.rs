@@ -77,7 +77,7 @@ impl<A: Actor> ActixBridge<A> {
         A: Handler<M, Context: ToEnvelope<A, M>>,
     {
         self.installs.push(|ctx| {
-            ctx.install(|bridge: &mut Self, from: &Upid, message: M, ctx: &mut Context<Self>| {
+            ctx.install_from(|bridge, from, message: M, ctx| {
                 if bridge.accepts(from, M::name(), ctx) {
                     bridge.address.do_send(message);
                 }
@@ -94,7 +94,7 @@ impl<A: Actor> ActixBridge<A> {
         A: Handler<M, Context: ToEnvelope<A, M>>,
     {
         self.installs.push(|ctx| {
-            ctx.install(|bridge: &mut Self, from: &Upid, request: M, ctx: &mut Context<Self>| {
+            ctx.install_from(|bridge, from, request: M, ctx| {
                 if !bridge.accepts(from, M::name(), ctx) {
                     return;
                 }

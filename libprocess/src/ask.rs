@@ -1,14 +1,18 @@
 //! `ask`: a request with a typed reply and a timeout.
 //!
-//! Each request is sent from a one-time address, `__ask__(token)`, so the receiver replies as to any other sender,
+//! Each request is sent from a one-time address, `__ask__(token)asker`, so the receiver replies as to any other sender,
 //! and no wire format changes. No process has that address: a reply is picked up where other messages without a
 //! receiver are dropped.
+//!
+//! An asker that gives up sends a cancellation behind its request. It takes effect when it is queued, so a request that is still
+//! waiting is skipped, and it is forgotten when it is dequeued.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::Timer;
@@ -24,23 +28,93 @@ use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::{Address, NOWHERE, Upid};
 
 pub(crate) const PREFIX: &str = "__ask__(";
+/// The wire name of the message that follows a request whose asker has given up. It has the same sender, and no body. Only a
+/// [fallback handler](crate::daemon::DaemonContext::install_fallback) sees it.
+pub const CANCELLED: &str = "libprocess.AskCancelled";
 
 /// Returns the token in the ID of a reply address.
 pub(crate) fn token(id: &str) -> Option<u64> {
-    u64::from_str_radix(id.strip_prefix(PREFIX)?.strip_suffix(')')?, 16).ok()
+    u64::from_str_radix(id.strip_prefix(PREFIX)?.split_once(')')?.0, 16).ok()
 }
 
-/// Sent to a reply address if the request or its reply was dropped, so that the asker need not wait for the timeout.
+/// Returns the process behind a reply address, and any other sender unchanged.
+pub(crate) fn asker(sender: &Upid) -> Upid {
+    match sender.id().strip_prefix(PREFIX).and_then(|id| id.split_once(')')) {
+        Some((_, id)) => sender.with_id(id),
+        None => sender.clone(),
+    }
+}
+
+impl Upid {
+    /// Queues a cancellation. It bypasses a bounded mailbox, where it could displace a message.
+    pub(crate) fn post_cancellation(&self, cancellation: Event) -> bool {
+        if let Some((rare, (from, _))) = self.make_rare().zip(cancellation.message()) {
+            rare.cancelled.lock().insert(from.clone());
+        }
+        self.post(cancellation)
+    }
+
+    /// Returns whether a message that was just dequeued is a cancelled request.
+    pub(crate) fn is_cancelled(&self, from: &Upid, name: &str) -> bool {
+        let Some(mut cancelled) = self.rare().map(|rare| rare.cancelled.lock()) else { return false };
+        if name == CANCELLED {
+            cancelled.remove(from);
+        }
+        cancelled.contains(from)
+    }
+}
+
+/// What a handler of [`Context::install_ask`] returns: the reply `R`, or a [`Future`] for it.
+#[diagnostic::on_unimplemented(
+    message = "this handler returns `{Self}`, but the reply to its request is `{R}`",
+    note = "return `{R}`, or a `libprocess::Future<{R}>` to reply later",
+    note = "a handler cannot be `async`: return `ctx.spawn_task(async move {{ … }})`"
+)]
+pub trait IntoReply<R> {
+    #[doc(hidden)]
+    fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>);
+}
+
+impl<R: Message> IntoReply<R> for R {
+    fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>) {
+        ctx.send(to, self);
+    }
+}
+
+impl<R: Message> IntoReply<R> for Future<R> {
+    fn send<P: Process>(self, to: Upid, ctx: &mut Context<P>) {
+        let (upid, trace, job) = (ctx.upid().clone(), crate::trace::current(), ctx.job());
+        self.settled(move |reply| match (reply, upid.node()) {
+            (Ok(reply), Some(node)) => {
+                // Sent from here, because the process may be about to exit.
+                crate::trace::within(trace, || node.send(&upid, &to, reply));
+                drop(job);
+            }
+            // Sent by the process. If it has exited, the asker gets its exit reason instead.
+            (Err(error), _) if token(to.id()).is_some() => {
+                upid.post(Event::continuation::<P>(move |_, ctx| {
+                    ctx.send(to, Rejected::Failed(crate::quoted(&error).to_string()));
+                    drop(job);
+                }));
+            }
+            _ => {}
+        });
+    }
+}
+
+/// Sent to a reply address if the request or its reply was dropped or has failed, so that the asker need not wait for the timeout.
 #[derive(Serialize, Deserialize, crate::Message)]
 #[message(crate = crate, name = "libprocess.AskRejected")]
 enum Rejected {
     Request(Undeliverable),
     Reply(Undeliverable),
+    Failed(String),
 }
 
 type Settle = Box<dyn FnOnce(Result<Event, FutureError>) + Send>;
 
 struct Pending {
+    reply_address: Upid,
     receiver: Upid,
     timer: Timer,
     settle: Settle,
@@ -60,28 +134,35 @@ pub(crate) struct Asks {
 impl<P: Process> Context<P> {
     /// Sends a request to a local or remote process, and returns a future for its reply.
     ///
-    /// The receiver replies from a handler installed with [`install_ask`](Self::install_ask), with
-    /// [`reply`](Self::reply), or later by sending to the request's sender. That sender is a one-time address on
-    /// this node, not this process. The request is sent once, and is never retried.
+    /// The request is sent once, and is never retried. If the future times out or is [discarded](Future::discard) while the request
+    /// is still queued, the receiver skips it.
     ///
     /// # Errors
     ///
     /// The future fails with [`TimedOut`](FutureError::TimedOut) after `timeout`, or earlier with
-    /// [`Undeliverable`](FutureError::Undeliverable), [`NoReply`](FutureError::NoReply) or
-    /// [`InvalidReply`](FutureError::InvalidReply). Only `Undeliverable` means that the request was not handled,
-    /// except by a handler that forwarded it.
+    /// [`Undeliverable`](FutureError::Undeliverable), [`NoReply`](FutureError::NoReply),
+    /// [`ReplyFailed`](FutureError::ReplyFailed) or [`InvalidReply`](FutureError::InvalidReply). Only `Undeliverable` means that the
+    /// request was not handled, except by a handler that forwarded it.
     pub fn ask<M: Ask>(&mut self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
-        self.node().ask(to.as_ref(), request, timeout)
+        self.node().ask_for(self.upid().id(), to.as_ref(), request, timeout)
     }
 
-    /// Like [`install`](Self::install), for a handler that returns the reply to its request.
-    pub fn install_ask<M: Ask>(
+    /// Like [`install`](Self::install), for a handler that returns the reply to its request, or a [`Future`] for it.
+    ///
+    /// The future can come from [`spawn_task`](Self::spawn_task), [`blocking`](Self::blocking), [`ask`](Self::ask) or
+    /// [`map`](Self::map). To reply from another handler, return the future of a [`Promise`], and keep the promise. If the future
+    /// fails or the promise is dropped, the `ask` fails at once.
+    pub fn install_ask<M: Ask, R: IntoReply<M::Reply>>(
         &mut self,
-        handler: impl Fn(&mut P, M, &mut Context<P>) -> M::Reply + Send + 'static,
+        handler: impl Fn(&mut P, M, &mut Context<P>) -> R + Send + 'static,
     ) {
-        self.install(move |process: &mut P, request: M, ctx: &mut Context<P>| {
+        self.install(move |process, request, ctx| {
+            ctx.returns_reply = true;
             let reply = handler(process, request, ctx);
-            ctx.reply(reply);
+            ctx.returns_reply = false;
+            if let Some(asker) = ctx.sender.clone() {
+                reply.send(asker, ctx);
+            }
         });
     }
 }
@@ -93,6 +174,16 @@ impl NodeInner {
         request: M,
         timeout: Duration,
     ) -> Future<M::Reply> {
+        self.ask_for("", to, request, timeout)
+    }
+
+    fn ask_for<M: Ask>(
+        self: &Arc<Self>,
+        asker: &str,
+        to: &Upid,
+        request: M,
+        timeout: Duration,
+    ) -> Future<M::Reply> {
         let (promise, future) = Promise::new();
         let token = self.next_ask_token();
         let node = self.weak();
@@ -100,7 +191,7 @@ impl NodeInner {
             _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::Discarded)))
         });
         let settle = Box::new(move |reply: Result<Event, _>| promise.settle(reply.and_then(read_reply)));
-        let from = self.start_ask(token, to, timeout, settle);
+        let from = self.start_ask(token, asker, to, timeout, settle);
         self.send(&from, to, request);
         future
     }
@@ -116,7 +207,15 @@ impl NodeInner {
     }
 
     /// Registers a request, and returns its reply address.
-    fn start_ask(self: &Arc<Self>, token: u64, to: &Upid, timeout: Duration, settle: Settle) -> Upid {
+    fn start_ask(
+        self: &Arc<Self>,
+        token: u64,
+        asker: &str,
+        to: &Upid,
+        timeout: Duration,
+        settle: Settle,
+    ) -> Upid {
+        let reply_address = Upid::new(format!("{PREFIX}{token:x}){asker}"), self.address());
         let node = self.weak();
         let expire = move || {
             _ = node.upgrade().map(|node| node.finish_ask(token, Err(FutureError::TimedOut(timeout))))
@@ -124,7 +223,10 @@ impl NodeInner {
         let is_new_receiver = {
             let mut asks = self.asks.lock();
             let timer = self.environment().schedule(timeout, None, Box::new(expire));
-            asks.pending.insert(token, Pending { receiver: to.clone(), timer, settle });
+            asks.pending.insert(
+                token,
+                Pending { reply_address: reply_address.clone(), receiver: to.clone(), timer, settle },
+            );
             let is_new = !asks.by_receiver.contains_key(to);
             asks.by_receiver.entry(to.clone()).or_default().insert(token);
             is_new
@@ -132,7 +234,7 @@ impl NodeInner {
         if is_new_receiver && let Some(transport) = self.transport().filter(|_| self.is_remote(to)) {
             transport.link(to, false);
         }
-        Upid::new(format!("{PREFIX}{token:x})"), self.address())
+        reply_address
     }
 
     fn is_remote(&self, upid: &Upid) -> bool {
@@ -146,7 +248,7 @@ impl NodeInner {
         result: Result<Event, FutureError>,
     ) -> Option<Result<Event, FutureError>> {
         let mut asks = self.asks.lock();
-        let Some(Pending { receiver, timer, settle }) = asks.pending.remove(&token) else {
+        let Some(Pending { reply_address, receiver, timer, settle }) = asks.pending.remove(&token) else {
             return Some(result);
         };
         if let Some(tokens) = asks.by_receiver.get_mut(&receiver) {
@@ -157,6 +259,9 @@ impl NodeInner {
         }
         drop(asks);
         timer.cancel();
+        if matches!(result, Err(FutureError::TimedOut(_) | FutureError::Discarded)) {
+            self.send_encoded(&reply_address, &receiver, CANCELLED, Bytes::new(), None);
+        }
         settle(result);
         None
     }
@@ -206,7 +311,7 @@ impl NodeInner {
     /// Tells the asker that a dropped message was its request, or the reply to it.
     pub(crate) fn reject_ask(&self, reason: Undeliverable, Header { from, to, name }: Header<'_>) {
         let (asker, rejected) = match (token(from.id()), token(to.id())) {
-            (Some(_), None) => (from, Rejected::Request(reason)),
+            (Some(_), None) if reason != Undeliverable::Cancelled => (from, Rejected::Request(reason)),
             (None, Some(_)) if reason == Undeliverable::Unencodable => (to, Rejected::Reply(reason)),
             _ => return,
         };
@@ -223,6 +328,7 @@ fn read_reply<R: Message>(event: Event) -> Result<R, FutureError> {
         return Err(match read::<Rejected>(event)? {
             Rejected::Request(reason) => FutureError::Undeliverable(reason),
             Rejected::Reply(reason) => FutureError::InvalidReply(reason.to_string()),
+            Rejected::Failed(why) => FutureError::ReplyFailed(why),
         });
     }
     catch_panic(|| read(event)).unwrap_or_else(|panic| Err(panic.logged()))

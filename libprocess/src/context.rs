@@ -6,25 +6,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
 use rand::SeedableRng;
 
-use crate::clock::{ProcessTimers, Stalls, Timer};
+use crate::clock::{ProcessTimers, Timer};
 use crate::event::Event;
 use crate::exit::ExitReason;
 use crate::future::{Future, FutureError, Promise};
-use crate::handlers::{Handler, Registration};
+use crate::handlers::Registration;
 #[cfg(feature = "http")]
 use crate::http;
 use crate::message::Message;
-use crate::metrics::{Metrics, Queued};
+use crate::metrics::Metrics;
 use crate::node::{NodeInner, SpawnError};
 use crate::process::Process;
-use crate::tasks::OwnedWork;
+use crate::state::Writer;
 use crate::time::Time;
 use crate::trace;
-use crate::unhandled::{BackpressureGuard, Delivery};
+use crate::unhandled::BackpressureGuard;
 use crate::upid::{Address, Id, Pid, Upid};
+use crate::work::{Job, Pause, Running, Work};
 
 /// The random number generator of a process. A real host seeds it randomly, a simulation from its own seed.
 pub type Rng = rand_xoshiro::Xoshiro256PlusPlus;
@@ -34,17 +34,22 @@ type OnTimeout<P> = Box<dyn FnOnce(&mut P, &mut Context<P>) + Send>;
 /// A process's handle to the runtime, passed to every handler. Use it to send messages, link, spawn, set
 /// timers, register metrics and serve HTTP.
 pub struct Context<P: Process> {
-    upid: Upid,
+    pub(crate) upid: Upid,
     node: Arc<NodeInner>,
-    sender: Option<Upid>,
+    /// Where a reply to the current message goes.
+    pub(crate) sender: Option<Upid>,
+    /// Whether the running handler replies by returning a value.
+    pub(crate) returns_reply: bool,
     /// The backpressure guard of the current message, if it arrived over TCP.
     pub(crate) held: Option<BackpressureGuard>,
     /// The only remote process whose messages are accepted. `None` accepts all.
-    only_sender: Option<Upid>,
+    pub(crate) only_sender: Option<Upid>,
     pub(crate) installed: Vec<Registration<P>>,
     rng: Option<Box<Rng>>,
     timers: ProcessTimers,
-    pub(crate) work: OwnedWork,
+    pub(crate) work: Work,
+    /// Set once the state has been loaded.
+    pub(crate) state: Option<Arc<Writer>>,
     /// Set when this process has decided to exit.
     pub(crate) ending: Option<Box<ExitReason>>,
     /// Set while [`Process::exited`] runs.
@@ -58,12 +63,14 @@ impl<P: Process> Context<P> {
             upid,
             node,
             sender: None,
+            returns_reply: false,
             held: None,
             only_sender: None,
             installed: Vec::new(),
             rng: None,
             timers: ProcessTimers::default(),
-            work: OwnedWork::default(),
+            work: Work::default(),
+            state: None,
             ending: None,
             exit_reason: None,
             process: PhantomData,
@@ -72,6 +79,19 @@ impl<P: Process> Context<P> {
 
     pub(crate) fn node(&self) -> &Arc<NodeInner> {
         &self.node
+    }
+
+    /// Returns the job of the current event.
+    pub(crate) fn job(&mut self) -> Arc<Job> {
+        self.work.job(&self.upid)
+    }
+
+    pub(crate) fn pause(&mut self) -> Pause {
+        self.work.pause(&self.upid)
+    }
+
+    pub(crate) fn running(&mut self) -> Arc<Running> {
+        self.work.running(&self.upid)
     }
 
     pub(crate) fn take_installed(&mut self) -> Option<Vec<Registration<P>>> {
@@ -86,11 +106,6 @@ impl<P: Process> Context<P> {
             self.only_sender = Some(from.clone());
         }
         accepted
-    }
-
-    /// Sets the recipient of [`reply`](Self::reply).
-    pub(crate) fn set_sender(&mut self, sender: Option<Upid>) {
-        self.sender = sender;
     }
 
     /// Returns this process's typed PID.
@@ -108,57 +123,32 @@ impl<P: Process> Context<P> {
         self.node.address()
     }
 
-    /// Allows cross-origin requests from the other nodes in this node's group, each given as `host:port`.
-    /// Replaces the previous list. See [`AccessPolicy::origins`](crate::access::AccessPolicy::origins).
-    #[cfg(feature = "http")]
-    pub fn set_group_origins(&mut self, origins: Vec<String>) {
-        self.node.change_access(|access| access.group_origins = origins);
-    }
-
-    /// Drops all further remote messages except those from `sender`. Local messages are unaffected.
-    pub fn accept_only_from(&mut self, sender: &Upid) {
-        self.only_sender = Some(sender.clone());
-    }
-
-    /// Takes the [`Delivery`] of the current message in a typed handler. Returns `None` if the message is
-    /// local, came over a simulated network, or its `Delivery` was already taken.
-    pub fn take_delivery(&mut self) -> Option<Delivery> {
-        self.held.take().map(Delivery)
-    }
-
-    /// Declares that this process looks up the owners of its senders' sockets.
-    ///
-    /// Over Apache's wire protocol, the response to a connection's first message is then delayed until its
-    /// [`Delivery`] is dropped, for at most 3 s. This keeps the socket open during the lookup, even if the
-    /// client closes the connection after each response.
-    pub fn inspect_connections(&mut self) {
-        self.upid.mark_inspecting();
-    }
-
     /// Installs `handler` for local and remote messages of the type in its signature. Replaces any previous
     /// handler for that type.
     ///
     /// # Panics
     ///
     /// This process panics when the current handler returns if it handles another type with the same wire name.
-    pub fn install<Form: 'static>(&mut self, handler: impl Handler<P, Form>) {
+    pub fn install<M: Message>(&mut self, handler: impl Fn(&mut P, M, &mut Context<P>) + Send + 'static) {
         self.installed.push(Registration::typed(handler));
     }
 
-    /// Installs `handler` for messages with the wire name `name`. It receives the sender, the name and the
-    /// encoded body. A typed handler for the same name takes precedence.
-    pub fn install_raw(
+    /// Like [`install`](Self::install), for a handler that also takes the PID to which it can send an answer. For an
+    /// [`ask`](Self::ask), that is a one-time address.
+    pub fn install_from<M: Message>(
         &mut self,
-        name: impl Into<String>,
-        handler: impl Fn(&mut P, &Upid, &str, Bytes, &mut Context<P>) + Send + 'static,
+        handler: impl Fn(&mut P, &Upid, M, &mut Context<P>) + Send + 'static,
     ) {
-        self.installed.push(Registration::Raw { name: name.into(), handler: Box::new(handler) });
+        self.install(move |process, message, ctx| {
+            let from = ctx.sender.clone().unwrap_or_else(Upid::anonymous);
+            handler(process, &from, message, ctx);
+        });
     }
 
-    /// Forwards messages with the wire name `name` to the local process `to`, preserving the sender. An
-    /// installed handler for the same name takes precedence.
-    pub fn delegate(&mut self, name: impl Into<String>, to: &Upid) {
-        self.installed.push(Registration::Delegate { name: name.into(), to: to.clone() });
+    /// Returns the process that has sent or asked the current message, or `None` outside a message handler. Its ID is empty if the
+    /// message comes from outside any process.
+    pub fn sender(&self) -> Option<Upid> {
+        self.sender.as_ref().map(crate::ask::asker)
     }
 
     /// Sends a message. Local messages are moved; remote messages are encoded.
@@ -169,23 +159,25 @@ impl<P: Process> Context<P> {
         self.node.send(&self.upid, to.as_ref(), message);
     }
 
-    /// Sends a message on behalf of `from`, to forward it. Other nodes accept it only if `from` is on this
-    /// node.
-    pub fn send_as(&mut self, from: &Upid, to: impl AsRef<Upid>, message: impl Message) {
-        self.node.send(from, to.as_ref(), message);
-    }
-
-    /// Like [`send_as`](Self::send_as), for an encoded message from [`install_raw`](Self::install_raw).
-    pub fn send_raw_as(&mut self, from: &Upid, to: impl AsRef<Upid>, name: &str, body: Bytes) {
-        self.node.send_encoded(from, to.as_ref(), name, body, None);
-    }
-
-    /// Sends a message to the sender of the current message. Does nothing outside a message handler.
+    /// Sends a message to the sender of the current message.
+    ///
+    /// # Panics
+    ///
+    /// Panics unless it is called by a handler given to [`install`](Self::install) or [`install_from`](Self::install_from). To reply
+    /// from a continuation, return a future from a handler given to [`install_ask`](Self::install_ask).
+    #[track_caller]
     pub fn reply(&mut self, message: impl Message) {
-        if let Some(sender) = self.sender.take() {
-            self.node.send(&self.upid, &sender, message);
-            self.sender = Some(sender);
-        }
+        assert!(
+            !self.returns_reply,
+            "`ctx.reply` was called by a handler of `install_ask`; return the reply instead"
+        );
+        let Some(sender) = &self.sender else {
+            panic!(
+                "`ctx.reply` was called outside a message handler, where there is no sender; to reply later, \
+                 return a future from a handler of `install_ask`"
+            )
+        };
+        self.node.send(&self.upid, sender, message);
     }
 
     /// Runs `f` on another local process, as one event. The future is abandoned if that process exits first.
@@ -198,16 +190,45 @@ impl<P: Process> Context<P> {
         to.dispatch(f)
     }
 
-    /// Runs `f` on this process once `future` has a value or has failed.
+    /// Runs `f` on this process once `future` has a value or has failed. The continuation `f`, and all that it starts, is part of the
+    /// current handler's work.
     pub fn then<T: Send + 'static>(
         &mut self,
         future: Future<T>,
         f: impl FnOnce(&mut P, Result<T, FutureError>, &mut Context<P>) + Send + 'static,
     ) {
-        let (upid, trace) = (self.upid.clone(), trace::current());
+        let (upid, trace, job) = (self.upid.clone(), trace::current(), self.job());
         future.settled(move |result| {
-            upid.post(Event::call::<P>(move |process, ctx| f(process, result, ctx)).traced(trace));
+            let event = Event::continuation::<P>(move |process, ctx| {
+                ctx.work.job = Some(job);
+                f(process, result, ctx);
+            });
+            upid.post(event.traced(trace));
         });
+    }
+
+    /// Like [`then`](Self::then), and returns a future for the result of `f`. If `future` fails or the result is discarded, `f` does
+    /// not run, and the result fails in the same way. To handle the failure in `f`, pass [`future.outcome()`](Future::outcome).
+    pub fn map<T: Send + 'static, U: Send + 'static>(
+        &mut self,
+        future: Future<T>,
+        f: impl FnOnce(&mut P, T, &mut Context<P>) -> U + Send + 'static,
+    ) -> Future<U> {
+        let (promise, mapped) = Promise::new();
+        promise.forward_discard(future.discarder());
+        self.then(future, move |process, result, ctx| {
+            promise.settle(result.map(|value| f(process, value, ctx)))
+        });
+        mapped
+    }
+
+    /// Like [`map`](Self::map), for a continuation that returns another future.
+    pub fn and_then<T: Send + 'static, U: Send + 'static>(
+        &mut self,
+        future: Future<T>,
+        f: impl FnOnce(&mut P, T, &mut Context<P>) -> Future<U> + Send + 'static,
+    ) -> Future<U> {
+        self.map(future, f).flatten()
     }
 
     /// Creates a callback that any thread can call. Each call runs `f` on this process, as one event.
@@ -224,7 +245,7 @@ impl<P: Process> Context<P> {
     }
 
     /// Runs `f` on this process once `after` has elapsed on this node's clock. If the process exits first,
-    /// `f` is dropped.
+    /// `f` is dropped. A [stop](Self::stop) does not wait for a timer; it does for a continuation of [`sleep`](Self::sleep).
     pub fn delay(
         &mut self,
         after: Duration,
@@ -232,7 +253,7 @@ impl<P: Process> Context<P> {
     ) -> Timer {
         let upid = self.upid.clone();
         let thunk = Box::new(move || {
-            upid.post(Event::call::<P>(f));
+            upid.post(Event::continuation::<P>(f));
         });
         let environment = self.node.environment();
         self.timers.start(|owner| environment.schedule(after, Some(owner), thunk))
@@ -240,7 +261,7 @@ impl<P: Process> Context<P> {
 
     /// Like [`delay`](Self::delay), for a deadline that a peer, a child process or the disk has to meet.
     ///
-    /// Time during which this node was [stalled](Stalls) does not count. After a stall, timers fire before
+    /// Time during which this node was [stalled](crate::Stalls) does not count. After a stall, timers fire before
     /// pending responses are read, so a plain timer would blame the peer for this node's own pause. After
     /// [`Timer::cancel`], `f` never runs.
     pub fn timeout(
@@ -255,9 +276,9 @@ impl<P: Process> Context<P> {
     }
 
     fn start_timeout(&mut self, after: Duration, pending: Arc<AtomicBool>, f: OnTimeout<P>) -> Timer {
-        let stalled_before = self.stalls().total;
+        let stalled_before = self.node.environment().stalls().total;
         self.delay(after, move |process, ctx| {
-            let extension = ctx.stalls().total.saturating_sub(stalled_before).min(after);
+            let extension = ctx.node.environment().stalls().total.saturating_sub(stalled_before).min(after);
             if extension.is_zero() {
                 if pending.swap(false, Ordering::Relaxed) {
                     f(process, ctx);
@@ -266,11 +287,6 @@ impl<P: Process> Context<P> {
                 ctx.start_timeout(extension, pending, f);
             }
         })
-    }
-
-    /// Returns a summary of this node's stalls.
-    pub fn stalls(&self) -> Stalls {
-        self.node.environment().stalls()
     }
 
     /// Links to a process, so that [`Process::exited`] is called when it exits, or immediately if it does not
@@ -288,40 +304,6 @@ impl<P: Process> Context<P> {
     /// `None` in all other handlers.
     pub fn exit_reason(&self) -> Option<&ExitReason> {
         self.exit_reason.as_deref()
-    }
-
-    /// Returns whether `from`, the sender of a message, is the process that this one has linked to as `linked`.
-    ///
-    /// Comparing the two PIDs is not enough. A node that was dialed at one address may reply from the address that it
-    /// advertises. Over Apache's wire protocol, the sender's PID is [unverified](Upid::claimed_from).
-    ///
-    /// Use this for the first reply only. Compare later senders with the sender of that reply.
-    pub fn is_same_process(&self, from: &Upid, linked: &Upid) -> bool {
-        self.node.is_same_process(from, linked)
-    }
-
-    /// Returns how messages to `to` travel now, for [`Upid::pinned_to`]. Starts to connect if there is no connection.
-    pub fn path_to(&self, to: &Upid) -> crate::MessagePath {
-        match self.node.transport() {
-            Some(transport) if to.address() != self.address() => transport.path_to(to),
-            _ => crate::MessagePath::Direct,
-        }
-    }
-
-    /// Returns whether the node of `peer` knows this node by an [alias](Upid::is_alias) on the current link.
-    pub fn has_alias_at(&self, peer: &Upid) -> bool {
-        self.node.transport().is_some_and(|transport| transport.has_alias_at(peer))
-    }
-
-    /// Returns why the node of `peer` has refused the latest attempt to connect, or why the TLS handshake with it has failed.
-    /// Returns `None` after any other outcome. Only the latest few refusals are kept, so call it in [`Process::exited`].
-    pub fn refusal_by(&self, peer: &Upid) -> Option<String> {
-        self.node.transport()?.refusal_by(peer)
-    }
-
-    /// Like `link`, but forces a new connection. Use it when the current connection may be half-open.
-    pub fn link_reconnect(&mut self, to: impl AsRef<Upid>) {
-        self.node.link(&self.upid, to.as_ref(), true);
     }
 
     /// Spawns a process on this node.
@@ -349,17 +331,30 @@ impl<P: Process> Context<P> {
         self.node.spawn_dedicated(thread, None, id.into().checked()?, process)
     }
 
-    /// Terminates a local process before its next event, skipping its queue.
+    /// Stops a local process gracefully. The future resolves when it has exited.
+    ///
+    /// 1. It handles the messages that are in its queue now, and refuses later ones, except from itself and its descendants.
+    /// 2. It finishes the work that its handlers have started: blocking work, tasks, continuations and replies. Timers, streams
+    ///    and the work of [`Process::initialize`] are not waited for.
+    /// 3. Its children are stopped in the same way, the newest first. [`Process::exited`] is not called for them.
+    /// 4. [`Process::finalize`] runs.
+    ///
+    /// After `timeout`, whatever is left is [terminated](Self::terminate).
+    ///
+    /// # Errors
+    ///
+    /// The future fails with [`FutureError::Stop`] if a message or work was dropped, or a process failed or panicked, at most 1 s
+    /// after `timeout`. It does not wait for messages to other nodes to arrive; use [`ask`](Self::ask) for that.
+    pub fn stop(&mut self, upid: impl AsRef<Upid>, timeout: Duration) -> Future<()> {
+        self.node.stop(upid.as_ref(), timeout)
+    }
+
+    /// Terminates a local process before its next event. Its queue is dropped, and its tasks are cancelled.
     pub fn terminate(&mut self, upid: impl AsRef<Upid>) {
-        self.node.terminate(upid.as_ref(), true);
+        self.node.terminate(upid.as_ref());
     }
 
-    /// Terminates a local process after it has handled the events already in its queue.
-    pub fn terminate_after_queued(&mut self, upid: impl AsRef<Upid>) {
-        self.node.terminate(upid.as_ref(), false);
-    }
-
-    /// Terminates this process when the current handler returns.
+    /// [Terminates](Self::terminate) this process when the current handler returns.
     pub fn terminate_self(&mut self) {
         self.ending.get_or_insert_with(|| Box::new(ExitReason::Finished));
     }
@@ -396,41 +391,6 @@ impl<P: Process> Context<P> {
         uuid::Builder::from_random_bytes(bytes).into_uuid()
     }
 
-    /// Runs `work` on a thread where it may block. Use it for disk I/O, forking or expensive rendering.
-    ///
-    /// # Errors
-    ///
-    /// The future fails with [`FutureError::Panicked`] if `work` panics. The panic is logged too.
-    pub fn blocking<T: Send + 'static>(&mut self, work: impl FnOnce() -> T + Send + 'static) -> Future<T> {
-        let (promise, future) = Promise::new();
-        self.node.environment().blocking(Box::new(move || promise.set_with(work)));
-        future
-    }
-
-    /// Reaps a child OS process. The future resolves to its raw wait status (see waitpid(2)), or to `None` if
-    /// it is not a child of this program.
-    ///
-    /// Concurrent callers for the same PID all get the status. A call made after the child was reaped gets
-    /// `None`.
-    pub fn reap(&mut self, os_pid: u32) -> Future<Option<i32>> {
-        let (promise, future) = Promise::new();
-        self.node.environment().reap(os_pid, promise);
-        future
-    }
-
-    /// Proxies an HTTP request to another node and streams the response back, including a WebSocket upgrade
-    /// if the request asks for one (feature `websocket`; 501 without it). A slow client applies backpressure to the other
-    /// node.
-    #[cfg(feature = "http")]
-    pub fn forward(&mut self, to: Address, request: http::Outgoing) -> Future<http::Response> {
-        let (promise, answer) = Promise::new();
-        match self.node.transport() {
-            Some(transport) => transport.forward(to, request, promise),
-            None => promise.set(http::Response::new(http::StatusCode::SERVICE_UNAVAILABLE)),
-        }
-        answer
-    }
-
     /// Returns this node's metrics. Metrics added through this handle are removed when this process exits.
     pub fn metrics(&self) -> Metrics {
         self.upid.mark_listed();
@@ -443,21 +403,6 @@ impl<P: Process> Context<P> {
         self.upid.mark_listed();
         let pull = move |process: &dyn Any| process.downcast_ref().map_or(f64::NAN, &f);
         self.node.metrics().add_pull(name, &self.upid, Arc::new(pull));
-    }
-
-    /// Adds a gauge of the seconds elapsed since this call. Replaces any metric with the same name.
-    pub fn uptime_gauge(&mut self, name: &str) {
-        let (node, started) = (Arc::downgrade(&self.node), self.now());
-        self.pull_gauge(name, move |_| {
-            node.upgrade().map_or(f64::NAN, |node| (node.environment().now() - started).as_secs_f64())
-        });
-    }
-
-    /// Adds a gauge of the number of `kind` events in this process's queue. Replaces any metric with the same
-    /// name.
-    pub fn queue_gauge(&mut self, name: &str, kind: Queued) {
-        self.upid.mark_listed();
-        self.node.metrics().add_queue(name, &self.upid, kind);
     }
 }
 
@@ -485,18 +430,6 @@ impl<P: Process> Context<P> {
             handler(process, request, ctx).into()
         });
         self.installed.push(Registration::Route { path, handler });
-    }
-
-    /// Serves requests under `path` without going through this process's queue. `handler` runs on the
-    /// connection's thread, and typically reads a snapshot that this process publishes.
-    pub fn route_shared(
-        &mut self,
-        path: &str,
-        options: http::RouteOptions,
-        handler: impl Fn(http::Request) -> http::Answer + Send + Sync + 'static,
-    ) {
-        let route = http::Route { options, shared: Some(Arc::new(handler)) };
-        self.node.add_route(&self.upid, &http::normalized(path), route);
     }
 }
 

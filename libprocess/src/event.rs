@@ -40,6 +40,12 @@ pub(crate) enum Event {
     /// An event that was caused by a traced handler.
     Traced(Box<(TraceContext, Event)>),
     Call(Call),
+    /// A continuation or a timer.
+    Continuation(Call),
+    /// A pause or the last job has ended.
+    Resume,
+    /// Begins or continues a stop. See [`Work::drain`](crate::work::Work::drain).
+    Drain(Promise<bool>),
     /// A link was removed, because of an exit or a lost connection.
     Exited(Upid, Box<ExitReason>),
     Unresponsive(Upid),
@@ -69,11 +75,27 @@ pub(crate) enum EventKind {
 impl Event {
     /// An event that runs `f` on a process of type `P`. It does nothing on another type.
     pub(crate) fn call<P: Process>(f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) -> Event {
-        Event::Call(Box::new(move |process, ctx| {
-            if let (Some(process), Some(ctx)) = (process.downcast_mut(), ctx.downcast_mut()) {
-                f(process, ctx);
-            }
-        }))
+        Event::Call(erased(f))
+    }
+
+    /// Like [`call`](Self::call), for an event that does not wait for a paused mailbox.
+    pub(crate) fn continuation<P: Process>(
+        f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static,
+    ) -> Event {
+        Event::Continuation(erased(f))
+    }
+
+    /// Returns whether this is an HTTP request whose client has given up.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        match self {
+            #[cfg(feature = "http")]
+            Event::Http { answer, .. } => answer.is_cancelled(),
+            _ => false,
+        }
+    }
+
+    pub(crate) fn waits_for_pause(&self) -> bool {
+        !matches!(self.content(), Event::Continuation(_) | Event::Resume | Event::Names(_) | Event::Terminate)
     }
 
     pub(crate) fn exited(upid: &Upid, reason: ExitReason) -> Event {
@@ -122,15 +144,27 @@ impl Event {
         match self {
             Event::Traced(traced) => traced.1.kind(),
             Event::Message { .. } | Event::Wire(_) | Event::Mailbox => EventKind::Message,
-            Event::Call(_) | Event::Names(_) | Event::Unresponsive(_) | Event::Responsive(_) => {
-                EventKind::Dispatch
-            }
+            Event::Call(_)
+            | Event::Continuation(_)
+            | Event::Resume
+            | Event::Drain(_)
+            | Event::Names(_)
+            | Event::Unresponsive(_)
+            | Event::Responsive(_) => EventKind::Dispatch,
             Event::Exited(..) => EventKind::Exited,
             #[cfg(feature = "http")]
             Event::Http { .. } => EventKind::Http,
             Event::Terminate => EventKind::Terminate,
         }
     }
+}
+
+fn erased<P: Process>(f: impl FnOnce(&mut P, &mut Context<P>) + Send + 'static) -> Call {
+    Box::new(move |process, ctx| {
+        if let (Some(process), Some(ctx)) = (process.downcast_mut(), ctx.downcast_mut()) {
+            f(process, ctx);
+        }
+    })
 }
 
 /// What waits in a process's queue.
@@ -155,6 +189,7 @@ impl QueueContents {
     ) -> QueueContents {
         let describe = |event: &Event| event.message().map(|(from, name)| (from.clone(), name.to_owned()));
         let mut contents = QueueContents::default();
+        contents.counts[EventKind::Message as usize] = upid.n_stashed();
         for event in queue {
             let kind = event.kind();
             if contents.oldest.len() < n_listed {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 use crate::exit::ExitReason;
+use crate::node::StopError;
 use crate::panic::{Panic, catch_panic};
 use crate::undeliverable::Undeliverable;
 
@@ -40,6 +41,13 @@ pub enum FutureError {
     /// The reply to an [`ask`](crate::Context::ask) has the wrong type, or could not be encoded or decoded.
     #[error("invalid reply: {0}")]
     InvalidReply(String),
+    /// The receiver of an [`ask`](crate::Context::ask) has handled the request, but the future of its reply failed, or its promise
+    /// was dropped.
+    #[error("the receiver could not reply: {0}")]
+    ReplyFailed(String),
+    /// A [stop](crate::Context::stop) was not clean.
+    #[error("the stop was not clean: {0}")]
+    Stop(StopError),
 }
 
 type Callback<T> = Box<dyn FnOnce(Result<T, FutureError>) + Send>;
@@ -218,6 +226,13 @@ impl<T: Send + 'static> Future<T> {
     pub fn ready(value: T) -> Future<T> {
         let (promise, future) = Promise::new();
         promise.set(value);
+        future
+    }
+
+    /// A future that has already failed.
+    pub fn failed(error: FutureError) -> Future<T> {
+        let (promise, future) = Promise::new();
+        promise.settle(Err(error));
         future
     }
 

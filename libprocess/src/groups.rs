@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::context::{Context, Deferred};
+use crate::future::{Future, Promise};
 use crate::message::Message;
 use crate::node::NodeInner;
 use crate::process::Process;
@@ -18,6 +19,7 @@ use crate::upid::{Address, Upid};
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 /// A peer's members are removed after this much silence.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// The most peers of one node. Every node talks to every other one, so groups are meant for far fewer.
 const MAX_PEERS: usize = 1024;
 
@@ -29,20 +31,11 @@ type Membership = BTreeMap<String, BTreeSet<String>>;
 pub(crate) struct Groups {
     by_node: BTreeMap<Address, Membership>,
     watchers: BTreeMap<String, Vec<Deferred<Vec<Upid>>>>,
-    /// Tells the [`GroupSync`] that this node's own membership has changed.
-    announce: Option<Deferred<()>>,
-    /// Whether any group has been joined, read or watched on this node.
-    is_used: bool,
+    /// Tells the [`GroupSync`] that this node's own membership has changed. It sets the promise when all nodes know.
+    announce: Option<Deferred<Option<Promise<()>>>>,
 }
 
 impl Groups {
-    fn mark_used(&mut self) -> &mut Groups {
-        if !std::mem::replace(&mut self.is_used, true) {
-            self.announce.iter().for_each(|announce| _ = announce.call(()));
-        }
-        self
-    }
-
     fn members(&self, group: &str) -> Vec<Upid> {
         let ids = self.by_node.iter().filter_map(|(node, membership)| Some((*node, membership.get(group)?)));
         ids.flat_map(|(node, ids)| ids.iter().map(move |id| Upid::new(id.as_str(), node))).collect()
@@ -68,7 +61,7 @@ impl Groups {
         }
         if has_changed {
             self.notify(group);
-            self.announce.iter().for_each(|announce| _ = announce.call(()));
+            self.announce.iter().for_each(|announce| _ = announce.call(None));
         }
     }
 
@@ -95,7 +88,7 @@ impl Groups {
 
 impl NodeInner {
     pub(crate) fn group_members(&self, group: &str) -> Vec<Upid> {
-        self.groups.lock().mark_used().members(group)
+        self.groups.lock().members(group)
     }
 
     pub(crate) fn leave_all_groups(&self, process: &Upid) {
@@ -109,9 +102,18 @@ impl NodeInner {
 
 impl<P: Process> Context<P> {
     /// Adds this process to the named group, until it leaves or exits. Other nodes see it if they run [`GroupSync`].
+    ///
+    /// The mailbox waits until those nodes have confirmed the change, for at most 2 s. So once this process has handled another
+    /// message, a [`publish`](Self::publish) on any reachable node includes it.
     pub fn join(&mut self, group: &str) {
         self.upid().mark_listed();
-        self.node().groups.lock().mark_used().set_member(group, self.upid(), true);
+        self.node().groups.lock().set_member(group, self.upid(), true);
+        let announce = self.node().groups.lock().announce.clone();
+        if let Some(announce) = announce {
+            let (pause, (promise, confirmed)) = (self.pause(), Promise::new());
+            announce.call(Some(promise));
+            confirmed.settled(move |_| drop(pause));
+        }
     }
 
     /// Removes this process from the named group.
@@ -139,7 +141,7 @@ impl<P: Process> Context<P> {
     ) {
         let watcher = self.defer(f);
         let mut groups = self.node().groups.lock();
-        watcher.call(groups.mark_used().members(group));
+        watcher.call(groups.members(group));
         let watchers = groups.watchers.entry(group.to_owned()).or_default();
         watchers.retain(Deferred::is_alive);
         watchers.push(watcher);
@@ -156,6 +158,15 @@ struct Announcement {
     /// From a hub: the memberships of all nodes.
     #[serde(default)]
     relayed: BTreeMap<Address, Membership>,
+}
+
+/// An announcement whose reply confirms it, and is the receiver's own announcement.
+#[derive(Serialize, Deserialize, crate::Message)]
+#[message(crate = crate, name = "libprocess.GroupExchange", reply = Announcement)]
+struct Exchange {
+    announcement: Announcement,
+    /// Whether a hub must first get the confirmations of its leaves.
+    everywhere: bool,
 }
 
 /// A node's place in the topology.
@@ -177,7 +188,8 @@ pub struct GroupSync {
     peers: BTreeMap<Address, Time>,
     /// Nodes that peers have named since the last interval.
     greeted: BTreeSet<Address>,
-    is_announcement_queued: bool,
+    /// Set while an announcement is queued. Holds those who wait for its confirmation.
+    queued: Option<Vec<Promise<()>>>,
     role: Role,
 }
 
@@ -188,13 +200,7 @@ impl GroupSync {
     /// Creates the process. `seeds` are nodes to contact; they may be down, or include this node.
     pub fn new(seeds: impl IntoIterator<Item = Address>) -> GroupSync {
         let seeds = seeds.into_iter().collect();
-        GroupSync {
-            seeds,
-            peers: BTreeMap::new(),
-            greeted: BTreeSet::new(),
-            is_announcement_queued: false,
-            role: Role::Mesh,
-        }
+        GroupSync { seeds, peers: BTreeMap::new(), greeted: BTreeSet::new(), queued: None, role: Role::Mesh }
     }
 
     /// Creates the centre of a star, which relays the memberships of its [leaves](Self::leaf). A star needs one connection for each
@@ -203,19 +209,49 @@ impl GroupSync {
         GroupSync { role: Role::Hub, ..GroupSync::new([]) }
     }
 
-    /// Creates a process that talks only to the [hub](Self::hub) at `hub`, and only once a group has been joined, read or watched
-    /// on this node. The first read therefore finds no remote members.
+    /// Creates a process that talks only to the [hub](Self::hub) at `hub`.
     pub fn leaf(hub: Address) -> GroupSync {
         GroupSync { role: Role::Leaf, ..GroupSync::new([hub]) }
     }
 
-    fn announce_to_all(&self, ctx: &mut Context<Self>) {
-        let contacts_seeds = self.role != Role::Leaf || ctx.node().groups.lock().is_used;
-        let seeds = self.seeds.iter().filter(|_| contacts_seeds);
-        self.announce(self.peers.keys().chain(seeds).copied().collect::<BTreeSet<_>>(), ctx);
+    /// Exchanges memberships with the seeds and the known peers. Resolves when they have answered, or after 2 s. Dispatch it
+    /// after spawning this process, if the first [`publish`](Context::publish) must not miss their members.
+    pub fn synchronize(&mut self, ctx: &mut Context<Self>) -> Future<()> {
+        self.exchange(false, ctx)
     }
 
-    fn announce(&self, to: impl IntoIterator<Item = Address>, ctx: &mut Context<Self>) {
+    fn contacts(&self, ctx: &Context<Self>) -> BTreeSet<Address> {
+        self.peers.keys().chain(&self.seeds).copied().filter(|peer| *peer != ctx.address()).collect()
+    }
+
+    fn announce_to_all(&self, ctx: &mut Context<Self>) {
+        self.announce(self.contacts(ctx), ctx);
+    }
+
+    fn exchange(&self, everywhere: bool, ctx: &mut Context<Self>) -> Future<()> {
+        let announcement = self.own_announcement(ctx);
+        let exchanges = self.contacts(ctx).into_iter().map(|peer| {
+            let peer = Upid::new(Self::ID, peer);
+            let reply =
+                ctx.ask(&peer, Exchange { announcement: announcement.clone(), everywhere }, CONFIRM_TIMEOUT);
+            ctx.map(reply, move |sync, reply, ctx| sync.announcement(&peer, reply, ctx)).outcome()
+        });
+        Future::all(exchanges).map(drop)
+    }
+
+    fn answer_exchange(&mut self, exchange: Exchange, ctx: &mut Context<Self>) -> Future<Announcement> {
+        if let Some(peer) = ctx.sender() {
+            self.announcement(&peer, exchange.announcement, ctx);
+        }
+        if !exchange.everywhere || self.role != Role::Hub {
+            return Future::ready(self.own_announcement(ctx));
+        }
+        let (promise, confirmed) = Promise::new();
+        self.membership_changed(Some(promise), ctx);
+        ctx.map(confirmed, |sync, (), ctx| sync.own_announcement(ctx))
+    }
+
+    fn own_announcement(&self, ctx: &Context<Self>) -> Announcement {
         let node = ctx.address();
         let membership = ctx.node().groups.lock().by_node.get(&node).cloned().unwrap_or_default();
         let (peers, relayed) = match self.role {
@@ -223,25 +259,33 @@ impl GroupSync {
             Role::Mesh => (self.peers.keys().copied().collect(), BTreeMap::new()),
             Role::Leaf => Default::default(),
         };
-        let announcement = Announcement { node, membership, peers, relayed };
-        for peer in to.into_iter().filter(|peer| *peer != node) {
+        Announcement { node, membership, peers, relayed }
+    }
+
+    fn announce(&self, to: impl IntoIterator<Item = Address>, ctx: &mut Context<Self>) {
+        let announcement = self.own_announcement(ctx);
+        for peer in to.into_iter().filter(|peer| *peer != announcement.node) {
             ctx.send(Upid::new(Self::ID, peer), announcement.clone());
         }
     }
 
     /// Queues one announcement behind the changes that are already queued.
-    fn membership_changed(&mut self, (): (), ctx: &mut Context<Self>) {
-        if !std::mem::replace(&mut self.is_announcement_queued, true) {
+    fn membership_changed(&mut self, waiter: Option<Promise<()>>, ctx: &mut Context<Self>) {
+        if self.queued.is_none() {
             ctx.pid().call(|sync, ctx| {
-                sync.is_announcement_queued = false;
-                sync.announce_to_all(ctx);
+                let waiters = sync.queued.take().unwrap_or_default();
+                if waiters.is_empty() {
+                    return sync.announce_to_all(ctx);
+                }
+                sync.exchange(true, ctx).settled(|_| waiters.into_iter().for_each(|waiter| waiter.set(())));
             });
         }
+        self.queued.get_or_insert_default().extend(waiter);
     }
 
     fn tick(&mut self, ctx: &mut Context<Self>) {
         // After a stall of this node, its peers' announcements may still be unread.
-        let (now, resumed) = (ctx.now(), ctx.stalls().last_end.unwrap_or(Time::EPOCH));
+        let (now, resumed) = (ctx.now(), ctx.node().environment().stalls().last_end.unwrap_or(Time::EPOCH));
         for (peer, last_seen) in self.peers.clone() {
             if now.saturating_since(last_seen.max(resumed)) >= PEER_TIMEOUT {
                 self.remove(peer, ctx);
@@ -294,7 +338,7 @@ impl GroupSync {
         }
         let has_changed = ctx.node().groups.lock().replace(peer, membership);
         if has_changed && self.role == Role::Hub {
-            self.membership_changed((), ctx);
+            self.membership_changed(None, ctx);
         }
     }
 }
@@ -304,7 +348,8 @@ impl Process for GroupSync {
         if ctx.upid().id() != Self::ID {
             return ctx.fail("spawn `GroupSync` with the ID `GroupSync::ID`, or other nodes cannot find it");
         }
-        ctx.install(Self::announcement);
+        ctx.install_from(Self::announcement);
+        ctx.install_ask(Self::answer_exchange);
         ctx.node().groups.lock().announce = Some(ctx.defer(Self::membership_changed));
         self.tick(ctx);
     }

@@ -1,7 +1,7 @@
 //! The handler tables of a process: which function handles which event.
 
 use std::any::TypeId;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::marker::PhantomData;
 
@@ -17,55 +17,6 @@ use crate::upid::Upid;
 #[cfg(feature = "http")]
 use crate::{future::Promise, http};
 
-/// A message handler for `install`. Its signature determines the message type:
-///
-/// - `fn(&mut self, message: M, ctx: &mut Context<Self>)`
-/// - `fn(&mut self, from: &Upid, message: M, ctx: &mut Context<Self>)`
-#[diagnostic::on_unimplemented(
-    message = "this is not a message handler for `{P}`",
-    label = "expected `fn(&mut self, message: M, ctx: &mut Context<Self>)`",
-    note = "the last parameter must be `ctx: &mut Context<Self>`, and `from: &Upid` may come before the message",
-    note = "take the message by value, not by reference; its type needs `#[derive(Serialize, Deserialize, Message)]`",
-    note = "a handler cannot be `async`: start the future with `ctx.spawn_task`, and continue with `ctx.then`",
-    note = "a handler returns nothing: call `ctx.fail(error)` instead of returning a `Result`, or use `ctx.install_ask` to return a reply"
-)]
-pub trait Handler<P: Process, Form>: Send + 'static {
-    /// The message type that the handler accepts.
-    type Message: Message;
-
-    /// Handles one message.
-    fn call(&self, process: &mut P, from: Upid, message: Self::Message, ctx: &mut Context<P>);
-}
-
-/// Marks handlers without a `from` argument.
-pub struct Plain<M>(PhantomData<M>);
-/// Marks handlers with a `from` argument.
-pub struct WithSender<M>(PhantomData<M>);
-
-impl<P: Process, M: Message, F> Handler<P, Plain<M>> for F
-where
-    F: Fn(&mut P, M, &mut Context<P>) + Send + 'static,
-{
-    type Message = M;
-    fn call(&self, process: &mut P, from: Upid, message: M, ctx: &mut Context<P>) {
-        ctx.set_sender(Some(from));
-        self(process, message, ctx);
-        ctx.set_sender(None);
-    }
-}
-
-impl<P: Process, M: Message, F> Handler<P, WithSender<M>> for F
-where
-    F: Fn(&mut P, &Upid, M, &mut Context<P>) + Send + 'static,
-{
-    type Message = M;
-    fn call(&self, process: &mut P, from: Upid, message: M, ctx: &mut Context<P>) {
-        ctx.set_sender(Some(from.clone()));
-        self(process, &from, message, ctx);
-        ctx.set_sender(None);
-    }
-}
-
 /// A handler with an erased message type.
 trait Installed<P: Process>: Send {
     fn typed(&self, process: &mut P, from: Upid, message: Box<dyn AnyMessage>, ctx: &mut Context<P>);
@@ -73,12 +24,24 @@ trait Installed<P: Process>: Send {
     -> Result<(), DecodeError>;
 }
 
-struct Typed<F, Form>(F, PhantomData<fn(Form)>);
+struct Typed<F, M>(F, PhantomData<fn(M)>);
 
-impl<P: Process, Form: 'static, F: Handler<P, Form>> Installed<P> for Typed<F, Form> {
+impl<F, M> Typed<F, M> {
+    #[inline]
+    fn call<P: Process>(&self, process: &mut P, from: Upid, message: M, ctx: &mut Context<P>)
+    where
+        F: Fn(&mut P, M, &mut Context<P>),
+    {
+        ctx.sender = Some(from);
+        self.0(process, message, ctx);
+        ctx.sender = None;
+    }
+}
+
+impl<P: Process, M: Message, F: Fn(&mut P, M, &mut Context<P>) + Send> Installed<P> for Typed<F, M> {
     fn typed(&self, process: &mut P, from: Upid, message: Box<dyn AnyMessage>, ctx: &mut Context<P>) {
-        if let Ok(message) = message.into_any().downcast::<F::Message>() {
-            self.0.call(process, from, *message, ctx);
+        if let Ok(message) = message.into_any().downcast::<M>() {
+            self.call(process, from, *message, ctx);
         }
     }
 
@@ -89,8 +52,7 @@ impl<P: Process, Form: 'static, F: Handler<P, Form>> Installed<P> for Typed<F, F
         body: &[u8],
         ctx: &mut Context<P>,
     ) -> Result<(), DecodeError> {
-        let message = F::Message::decode(body)?;
-        self.0.call(process, from, message, ctx);
+        self.call(process, from, M::decode(body)?, ctx);
         Ok(())
     }
 }
@@ -126,11 +88,13 @@ pub(crate) enum Registration<P: Process> {
 pub(crate) struct AnyHandler<P: Process>(Box<dyn Installed<P>>);
 
 impl<P: Process> Registration<P> {
-    pub(crate) fn typed<Form: 'static, F: Handler<P, Form>>(handler: F) -> Registration<P> {
+    pub(crate) fn typed<M: Message>(
+        handler: impl Fn(&mut P, M, &mut Context<P>) + Send + 'static,
+    ) -> Registration<P> {
         Registration::Typed {
-            kind: TypeId::of::<F::Message>(),
-            name: F::Message::name(),
-            type_name: std::any::type_name::<F::Message>(),
+            kind: TypeId::of::<M>(),
+            name: M::name(),
+            type_name: std::any::type_name::<M>(),
             handler: AnyHandler(Box::new(Typed(handler, PhantomData))),
         }
     }
@@ -157,7 +121,7 @@ impl Hasher for TypeIdHasher {
 /// The handler tables of a process. For a wire name, typed handlers come first, then raw ones, then delegates, then the fallback.
 pub(crate) struct Handlers<P: Process> {
     typed: HashMap<TypeId, usize, BuildHasherDefault<TypeIdHasher>>,
-    named: HashMap<&'static str, usize>,
+    named: BTreeMap<&'static str, usize>,
     handlers: Vec<(HandlerId, Box<dyn Installed<P>>)>,
     /// Boxed, because most processes have none of these and there may be many processes.
     others: Option<Box<Others<P>>>,
@@ -185,7 +149,7 @@ impl<P: Process> Default for Others<P> {
 
 impl<P: Process> Default for Handlers<P> {
     fn default() -> Self {
-        Handlers { typed: HashMap::default(), named: HashMap::default(), handlers: Vec::new(), others: None }
+        Handlers { typed: HashMap::default(), named: BTreeMap::new(), handlers: Vec::new(), others: None }
     }
 }
 
@@ -296,9 +260,9 @@ impl<P: Process> Handlers<P> {
             ctx.held = None;
         } else if let Some(raw) = self.raw(name) {
             ctx.upid().set_handler(HandlerId::RAW);
-            ctx.set_sender(Some(from.clone()));
+            ctx.sender = Some(from.clone());
             raw(process, &from, name, body, ctx);
-            ctx.set_sender(None);
+            ctx.sender = None;
         } else if let Some(to) = self.delegate(name) {
             ctx.node().send_encoded(&from, to, name, body, held);
         } else {
@@ -339,7 +303,13 @@ impl<P: Process> Handlers<P> {
         match self.others.as_ref().and_then(|others| others.routes.get(route)) {
             Some(handler) => match handler(process, request, ctx) {
                 http::Answer::Now(response) => promise.set(response),
-                http::Answer::Later(future) => promise.follow(future),
+                http::Answer::Later(future) => {
+                    let job = ctx.job();
+                    future.settled(move |response| {
+                        promise.settle(response);
+                        drop(job);
+                    });
+                }
             },
             None => promise.set(http::Response::new(http::StatusCode::NOT_FOUND)),
         }

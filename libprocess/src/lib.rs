@@ -14,6 +14,7 @@ mod builtin;
 mod clock;
 pub mod codec;
 mod context;
+pub mod daemon;
 pub mod duration;
 mod entropy;
 mod event;
@@ -39,7 +40,6 @@ mod node;
 pub mod open_files;
 mod panic;
 mod process;
-mod proxy;
 mod quoted;
 #[cfg(feature = "http")]
 mod recent;
@@ -47,6 +47,7 @@ mod recent;
 pub mod sim;
 #[cfg(feature = "http")]
 mod socket;
+pub mod state;
 mod subprocess;
 mod supervision;
 mod tasks;
@@ -64,8 +65,10 @@ mod unhandled;
 mod upid;
 #[cfg(feature = "http")]
 mod variable;
+mod work;
 
 pub use actix_bridge::ActixBridge;
+pub use ask::IntoReply;
 pub use backoff::Backoff;
 #[cfg(feature = "http")]
 pub use builtin::Version;
@@ -78,14 +81,13 @@ pub use context::{Context, Deferred, Rng};
 pub use exit::ExitReason;
 pub use future::{Discarder, Future, FutureError, Promise};
 pub use groups::GroupSync;
-pub use handlers::Handler;
 pub use host::runtime::{Runtime, RuntimeError};
 pub use libprocess_macros::Message;
 pub use limiter::{Limiter, Sequence};
 pub use mailbox::Mailbox;
 pub use message::{Ask, DecodeError, EncodeError, Message};
 pub use metrics::Metrics;
-pub use node::{ClockHandle, Node, NodeBuilder, NodeRef, SpawnError, StartError};
+pub use node::{ClockHandle, Node, NodeBuilder, NodeRef, SpawnError, StartError, StopError};
 pub use process::Process;
 pub use quoted::{QUOTED_MAX, Quoted, quoted};
 pub use subprocess::Subprocess;

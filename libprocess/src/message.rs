@@ -2,7 +2,13 @@
 
 use std::any::Any;
 
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
 use crate::codec;
+
+/// The maximum size of a message between nodes.
+pub(crate) const MAX_BYTES: usize = 64 << 20;
 
 /// A message: a type with a wire name and a codec. The codec is used only between nodes. On the same node the value
 /// is moved.
@@ -13,7 +19,7 @@ use crate::codec;
     message = "`{Self}` is not a message",
     label = "does not implement `libprocess::Message`",
     note = "add `#[derive(serde::Serialize, serde::Deserialize, libprocess::Message)]` to the type",
-    note = "a tuple, `Vec`, `Option` or `Result` has no wire name: wrap it in a struct, such as `struct Names(Vec<String>);`",
+    note = "wrap a type of another crate in a struct, such as `struct Names(BTreeSet<String>);`",
     note = "messages are sent and received by value: write `Ping`, not `&Ping`"
 )]
 pub trait Message: Send + Sized + 'static {
@@ -63,6 +69,25 @@ macro_rules! standard_messages {
 }
 
 standard_messages!((), bool, i32, i64, u32, u64, usize, f64, String);
+
+/// All instances of a generic type share one wire name, so they serve as replies, but a process can install a handler for only one.
+macro_rules! generic_messages {
+    ($($type:ident<$($parameter:ident),*>),*) => { $(
+        impl<$($parameter: Serialize + DeserializeOwned + Send + 'static),*> Message for $type<$($parameter),*> {
+            fn name() -> &'static str {
+                concat!("std::", stringify!($type))
+            }
+            fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
+                codec::encode(self, out)
+            }
+            fn decode(body: &[u8]) -> Result<Self, DecodeError> {
+                codec::decode(Self::name(), body)
+            }
+        }
+    )* };
+}
+
+generic_messages!(Option<T>, Result<T, E>, Vec<T>);
 
 /// An error from encoding a message.
 #[derive(Debug, thiserror::Error)]

@@ -7,8 +7,9 @@ mod handle;
 mod lifecycle;
 mod reference;
 mod routing;
+mod stop;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -17,6 +18,8 @@ pub use builder::{NodeBuilder, StartError};
 pub use handle::{ClockHandle, Node};
 use parking_lot::{Mutex, RwLock};
 pub use reference::NodeRef;
+pub use stop::StopError;
+pub(crate) use stop::StopReport;
 #[cfg(feature = "http")]
 use {crate::access::AccessPolicy, crate::http};
 
@@ -30,6 +33,7 @@ use crate::links::Links;
 use crate::mailbox::Mailbox;
 use crate::metrics::MetricTable;
 use crate::process::{AnyCell, Process, ProcessCell};
+use crate::state::StateStore;
 use crate::undeliverable::{Tally, Undeliverable};
 use crate::upid::{Address, ById, Id, Local, Parent, Pid, Upid, UpidMap};
 
@@ -65,17 +69,18 @@ pub(crate) struct NodeInner {
     arenas: Vec<Arc<dyn Arena>>,
     next_arena: AtomicUsize,
     processes: RwLock<HashSet<ById>>,
-    prefixes: Mutex<HashMap<String, u64>>,
+    prefixes: Mutex<BTreeMap<String, u64>>,
     links: Mutex<Links>,
     waiting: Mutex<UpidMap<Vec<Promise<()>>>>,
-    /// The children of each process that has spawned some.
-    children: Mutex<UpidMap<BTreeSet<Upid>>>,
+    /// The children of each process that has spawned some, by [birth](Upid::birth).
+    children: Mutex<UpidMap<BTreeMap<u64, Upid>>>,
     pub(crate) asks: Mutex<Asks>,
     pub(crate) groups: Mutex<Groups>,
     pub(crate) tallies: Mutex<BTreeMap<Undeliverable, Tally>>,
     pub(crate) recorder: Recorder,
     metrics: Arc<MetricTable>,
     transport: OnceLock<Arc<dyn Transport>>,
+    state_store: Mutex<Option<Arc<dyn StateStore>>>,
     #[cfg(feature = "http")]
     http: HttpState,
     /// Set when a shutdown begins. Only processes may still spawn.
@@ -89,7 +94,7 @@ pub(crate) struct NodeInner {
 #[derive(Default)]
 struct HttpState {
     routes: RwLock<BTreeMap<Box<str>, BTreeMap<String, http::Route>>>,
-    serving: Mutex<Option<http::ServerHandle>>,
+    serving: Mutex<Vec<http::ServerHandle>>,
     guard: OnceLock<http::Guard>,
     response_filter: OnceLock<http::ResponseFilter>,
     observer: OnceLock<http::Observer>,
@@ -123,6 +128,7 @@ impl NodeInner {
             recorder: Recorder::default(),
             draining: AtomicBool::new(false),
             transport: OnceLock::new(),
+            state_store: Mutex::default(),
             #[cfg(feature = "http")]
             http: HttpState::default(),
             closing: AtomicBool::new(false),
@@ -135,6 +141,14 @@ impl NodeInner {
 
     pub(crate) fn transport(&self) -> Option<&Arc<dyn Transport>> {
         self.transport.get()
+    }
+
+    pub(crate) fn state_store(&self) -> Option<Arc<dyn StateStore>> {
+        self.state_store.lock().clone()
+    }
+
+    pub(crate) fn set_state_store(&self, store: Arc<dyn StateStore>) {
+        *self.state_store.lock() = Some(store);
     }
 
     pub(crate) fn address(&self) -> Address {
@@ -171,7 +185,11 @@ impl NodeInner {
         process: P,
     ) -> Result<Pid<P>, SpawnError> {
         let next = self.next_arena.fetch_add(1, Ordering::Relaxed);
-        self.adopt(self.arenas[next % self.arenas.len()].clone(), parent, id, process)
+        let arena = |offset: usize| &self.arenas[next.wrapping_add(offset) % self.arenas.len()];
+        // A restarted child must not queue behind a predecessor that is stuck.
+        let free =
+            parent.as_ref().and_then(|_| (0..self.arenas.len()).map(arena).find(|it| !it.is_blocked()));
+        self.adopt(free.unwrap_or(arena(0)).clone(), parent, id, process)
     }
 
     pub(crate) fn spawn_in<P: Process>(
@@ -254,7 +272,7 @@ impl NodeInner {
         let upid = Upid::spawned(id, self.address, local);
         if let Some(parent) = upid.local().and_then(|local| local.parent.as_ref()) {
             parent.upid.mark_listed();
-            self.children.lock().entry(parent.upid.clone()).or_default().insert(upid.clone());
+            self.children.lock().entry(parent.upid.clone()).or_default().insert(upid.birth(), upid.clone());
         }
         cell(upid.clone()).into_iter().for_each(|cell| arena.adopt(key, cell));
         processes.insert(ById(upid.clone()));
@@ -269,7 +287,10 @@ impl NodeInner {
     /// Returns a future that resolves after `duration`. Unlike [`Context::sleep`], it needs no worker.
     pub(crate) fn sleep(&self, duration: Duration) -> Future<()> {
         let (promise, future) = Promise::new();
-        self.environment.schedule(duration, None, Box::new(move || promise.set(())));
+        let (elapsed, source) = Promise::new();
+        let timer = self.environment.schedule(duration, None, Box::new(move || elapsed.set(())));
+        promise.on_discard(move || _ = timer.cancel());
+        source.settled(move |result| promise.settle(result));
         future
     }
 
@@ -280,8 +301,8 @@ impl NodeInner {
 
 #[cfg(feature = "http")]
 impl NodeInner {
-    pub(crate) fn set_serving(&self, serving: http::ServerHandle) {
-        *self.http.serving.lock() = Some(serving);
+    pub(crate) fn add_server(&self, serving: http::ServerHandle) {
+        self.http.serving.lock().push(serving);
     }
 
     pub(crate) fn set_guard(&self, guard: http::Guard) {

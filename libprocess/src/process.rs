@@ -13,6 +13,7 @@ use crate::panic::catch_panic;
 use crate::trace;
 use crate::undeliverable::{Header, Undeliverable};
 use crate::upid::Upid;
+use crate::work::{Phase, Remains, Work};
 
 /// An actor: it owns its state and handles one event at a time.
 ///
@@ -23,12 +24,14 @@ pub trait Process: Sized + Send + 'static {
     /// The capacity of this process's mailbox.
     const MAILBOX: Mailbox = Mailbox::Unbounded;
 
-    /// Runs before the first event. Call `install` and `route` here.
+    /// Runs before the first event. Call `install` and `route` here. Work that it starts runs in the background: a
+    /// [stop](Context::stop) does not wait for it.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
 
-    /// Called when the process is terminated. Not called after a panic.
+    /// Called when the process is stopped or terminated. Not called after a panic. A stop waits for its blocking work and
+    /// [`save_state`](Context::save_state). Its tasks and continuations never run.
     fn finalize(&mut self, ctx: &mut Context<Self>) {
         let _ = ctx;
     }
@@ -76,7 +79,13 @@ pub(crate) enum Flow {
 pub(crate) trait AnyCell: Send {
     fn upid(&self) -> &Upid;
     fn initialize(&mut self) -> Flow;
+    /// See [`Work::admit`].
+    fn admit(&mut self, event: Event) -> Option<Event>;
+    /// Handles an event that was admitted.
     fn serve(&mut self, event: Event) -> Flow;
+    fn admit_and_serve(&mut self, event: Event) -> Flow;
+    /// Cancels the tasks of a process that has exited.
+    fn end_work(&mut self) -> Remains;
     /// Returns why the process exits.
     fn finalize(&mut self) -> ExitReason;
     /// The process itself, for tests that run a simulation.
@@ -94,6 +103,15 @@ impl<P: Process> ProcessCell<P> {
         ProcessCell { process, ctx, handlers: Handlers::default() }
     }
 
+    /// Returns whether `event` needs neither [`observe`] nor a check for a cancellation.
+    #[inline]
+    fn is_plain(&self, event: &Event) -> bool {
+        !matches!(event, Event::Traced(_) | Event::Mailbox)
+            && !trace::is_enabled()
+            && !self.ctx.node().recorder.is_on()
+            && self.ctx.upid().rare().is_none()
+    }
+
     fn handle(&mut self, event: Event) -> Flow {
         if !matches!(event, Event::Message { .. } | Event::Wire(_)) {
             self.ctx.upid().set_handler(HandlerId::DISPATCH);
@@ -107,14 +125,16 @@ impl<P: Process> ProcessCell<P> {
                 if !self.ctx.accepts_from(&from) {
                     let header = Header { from: &from, to: self.ctx.upid(), name: &name };
                     self.ctx.node().undeliverable(Undeliverable::SenderRefused, header, None);
-                    return Flow::Continue;
+                    return self.after_step();
                 }
                 self.handlers.wire(&mut self.process, from, &name, body, held, &mut self.ctx);
             }
-            Event::Call(call) => {
+            Event::Call(call) | Event::Continuation(call) => {
                 let process: &mut dyn Any = &mut self.process;
                 call(process, &mut self.ctx);
             }
+            Event::Drain(drained) => self.ctx.work.drain(&self.ctx.upid, drained),
+            Event::Resume => {}
             Event::Names(answer) => answer.set(self.handlers.names()),
             Event::Exited(pid, reason) => {
                 self.ctx.upid().set_handler(HandlerId::EXITED);
@@ -126,6 +146,8 @@ impl<P: Process> ProcessCell<P> {
             }
             Event::Unresponsive(pid) => self.process.unresponsive(&pid, &mut self.ctx),
             Event::Responsive(pid) => self.process.responsive(&pid, &mut self.ctx),
+            #[cfg(feature = "http")]
+            Event::Http { .. } if event.is_abandoned() => {}
             #[cfg(feature = "http")]
             Event::Http { request, route, answer } => {
                 self.ctx.upid().set_handler(HandlerId::HTTP);
@@ -143,7 +165,11 @@ impl<P: Process> ProcessCell<P> {
         if let Some(installed) = self.ctx.take_installed() {
             self.handlers.extend(installed);
         }
-        if self.ctx.ending.is_some() { Flow::Terminate } else { Flow::Continue }
+        if self.ctx.ending.is_some() {
+            return Flow::Terminate;
+        }
+        self.ctx.work.after_event();
+        Flow::Continue
     }
 }
 
@@ -154,19 +180,42 @@ impl<P: Process> AnyCell for ProcessCell<P> {
 
     fn initialize(&mut self) -> Flow {
         self.process.initialize(&mut self.ctx);
+        self.ctx.work.phase = Phase::Running;
         self.after_step()
     }
 
+    #[inline]
+    fn admit(&mut self, event: Event) -> Option<Event> {
+        self.ctx.work.admit(event)
+    }
+
+    fn end_work(&mut self) -> Remains {
+        self.ctx.work.end()
+    }
+
+    fn admit_and_serve(&mut self, event: Event) -> Flow {
+        if self.ctx.work.is_unused() && self.is_plain(&event) {
+            return self.handle(event);
+        }
+        self.admit(event).map_or(Flow::Continue, |event| self.serve(event))
+    }
+
     fn serve(&mut self, event: Event) -> Flow {
-        let is_plain = !matches!(event, Event::Traced(_) | Event::Mailbox);
-        if is_plain && !trace::is_enabled() && !self.ctx.node().recorder.is_on() {
+        if self.ctx.work.phase < Phase::Stopping && self.is_plain(&event) {
             return self.handle(event);
         }
         let (node, upid) = (self.ctx.node().clone(), self.ctx.upid().clone());
-        observe(&node, &upid, event, &mut |event| self.handle(event))
+        observe(&node, &upid, event, &mut |event| match screen(&upid, &mut self.ctx.work, event) {
+            Some(event) => self.handle(event),
+            None => self.after_step(),
+        })
     }
 
     fn finalize(&mut self) -> ExitReason {
+        if self.ctx.upid().has_exited() {
+            // It was stuck and has been abandoned, so its successor may be running.
+            return ExitReason::Terminated;
+        }
         self.ctx.upid().set_handler(HandlerId::FINALIZE);
         // Set first, so that `fail` can still change the reason, but `terminate_self` cannot.
         self.ctx.ending.get_or_insert_with(|| Box::new(ExitReason::Terminated));
@@ -178,6 +227,36 @@ impl<P: Process> AnyCell for ProcessCell<P> {
 
     fn process(&mut self) -> &mut dyn Any {
         &mut self.process
+    }
+}
+
+/// Drops a request that its asker has cancelled, and the events that a stopping process no longer takes. Returns any other event.
+fn screen(upid: &Upid, work: &mut Work, event: Event) -> Option<Event> {
+    let is_stopping = work.phase >= Phase::Stopping;
+    let refusal = match event.message() {
+        Some((from, name)) if upid.is_cancelled(from, name) => Some(Undeliverable::Cancelled),
+        Some((from, _)) if is_stopping && !upid.stops_with(from) => Some(Undeliverable::NoProcess),
+        _ => None,
+    };
+    if let Some(reason) = refusal {
+        upid.drop_undelivered(reason, event);
+        return None;
+    }
+    match event {
+        Event::Exited(child, _) if work.phase == Phase::StoppingChildren && child.parent() == Some(upid) => {
+            None
+        }
+        #[cfg(feature = "http")]
+        Event::Http { answer, .. } if is_stopping => {
+            answer.set(crate::http::Response::new(crate::http::StatusCode::SERVICE_UNAVAILABLE));
+            None
+        }
+        // A dispatch has no sender, so it may come from this process or from a child.
+        Event::Message { .. } | Event::Wire(_) | Event::Call(_) if is_stopping => {
+            work.extend_stop(upid);
+            Some(event)
+        }
+        event => Some(event),
     }
 }
 

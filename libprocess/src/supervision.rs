@@ -81,7 +81,7 @@ impl Supervised {
         &self.process
     }
 
-    /// The supervisor. Terminate it to stop the process for good. It exits when the process will not be restarted.
+    /// The supervisor. [Stop](Context::stop) it to stop the process for good. It exits when the process will not be restarted.
     pub fn supervisor(&self) -> &Upid {
         &self.supervisor
     }
@@ -95,7 +95,7 @@ impl AsRef<Upid> for Supervised {
 
 impl<P: Process> Context<P> {
     /// Spawns a process that is terminated when this one exits, for whatever reason. This process counts as exited
-    /// only once its children have. When the child exits first, [`Process::exited`] is called.
+    /// once its children have, or after 10 s, when a child that is stuck is abandoned. When the child exits first, [`Process::exited`] is called.
     ///
     /// # Errors
     ///
@@ -179,7 +179,7 @@ impl NodeInner {
         let supervisor = Supervisor { owner, respawn, history: RestartHistory::new(policy) };
         let supervisor = self.spawn_child(parent, Id::prefix("__supervisor__"), supervisor)?.upid().clone();
         let spawned = spawn_first(self, &supervisor, id, first);
-        let spawned = spawned.inspect_err(|_| self.terminate(&supervisor, true))?;
+        let spawned = spawned.inspect_err(|_| supervisor.terminate())?;
         // Without its instance, so that `terminate` also finds a restarted process.
         Ok(Supervised { process: spawned.upid().sibling(spawned.upid().id()), supervisor })
     }

@@ -1,4 +1,4 @@
-//! Runs asynchronous Rust for a process, and delivers its results as events.
+//! Runs blocking code and asynchronous Rust for a process, and delivers their results as events.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
@@ -8,75 +8,99 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::{FutureExt, Stream, StreamExt};
 
 use crate::context::Context;
-use crate::future::{Discarder, Future, Promise};
-use crate::panic::Panic;
+use crate::exit::ExitReason;
+use crate::future::{Future, FutureError, Promise};
+use crate::node::StopError;
+use crate::panic::{Panic, catch_panic};
 use crate::process::Process;
+use crate::upid::Upid;
+use crate::work::{Job, Phase};
 
 /// An asynchronous task that a host runs to completion.
 pub(crate) type Task = Pin<Box<dyn std::future::Future<Output = ()> + Send>>;
 
-/// The tasks and subprocesses of one process. Dropping this value stops them.
-#[derive(Default)]
-pub(crate) struct OwnedWork(Vec<Discarder>);
-
-impl OwnedWork {
-    pub(crate) fn add(&mut self, work: Discarder) {
-        // Pruned only when the vector would grow, which amortizes the cost.
-        if self.0.len() == self.0.capacity() {
-            self.0.retain(Discarder::is_pending);
-            self.0.reserve(self.0.len());
-        }
-        self.0.push(work);
-    }
-}
-
-impl Drop for OwnedWork {
-    fn drop(&mut self) {
-        self.0.iter().for_each(Discarder::discard);
-    }
+fn work_panicked(process: &Upid, panic: Panic) -> FutureError {
+    let reason = ExitReason::from(panic.clone());
+    process.report_to_stops(&StopError::Failed { process: process.id().to_owned(), reason });
+    panic.logged()
 }
 
 impl<P: Process> Context<P> {
-    /// Runs an asynchronous task on this process's tokio runtime. Pass the result to [`then`](Self::then) to get it
-    /// as an event. The task is dropped when this process exits or the result is [discarded](Future::discard).
+    /// Runs `work` on a thread where it may block. Use it for disk I/O, forking or expensive rendering.
     ///
-    /// A simulation polls the task deterministically, but has no tokio runtime. The task may use channels and the
-    /// futures of this crate, but tokio's timers and sockets panic there. Use [`sleep`](Self::sleep) instead.
+    /// Blocking work cannot be cancelled. If this process exits, it is neither reported as exited nor restarted until `work` has
+    /// returned.
     ///
     /// # Errors
     ///
-    /// The future fails with [`Panicked`](crate::FutureError::Panicked) if the task panics.
+    /// The future fails with [`Panicked`](FutureError::Panicked) if `work` panics. The panic is logged too.
+    pub fn blocking<T: Send + 'static>(&mut self, work: impl FnOnce() -> T + Send + 'static) -> Future<T> {
+        let (promise, future) = Promise::new();
+        let (upid, held) = (self.upid.clone(), (self.job(), self.running()));
+        self.node().environment().blocking(Box::new(move || {
+            promise.settle(catch_panic(work).map_err(|panic| work_panicked(&upid, panic)));
+            drop(held);
+        }));
+        future
+    }
+
+    /// Runs an asynchronous task on this process's tokio runtime. Return the future as a reply, or pass it to
+    /// [`then`](Self::then). The task is dropped when this process exits or the result is [discarded](Future::discard).
+    ///
+    /// A simulation polls the task deterministically, but has no tokio runtime. The task may use channels and the
+    /// futures of this crate. tokio's timers, sockets and `spawn` fail the simulation; use [`sleep`](Self::sleep) and
+    /// [`after`](Self::after). `tokio::select!` replays only with `biased;`.
+    ///
+    /// # Errors
+    ///
+    /// The future fails with [`Panicked`](FutureError::Panicked) if the task panics.
     pub fn spawn_task<T: Send + 'static>(
         &mut self,
+        task: impl std::future::Future<Output = T> + Send + 'static,
+    ) -> Future<T> {
+        let job = self.job();
+        self.start_task(Some(job), task)
+    }
+
+    pub(crate) fn start_task<T: Send + 'static>(
+        &mut self,
+        job: Option<Arc<Job>>,
         task: impl std::future::Future<Output = T> + Send + 'static,
     ) -> Future<T> {
         let (promise, future) = Promise::new();
         let (abort, registration) = AbortHandle::new_pair();
         promise.on_discard(move || abort.abort());
-        self.work.add(future.discarder());
+        self.work.cancel_at_exit(&self.upid, future.discarder());
+        let (upid, held) = (self.upid.clone(), (job, self.running()));
         self.node().environment().spawn_task(Box::pin(async move {
             if let Ok(result) = Abortable::new(AssertUnwindSafe(task).catch_unwind(), registration).await {
-                promise.settle(result.map_err(|payload| Panic::caught(payload).logged()));
+                promise.settle(result.map_err(|payload| work_panicked(&upid, Panic::caught(payload))));
             }
+            drop(held);
         }));
         future
     }
 
     /// Runs `f` on this process for each item of `stream`, as one event each. The next item is not polled until `f`
-    /// has returned, so a fast stream cannot fill the queue. The future resolves at the end of the stream. Otherwise
-    /// this is like [`spawn_task`](Self::spawn_task).
+    /// has returned, so a fast stream cannot fill the queue. The future resolves at the end of the stream.
+    ///
+    /// The stream is polled like a [task](Self::spawn_task), until a [stop](Self::stop) begins.
     pub fn follow<T: Send + 'static>(
         &mut self,
         stream: impl Stream<Item = T> + Send + 'static,
         f: impl Fn(&mut P, T, &mut Context<P>) + Send + Sync + 'static,
     ) -> Future<()> {
         let (pid, f) = (self.pid(), Arc::new(f));
-        self.spawn_task(async move {
+        self.start_task(None, async move {
             let mut stream = pin!(stream);
             while let Some(item) = stream.next().await {
                 let f = f.clone();
-                if pid.dispatch(move |process, ctx| f(process, item, ctx)).await.is_err() {
-                    // The process has exited, which discards this task. The stream must not appear complete.
+                let wants_more = pid.dispatch(move |process, ctx| {
+                    f(process, item, ctx);
+                    ctx.work.phase < Phase::Stopping
+                });
+                if wants_more.await != Ok(true) {
+                    // The exit discards this task. The stream must not appear complete.
                     std::future::pending::<()>().await;
                 }
             }

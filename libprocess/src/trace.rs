@@ -31,6 +31,13 @@ pub(crate) fn current() -> Option<TraceContext> {
     CURRENT.get()
 }
 
+/// Runs `f` as if the handler with the context `trace` were running.
+pub(crate) fn within(trace: Option<TraceContext>, f: impl FnOnce()) {
+    let outer = CURRENT.replace(trace);
+    f();
+    CURRENT.set(outer);
+}
+
 /// Whether a subscriber wants the spans. Without one, this reads a single atomic.
 #[inline]
 pub(crate) fn is_enabled() -> bool {

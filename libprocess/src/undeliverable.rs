@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::Event;
 use crate::metrics::{Counter, Metrics};
-use crate::node::NodeInner;
+use crate::node::{NodeInner, StopError};
 use crate::quoted::quoted;
 use crate::time::Time;
-use crate::upid::{Address, Upid};
+use crate::upid::{Address, NOWHERE, Upid};
 
 /// A node logs at most this many undeliverable messages for each reason in each [`LOG_WINDOW`].
 const MAX_LOGGED: u32 = 5;
@@ -25,7 +25,7 @@ const LOG_WINDOW: Duration = Duration::from_secs(60);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum Undeliverable {
-    /// The receiver does not exist, or exited with the message in its mailbox.
+    /// The receiver does not exist or is stopping, or exited with the message in its mailbox.
     #[error("the receiver does not exist")]
     NoProcess,
     /// The receiver has installed no handler for the message.
@@ -34,7 +34,7 @@ pub enum Undeliverable {
     /// The receiver's [mailbox](crate::Mailbox) is full.
     #[error("the receiver's mailbox is full")]
     MailboxFull,
-    /// The receiver accepts messages [only from another sender](crate::Context::accept_only_from), or the peer sent
+    /// The receiver accepts messages [only from another sender](crate::daemon::DaemonContext::accept_only_from), or the peer sent
     /// on behalf of a process that is not its own, or the access policy rejects the peer's certificate for the message.
     #[error("the sender is not accepted")]
     SenderRefused,
@@ -56,6 +56,9 @@ pub enum Undeliverable {
     /// The node at the receiver's address has a certificate that this node's access policy rejects for the message.
     #[error("the receiver's node has the wrong certificate")]
     ReceiverRefused,
+    /// The message is a request whose `ask` timed out or was discarded before its handler started.
+    #[error("the asker has given up")]
+    Cancelled,
 }
 
 impl Undeliverable {
@@ -71,12 +74,25 @@ impl Undeliverable {
             Undeliverable::SendQueueFull => "libprocess/undeliverable/send_queue_full",
             Undeliverable::Overtaken => "libprocess/undeliverable/overtaken",
             Undeliverable::ReceiverRefused => "libprocess/undeliverable/receiver_refused",
+            Undeliverable::Cancelled => "libprocess/undeliverable/cancelled",
         }
+    }
+
+    /// Whether a stop reports it, if a process that is being stopped has sent the message.
+    fn fails_a_stop(self) -> bool {
+        use Undeliverable::{MailboxFull, NoProcess, SendQueueFull, Unencodable};
+        matches!(self, NoProcess | MailboxFull | SendQueueFull | Unencodable)
     }
 
     /// Whether this happens in a healthy system, whenever a process exits or a node restarts.
     fn is_routine(self) -> bool {
-        matches!(self, Undeliverable::NoProcess | Undeliverable::Unreachable | Undeliverable::Overtaken)
+        matches!(
+            self,
+            Undeliverable::NoProcess
+                | Undeliverable::Unreachable
+                | Undeliverable::Overtaken
+                | Undeliverable::Cancelled
+        )
     }
 }
 
@@ -110,12 +126,20 @@ impl NodeInner {
         header: Header<'_>,
         cause: Option<&dyn Display>,
     ) {
+        if header.name == crate::ask::CANCELLED {
+            return;
+        }
         header.to.count_drop();
         match cause {
             Some(cause) => self.tally(reason, 1, format_args!("{header}: {reason}: {}", quoted(cause))),
             None => self.tally(reason, 1, format_args!("{header}: {reason}")),
         }
         self.reject_ask(reason, header);
+        // Nobody waits for a reply whose asker is gone.
+        let has_receiver = header.to.address() != NOWHERE && crate::ask::token(header.to.id()).is_none();
+        if has_receiver && reason.fails_a_stop() {
+            header.from.report_to_stops(&StopError::Unfinished { n_queued: 1, n_started: 0 });
+        }
     }
 
     /// Like [`undeliverable`](Self::undeliverable), for an event. Events other than messages are just dropped.

@@ -50,7 +50,7 @@ impl Origin {
     }
 }
 
-/// How messages travel to a process. See [`Context::path_to`](crate::Context::path_to).
+/// How messages travel to a process. See [`DaemonContext::path_to`](crate::daemon::DaemonContext::path_to).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MessagePath {
     /// Without a socket: the process is on this node, or in a simulation.
@@ -62,7 +62,7 @@ pub enum MessagePath {
 }
 
 /// A guard that keeps a message counted as unhandled, so that backpressure still applies while a process
-/// holds it in its own queue. See [`Context::take_delivery`](crate::Context::take_delivery).
+/// holds it in its own queue. See [`DaemonContext::take_delivery`](crate::daemon::DaemonContext::take_delivery).
 pub struct Delivery(pub(crate) BackpressureGuard);
 
 impl Delivery {

@@ -8,24 +8,27 @@ use std::marker::PhantomData;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::num::NonZeroU64;
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::activity::{HandlerId, record_dispatch};
+use crate::ask;
 use crate::context::Context;
-use crate::event::{Event, QueueContents};
+use crate::event::{Event, EventKind, QueueContents};
 use crate::exit::ExitReason;
 use crate::future::{Future, Promise};
 use crate::host::Arena;
 use crate::mailbox::{BoundedMailbox, Mailbox};
-use crate::node::{NodeInner, SpawnError};
+use crate::node::{NodeInner, SpawnError, StopError, StopReport};
 use crate::panic::{catch_panic, discard};
-use crate::process::Process;
+use crate::process::{AnyCell, Process};
 use crate::undeliverable::Undeliverable;
 use crate::unhandled::Origin;
+use crate::work::Remains;
 
 /// The address at which other nodes reach a node.
 pub type Address = SocketAddr;
@@ -78,21 +81,35 @@ pub(crate) struct Local {
     pub(crate) node: Weak<NodeInner>,
     pub(crate) arena: Arc<dyn Arena>,
     pub(crate) key: u64,
+    birth: u64,
     /// Set when the process must terminate before its next event.
     pub(crate) terminating: AtomicBool,
     /// Set when the process handles no more events.
     pub(crate) exited: AtomicBool,
+    /// Set after `exited`, once its routes, metrics and groups are removed.
+    pub(crate) released: AtomicBool,
     /// Set after `exited`, once linked processes are notified and the ID is released.
     pub(crate) gone: AtomicBool,
     /// Whether this process has routes, metrics, groups or children in the node's tables.
     pub(crate) listed: AtomicBool,
-    /// See [`Context::inspect_connections`].
+    /// See [`inspect_connections`](crate::daemon::DaemonContext::inspect_connections).
     inspects: AtomicBool,
     /// The [`HandlerId`] of the latest handler.
     handler: AtomicU32,
     n_drops: AtomicU64,
+    /// The number of events that wait for a paused mailbox.
+    n_stashed: AtomicUsize,
     mailbox: Option<Box<BoundedMailbox>>,
     pub(crate) parent: Option<Parent>,
+    rare: OnceLock<Box<Rare>>,
+}
+
+/// The state that most processes never have.
+#[derive(Default)]
+pub(crate) struct Rare {
+    /// The reply addresses of requests whose cancellation is in the queue.
+    pub(crate) cancelled: Mutex<UpidSet>,
+    pub(crate) stops: Mutex<Vec<Arc<StopReport>>>,
 }
 
 /// The process whose exit terminates a child.
@@ -109,10 +126,12 @@ impl Local {
         mailbox: Mailbox,
         parent: Option<Parent>,
     ) -> Local {
+        static BIRTHS: AtomicU64 = AtomicU64::new(0);
         let no = || AtomicBool::new(false);
         Local {
             node,
             key: arena.reserve(),
+            birth: BIRTHS.fetch_add(1, Ordering::Relaxed),
             arena,
             terminating: no(),
             exited: no(),
@@ -123,6 +142,9 @@ impl Local {
             n_drops: AtomicU64::new(0),
             mailbox: BoundedMailbox::new(mailbox),
             parent,
+            n_stashed: AtomicUsize::new(0),
+            rare: OnceLock::new(),
+            released: no(),
         }
     }
 }
@@ -258,6 +280,11 @@ impl Upid {
     /// Returns the PID of the process `id` on the same node. If this PID is only claimed, so is the result.
     pub fn sibling(&self, id: &str) -> Upid {
         Upid::from_parts(id.into(), self.0.address, self.0.claimed_from, None)
+    }
+
+    /// Like [`sibling`](Self::sibling), and keeps what the link has established about the peer.
+    pub(crate) fn with_id(&self, id: &str) -> Upid {
+        self.sibling(id).with_link(self.0.certificate.clone(), self.0.link_ip, self.0.pinned)
     }
 
     /// Returns `other` as it would appear as a sender, if this sender may speak for it: if both are on one node, or if this
@@ -429,24 +456,65 @@ impl Upid {
     /// Drops an exited process and the rest of its queue, and notifies the node. Called by the host.
     pub(crate) fn clean_up(
         &self,
-        process: impl Sized,
+        mut process: Box<dyn AnyCell>,
         queue: impl Iterator<Item = Event>,
         reason: ExitReason,
     ) {
         self.mark_exited();
+        let Remains { stash, n_jobs, mut was_stopping, returned } = process.end_work();
+        let mut n_queued = 0;
         // Queued events are dropped first, so that their promises are abandoned before linked processes are notified.
         let bounded = std::iter::from_fn(|| self.mailbox()?.pop());
-        queue.chain(bounded).for_each(|event| self.drop_undelivered(Undeliverable::NoProcess, event));
+        for event in stash.into_iter().chain(queue).map(|event| self.open(event)).chain(bounded) {
+            was_stopping |= matches!(event, Event::Drain(_));
+            // What others sent after the stop would have been refused anyway. A sender within the stop reports its own loss.
+            n_queued += usize::from(match event.message() {
+                Some((from, name)) => name != ask::CANCELLED && !was_stopping && !self.stops_with(from),
+                None => !was_stopping && event.kind() == EventKind::Http,
+            });
+            self.drop_undelivered(Undeliverable::NoProcess, event);
+        }
+        if n_queued + n_jobs > 0 {
+            self.report_to_stops(&StopError::Unfinished { n_queued, n_started: n_jobs });
+        }
         discard(process);
         if let Some(node) = self.node() {
-            node.process_exited(self, reason);
+            node.process_exited(self, reason, returned);
         }
     }
 
-    pub(crate) fn mark_terminating(&self) {
+    /// Terminates this instance before its next event.
+    pub(crate) fn terminate(&self) {
         if let Some(local) = &self.0.local {
             local.terminating.store(true, Ordering::Relaxed);
+            self.post(Event::Terminate);
         }
+    }
+
+    pub(crate) fn parent(&self) -> Option<&Upid> {
+        Some(&self.local()?.parent.as_ref()?.upid)
+    }
+
+    /// Orders local processes by the time of their spawn.
+    pub(crate) fn birth(&self) -> u64 {
+        self.local().map_or(0, |local| local.birth)
+    }
+
+    #[inline]
+    pub(crate) fn rare(&self) -> Option<&Rare> {
+        self.local()?.rare.get().map(Box::as_ref)
+    }
+
+    pub(crate) fn make_rare(&self) -> Option<&Rare> {
+        Some(self.local()?.rare.get_or_init(Box::default))
+    }
+
+    pub(crate) fn n_stashed(&self) -> usize {
+        self.local().map_or(0, |local| local.n_stashed.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_n_stashed(&self, n: usize) {
+        self.local().into_iter().for_each(|local| local.n_stashed.store(n, Ordering::Relaxed));
     }
 
     pub(crate) fn is_terminating(&self) -> bool {

@@ -53,7 +53,7 @@ struct Courier;
 
 impl Process for Courier {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|_: &mut Self, Parcel(mut route): Parcel, ctx: &mut Context<Self>| {
+        ctx.install(|_, Parcel(mut route): Parcel, ctx| {
             tracing::info!("a parcel has arrived");
             let wrapped = ctx.blocking(|| ());
             ctx.then(wrapped, move |_, _, ctx| {
@@ -83,7 +83,7 @@ struct Stuck(mpsc::Receiver<()>);
 
 impl Process for Stuck {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|stuck: &mut Self, _: Parcel, _: &mut Context<Self>| _ = stuck.0.recv());
+        ctx.install(|stuck, _: Parcel, _| _ = stuck.0.recv());
     }
 }
 

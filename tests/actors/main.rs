@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod counter;
+mod guarantees;
 mod program;
 mod real;
 mod simulated;
@@ -24,9 +26,19 @@ fn main() {
     }
     let _ = program::types().run_if_executor();
     let trials = trials![
+        guarantees::modes::placed_on_a_secure_cluster,
+        guarantees::modes::placed_in_one_process,
+        guarantees::modes::placed_in_a_simulation,
+        guarantees::modes::on_one_node,
+        guarantees::modes::between_nodes,
+        guarantees::modes::between_simulated_nodes,
+        counter::on_a_secure_cluster_that_loses_an_agent_and_its_master,
+        counter::in_one_process_across_runs,
+        counter::in_a_simulation_with_faults,
         real::the_program_runs_in_one_process,
         real::the_program_runs_on_a_cluster,
         real::invalid_actors_are_refused,
+        real::a_task_has_its_options_and_a_busy_actor_is_not_flooded,
         real::a_killed_process_is_restarted,
         real::an_actor_moves_when_its_machine_dies,
         real::an_actor_keeps_its_state_when_a_secure_master_restarts,
@@ -39,6 +51,9 @@ fn main() {
         simulated::the_program_runs_in_a_simulation,
         simulated::an_actor_survives_crashes_and_lost_messages,
         simulated::an_actor_is_replaced_only_after_a_long_stall,
+        simulated::a_shutdown_stops_a_receiver_after_its_newer_sender,
+        simulated::a_cancellation_overtakes_a_backlog_and_a_stop,
+        simulated::constraints_decide_the_placement,
         simulated::messages_wait_until_an_agent_has_room,
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();

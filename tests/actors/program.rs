@@ -9,6 +9,8 @@ use mesos_actors::{ActorError, ActorOptions, ActorTypes, Cluster};
 use mesos_testkit::SOON;
 use serde::{Deserialize, Serialize};
 
+use crate::guarantees::probe::Probe;
+
 pub(crate) const RESOURCES: &str = "cpus:0.1;mem:64";
 
 #[derive(Serialize, Deserialize, Message)]
@@ -22,7 +24,12 @@ pub(crate) enum Request {
     /// Increments the total, which must be this number.
     Expect(u64),
     Block,
+    Pause(Duration),
     OsPid,
+    /// Replies with the length of this environment variable.
+    Variable(String),
+    /// Ignored, like a large message that has been handled.
+    Padding(String),
     Panic,
     Finish,
 }
@@ -58,6 +65,13 @@ impl Counter {
             Request::Block => loop {
                 std::thread::park();
             },
+            Request::Variable(name) => ctx.reply(std::env::var(name).unwrap().len() as u64),
+            Request::Padding(_) => {}
+            Request::Pause(duration) => {
+                ctx.pause_mailbox();
+                let slept = ctx.sleep(duration);
+                ctx.then(slept, |_, _, _| {});
+            }
             Request::OsPid => ctx.reply(u64::from(std::process::id())),
             // Unlike `panic!`, this prints nothing.
             Request::Panic => std::panic::resume_unwind(Box::new("as requested")),
@@ -69,14 +83,20 @@ impl Counter {
     }
 }
 
+struct Cache;
+
+impl Process for Cache {}
+
 impl Process for Counter {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::handle);
+        ctx.install_from(Self::handle);
+        // Every instance has this child, wherever it runs.
+        ctx.spawn_child("cache", Cache).unwrap();
     }
 }
 
 pub(crate) fn types() -> ActorTypes {
-    ActorTypes::new().register::<Counter>()
+    crate::counter::example::register(ActorTypes::new().register::<Counter>().register::<Probe>())
 }
 
 /// Waits for a future, in real or in virtual time.

@@ -28,6 +28,24 @@ fn connect(port: u16) -> Cluster {
     Cluster::connect(program::types(), options(port)).unwrap()
 }
 
+pub(crate) fn connect_as_member(mesos: &kit::Cluster) -> Cluster {
+    let mut options = options(mesos.port);
+    options.role = kit::TEAM.to_owned();
+    options.account = Some(mesos_actors::Account::new("mia", mesos.member().token));
+    options.tls = Some(libprocess::Tls::anonymous(Some(mesos.master_keys().join("authority.crt"))));
+    Cluster::connect(program::types(), options).unwrap()
+}
+
+fn executors(mesos: &kit::Cluster) -> impl Iterator<Item = u32> {
+    mesos.machines.iter().flat_map(|machine| kit::processes_in(&machine.dir.join("agent/slaves")))
+}
+
+pub(crate) fn signal_executors(mesos: &kit::Cluster, signal: nix::sys::signal::Signal) {
+    let send =
+        |pid: &u32| nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid.cast_signed()), signal).is_ok();
+    assert!(Vec::from_iter(executors(mesos)).into_iter().filter(send).count() > 0);
+}
+
 /// Returns the PID of the process that runs the actor. Retries, because an instance may be dying.
 fn os_pid(cluster: &Cluster, actor: &ActorRef) -> u32 {
     let ask = || cluster.node().ask(actor, Request::OsPid, Duration::from_secs(5)).wait(SOON);
@@ -59,6 +77,7 @@ pub(crate) fn invalid_actors_are_refused() {
     let cluster = Cluster::in_process(program::types()).unwrap();
     cluster.spawn("taken", Counter(0), RESOURCES).unwrap();
     let spawn = |name, resources| cluster.spawn(name, Counter(0), resources).unwrap_err();
+    let with = |options| cluster.spawn("a", Counter(0), options).unwrap_err();
     let unregistered = cluster.spawn("a", Unregistered, RESOURCES).unwrap_err();
     let errors = [
         unregistered,
@@ -66,12 +85,71 @@ pub(crate) fn invalid_actors_are_refused() {
         spawn("a", "cpus"),
         spawn("a", "cpu:1;mem:1"),
         spawn("taken", RESOURCES),
+        with(ActorOptions { constraints: vec!["rack:NEAR".to_owned()], ..RESOURCES.into() }),
+        with(ActorOptions { environment: [("A=".to_owned(), String::new())].into(), ..RESOURCES.into() }),
+        with(ActorOptions { environment: [("PATH".to_owned(), String::new())].into(), ..RESOURCES.into() }),
     ];
-    use SpawnError::{MissingResources, Name, Node, Resources, UnknownType};
+    use SpawnError::{
+        Constraint, MissingResources, Name, Node, Resources, SharedEnvironment, UnknownType, Variable,
+    };
     assert!(
-        matches!(errors, [UnknownType(_), Name(_), Resources(_), MissingResources(_), Node(_)]),
+        matches!(
+            errors,
+            [
+                UnknownType(_),
+                Name(_),
+                Resources(_),
+                MissingResources(_),
+                Node(_),
+                Constraint(_),
+                Variable(_),
+                SharedEnvironment(_)
+            ]
+        ),
         "{errors:?}"
     );
+}
+
+pub(crate) fn a_task_has_its_options_and_a_busy_actor_is_not_flooded() {
+    let mesos = kit::Cluster::builder().agent_flags(&["--attributes=rack:r1"]).start();
+    let cluster = connect_as_member(&mesos);
+    let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+    let libraries =
+        maps.split_whitespace().filter(|path| path.contains(".so")).chain(["/bin/sh"]).collect::<Vec<_>>();
+    std::fs::create_dir(mesos.dir.path().join("images")).unwrap();
+    kit::TestImage::with(&libraries).save(&mesos.dir.path().join("images/test:1.tar"));
+    let in_rack = |rack: &str| ActorOptions {
+        environment: [("ANSWER".to_owned(), "42".to_owned())].into(),
+        image: Some("test:1".to_owned()),
+        constraints: vec![format!("rack:IS:{rack}")],
+        .."cpus:0.1;mem:256".into()
+    };
+    cluster.spawn("unplaceable", Counter(0), in_rack("r2")).unwrap();
+    let busy = cluster.spawn("busy", Counter(0), in_rack("r1")).unwrap();
+    let length = |name: &str| cluster.node().ask(&busy, Request::Variable(name.to_owned()), SOON).wait(SOON);
+    assert_eq!(
+        [length("ANSWER"), length("COLOR")],
+        ["42", "of the image"].map(|value| Ok(value.len() as u64))
+    );
+    assert!(!mesos.ok(&["tasks"]).contains("unplaceable"));
+
+    cluster.node().send(&busy, Request::Block);
+    (0..40).for_each(|_| cluster.node().send(&busy, Request::Padding("x".repeat(1 << 20))));
+    // The proxy polls once a second, and would send more after each poll.
+    let forwarded = || {
+        let activity = mesos.ok(&["actors", "busy", "--for=3s", "--json"]);
+        let activity: libprocess::inspect::Activity = serde_json::from_str(&activity).unwrap();
+        let count =
+            |name| activity.flows.iter().filter(|it| it.name.ends_with(name)).map(|it| it.count).sum::<u64>();
+        (count("::Poll") >= 2).then(|| count("::Forward"))
+    };
+    eventually_is(SOON, "messages forwarded to a blocked actor", Some(0), forwarded);
+    let executor = executors(&mesos).filter_map(|pid| {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+        status.split("RssAnon:").nth(1)?.split_whitespace().next()?.parse::<u64>().ok()
+    });
+    let kilobytes = executor.max().unwrap();
+    assert!(kilobytes < 40 << 10, "the executor has {kilobytes} kB");
 }
 
 pub(crate) fn a_killed_process_is_restarted() {

@@ -8,7 +8,7 @@ use mesos_actors::{ActorError, ActorOptions, ActorRef, Cluster, SimulatedAgents}
 
 use crate::program::{self, Counter, RESOURCES, Request, Wait};
 
-const AGENT: &str = "cpus:1;mem:1024";
+pub(crate) const AGENT: &str = "cpus:1;mem:1024";
 const MINUTE: Duration = Duration::from_secs(60);
 
 impl Wait for Simulation {
@@ -59,13 +59,14 @@ pub(crate) fn an_actor_is_replaced_only_after_a_long_stall() {
         let (cluster, _) = start(sim);
         let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
         let node = node_of(sim, &counter);
+        let first = sim.wait_for(counter.ready()).unwrap().unwrap();
         let totals = [Duration::ZERO, MINUTE, 2 * MINUTE].map(|stall| {
             sim.stop(node);
             sim.run_for(stall);
             sim.resume(node);
             sim.run_for(MINUTE);
             let total = sim.wait_for(cluster.node().ask(&counter, Request::Add(1), MINUTE)).unwrap();
-            (total, sim.find(node, "counter(1)").is_some())
+            (total, sim.wait_for(counter.ready()).unwrap().unwrap() == first)
         });
         assert_eq!(totals, [(1, true), (2, true), (1, false)]);
     });
@@ -77,6 +78,7 @@ pub(crate) fn messages_wait_until_an_agent_has_room() {
         let running = ["one", "two"].map(|name| cluster.spawn(name, Counter(0), AGENT).unwrap());
         assert_ne!(node_of(sim, &running[0]), node_of(sim, &running[1]));
         let waiting = cluster.spawn("three", Counter(3), AGENT).unwrap();
+        drop(cluster.node().ask(&waiting, Request::Add(100), MINUTE / 2));
         let total = cluster.node().ask(&waiting, Request::Add(1), 10 * MINUTE);
         assert_eq!(sim.wait(waiting.ready(), MINUTE), Err(FutureError::TimedOut(MINUTE)));
         assert_eq!(sim.wait_for(running[0].stop()), Ok(Ok(())));
@@ -128,5 +130,54 @@ pub(crate) fn a_shutdown_reports_a_failure_that_the_program_has_not_seen() {
         cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
         let result = sim.wait_for(cluster.shutdown());
         assert!(matches!(result, Ok(Err(ActorError::RestartLimit(_)))), "{result:?}");
+    });
+}
+
+pub(crate) fn a_shutdown_stops_a_receiver_after_its_newer_sender() {
+    sim::check(0..10, |sim| {
+        let (cluster, _) = start(sim);
+        let [sink, source] =
+            ["sink", "source"].map(|name| cluster.spawn(name, Counter(0), RESOURCES).unwrap());
+        let total = cluster.node().ask(&source, Request::AddTo(sink.upid().clone(), 7), MINUTE);
+        let local = cluster.node().spawn("local", Counter(0)).unwrap();
+        cluster.node().send(&local, Request::Pause(MINUTE / 60));
+        let local_total = cluster.node().ask(&local, Request::AddTo(sink.upid().clone(), 1), MINUTE);
+        assert_eq!(sim.wait_for(cluster.shutdown()), Ok(Ok(())));
+        assert_eq!(sim.wait_for(Future::all([total, local_total])), Ok(vec![7, 8]));
+    });
+}
+
+pub(crate) fn a_cancellation_overtakes_a_backlog_and_a_stop() {
+    sim::check(0..1, |sim| {
+        let (cluster, _) = start(sim);
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        let ask = |request, timeout| cluster.node().ask(&counter, request, timeout);
+        cluster.node().send(&counter, Request::Pause(MINUTE / 10));
+        drop(ask(Request::Add(100), MINUTE / 20));
+        (0..12).for_each(|_| cluster.node().send(&counter, Request::Padding("x".repeat(1 << 20))));
+        let total = ask(Request::Add(1), MINUTE);
+        assert_eq!(sim.wait_for(counter.stop()), Ok(Ok(())));
+        assert_eq!(sim.wait_for(total), Ok(1));
+    });
+}
+
+pub(crate) fn constraints_decide_the_placement() {
+    sim::check(0..2, |sim| {
+        let (cluster, agents) = start(sim);
+        let with_ssd = sim.node(([10, 0, 0, 4], 5051).into());
+        agents.add_with_attributes(sim, with_ssd, AGENT, "disk:ssd").unwrap();
+        let spawn = |name: &str, constraint: &str| {
+            let options = ActorOptions { constraints: vec![constraint.to_owned()], ..RESOURCES.into() };
+            cluster.spawn(name, Counter(0), options).unwrap()
+        };
+        for name in ["fast", "faster"] {
+            assert_eq!(node_of(sim, &spawn(name, "disk:IS:ssd")), with_ssd);
+        }
+        let spread = ["a", "b", "c"].map(|name| node_of(sim, &spawn(name, "hostname:UNIQUE")));
+        assert_eq!(std::collections::BTreeSet::from(spread).len(), 3);
+        assert_eq!(
+            sim.wait(spawn("d", "hostname:UNIQUE").ready(), MINUTE),
+            Err(FutureError::TimedOut(MINUTE))
+        );
     });
 }

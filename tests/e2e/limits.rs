@@ -110,7 +110,7 @@ struct FakeAgent {
 
 impl Process for FakeAgent {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|this: &mut FakeAgent, message: ShutdownMessage, _: &mut Context<Self>| {
+        ctx.install(|this, message: ShutdownMessage, _| {
             let _ = this.answers.send(message.message().to_owned());
         });
         ctx.send(&self.master, registration(60 << 20));

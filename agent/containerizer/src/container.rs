@@ -26,6 +26,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Future, FutureError, Pid, Process, Promise};
 use mesos_api::error::with_causes;
 use mesos_api::v1::task_status::Reason;
@@ -543,8 +544,7 @@ impl Container {
             }
             Ok::<_, LaunchFailure>(isolation.update(&resources, limits)?)
         });
-        let (promise, done) = Promise::new();
-        ctx.then(updated, |container, updated, ctx| {
+        let done = ctx.map(updated.outcome(), |container, updated, ctx| {
             if let Ok(Err(error)) = updated {
                 container.failure.get_or_insert_with(|| Termination {
                     state: Some(TaskState::TaskGone),
@@ -554,7 +554,6 @@ impl Container {
                 });
                 container.destroy(ctx);
             }
-            promise.set(());
         });
         // The agent waits for this future and must not block on an unresponsive Docker engine.
         if is_for_docker(self.config.container.as_ref()) { Future::ready(()) } else { done }

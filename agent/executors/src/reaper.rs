@@ -26,7 +26,7 @@ fn own() -> MutexGuard<'static, BTreeSet<u32>> {
     OWN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A child that the reaper skips. Hold it until [`Context::reap`](libprocess::Context::reap) has returned the
+/// A child that the reaper skips. Hold it until [`reap`](libprocess::daemon::DaemonContext::reap) has returned the
 /// exit status.
 #[derive(Debug)]
 pub(super) struct OwnChild {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Future};
 use mesos_api::internal::{ExitedExecutorMessage, ReconnectExecutorMessage};
 use mesos_api::v1::ContainerId;

@@ -1,5 +1,6 @@
 //! Messages from driver-based executors. Executors that use HTTP are handled in `http/executor.rs`.
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Upid};
 use mesos_api::internal::{
     ExecutorReregisteredMessage, ExecutorToFrameworkMessage, RegisterExecutorMessage,

@@ -1,5 +1,6 @@
 //! Messages from the master about tasks, executors and frameworks.
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Upid};
 use mesos_api::internal::{
     DrainSlaveMessage, FrameworkToExecutorMessage, KillTaskMessage, RunTaskGroupMessage, RunTaskMessage,

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use libprocess::{Context, Promise};
+use libprocess::Context;
 use mesos_api::error::with_causes;
 use mesos_checkpoint::journal::{Journal, Journaled, RETRY_INTERVAL};
 use mesos_checkpoint::{CheckpointError, Write, journal};
@@ -84,8 +84,7 @@ impl Agent {
                 }
                 (refusal, unwritten)
             });
-            let (promise, over) = Promise::new();
-            ctx.then(tried, move |agent, tried, ctx| {
+            ctx.map(tried.outcome(), move |agent, tried, ctx| {
                 let replaced_meanwhile = agent.checkpoints.replaced_meanwhile.take().unwrap_or_default();
                 if let Ok((refusal, mut unwritten)) = tried {
                     unwritten.retain(|path, _| !replaced_meanwhile.contains(path));
@@ -96,9 +95,7 @@ impl Agent {
                         None => agent.disk_recovered(ctx),
                     }
                 }
-                promise.set(());
-            });
-            over
+            })
         });
         journal::run(self, ctx);
     }
@@ -117,8 +114,7 @@ impl Agent {
             let Record { writes, container_id, tasks, starts } = record;
             let disk = agent.journal.disk();
             let done = ctx.blocking(move || writes.iter().try_for_each(|write| disk.write(write)));
-            let (promise, over) = Promise::new();
-            ctx.then(done, move |agent, done, ctx| {
+            ctx.map(done.outcome(), move |agent, done, ctx| {
                 if let Ok(Err(error)) = done {
                     write_failed.store(true, Ordering::Relaxed);
                     let reason = with_causes(&error);
@@ -127,9 +123,7 @@ impl Agent {
                     });
                     agent.disk_failed(reason, ctx);
                 }
-                promise.set(());
-            });
-            over
+            })
         });
     }
 }

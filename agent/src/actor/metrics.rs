@@ -1,6 +1,7 @@
 //! The agent's metrics.
 
 use libprocess::Context;
+use libprocess::daemon::DaemonContext;
 use mesos_api::internal::{StatusUpdate, agent_condition};
 use mesos_api::resources::Resources;
 use mesos_api::v1::TaskState;

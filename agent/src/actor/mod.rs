@@ -29,6 +29,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Id, Limiter, Message, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
 use mesos_api::internal::{LastRegistration, StatusUpdate, WorkDirEpoch};
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
@@ -413,34 +414,34 @@ impl Process for Agent {
             ctx.link(helper);
         }
         // From the master.
-        ctx.install(Self::registered);
-        ctx.install(Self::reregistered);
-        ctx.install(Self::ping);
-        ctx.install(Self::read_clock);
-        ctx.install(Self::come_back);
-        ctx.install(Self::run_task);
-        ctx.install(Self::run_task_group);
-        ctx.install(Self::kill_task);
-        ctx.install(Self::shutdown_executor);
-        ctx.install(Self::shutdown_framework);
-        ctx.install(Self::update_framework);
-        ctx.install(Self::checkpoint_resources);
-        ctx.install(Self::apply_operation);
-        ctx.install(Self::acknowledge_operation);
-        ctx.install(Self::reconcile_operations);
-        ctx.install(Self::acknowledge);
-        ctx.install(Self::drain);
-        ctx.install(Self::shutdown);
+        ctx.install_from(Self::registered);
+        ctx.install_from(Self::reregistered);
+        ctx.install_from(Self::ping);
+        ctx.install_from(Self::read_clock);
+        ctx.install_from(Self::come_back);
+        ctx.install_from(Self::run_task);
+        ctx.install_from(Self::run_task_group);
+        ctx.install_from(Self::kill_task);
+        ctx.install_from(Self::shutdown_executor);
+        ctx.install_from(Self::shutdown_framework);
+        ctx.install_from(Self::update_framework);
+        ctx.install_from(Self::checkpoint_resources);
+        ctx.install_from(Self::apply_operation);
+        ctx.install_from(Self::acknowledge_operation);
+        ctx.install_from(Self::reconcile_operations);
+        ctx.install_from(Self::acknowledge);
+        ctx.install_from(Self::drain);
+        ctx.install_from(Self::shutdown);
         ctx.install_raw(TableUpdate::name(), Self::table_update);
         // From the master, or directly from a framework's driver.
-        ctx.install(Self::framework_to_executor);
+        ctx.install_from(Self::framework_to_executor);
         // From executors.
         ctx.inspect_connections();
-        ctx.install(authenticated(Self::register_executor));
-        ctx.install(authenticated(Self::reregister_executor));
-        ctx.install(authenticated(Self::reconnect_executor));
-        ctx.install(authenticated(Self::status_update));
-        ctx.install(authenticated(Self::executor_to_framework));
+        ctx.install_from(authenticated(Self::register_executor));
+        ctx.install_from(authenticated(Self::reregister_executor));
+        ctx.install_from(authenticated(Self::reconnect_executor));
+        ctx.install_from(authenticated(Self::status_update));
+        ctx.install_from(authenticated(Self::executor_to_framework));
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);

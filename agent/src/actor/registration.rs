@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Backoff, Context, Limiter, Timer, Upid};
 use mesos_api::internal::{
     ClockReadingMessage, ExitedExecutorMessage, PingSlaveMessage, PongSlaveMessage, ReadClockMessage,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use libprocess::http::{StatusCode, WebSocket};
-use libprocess::{Context, Future, Id, Pid, Process, Promise, SpawnError};
+use libprocess::{Context, Future, Id, Pid, Process, SpawnError};
 use mesos_api::error::{ErrorCode, with_causes};
 use mesos_api::v1::agent::{ProcessIo, process_io};
 use mesos_api::v1::{CommandInfo, ContainerId, DurationInfo, FrameworkId, TaskId};
@@ -257,21 +257,21 @@ impl Session {
                 let found = ctx.dispatch(&self.agent, move |agent, _| {
                     agent.terminal_of_task(&framework_id, &task_id, &permissions)
                 });
-                let (attached, done) = Promise::new();
-                ctx.then(found, move |session, found, ctx| {
+                return ctx.and_then(found.outcome(), move |session, found, ctx| {
                     let attaches = match found {
                         Ok(Ok(AttachTarget::Console(console))) => session.attach(console, true, offset, ctx),
-                        Ok(Ok(AttachTarget::Session(_))) | Err(_) => return ctx.terminate_self(),
+                        Ok(Ok(AttachTarget::Session(_))) | Err(_) => {
+                            ctx.terminate_self();
+                            return Future::ready(());
+                        }
                         Ok(Err(refused)) => Future::ready(Err(refused)),
                     };
-                    ctx.then(attaches, |session, attaches, ctx| {
+                    ctx.map(attaches.outcome(), |session, attaches, ctx| {
                         if let Ok(Err((_, why))) = attaches {
                             session.close_with(&ServerMessage::Refused(why), ctx);
                         }
-                        attached.set(());
-                    });
+                    })
                 });
-                return done;
             }
             Ok(ClientMessage::Input(data)) => {
                 if let Ok(data) = BASE64.decode(data) {
@@ -313,14 +313,12 @@ impl Session {
         offset: Option<u64>,
         ctx: &mut Context<Self>,
     ) -> Future<Result<(), Refused>> {
-        let (promise, done) = Promise::new();
         let attached = ctx.blocking(move || match console {
             Console::Terminal(directory) => terminal::attach(&directory, offset),
             Console::Docker(socket, id) => docker::attach(&socket, &id, sees).map_err(std::io::Error::other),
         });
-        ctx.then(attached, move |session, attached, ctx| {
-            let Ok(attached) = attached else { return };
-            promise.set(match attached {
+        ctx.map(attached, move |session, attached, ctx| {
+            match attached {
                 Ok((input, output)) => {
                     session.input = Some(input);
                     // The task's exit status is reported through status updates.
@@ -342,9 +340,8 @@ impl Session {
                     };
                     Err((StatusCode::INTERNAL_SERVER_ERROR, why))
                 }
-            });
-        });
-        done
+            }
+        })
     }
 
     /// Launches the command. The future resolves once it is running.
@@ -368,13 +365,10 @@ impl Session {
         let permissions = self.permissions.clone();
         let launch = SessionLaunch { name, at, command, stdio, is_terminal, session, permissions };
         let launched = ctx.dispatch(&self.agent, |agent, ctx| agent.launch_session(launch, ctx)).flatten();
-        let (promise, started) = Promise::new();
-        ctx.then(launched, move |session, launched, ctx| {
+        ctx.map(launched, move |session, launched, ctx| {
             drop(others.outputs);
-            let Ok(launched) = launched else { return };
-            promise.set(launched.map(|container| session.launched(container, output, others.input, ctx)));
-        });
-        started
+            launched.map(|container| session.launched(container, output, others.input, ctx))
+        })
     }
 
     fn launched(&mut self, container: ContainerId, output: Output, input: OwnedFd, ctx: &mut Context<Self>) {

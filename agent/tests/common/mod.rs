@@ -36,38 +36,34 @@ pub struct FakeMaster {
 impl Process for FakeMaster {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         self.acknowledge = true;
-        ctx.install(|master: &mut FakeMaster, _: AuthenticateMessage, ctx: &mut Context<_>| {
+        ctx.install(|master, _: AuthenticateMessage, ctx| {
             master.authentications += 1;
             ctx.reply(AuthenticationCompletedMessage {});
         });
-        ctx.install(|master: &mut FakeMaster, from: &Upid, _: RegisterSlaveMessage, ctx: &mut Context<_>| {
+        ctx.install_from(|master, from, _: RegisterSlaveMessage, ctx| {
             master.agent = Some(from.clone());
             master.registrations += 1;
             if !master.silent {
                 ctx.reply(SlaveRegisteredMessage { slave_id: "S0".into(), connection: None });
             }
         });
-        ctx.install(
-            |master: &mut FakeMaster, from: &Upid, m: ReregisterSlaveMessage, ctx: &mut Context<_>| {
-                master.agent = Some(from.clone());
-                master.reregistrations.push(m);
-                ctx.reply(SlaveReregisteredMessage { slave_id: "S0".into(), ..Default::default() });
-            },
-        );
-        ctx.install(|master: &mut FakeMaster, _: UnregisterSlaveMessage, _: &mut Context<_>| {
+        ctx.install_from(|master, from, m: ReregisterSlaveMessage, ctx| {
+            master.agent = Some(from.clone());
+            master.reregistrations.push(m);
+            ctx.reply(SlaveReregisteredMessage { slave_id: "S0".into(), ..Default::default() });
+        });
+        ctx.install(|master, _: UnregisterSlaveMessage, _| {
             master.unregistered = true;
         });
-        ctx.install(|master: &mut FakeMaster, _: PongSlaveMessage, _: &mut Context<_>| master.pongs += 1);
-        ctx.install(|master: &mut FakeMaster, m: UpdateOperationStatusMessage, _: &mut Context<_>| {
+        ctx.install(|master, _: PongSlaveMessage, _| master.pongs += 1);
+        ctx.install(|master, m: UpdateOperationStatusMessage, _| {
             master.operations.push(m);
         });
-        ctx.install(|master: &mut FakeMaster, m: UpdateSlaveMessage, _: &mut Context<_>| {
+        ctx.install(|master, m: UpdateSlaveMessage, _| {
             master.known_operations = m.operations.unwrap_or_default().operations;
         });
-        ctx.install(|master: &mut FakeMaster, m: ExitedExecutorMessage, _: &mut Context<_>| {
-            master.exited.push(m)
-        });
-        ctx.install(|master: &mut FakeMaster, m: StatusUpdateMessage, ctx: &mut Context<_>| {
+        ctx.install(|master, m: ExitedExecutorMessage, _| master.exited.push(m));
+        ctx.install(|master, m: StatusUpdateMessage, ctx| {
             if master.acknowledge {
                 ctx.reply(acknowledgement(&m.update));
             }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::Context;
+use libprocess::daemon::DaemonContext;
 use libprocess::metrics::{Counter, Queued, TimerMetric};
 use mesos_api::resources::{Name, Scalar};
 

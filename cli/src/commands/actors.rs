@@ -1,4 +1,4 @@
-//! `mesos actors`: shows what the actors of a master or agent are doing.
+//! `mesos actors`: shows what the actors of a master, an agent or a task are doing.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -21,18 +21,24 @@ use crate::{flags, http};
 const MAX_DURATION: Duration = Duration::from_secs(10);
 const MAX_RESPONSE_BYTES: u64 = 64 << 20;
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-const ACTIVITY: &str = "/__processes__/activity";
+
+/// The path of a document on a node, and its name below the master's `/relay`.
+type Endpoint = (&'static str, &'static str);
+const ACTIVITY: Endpoint = ("/__processes__/activity", "activity");
+const METRICS: Endpoint = ("/metrics", "metrics");
 
 #[derive(Args, Debug, Clone)]
 #[command(after_help = "Examples:
   mesos actors                     the actors of the leading master, during one second
   mesos actors a71 --for 5s        the actors of an agent
   mesos actors m2:5050 --messages  who sends which messages to whom on a standby master
+  mesos actors shard-0             an actor that a program has placed with `mesos-actors`, and its children
+  mesos actors shard-0 --metrics   their metrics, which Prometheus can scrape from the master at /relay/actors/shard-0/metrics
 
 QUEUED is the number of events that wait for an actor. BUSY is the share of the time that it spent in its handlers. DROPPED counts the
 messages that it could not be given since it started. Timers and results of futures are shown as `(dispatch)`.")]
 pub(crate) struct ActorsFlags {
-    /// An agent's hostname or ID, or the HOST:PORT of any master or agent. By default, the leading master.
+    /// An agent's hostname or ID, the HOST:PORT of any master or agent, or the name or task ID of a placed actor. By default, the leading master.
     #[arg(value_name = "NODE")]
     node: Option<String>,
     /// How long to record, up to 10 seconds.
@@ -44,6 +50,9 @@ pub(crate) struct ActorsFlags {
     /// Print the whole recording as JSON.
     #[arg(long = "json", conflicts_with = "messages", default_value_t = false, action = ArgAction::Set)]
     json: bool,
+    /// Print the node's metrics in the text format of Prometheus, instead of a recording.
+    #[arg(long = "metrics", conflicts_with_all = ["messages", "json", "duration"], default_value_t = false, action = ArgAction::Set)]
+    metrics: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -59,11 +68,22 @@ fn duration(text: &str) -> anyhow::Result<Duration> {
 
 pub(crate) fn run(flags: ActorsFlags) -> anyhow::Result<ExitCode> {
     let client = flags.cluster.client()?;
+    let endpoint = if flags.metrics { METRICS } else { ACTIVITY };
     let (http, address, path) = match flags.node.as_deref() {
-        None => (http::client(), client.leader()?, ACTIVITY.to_owned()),
-        Some(node) => find_node(&client, node)?,
+        None => (http::client(), client.leader()?, endpoint.0.to_owned()),
+        Some(node) => find_node(&client, node, endpoint)?,
     };
-    let activity = record(&http, &address, &path, flags.duration)?;
+    let name = flags.node.unwrap_or_else(|| address.to_string());
+    if flags.metrics {
+        let metrics =
+            fetch(&http, &address, &path).with_context(|| format!("could not read the metrics of {name}"))?;
+        outln!("{}", String::from_utf8_lossy(&metrics).trim_end());
+        return Ok(ExitCode::SUCCESS);
+    }
+    let json = fetch(&http, &address, &format!("{path}?duration={}ns", flags.duration.as_nanos()))
+        .with_context(|| format!("could not record the actors of {name}"))?;
+    let activity: Activity = serde_json::from_slice(&json)
+        .with_context(|| format!("{name} is not a master or agent of this version"))?;
     if activity.omitted > 0 {
         eprintln!(
             "mesos: warning: {} events are not shown, because they had too many senders",
@@ -78,8 +98,12 @@ pub(crate) fn run(flags: ActorsFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the client, address and path with which to request a node's activity.
-fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPort, String)> {
+/// Returns the client, address and path with which to request an endpoint of a node.
+fn find_node(
+    client: &Client,
+    node: &str,
+    (path, relayed): Endpoint,
+) -> anyhow::Result<(HttpClient, HostPort, String)> {
     #[derive(Deserialize)]
     struct Agents {
         rows: Vec<Agent>,
@@ -96,9 +120,9 @@ fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPor
     };
     let of_agent = |id: &str, address: HostPort| {
         anyhow::Ok(if client.needs_relay() {
-            (http::client(), client.leader()?, format!("/relay/agents/{}/activity", percent_encode(id)))
+            (http::client(), client.leader()?, format!("/relay/agents/{}/{relayed}", percent_encode(id)))
         } else {
-            (http::client().for_agents(), address, ACTIVITY.to_owned())
+            (http::client().for_agents(), address, path.to_owned())
         })
     };
     if node.contains(':') {
@@ -108,15 +132,24 @@ fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPor
             agents.ok().and_then(|it| it.rows.into_iter().find(|it| it.address.as_deref() == Some(node)));
         return match agent {
             Some(agent) => of_agent(&agent.id, address),
-            None => Ok((http::client(), address, ACTIVITY.to_owned())),
+            None => Ok((http::client(), address, path.to_owned())),
         };
     }
     let mut agents = list(node)?.rows;
     if agents.iter().any(|agent| agent.id == node || agent.host == node) {
         agents.retain(|agent| agent.id == node || agent.host == node);
+    } else {
+        let (leader, actor) = (client.leader()?, format!("/relay/actors/{}", percent_encode(node)));
+        if !matches!(http::client().open(&leader, &actor), Err(mesos_client::Error::Api { status: 404, .. }))
+        {
+            return Ok((http::client(), leader, format!("{actor}/{relayed}")));
+        }
     }
     match agents.as_slice() {
-        [] => Err(CommandError::NotFound(format!("no agent matches `{node}`; see `mesos agents`")).into()),
+        [] => Err(CommandError::NotFound(format!(
+            "no agent or placed actor matches `{node}`; see `mesos agents` and `mesos tasks`"
+        ))
+        .into()),
         [agent] => {
             let address =
                 agent.address.as_deref().with_context(|| format!("agent {} is not connected", agent.id))?;
@@ -128,14 +161,12 @@ fn find_node(client: &Client, node: &str) -> anyhow::Result<(HttpClient, HostPor
     }
 }
 
-fn record(http: &HttpClient, node: &HostPort, path: &str, duration: Duration) -> anyhow::Result<Activity> {
-    let path = format!("{path}?duration={}ns", duration.as_nanos());
-    let failed = || format!("could not record the actors of {node}");
-    let body = http.open(node, &path).map_err(classify).with_context(failed)?;
+fn fetch(http: &HttpClient, node: &HostPort, path: &str) -> anyhow::Result<Vec<u8>> {
+    let body = http.open(node, path).map_err(classify)?;
     body.set_read_timeout(Some(READ_TIMEOUT))?;
-    let mut json = Vec::new();
-    body.take(MAX_RESPONSE_BYTES).read_to_end(&mut json).with_context(failed)?;
-    serde_json::from_slice(&json).with_context(|| format!("{node} is not a master or agent of this version"))
+    let mut document = Vec::new();
+    body.take(MAX_RESPONSE_BYTES).read_to_end(&mut document)?;
+    Ok(document)
 }
 
 /// The events of some flows.

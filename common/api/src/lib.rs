@@ -28,6 +28,7 @@ pub mod error;
 pub mod flag;
 pub mod hooks;
 pub mod ids;
+pub mod inspection;
 pub mod json;
 mod message;
 pub mod parts;

@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use hmac::{Hmac, KeyInit, Mac};
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Future, Id, Process, Promise, Upid, quoted};
 use md5::Md5;
 use mesos_api::internal::{
@@ -160,8 +161,8 @@ impl Sessions {
 
 impl Process for Session {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::start);
-        ctx.install(Self::step);
+        ctx.install_from(Self::start);
+        ctx.install_from(Self::step);
         ctx.link(&self.client);
         let mechanisms = [NAME].into_iter().chain(self.accounts.has_tokens().then_some(PLAIN));
         let mechanisms = mechanisms.map(str::to_owned).collect();
@@ -269,11 +270,11 @@ pub fn authenticate<P: Process>(
 
 impl Process for Client {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::mechanisms);
-        ctx.install(Self::step);
-        ctx.install(Self::completed);
-        ctx.install(Self::failed);
-        ctx.install(Self::error);
+        ctx.install_from(Self::mechanisms);
+        ctx.install_from(Self::step);
+        ctx.install_from(Self::completed);
+        ctx.install_from(Self::failed);
+        ctx.install_from(Self::error);
         ctx.link(&self.master);
         ctx.send(&self.master, AuthenticateMessage { pid: self.process.to_string() });
         ctx.timeout(ATTEMPT_TIMEOUT, |this, ctx| {
@@ -385,17 +386,15 @@ mod tests {
 
     impl Process for Master {
         fn initialize(&mut self, ctx: &mut Context<Self>) {
-            ctx.install(
-                |this: &mut Self, from: &Upid, message: AuthenticateMessage, ctx: &mut Context<Self>| {
-                    let accounts = [Account::new("a", "secret")].into_iter().collect();
-                    let client = Upid::parse_ip(&message.pid).unwrap();
-                    let (attempt, outcome) = this.1.serve(accounts, &client, from, ctx);
-                    ctx.then(outcome, move |this, outcome, _| {
-                        this.1.remove_attempt(attempt);
-                        this.0.extend(outcome);
-                    });
-                },
-            );
+            ctx.install_from(|this, from, message: AuthenticateMessage, ctx| {
+                let accounts = [Account::new("a", "secret")].into_iter().collect();
+                let client = Upid::parse_ip(&message.pid).unwrap();
+                let (attempt, outcome) = this.1.serve(accounts, &client, from, ctx);
+                ctx.then(outcome, move |this, outcome, _| {
+                    this.1.remove_attempt(attempt);
+                    this.0.extend(outcome);
+                });
+            });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Limiter, Process, Timer, Upid};
 
 use crate::masters::FileError;
@@ -276,7 +277,7 @@ impl Detector {
 
 impl Process for Detector {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::leader_is);
+        ctx.install_from(Self::leader_is);
         match self.masters.clone() {
             Masters::File(_) => self.read_file(ctx),
             masters => self.follow(masters, ctx),

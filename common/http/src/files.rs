@@ -346,18 +346,14 @@ impl Files {
             let (size, _) = read(&files, &path, 0, Some(0))?;
             Ok::<_, FileError>((real, size))
         });
-        let (promise, answer) = libprocess::Promise::new();
-        ctx.then(found, |_, found, ctx| {
-            let Ok(found) = found else { return };
-            promise.set(match found {
-                Err(error) => Response::text(error.status(), format!("{error}.\n")),
-                Ok((real, size)) => {
-                    let (response, body) = Response::stream(media(&real));
-                    let response = response.header("Content-Disposition", &disposition(&real));
-                    send(real, 0..size, body, ctx);
-                    response.header("Content-Length", &size.to_string())
-                }
-            });
+        let answer = ctx.map(found, |_, found, ctx| match found {
+            Err(error) => Response::text(error.status(), format!("{error}.\n")),
+            Ok((real, size)) => {
+                let (response, body) = Response::stream(media(&real));
+                let response = response.header("Content-Disposition", &disposition(&real));
+                send(real, 0..size, body, ctx);
+                response.header("Content-Length", &size.to_string())
+            }
         });
         answer.into()
     }

@@ -1,23 +1,30 @@
 //! The handles that a program uses: `Cluster` and `ActorRef`.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::sim::{SimNode, Simulation};
-use libprocess::{Future, GroupSync, Node, NodeRef, Pid, Process, Promise, RestartPolicy, Upid};
-use mesos_api::resources::Resources;
+use libprocess::state::StateStore;
+use libprocess::{
+    Address, Future, FutureError, GroupSync, Node, NodeRef, Pid, Process, Promise, StartError, StopError,
+    Upid,
+};
 use parking_lot::Mutex;
 use serde::Serialize;
 
-use crate::emulated::{self, SimulatedAgents};
+use crate::emulated::{self, LOOPBACK, SimulatedAgents};
 use crate::error::{ActorError, ConnectError, SpawnError};
+use crate::key::SharedKey;
 use crate::launcher::{Launcher, Placement};
 use crate::mesos::{self, ConnectOptions};
 use crate::proxy::{FinalResult, Proxy};
+use crate::spec::{ActorOptions, TaskSpec};
 use crate::types::ActorTypes;
 
 const MAX_NAME_LENGTH: usize = 100;
+const LOCAL_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Places actors on agents. Clones share their state.
 ///
@@ -26,6 +33,9 @@ const MAX_NAME_LENGTH: usize = 100;
 #[derive(Clone)]
 pub struct Cluster {
     node: NodeRef,
+    /// `None` in a simulation.
+    real_node: Option<Node>,
+    store: Arc<dyn StateStore>,
     types: ActorTypes,
     launcher: Arc<dyn Launcher>,
     phase: Arc<Mutex<Phase>>,
@@ -37,33 +47,6 @@ enum Phase {
     /// Holds the callers that wait for the result.
     ShuttingDown(Vec<Promise<Result<(), ActorError>>>),
     ShutDown(Result<(), ActorError>),
-}
-
-/// How to run an actor. A string converts to the default options with those resources.
-#[derive(Clone, Debug)]
-pub struct ActorOptions {
-    /// The resources of the actor's container, such as `cpus:0.5;mem:64;gpus:1`. `cpus` is in cores, and `mem` in megabytes.
-    pub resources: String,
-    /// Applies when the actor exits or its process dies. The loss of an agent does not count against the limit.
-    pub restart: RestartPolicy,
-    /// How long [`ActorRef::stop`] waits before it kills the actor. In one process, a running handler cannot be killed, so
-    /// the actor exits when that handler returns. The default is 10 s.
-    pub stop_timeout: Duration,
-    /// An instance is replaced if its process has not acknowledged a message for this long, because it is stopped or cut off from the
-    /// program. A slow handler does not cause that. The default is 90 s.
-    pub unreachable_timeout: Duration,
-}
-
-impl<T: AsRef<str>> From<T> for ActorOptions {
-    fn from(resources: T) -> ActorOptions {
-        let resources = resources.as_ref().to_owned();
-        ActorOptions {
-            resources,
-            restart: RestartPolicy::default(),
-            stop_timeout: Duration::from_secs(10),
-            unreachable_timeout: Duration::from_secs(90),
-        }
-    }
 }
 
 impl Cluster {
@@ -89,22 +72,39 @@ impl Cluster {
         // An executor that got this far would otherwise launch executors of its own.
         let types = types.run_if_executor();
         let (node, launcher) = mesos::connect(options)?;
-        Cluster::new(node.reference(), types, Arc::new(launcher))
+        Cluster::new(node.reference(), Some(node), types, Arc::new(launcher))
     }
 
-    /// Runs all actors in this process, without resource limits. Their state and the messages to them are still encoded.
+    /// Runs all actors in this process, without containers. As on a cluster, each actor has its own node, and messages travel over
+    /// TLS. [Saved state](libprocess::state) is kept in `./PROGRAM.state`, where `PROGRAM` is the name of the executable.
     ///
     /// # Errors
     ///
-    /// Fails if the threads of libprocess cannot be started.
+    /// Fails if the threads of libprocess cannot be started, or no port on the loopback interface can be bound.
     pub fn in_process(types: ActorTypes) -> Result<Cluster, ConnectError> {
-        let (types, node) = (types.run_if_executor(), Node::local()?.reference());
-        let agents = emulated::start(&node, types.clone())?;
-        agents.add_node(node.clone(), None)?;
-        Cluster::new(node, types, Arc::new(agents))
+        Cluster::in_process_with_state(types, format!("{}.state", mesos::program_name()))
     }
 
-    /// Runs the program on the simulated node `node`, and its actors on the nodes that are added to the returned agents.
+    /// Like [`in_process`](Self::in_process), with the saved state in `directory`, which is created on first use.
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as `in_process`.
+    pub fn in_process_with_state(
+        types: ActorTypes,
+        directory: impl Into<PathBuf>,
+    ) -> Result<Cluster, ConnectError> {
+        let (types, key) = (types.run_if_executor(), SharedKey::generate().map_err(ConnectError::Key)?);
+        // Each actor takes a few sockets.
+        libprocess::open_files::raise_limit();
+        let node = key.node().listen(LOOPBACK).state_dir(directory).start()?;
+        let agents = emulated::start(&node.reference(), types.clone())?;
+        agents.add_this_process(key);
+        Cluster::new(node.reference(), Some(node), types, Arc::new(agents))
+    }
+
+    /// Runs the program on the simulated node `node`, and its actors on the machines that are added to the returned agents.
+    /// The disk of `node` stands in for the masters' store.
     ///
     /// # Errors
     ///
@@ -116,12 +116,32 @@ impl Cluster {
     ) -> Result<(Cluster, SimulatedAgents), ConnectError> {
         let node = sim.reference(node).ok_or(libprocess::SpawnError::ShuttingDown)?;
         let agents = emulated::start(&node, types.clone())?;
-        Ok((Cluster::new(node, types, Arc::new(agents.clone()))?, agents))
+        Ok((Cluster::new(node, None, types, Arc::new(agents.clone()))?, agents))
     }
 
-    fn new(node: NodeRef, types: ActorTypes, launcher: Arc<dyn Launcher>) -> Result<Cluster, ConnectError> {
+    fn new(
+        node: NodeRef,
+        real_node: Option<Node>,
+        types: ActorTypes,
+        launcher: Arc<dyn Launcher>,
+    ) -> Result<Cluster, ConnectError> {
         node.spawn(GroupSync::ID, GroupSync::hub())?;
-        Ok(Cluster { node, types, launcher, phase: Arc::new(Mutex::new(Phase::Running(Vec::new()))) })
+        // Each constructor gives its node a store.
+        let store = node.state_store().ok_or(libprocess::SpawnError::ShuttingDown)?;
+        let phase = Arc::new(Mutex::new(Phase::Running(Vec::new())));
+        Ok(Cluster { node, real_node, store, types, launcher, phase })
+    }
+
+    /// Serves the HTTP routes of the program's local and placed actors on `host:port`, as `/NAME/ROUTE`, and returns the bound
+    /// address. The port has no TLS or authentication. It accepts no messages, and has no built-in endpoint but `/health`.
+    ///
+    /// A simulation opens no port. Send requests to the program's node with `Simulation::request`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address cannot be resolved or bound.
+    pub fn serve_http(&self, address: &str) -> Result<Address, StartError> {
+        self.real_node.as_ref().map_or(Ok(self.node.address()), |node| node.serve_routes(address))
     }
 
     /// Returns the program's node. Use it to `send` to and `ask` the actors, and to spawn local actors that talk to them.
@@ -141,7 +161,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// Fails if the type is not registered, the name is invalid or in use, the resources are invalid, or the actor cannot be
+    /// Fails if the type is not registered, the name is invalid or in use, the options are invalid, or the actor cannot be
     /// encoded. Later failures are reported to pending `ask`s, and by [`ActorRef::exited`].
     pub fn spawn<P: Process + Serialize>(
         &self,
@@ -150,16 +170,18 @@ impl Cluster {
         options: impl Into<ActorOptions>,
     ) -> Result<ActorRef, SpawnError> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-        if !(1..=MAX_NAME_LENGTH).contains(&name.len()) || !name.chars().all(is_allowed) {
+        if !(1..=MAX_NAME_LENGTH).contains(&name.len())
+            || !name.chars().all(is_allowed)
+            || name.starts_with('.')
+        {
             return Err(SpawnError::Name(name.to_owned()));
         }
         let options = options.into();
-        let resources = Resources::parse(&options.resources, "*")?;
-        if resources.cpus().is_zero() || resources.mem().is_zero() {
-            return Err(SpawnError::MissingResources(options.resources));
-        }
+        let spec = TaskSpec::new(&options)?;
+        self.launcher.check(&spec)?;
         let (start, result) = (self.types.encode(name, &actor)?, Arc::<FinalResult>::default());
-        let proxy = Proxy::new(self.launcher.clone(), start, resources, &options, result.clone());
+        let proxy =
+            Proxy::new(self.launcher.clone(), self.store.clone(), start, spec, &options, result.clone());
 
         let Phase::Running(actors) = &mut *self.phase.lock() else {
             return Err(libprocess::SpawnError::ShuttingDown.into());
@@ -174,8 +196,10 @@ impl Cluster {
         Ok(actor)
     }
 
-    /// [Stops](ActorRef::stop) all running actors, and then removes the framework. If no master leads, the framework is removed
-    /// after its failover timeout. Every call gets the same result.
+    /// [Stops](ActorRef::stop) the placed and the local actors one by one, the newest first, and then removes the
+    /// framework. If no master leads, the framework is removed after its failover timeout. Every call gets the same result.
+    ///
+    /// An actor refuses messages once its stop has begun, so spawn a receiver before its senders. A local actor gets 10 s.
     ///
     /// The result is an error if an actor does not stop cleanly, or if any actor had failed for good before.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
@@ -188,24 +212,51 @@ impl Cluster {
                 let actors = std::mem::take(actors);
                 *phase = Phase::ShuttingDown(vec![promise]);
                 drop(phase);
-                self.stop_all(&actors);
+                self.stop_all(actors);
             }
         }
         future
     }
 
-    fn stop_all(&self, actors: &[ActorRef]) {
-        let (launcher, phase) = (self.launcher.clone(), self.phase.clone());
-        let stopped = Future::all(actors.iter().map(ActorRef::stop));
-        let released = stopped.map(move |results| launcher.shutdown().outcome().map(|_| results)).flatten();
-        released.settled(move |results| {
-            let result = results.map_or(Err(ActorError::Stopped), |results| results.into_iter().collect());
+    fn stop_all(&self, actors: Vec<ActorRef>) {
+        let (launcher, node, phase) = (self.launcher.clone(), self.node.clone(), self.phase.clone());
+        // The library's own processes are older than the hub, and are needed until the end.
+        let spawned = node.roots().into_iter().rev().take_while(|upid| upid.id() != GroupSync::ID);
+        let mut stopped = Future::ready(Ok(()));
+        for upid in spawned {
+            let (placed, node) = (actors.iter().rfind(|actor| *actor.upid() == upid).cloned(), node.clone());
+            stopped = after(stopped, move || match placed {
+                Some(actor) => actor.stop(),
+                None => local_result(node.stop(upid, LOCAL_STOP_TIMEOUT)),
+            });
+        }
+        // An actor may have failed before the shutdown.
+        for actor in actors {
+            stopped = after(stopped, move || actor.stop());
+        }
+        let stopped = after(stopped, move || local_result(node.shutdown_gracefully(LOCAL_STOP_TIMEOUT)));
+        after(stopped, move || launcher.shutdown().outcome().map(|_| Ok(()))).settled(move |result| {
+            let result = result.unwrap_or(Err(ActorError::Stopped));
             let before = std::mem::replace(&mut *phase.lock(), Phase::ShutDown(result.clone()));
             if let Phase::ShuttingDown(waiting) = before {
                 waiting.into_iter().for_each(|promise| promise.set(result.clone()));
             }
         });
     }
+}
+
+type Stopped = Future<Result<(), ActorError>>;
+
+/// Runs `next` after `earlier`, and keeps the first error.
+fn after(earlier: Stopped, next: impl FnOnce() -> Stopped + Send + 'static) -> Stopped {
+    earlier.map(|earlier| next().map(|result| earlier.and(result))).flatten()
+}
+
+fn local_result(stopped: Future<()>) -> Stopped {
+    stopped.outcome().map(|stopped| match stopped {
+        Ok(()) | Err(FutureError::Stop(StopError::NotRunning)) => Ok(()),
+        Err(error) => Err(ActorError::LocalActors(error)),
+    })
 }
 
 impl fmt::Debug for Cluster {
@@ -242,11 +293,11 @@ impl ActorRef {
         self.proxy.exited().map(move |()| result.get().cloned().unwrap_or(Err(ActorError::Stopped)))
     }
 
-    /// Terminates the actor after it has handled the messages that were queued before. An actor that is still waiting to start, and has no
+    /// [Stops](libprocess::Context::stop) the actor after its queued messages and their work. An actor that is still waiting to start, and has no
     /// messages, never starts. Resolves like [`exited`](Self::exited).
     ///
-    /// `Ok` means that the last instance has exited normally. It is not a receipt: earlier instances may have lost messages, and so may
-    /// an actor that terminates itself. Use `ask` to know that a message was handled.
+    /// `Ok` means that the last instance has finished them, or had terminated itself. Earlier instances may have lost messages, so use
+    /// `ask` to know that a message was handled.
     pub fn stop(&self) -> Future<Result<(), ActorError>> {
         self.proxy.call(Proxy::stop);
         self.exited()

@@ -19,6 +19,8 @@ pub enum ConnectError {
     Account(#[from] mesos_auth::InvalidAccounts),
     #[error(transparent)]
     Environment(#[from] libprocess::EnvironmentError),
+    #[error("set both `MESOS_PRINCIPAL` and `MESOS_SECRET`, or neither")]
+    IncompleteAccount,
     #[error("could not set up the TLS key of this program's actors")]
     Key(#[source] std::io::Error),
     #[error(transparent)]
@@ -38,12 +40,26 @@ pub enum ConnectError {
 pub enum SpawnError {
     #[error("`{0}` is not registered; add it with `ActorTypes::register`")]
     UnknownType(&'static str),
-    #[error("`{0}` is not a valid actor name; use 1 to 100 ASCII letters, digits, `-`, `_` and `.`")]
+    #[error(
+        "`{0}` is not a valid actor name; use 1 to 100 ASCII letters, digits, `-`, `_` and `.`, and no `.` at the start"
+    )]
     Name(String),
     #[error(transparent)]
     Resources(#[from] mesos_api::resources::ParseError),
     #[error("the resources `{0}` must include `cpus` and `mem`, as in `cpus:0.5;mem:64`")]
     MissingResources(String),
+    #[error(transparent)]
+    Constraint(#[from] mesos_host::constraints::InvalidConstraint),
+    #[error(
+        "the environment variable `{0}` is invalid: a name is not empty, has no `=` and does not begin with `MESOS_`; a value has at most 64 KiB; neither has a NUL"
+    )]
+    Variable(String),
+    #[error(
+        "without a cluster, all actors share this program's environment; start it with the variable `{0}` set to that value"
+    )]
+    SharedEnvironment(String),
+    #[error(transparent)]
+    Attributes(#[from] mesos_api::attributes::AttributeError),
     #[error("the actor's initial state cannot be encoded: {0}")]
     State(#[from] libprocess::EncodeError),
     #[error("the actor's initial state has {0} bytes; the limit is 32 MiB")]
@@ -65,10 +81,15 @@ pub enum ActorError {
     RestartLimit(ExitReason),
     #[error("the framework was removed or rejected by the master: {0}")]
     FrameworkRemoved(String),
-    #[error("the actor did not handle its queued messages and stop within {0:?}")]
+    #[error(
+        "the actor did not stop within {0:?}: it never started, or it is stuck or unreachable and may still be running"
+    )]
     StopTimedOut(Duration),
+    /// It failed, or its `stop_timeout` passed. The reason says how many messages were dropped.
     #[error("the actor was being stopped when it {0}")]
     StopFailed(ExitReason),
+    #[error("the program's local actors did not stop: {0}")]
+    LocalActors(libprocess::FutureError),
     #[error("the actor has finished or was stopped")]
     Stopped,
 }

@@ -1,14 +1,24 @@
-//! The host: the parent of one instance of an actor, on the node where that instance runs.
+//! The host: the parent of one instance of an actor. In every mode, each instance has a node of its own.
 
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::time::Duration;
 
-use libprocess::{Context, ExitReason, Message, Process, Promise, Upid};
+use libprocess::daemon::{ASK_CANCELLED, DaemonContext};
+use libprocess::{
+    Context, Discarder, ExitReason, Future, FutureError, GroupSync, Message, NodeRef, Pid, Process, Promise,
+    SpawnError, StopError, Upid,
+};
 use serde::{Deserialize, Serialize};
 
-use crate::types::ActorTypes;
+use crate::http::HttpCall;
+use crate::state::ThroughProxy;
+use crate::types::{ActorTypes, Instance};
 
 pub(crate) const RELINK_DELAY: Duration = Duration::from_millis(200);
+/// How long the answer to a [`Poll`] waits for a busy actor.
+const POLL_WAIT: Duration = Duration::from_secs(1);
 
 /// Proxy to host: spawn the actor. Idempotent.
 #[derive(Clone, Serialize, Deserialize, Message)]
@@ -31,25 +41,48 @@ pub(crate) struct Forward {
     pub(crate) body: Vec<u8>,
 }
 
-/// Proxy to host: how many messages have arrived in sequence? See [`outbox`](crate::outbox).
+/// Proxy to host: how far has the actor got? See [`outbox`](crate::outbox).
 #[derive(Serialize, Deserialize, Message)]
-#[message(reply = u64)]
+#[message(reply = Progress)]
 pub(crate) struct Poll;
 
-/// Proxy to host: terminate the actor after its queued messages. Idempotent.
-#[derive(Serialize, Deserialize, Message)]
-pub(crate) struct Stop;
+#[derive(Clone, Copy, Default, Serialize, Deserialize, Message)]
+pub(crate) struct Progress {
+    /// The number of messages that have arrived in sequence.
+    pub(crate) n_received: u64,
+    /// How many of them have left the actor's mailbox.
+    pub(crate) n_handled: u64,
+}
 
-/// Host to proxy: the actor has exited. The launcher reports the same, but cannot while no master leads.
+/// Proxy to host: the asker with this reply address has given up. Unlike a [`Forward`], it does not wait for the window.
+#[derive(Serialize, Deserialize, Message)]
+pub(crate) struct Cancel(pub(crate) Upid);
+
+/// Proxy to host: stop the actor within `timeout`, if it has received all `n_messages`. Idempotent.
+#[derive(Serialize, Deserialize, Message)]
+pub(crate) struct Stop {
+    pub(crate) n_messages: u64,
+    pub(crate) timeout: Duration,
+}
+
+/// Host to proxy: the actor has exited. It follows the actor's last messages to the program.
 #[derive(Serialize, Deserialize, Message)]
 pub(crate) struct ActorExited(pub(crate) ExitReason);
 
+/// Resolves when the actor has exited, or to `None` if its host was killed first.
+pub(crate) type Exit = Future<Option<ExitReason>>;
+
 pub(crate) struct Host {
     types: ActorTypes,
+    node: NodeRef,
     proxy: Upid,
-    actor: Option<Upid>,
-    n_received: u64,
-    /// Set when the actor exits. Abandoned if the host exits first.
+    actor: Option<Instance>,
+    progress: Progress,
+    /// The forwarded HTTP requests that have no response yet, by reply address.
+    requests: BTreeMap<Upid, Discarder>,
+    /// While a stop is running, its result decides how the actor has exited.
+    is_stopping: bool,
+    exited_during_stop: Option<ExitReason>,
     exit: Option<Promise<ExitReason>>,
 }
 
@@ -57,8 +90,10 @@ impl Process for Host {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install_ask(Self::start);
         ctx.install(Self::forward);
-        ctx.install_ask(|host, Poll, _| host.n_received);
+        ctx.install_ask(Self::poll);
+        ctx.install(Self::cancel);
         ctx.install(Self::stop);
+        ctx.install_ask(|host, call: HttpCall, _| call.perform(&host.node));
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
@@ -66,7 +101,11 @@ impl Process for Host {
             // The program has exited, or has replaced this instance.
             return ctx.terminate_self();
         }
-        self.finish(ctx.exit_reason().cloned().unwrap_or(ExitReason::Unknown), ctx);
+        let reason = ctx.exit_reason().cloned().unwrap_or(ExitReason::Unknown);
+        match self.is_stopping {
+            true => self.exited_during_stop = Some(reason),
+            false => self.finish(reason, ctx),
+        }
     }
 
     fn connection_lost(&mut self, _: &Upid, ctx: &mut Context<Self>) {
@@ -75,33 +114,107 @@ impl Process for Host {
 }
 
 impl Host {
-    pub(crate) fn new(types: ActorTypes, proxy: Upid, exit: Promise<ExitReason>) -> Host {
-        Host { types, proxy, actor: None, n_received: 0, exit: Some(exit) }
+    /// Spawns a host on a new node. That node shuts down before the [`Exit`] resolves, so the news cannot overtake the actor's last
+    /// messages.
+    pub(crate) fn spawn(
+        node: NodeRef,
+        task_id: &str,
+        types: ActorTypes,
+        proxy: Upid,
+    ) -> Result<(Pid<Host>, Exit), SpawnError> {
+        let (exit, exited) = Promise::new();
+        let host = Host {
+            types,
+            node: node.clone(),
+            proxy: proxy.clone(),
+            actor: None,
+            progress: Progress::default(),
+            requests: BTreeMap::new(),
+            is_stopping: false,
+            exited_during_stop: None,
+            exit: Some(exit),
+        };
+        let host = node.spawn(task_id, host)?;
+        node.set_state_store(Arc::new(ThroughProxy { host: host.clone(), proxy }));
+        Ok((host, exited.outcome().map(move |exit| node.shutdown().map(|()| exit.ok())).flatten()))
     }
 
-    fn start(&mut self, start: Start, ctx: &mut Context<Self>) {
-        if self.actor.is_none() {
-            ctx.link(&self.proxy);
+    /// Learns the groups first, so that the actor's first `publish` reaches their members.
+    fn start(&mut self, start: Start, ctx: &mut Context<Self>) -> Future<()> {
+        let Ok(groups) = ctx.spawn(GroupSync::ID, GroupSync::leaf(self.proxy.address())) else {
+            // The request is a repetition.
+            return Future::ready(());
+        };
+        ctx.pause_mailbox();
+        ctx.link(&self.proxy);
+        ctx.map(groups.dispatch(GroupSync::synchronize).flatten(), move |host, (), ctx| {
             // Decoding runs the user's code. Its panic must count against the actor's restart limit.
-            match catch_unwind(AssertUnwindSafe(|| self.types.construct(&start, ctx))) {
-                Ok(Ok(actor)) => self.actor = Some(actor),
-                Ok(Err(error)) => self.finish(ExitReason::Failed(error.to_string()), ctx),
-                Err(_) => self.finish(ExitReason::Panicked("while decoding its state".to_owned()), ctx),
+            match catch_unwind(AssertUnwindSafe(|| host.types.construct(&start, ctx))) {
+                Ok(Ok(actor)) => host.actor = Some(actor),
+                Ok(Err(error)) => host.finish(ExitReason::Failed(error.to_string()), ctx),
+                Err(_) => host.finish(ExitReason::Panicked("while decoding its state".to_owned()), ctx),
             }
-        }
+        })
     }
 
     fn forward(&mut self, Forward { sequence, from, name, body }: Forward, ctx: &mut Context<Self>) {
-        if let Some(actor) = self.actor.as_ref().filter(|_| sequence == self.n_received) {
-            self.n_received += 1;
-            ctx.send_raw_as(&from, actor, &name, body.into());
+        let Some(actor) = self.actor.as_ref().filter(|_| sequence == self.progress.n_received) else {
+            return;
+        };
+        self.progress.n_received += 1;
+        if name == ASK_CANCELLED {
+            self.cancel(Cancel(from), ctx);
+        } else if name != HttpCall::name() {
+            ctx.send_raw_as(&from, &actor.upid, &name, body.into());
+        } else if let Ok(call) = HttpCall::decode(&body) {
+            let reply = call.perform(&self.node);
+            self.requests.insert(from.clone(), reply.discarder());
+            ctx.then(reply, move |host, reply, ctx| {
+                host.requests.remove(&from);
+                reply.into_iter().for_each(|reply| ctx.send(&from, reply));
+            });
         }
     }
 
-    fn stop(&mut self, _: Stop, ctx: &mut Context<Self>) {
-        if let Some(actor) = &self.actor {
-            ctx.terminate_after_queued(actor);
+    fn cancel(&mut self, Cancel(from): Cancel, ctx: &mut Context<Self>) {
+        if let Some(request) = self.requests.get(&from) {
+            request.discard();
+        } else if let Some(actor) = &self.actor {
+            ctx.send_raw_as(&from, &actor.upid, ASK_CANCELLED, Default::default());
         }
+    }
+
+    fn poll(&mut self, Poll: Poll, ctx: &mut Context<Self>) -> Future<Progress> {
+        let Some(actor) = &self.actor else { return Future::ready(self.progress) };
+        let (n_received, (promise, caught_up)) = (self.progress.n_received, Promise::new());
+        ctx.then((actor.barrier)(), move |host, passed, _| {
+            if passed.is_ok() {
+                host.progress.n_handled = n_received;
+            }
+            promise.set(());
+        });
+        let waited = ctx.after(POLL_WAIT, caught_up).outcome();
+        ctx.map(waited, |host, _, _| host.progress)
+    }
+
+    fn stop(&mut self, Stop { n_messages, timeout }: Stop, ctx: &mut Context<Self>) {
+        let is_due = !self.is_stopping && self.progress.n_received >= n_messages;
+        let Some(actor) = self.actor.as_ref().filter(|_| is_due) else { return };
+        let (id, stopped) = (actor.upid.id().to_owned(), ctx.stop(&actor.upid, timeout));
+        self.is_stopping = true;
+        ctx.then(stopped, move |host, stopped, ctx| match stopped {
+            Ok(()) => host.finish(ExitReason::Terminated, ctx),
+            Err(FutureError::Stop(StopError::Failed { process, reason })) if process == id => {
+                host.finish(reason, ctx);
+            }
+            Err(FutureError::Stop(StopError::NotRunning)) => match host.exited_during_stop.take() {
+                Some(reason) => host.finish(reason, ctx),
+                None => host.is_stopping = false,
+            },
+            // The proxy kills it.
+            Err(FutureError::Stop(StopError::Stuck)) => {}
+            Err(error) => host.finish(ExitReason::Failed(error.to_string()), ctx),
+        });
     }
 
     fn finish(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {

@@ -2,10 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use libprocess::{Deferred, ExitReason, Future, Upid};
-use mesos_api::resources::Resources;
+use libprocess::{Deferred, ExitReason, Future, Promise, Upid};
+use mesos_api::inspection::Inspection;
+
+use crate::error::SpawnError;
+use crate::spec::TaskSpec;
 
 pub(crate) trait Launcher: Send + Sync {
+    /// Refuses a task that this launcher cannot run as specified.
+    fn check(&self, _spec: &TaskSpec) -> Result<(), SpawnError> {
+        Ok(())
+    }
+
     /// Starts a [host](crate::host::Host) as soon as an agent has room for it.
     fn launch(&self, request: LaunchRequest);
 
@@ -21,7 +29,7 @@ pub(crate) struct LaunchRequest {
     /// Unique to the instance. It is also the process ID of the host, so that no message reaches another instance.
     pub(crate) task_id: String,
     pub(crate) proxy: Upid,
-    pub(crate) resources: Resources,
+    pub(crate) spec: TaskSpec,
     /// The IDs of agents to use only as a last resort.
     pub(crate) avoided: BTreeSet<String>,
     pub(crate) events: Deferred<InstanceEvent>,
@@ -37,6 +45,8 @@ pub(crate) enum InstanceEvent {
     /// The instance is gone through no fault of its own: its agent was lost or drained, or its launch was dropped.
     Lost(String),
     FrameworkRemoved(String),
+    /// The master asks for the endpoint with this path.
+    Inspect(String, Promise<Inspection>),
 }
 
 /// Where an instance of an actor runs.

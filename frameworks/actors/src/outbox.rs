@@ -1,13 +1,15 @@
-//! The messages that a proxy keeps until the actor's host has acknowledged them.
+//! The messages that a proxy keeps until its actor has handled them.
 //!
 //! The protocol is Go-Back-N with polling. A host accepts messages only in sequence. The proxy polls it for the number that it has
 //! received. A poll travels behind the messages, so any message that was sent before the poll and not counted was lost.
+//! The window advances only as the actor handles messages, so those for a busy actor wait here, and not in its container.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
+use libprocess::daemon::ASK_CANCELLED;
 use libprocess::{Undeliverable, Upid};
 
-use crate::host::Forward;
+use crate::host::{Forward, Progress};
 
 const MAX_MESSAGE_BYTES: usize = 32 << 20;
 const MAX_QUEUED_BYTES: usize = 256 << 20;
@@ -23,9 +25,12 @@ pub(crate) struct Outbox {
     queued_bytes: usize,
     in_flight_bytes: usize,
     n_acknowledged: u64,
-    /// Goes back to `n_acknowledged` after a loss.
+    n_received: u64,
+    /// Goes back to `n_received` after a loss.
     n_sent: u64,
     n_ever_sent: u64,
+    /// The senders of the cancellations in the queue.
+    cancelled: BTreeSet<Upid>,
 }
 
 fn size(message: &Forward) -> usize {
@@ -34,7 +39,7 @@ fn size(message: &Forward) -> usize {
 
 impl Outbox {
     pub(crate) fn push(&mut self, from: Upid, name: &str, body: Vec<u8>) -> Result<(), Undeliverable> {
-        let sequence = self.n_acknowledged + self.queue.len() as u64;
+        let sequence = self.n_pushed();
         let message = Forward { sequence, from, name: name.to_owned(), body };
         if message.body.len() > MAX_MESSAGE_BYTES {
             return Err(Undeliverable::Unencodable);
@@ -43,6 +48,9 @@ impl Outbox {
             return Err(Undeliverable::MailboxFull);
         }
         self.queued_bytes += size(&message);
+        if name == ASK_CANCELLED {
+            self.cancelled.insert(message.from.clone());
+        }
         self.queue.push_back(message);
         Ok(())
     }
@@ -50,24 +58,34 @@ impl Outbox {
     /// Returns the next message to send, unless the window is full.
     pub(crate) fn send_next(&mut self) -> Option<Forward> {
         let next = self.queue.get((self.n_sent - self.n_acknowledged) as usize);
-        let message = next.filter(|_| self.in_flight_bytes < WINDOW_BYTES)?.clone();
+        let mut message = next.filter(|_| self.in_flight_bytes < WINDOW_BYTES)?.clone();
         self.in_flight_bytes += size(&message);
+        if self.cancelled.contains(&message.from) {
+            // It keeps its place in the sequence, but does nothing.
+            (message.name, message.body) = (ASK_CANCELLED.to_owned(), Vec::new());
+        }
         self.n_sent += 1;
         self.n_ever_sent = self.n_ever_sent.max(self.n_sent);
         Some(message)
     }
 
     /// Applies the answer to a poll that was sent when [`n_sent`](Self::n_sent) was `n_expected`.
-    pub(crate) fn acknowledge(&mut self, n_received: u64, n_expected: u64) {
-        while self.n_acknowledged < n_received.min(self.n_sent)
+    pub(crate) fn acknowledge(&mut self, Progress { n_received, n_handled }: Progress, n_expected: u64) {
+        self.n_received = n_received.min(self.n_sent).max(self.n_received);
+        while self.n_acknowledged < n_handled.min(self.n_received)
             && let Some(message) = self.queue.pop_front()
         {
             self.queued_bytes -= size(&message);
             self.in_flight_bytes -= size(&message);
             self.n_acknowledged += 1;
+            if message.name == ASK_CANCELLED {
+                self.cancelled.remove(&message.from);
+            }
         }
-        if n_received < n_expected {
-            (self.n_sent, self.in_flight_bytes) = (self.n_acknowledged, 0);
+        if self.n_received < n_expected {
+            self.n_sent = self.n_received;
+            self.in_flight_bytes =
+                self.queue.iter().take((self.n_sent - self.n_acknowledged) as usize).map(size).sum();
         }
     }
 
@@ -77,6 +95,10 @@ impl Outbox {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.queue.is_empty()
+    }
+
+    pub(crate) fn n_pushed(&self) -> u64 {
+        self.n_acknowledged + self.queue.len() as u64
     }
 
     /// Returns the messages that were certainly not delivered.
@@ -100,11 +122,13 @@ mod tests {
             outbox.push(Upid::anonymous(), "half", vec![0; WINDOW_BYTES / 2]).unwrap();
         }
         assert_eq!(sent(&mut outbox), [0, 1]);
-        outbox.acknowledge(1, 1);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 0 }, 2);
+        assert_eq!(sent(&mut outbox), [0; 0]);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 1 }, 2);
         assert_eq!(sent(&mut outbox), [2]);
-        outbox.acknowledge(2, 3);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 2 }, 3);
         assert_eq!(sent(&mut outbox), [2, 3]);
-        outbox.acknowledge(2, 4);
+        outbox.acknowledge(Progress { n_received: 2, n_handled: 2 }, 4);
         assert_eq!(outbox.into_unsent().map(|message| message.sequence).collect::<Vec<_>>(), [4, 5]);
     }
 

@@ -5,16 +5,21 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use libprocess::daemon::{ASK_CANCELLED, DaemonContext};
+use libprocess::http::RouteOptions;
+use libprocess::state::{StateStore, StoreError, Versioned};
 use libprocess::{
-    Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, Timer, Undeliverable, Upid,
+    Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, Time, Timer, Undeliverable, Upid,
 };
-use mesos_api::resources::Resources;
+use mesos_api::inspection::Inspection;
 
-use crate::cluster::ActorOptions;
 use crate::error::ActorError;
-use crate::host::{ActorExited, Forward, Poll, RELINK_DELAY, Start, Stop};
+use crate::host::{ActorExited, Cancel, Forward, Poll, RELINK_DELAY, Start, Stop};
+use crate::http::{self, HttpCall};
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher, Placement};
 use crate::outbox::Outbox;
+use crate::spec::{ActorOptions, TaskSpec};
+use crate::state::{Owner, ReadState, WriteState};
 
 const MAX_START_FAILURES_PER_AGENT: usize = 3;
 const MAX_START_FAILURES: usize = 10;
@@ -26,7 +31,9 @@ const HANDSHAKE_ATTEMPTS: u32 = 10;
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause before a poll, so that one poll acknowledges many messages.
 const POLL_DELAY: Duration = Duration::from_millis(5);
-const POLL_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long after its deadline a host has to report what a stop has dropped.
+const STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_RESEND_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The final result of an actor. It outlives the proxy.
@@ -44,13 +51,15 @@ enum State {
 
 pub(crate) struct Proxy {
     launcher: Arc<dyn Launcher>,
+    store: Arc<dyn StateStore>,
     start: Start,
-    resources: Resources,
+    spec: TaskSpec,
     stop_timeout: Duration,
     unreachable_timeout: Duration,
     /// Identifies the current instance. Events of earlier instances are ignored.
     task_id: String,
     state: State,
+    is_exit_reported: bool,
     outbox: Outbox,
     /// Set from the start of a poll until the host answers. It replaces the instance if it fires.
     poll_deadline: Option<Timer>,
@@ -58,21 +67,38 @@ pub(crate) struct Proxy {
     relaunch_backoff: Backoff,
     /// The agent of each failed start since the actor last ran.
     start_failures: Vec<String>,
-    is_stopping: bool,
+    /// Set when a stop begins.
+    stop_deadline: Option<Time>,
     ready: Vec<Promise<Placement>>,
     result: Arc<FinalResult>,
 }
 
 impl Process for Proxy {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::actor_exited);
+        ctx.install_from(Self::actor_exited);
+        ctx.install_ask(Self::read_state);
+        ctx.install_ask(Self::write_state);
         ctx.install_fallback(Self::forward);
+        ctx.route_with(
+            "/",
+            RouteOptions { catch_all: true, ..RouteOptions::default() },
+            |proxy, request, ctx| {
+                // Through the outbox, so that the request waits for an instance like any message.
+                let reply =
+                    ctx.ask(ctx.pid(), HttpCall::to_actor(&proxy.start.name, &request), http::TIMEOUT);
+                reply.outcome().map(http::response)
+            },
+        );
         self.launch_after(Duration::ZERO, ctx);
     }
 
     /// The host is gone for certain, so there is no need to wait until the master gives up on its agent.
     fn exited(&mut self, host: &Upid, ctx: &mut Context<Self>) {
-        Self::unless_launcher_reports(host, InstanceEvent::Lost("its process has exited".to_owned()), ctx);
+        Self::unless_replaced(
+            host.id().to_owned(),
+            InstanceEvent::Lost("its process has exited".to_owned()),
+            ctx,
+        );
     }
 
     fn connection_lost(&mut self, _: &Upid, ctx: &mut Context<Self>) {
@@ -96,32 +122,40 @@ impl Process for Proxy {
 impl Proxy {
     pub(crate) fn new(
         launcher: Arc<dyn Launcher>,
+        store: Arc<dyn StateStore>,
         start: Start,
-        resources: Resources,
+        spec: TaskSpec,
         options: &ActorOptions,
         result: Arc<FinalResult>,
     ) -> Proxy {
         Proxy {
             launcher,
+            store,
             start,
-            resources,
+            spec,
             stop_timeout: options.stop_timeout,
             unreachable_timeout: options.unreachable_timeout,
             task_id: String::new(),
             state: State::Launching,
+            is_exit_reported: false,
             outbox: Outbox::default(),
             poll_deadline: None,
             restarts: RestartHistory::new(options.restart),
             relaunch_backoff: RELAUNCH_BACKOFF,
             start_failures: Vec::new(),
-            is_stopping: false,
+            stop_deadline: None,
             ready: Vec::new(),
             result,
         }
     }
 
     fn forward(&mut self, from: &Upid, name: &str, body: Bytes, ctx: &mut Context<Self>) {
-        let queued = match self.is_stopping {
+        if name == ASK_CANCELLED
+            && let State::Running(host, _) = &self.state
+        {
+            ctx.send(host, Cancel(from.clone()));
+        }
+        let queued = match self.stop_deadline.is_some() && name != ASK_CANCELLED {
             true => Err(Undeliverable::NoProcess),
             false => self.outbox.push(from.clone(), name, body.into()),
         };
@@ -131,15 +165,46 @@ impl Proxy {
         }
     }
 
-    /// Sends what the window allows. `Stop` is sent only when the host has every message.
+    fn read_state(
+        &mut self,
+        ReadState(owner): ReadState,
+        _: &mut Context<Self>,
+    ) -> Future<Result<Option<Versioned>, StoreError>> {
+        match self.state_key(&owner) {
+            Ok(key) => self.store.read(&key),
+            Err(error) => Future::ready(Err(error)),
+        }
+    }
+
+    fn write_state(&mut self, write: WriteState, _: &mut Context<Self>) -> Future<Result<u64, StoreError>> {
+        match self.state_key(&write.owner) {
+            Ok(key) => self.store.compare_and_set(&key, write.expected, write.value),
+            Err(error) => Future::ready(Err(error)),
+        }
+    }
+
+    /// A replaced instance is refused, so that it cannot take the state back from its successor.
+    fn state_key(&self, Owner { task_id, process }: &Owner) -> Result<String, StoreError> {
+        let name = &self.start.name;
+        if *task_id != self.task_id {
+            return Err(StoreError::Failed("this instance has been replaced".to_owned()));
+        }
+        Ok(if process == name { name.clone() } else { format!("{name}/{process}") })
+    }
+
+    /// Sends what the window allows.
     fn flush(&mut self, ctx: &mut Context<Self>) {
         let State::Running(host, _) = &self.state else { return };
         while let Some(message) = self.outbox.send_next() {
             ctx.send(host, message);
         }
-        if self.outbox.is_empty() && self.is_stopping {
-            ctx.send(host, Stop);
-        } else if !self.outbox.is_empty() && self.poll_deadline.is_none() {
+        if let Some(deadline) = self.stop_deadline {
+            ctx.send(
+                host,
+                Stop { n_messages: self.outbox.n_pushed(), timeout: deadline.saturating_since(ctx.now()) },
+            );
+        }
+        if !self.outbox.is_empty() && self.poll_deadline.is_none() {
             self.poll_deadline = Some(ctx.timeout(self.unreachable_timeout, |proxy, ctx| {
                 let why = format!("its process has not responded for {:?}", proxy.unreachable_timeout);
                 proxy.replace(ExitReason::Failed(why), Duration::ZERO, ctx);
@@ -153,9 +218,9 @@ impl Proxy {
             let (n_expected, reply) = (proxy.outbox.n_sent(), ctx.ask(&host, Poll, POLL_TIMEOUT));
             ctx.then(reply, move |proxy, reply, ctx| match reply {
                 _ if host.id() != proxy.task_id => {}
-                Ok(n_received) => {
+                Ok(progress) => {
                     proxy.poll_deadline.take().map(|deadline| deadline.cancel());
-                    proxy.outbox.acknowledge(n_received, n_expected);
+                    proxy.outbox.acknowledge(progress, n_expected);
                     proxy.flush(ctx);
                 }
                 Err(_) => Self::poll_after(RELINK_DELAY, host, ctx),
@@ -173,11 +238,12 @@ impl Proxy {
 
     fn launch_after(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         self.task_id = format!("{}.{:08x}", self.start.name, ctx.uuid().as_fields().0);
+        self.is_exit_reported = false;
         let task_id = self.task_id.clone();
         let request = LaunchRequest {
             task_id: task_id.clone(),
             proxy: ctx.upid().clone(),
-            resources: self.resources.clone(),
+            spec: self.spec.clone(),
             avoided: self.start_failures.iter().cloned().collect(),
             events: ctx.defer(move |proxy, event, ctx| proxy.instance_event(&task_id, event, ctx)),
         };
@@ -188,13 +254,21 @@ impl Proxy {
     }
 
     fn actor_exited(&mut self, host: &Upid, ActorExited(reason): ActorExited, ctx: &mut Context<Self>) {
-        Self::unless_launcher_reports(host, InstanceEvent::Exited(reason), ctx);
+        self.instance_event(host.id(), InstanceEvent::Exited(reason), ctx);
     }
 
-    /// The launcher's report is preferred. It explains a crash, and comes after the actor's last replies were flushed.
-    fn unless_launcher_reports(host: &Upid, event: InstanceEvent, ctx: &mut Context<Self>) {
-        let host = host.clone();
-        ctx.delay(REASON_TIMEOUT, move |proxy, ctx| proxy.instance_event(host.id(), event, ctx));
+    /// Both the host and the launcher report an exit. After both reports, the actor's last messages have reached this node, and have
+    /// been sent to all others. One report may never come, for example while no master leads.
+    fn exit_reported(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
+        if std::mem::replace(&mut self.is_exit_reported, true) {
+            return self.restart(reason, ctx);
+        }
+        Self::unless_replaced(self.task_id.clone(), InstanceEvent::Exited(reason), ctx);
+    }
+
+    /// Applies `event` after the launcher has had time to give a better report.
+    fn unless_replaced(task_id: String, event: InstanceEvent, ctx: &mut Context<Self>) {
+        ctx.delay(REASON_TIMEOUT, move |proxy, ctx| proxy.instance_event(&task_id, event, ctx));
     }
 
     fn instance_event(&mut self, task_id: &str, event: InstanceEvent, ctx: &mut Context<Self>) {
@@ -204,11 +278,18 @@ impl Proxy {
                 self.connect(host, placement, 1, ctx)
             }
             (InstanceEvent::HostStarted(..), _) => {}
+            (InstanceEvent::Inspect(path, promise), State::Running(host, _)) => {
+                promise.follow(ctx.ask(host, HttpCall::get(path), http::TIMEOUT).map(http::inspection));
+            }
+            (InstanceEvent::Inspect(_, promise), _) => {
+                promise.set(Inspection::Failed("the actor is still starting".to_owned()));
+            }
             (InstanceEvent::Crashed(placement, why), State::Launching) => {
                 self.start_failed(placement, why, ctx)
             }
             (InstanceEvent::Crashed(_, why), _) => self.restart(ExitReason::Failed(why), ctx),
-            (InstanceEvent::Exited(reason), _) => self.restart(reason, ctx),
+            (InstanceEvent::Exited(reason), _) => self.exit_reported(reason, ctx),
+            (InstanceEvent::Lost(_), _) if self.is_exit_reported => {}
             (InstanceEvent::Lost(why), _) => {
                 let delay = self.relaunch_backoff.next_delay();
                 self.replace(ExitReason::Failed(why), delay, ctx);
@@ -258,7 +339,7 @@ impl Proxy {
 
     /// Applies the restart policy to an exit of the actor.
     fn restart(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
-        if reason.is_normal() && self.is_stopping || !self.restarts.wants_restart(&reason) {
+        if reason.is_normal() && self.stop_deadline.is_some() || !self.restarts.wants_restart(&reason) {
             return self.finish(&reason, ctx);
         }
         match self.restarts.record_restart(ctx.now()) {
@@ -271,7 +352,7 @@ impl Proxy {
     fn replace(&mut self, reason: ExitReason, delay: Duration, ctx: &mut Context<Self>) {
         // If the instance never ran, the queued messages wait for the next one.
         if let State::Running(host, _) = std::mem::replace(&mut self.state, State::Launching) {
-            if self.is_stopping {
+            if self.stop_deadline.is_some() {
                 return self.fail(ActorError::StopFailed(reason), ctx);
             }
             ctx.unlink(host);
@@ -298,9 +379,10 @@ impl Proxy {
         if matches!(self.state, State::Launching) && self.outbox.is_empty() {
             return self.finish(&ExitReason::Terminated, ctx);
         }
-        if !std::mem::replace(&mut self.is_stopping, true) {
+        if self.stop_deadline.is_none() {
+            self.stop_deadline = Some(ctx.now() + self.stop_timeout);
             self.send_stop(ctx);
-            ctx.timeout(self.stop_timeout, |proxy, ctx| {
+            ctx.timeout(self.stop_timeout.saturating_add(STOP_REPORT_TIMEOUT), |proxy, ctx| {
                 proxy.fail(ActorError::StopTimedOut(proxy.stop_timeout), ctx)
             });
         }

@@ -3,7 +3,7 @@
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
 
-use libprocess::{Context, Id, Process, Upid, codec};
+use libprocess::{Context, Future, Process, Upid, codec};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -15,7 +15,14 @@ const MAX_STATE_BYTES: usize = 32 << 20;
 /// Bounds the threads and file descriptors when all actors run in one process.
 const MAX_THREADS: usize = 64;
 
-type Constructor = fn(&Start, &mut Context<Host>) -> Result<Upid, ConstructError>;
+type Constructor = fn(&Start, &mut Context<Host>) -> Result<Instance, ConstructError>;
+
+/// A running actor of any type.
+pub(crate) struct Instance {
+    pub(crate) upid: Upid,
+    /// Returns a future that resolves when the actor has handled what is in its mailbox now.
+    pub(crate) barrier: Box<dyn Fn() -> Future<()> + Send>,
+}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConstructError {
@@ -45,9 +52,9 @@ impl ActorTypes {
             let actor: P = codec::decode(&start.type_name, &start.state)?;
             let thread = ThreadLease::least_used();
             let actor =
-                ctx.spawn_dedicated_child(&format!("actor-{}", thread.0), Id::prefix(&start.name), actor)?;
+                ctx.spawn_dedicated_child(&format!("actor-{}", thread.0), start.name.as_str(), actor)?;
             actor.exited().settled(|_| drop(thread));
-            Ok(actor.upid().clone())
+            Ok(Instance { upid: actor.upid().clone(), barrier: Box::new(move || actor.dispatch(|_, _| ())) })
         };
         self.0.insert(type_name::<P>(), (TypeId::of::<P>(), construct));
         self
@@ -77,7 +84,11 @@ impl ActorTypes {
     }
 
     /// Spawns the actor as a child of the host.
-    pub(crate) fn construct(&self, start: &Start, ctx: &mut Context<Host>) -> Result<Upid, ConstructError> {
+    pub(crate) fn construct(
+        &self,
+        start: &Start,
+        ctx: &mut Context<Host>,
+    ) -> Result<Instance, ConstructError> {
         let unknown = || ConstructError::UnknownType(start.type_name.clone());
         let (_, construct) = self.0.get(start.type_name.as_str()).ok_or_else(unknown)?;
         construct(start, ctx)

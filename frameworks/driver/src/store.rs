@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Body, HeaderValue, Method, Outgoing, Response, StatusCode, header};
 use libprocess::{Context, Future, Node, Pid, Process, SpawnError, Upid};
 use mesos_api::store::{List, Query, Store, StoreError, Transaction, TransactionResponse, Version};

@@ -440,7 +440,7 @@ fn exit_reason(ended: Result<Outcome, FutureError>) -> String {
 impl<S: Hosted> Process for Host<S> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         add_routes::<S, _>(ctx, Self::answer);
-        ctx.install(Self::leader_is);
+        ctx.install_from(Self::leader_is);
         let contender = Upid::new(CONTENDER, ctx.address());
         ctx.send(contender, WatchLeader {});
     }

@@ -1,5 +1,6 @@
 //! Forwards requests from the services port of a standby master to the leader, as Marathon does. Many Marathon clients do not follow redirects.
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{HeaderValue, Method, Outgoing, Request, Response, StatusCode, header};
 use libprocess::{Address, Context, Future, Process};
 use mesos_detector::Leader;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Method, Realm, Request, Response, RouteOptions, StatusCode};
 use libprocess::{Context, Future, Pid, Process, Promise, Time};
 use mesos_api::error::ErrorCode;

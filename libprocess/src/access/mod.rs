@@ -51,7 +51,7 @@ pub struct AccessPolicy {
     /// `Host`.
     pub origins: Vec<String>,
     /// Like `origins`, for the other nodes of a group. See
-    /// [`Context::set_group_origins`](crate::Context::set_group_origins).
+    /// [`DaemonContext::set_group_origins`](crate::daemon::DaemonContext::set_group_origins).
     pub group_origins: Vec<String>,
     /// Enables `?jsonp=`. This lets any web page read whatever its visitor's machine is allowed to read.
     pub jsonp: bool,

@@ -19,7 +19,7 @@ pub trait PeerPolicy: std::fmt::Debug + Send + Sync {
     /// the wrong node, and is closed.
     fn may_receive(&self, peer: Option<&str>, to: &Upid, message: &str) -> bool;
 
-    /// Returns whether `peer` may receive a [forwarded](crate::Context::forward) request that names no
+    /// Returns whether `peer` may receive a [forwarded](crate::daemon::DaemonContext::forward) request that names no
     /// [`server`](crate::http::Outgoing::server).
     fn may_serve(&self, peer: Option<&str>) -> bool;
 }

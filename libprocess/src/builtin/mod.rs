@@ -12,6 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::context::Context;
+use crate::daemon::DaemonContext;
 use crate::http::{Method, Request, Response, RouteOptions};
 use crate::node::{NodeInner, SpawnError};
 use crate::process::Process;

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::read_only;
 use crate::context::Context;
+use crate::daemon::DaemonContext;
 use crate::event::{QueueContents, QueuedEvent};
 use crate::future::Future;
 use crate::http::{Answer, Request, Response, RouteOptions, StatusCode};

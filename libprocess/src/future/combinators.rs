@@ -200,7 +200,7 @@ impl<P: Process> Context<P> {
     ) -> Future<R> {
         let (promise, future) = Promise::new();
         let state = Loop { start: Box::new(start), finish: Box::new(finish), promise };
-        self.pid().call(move |process, ctx| state.iterate(process, ctx));
+        self.then(Future::ready(()), move |process, _, ctx| state.iterate(process, ctx));
         future
     }
 }

@@ -50,6 +50,11 @@ pub(crate) trait Arena: Send + Sync {
     /// Calls `read` with a process's queue. Asynchronous, because only the arena's own thread can read the queue.
     fn read_queue(&self, key: u64, read: QueueReader);
 
+    /// Returns whether a slow handler blocks this arena.
+    fn is_blocked(&self) -> bool {
+        false
+    }
+
     /// If the process is running now, returns how long ago its time slice began.
     fn running_for(&self, _key: u64) -> Option<Duration> {
         None
@@ -63,6 +68,8 @@ pub(crate) trait Environment: Send + Sync {
     fn stalls(&self) -> Stalls;
     /// Runs `thunk` once `after` has elapsed, unless the timer or all of its owner's timers are cancelled.
     fn schedule(&self, after: Duration, owner: Option<Owner>, thunk: Box<dyn FnOnce() + Send>) -> Timer;
+    /// Cancels all timers, because the node shuts down.
+    fn cancel_timers(&self) {}
     /// Returns the seed for a process's RNG.
     fn seed(&self, upid: &Upid) -> u64;
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
@@ -104,22 +111,22 @@ pub(crate) trait Transport: Send + Sync {
     /// process has exited.
     fn link(&self, to: &Upid, reconnect: bool);
 
-    /// See [`Context::is_same_process`](crate::Context::is_same_process). Only called if the two references differ.
+    /// See [`DaemonContext::is_same_process`](crate::daemon::DaemonContext::is_same_process). Only called if the two references differ.
     fn is_same_process(&self, _from: &Upid, _linked: &Upid) -> bool {
         false
     }
 
-    /// See [`Context::path_to`](crate::Context::path_to).
+    /// See [`DaemonContext::path_to`](crate::daemon::DaemonContext::path_to).
     fn path_to(&self, _to: &Upid) -> crate::MessagePath {
         crate::MessagePath::Direct
     }
 
-    /// See [`Context::has_alias_at`](crate::Context::has_alias_at).
+    /// See [`DaemonContext::has_alias_at`](crate::daemon::DaemonContext::has_alias_at).
     fn has_alias_at(&self, _peer: &Upid) -> bool {
         false
     }
 
-    /// See [`Context::refusal_by`](crate::Context::refusal_by).
+    /// See [`DaemonContext::refusal_by`](crate::daemon::DaemonContext::refusal_by).
     fn refusal_by(&self, _peer: &Upid) -> Option<String> {
         None
     }

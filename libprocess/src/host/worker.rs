@@ -326,7 +326,7 @@ impl Worker {
                 let Some(event) = batch.pop_front() else { return Flow::Continue };
                 served += 1;
                 time_slice.count_event();
-                if cell.serve(event) == Flow::Terminate {
+                if cell.admit_and_serve(event) == Flow::Terminate {
                     return Flow::Terminate;
                 }
             }
@@ -351,6 +351,10 @@ impl Worker {
         upid: &Upid,
         reason: ExitReason,
     ) {
+        // A stop must also count what other threads have sent during the last handler.
+        if upid.is_being_stopped() {
+            self.shared.drain_inbox(&self.local);
+        }
         let queue = {
             let mut slots = self.local.slots.borrow_mut();
             let slot = &mut slots[index];
@@ -566,6 +570,10 @@ impl Arena for WorkerShared {
 
     fn read_queue(&self, key: u64, read: QueueReader) {
         self.deliver(key, InboxItem::ReadQueue(read));
+    }
+
+    fn is_blocked(&self) -> bool {
+        WorkerShared::is_blocked(self)
     }
 
     fn running_for(&self, key: u64) -> Option<Duration> {

@@ -12,20 +12,17 @@ use super::guard::AdmittedRequest;
 use super::incoming::incoming;
 use super::observer::Observation;
 use super::request_body::{drain, too_large, whole_body};
-use super::{Answer, HeaderMap, Method, Request, RequestInfo, Response, Route, StatusCode, header};
+use super::{Answer, HeaderMap, Method, Port, Request, RequestInfo, Response, Route, StatusCode, header};
 use crate::access::Denied;
 use crate::event::Event;
 use crate::future::{Future, Promise};
 use crate::node::NodeInner;
 use crate::panic::catch_panic;
 use crate::transport;
-use crate::upid::Upid;
+use crate::upid::{Id, Upid};
 
 /// Built-in processes that a delegate's route of the same name overrides.
 const REPLACEABLE: [&str; 4] = ["health", "version", "metrics", "logging"];
-
-/// The largest body of a message in Apache's wire format.
-const MAX_MESSAGE: usize = 64 << 20;
 
 /// The process and the route for a path.
 struct Target {
@@ -73,7 +70,7 @@ async fn find(node: &NodeInner, raw: &str) -> Result<Target, Response> {
     let named = node.find(&percent_decoded(first, true));
     for upid in named.iter().chain(&delegate) {
         let (promise, served) = Promise::new();
-        upid.post(Event::Call(Box::new(move |_, _| promise.set(()))));
+        upid.post(Event::Continuation(Box::new(move |_, _| promise.set(()))));
         let _ = served.await;
     }
     target(node, raw).ok_or_else(|| {
@@ -116,6 +113,7 @@ fn decoded(path: &str) -> String {
 /// Serves one request.
 pub(crate) async fn answer(
     node: Arc<NodeInner>,
+    port: Port,
     state: &State,
     head: &mut RequestHead,
     mut payload: Payload,
@@ -129,7 +127,7 @@ pub(crate) async fn answer(
     };
     state.begin(framing);
     let mut observation = Observation::begin(node.observer(), head, state.certificate.as_deref());
-    let answered = answer_with_body(node, state, head, &mut payload, length, &mut observation).await;
+    let answered = answer_with_body(node, port, state, head, &mut payload, length, &mut observation).await;
     let (Ok(response) | Err(response)) = &answered;
     let recorded = observation.end(Some(response));
     let response = match answered {
@@ -153,6 +151,7 @@ pub(crate) async fn answer(
 
 async fn answer_with_body(
     node: Arc<NodeInner>,
+    port: Port,
     state: &State,
     head: &mut RequestHead,
     payload: &mut Payload,
@@ -163,11 +162,11 @@ async fn answer_with_body(
     let access = node.access();
     access.check_origin(&head.headers).map_err(|denied| access.refuse(&denied))?;
     check_path(raw)?;
-    if transport::is_wire_message(&head.method, &head.headers) {
+    if port == Port::Node && transport::is_wire_message(&head.method, &head.headers) {
         transport::admit_wire_sender(&node, &head.headers, state.client_ip, &state.trust)?;
         let (ip, is_plain) = (state.client_ip, state.is_plain);
         let sender = transport::wire_sender(&node, &head.headers, head.peer_addr, ip, is_plain).await?;
-        let body = whole_body(state, head, payload, length, MAX_MESSAGE).await?;
+        let body = whole_body(state, head, payload, length, crate::message::MAX_BYTES).await?;
         let path = decoded(head.uri.path());
         let response = transport::deliver_wire_message(&node, &sender, &path, &body, &state.unhandled);
         state.body_done();
@@ -179,7 +178,12 @@ async fn answer_with_body(
         return Ok(response);
     }
     node.requests_released().await;
-    let target = find(&node, raw).await;
+    let target = find(&node, raw).await.and_then(|target| match port {
+        Port::Routes if Id::from(target.upid.id()).checked().is_err() => {
+            Err(Response::new(StatusCode::NOT_FOUND))
+        }
+        _ => Ok(target),
+    });
     let peer = match &target {
         Ok(target) if target.route.options.self_authenticating => access.check_sender(&state.trust, || false),
         _ => state.trust.clone(),
@@ -240,8 +244,8 @@ async fn answer_with_body(
     Ok(filter(call(target.upid, target.name, target.route, request).await))
 }
 
-/// Serves a request to a simulated node. The request is fully buffered and has no connection.
-pub(crate) async fn answer_simulated(
+/// Serves a request that is fully buffered and has no connection.
+pub(crate) async fn answer_in_memory(
     node: &NodeInner,
     method: Method,
     path_and_query: &str,

@@ -22,15 +22,14 @@ mod web_socket;
 
 pub use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use actix_web::http::{Method, StatusCode};
-#[cfg(feature = "sim")]
-pub(crate) use dispatch::answer_simulated;
+pub(crate) use dispatch::answer_in_memory;
 pub use guard::{FilterResponse, Guard, RequestInfo, ResponseFilter};
 pub use incoming::IncomingBody;
 pub use observer::{ObservedRequest, Observer};
 pub use outgoing::Outgoing;
 pub(crate) use response_stream::BodyReader;
 pub use response_stream::{BodyWriter, WriteError};
-pub(crate) use server::{ServerHandle, serve};
+pub(crate) use server::{Port, ServerHandle, serve};
 pub use types::{Answer, Body, Principal, Realm, Request, Response, RouteOptions};
 pub(crate) use types::{Route, normalized};
 #[cfg(feature = "websocket")]

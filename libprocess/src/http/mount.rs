@@ -21,6 +21,7 @@ use tokio::sync::OnceCell;
 
 use super::{Answer, Body, BodyWriter, Request, Response, RouteOptions, StatusCode, normalized};
 use crate::context::Context;
+use crate::daemon::DaemonContext;
 use crate::future::Promise;
 use crate::process::Process;
 

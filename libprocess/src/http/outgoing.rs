@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{HeaderMap, Method};
 
-/// A request to another node, for [`Context::forward`](crate::Context::forward).
+/// A request to another node, for [`DaemonContext::forward`](crate::daemon::DaemonContext::forward).
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     /// The request method.

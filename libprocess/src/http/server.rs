@@ -45,6 +45,15 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// would fail too.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// What a listener serves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Port {
+    /// Links, messages and all routes, with the node's TLS settings.
+    Node,
+    /// See [`Node::serve_routes`](crate::Node::serve_routes).
+    Routes,
+}
+
 /// A handle for stopping a node's HTTP server.
 pub(crate) struct ServerHandle {
     stop: watch::Sender<bool>,
@@ -60,7 +69,12 @@ impl ServerHandle {
 }
 
 /// Accepts connections for a node, spread over the arbiters of its runtime.
-pub(crate) fn serve(node: &Arc<NodeInner>, runtime: &Runtime, listener: TcpListener) -> ServerHandle {
+pub(crate) fn serve(
+    node: &Arc<NodeInner>,
+    runtime: &Runtime,
+    listener: TcpListener,
+    port: Port,
+) -> ServerHandle {
     let (stop, stopping) = watch::channel(false);
     let (promise, stopped) = Promise::new();
     if let Err(error) = Backlog::new(BACKLOG).and_then(|backlog| listen(&listener, backlog)) {
@@ -71,7 +85,7 @@ pub(crate) fn serve(node: &Arc<NodeInner>, runtime: &Runtime, listener: TcpListe
         let (sender, accepted) = mpsc::unbounded_channel();
         let (node, stopping) = (node.clone(), stopping.clone());
         runtime.arbiter(index).spawn_fn(move || {
-            actix_rt::spawn(serve_on_arbiter(node, accepted, stopping));
+            actix_rt::spawn(serve_on_arbiter(node, port, accepted, stopping));
         });
         arbiters.push(sender);
     }
@@ -153,12 +167,15 @@ fn prepare(stream: &TcpStream) {
 /// Serves the connections of one arbiter.
 async fn serve_on_arbiter(
     node: Arc<NodeInner>,
+    port: Port,
     mut accepted: mpsc::UnboundedReceiver<Accepted>,
     stopping: watch::Receiver<bool>,
 ) {
     let ticker = Rc::new(Ticker::default());
     actix_rt::spawn(tick(ticker.clone(), stopping.clone()));
-    let secure = TcpTransport::of(&node).and_then(|transport| transport.secure().cloned());
+    let secure = TcpTransport::of(&node)
+        .filter(|_| port == Port::Node)
+        .and_then(|transport| transport.secure().cloned());
     let answering = node.clone();
     let app = App::new().default_service(fn_service(move |mut request: ServiceRequest| {
         let node = answering.clone();
@@ -170,7 +187,7 @@ async fn serve_on_arbiter(
             let payload = actix_web::HttpMessage::take_payload(&mut request);
             let form = ResponseForm::of(request.head());
             let forbids_embedding = node.access().forbids_embedding(request.headers());
-            let mut response = answer(node, &state, request.head_mut(), payload).await;
+            let mut response = answer(node, port, &state, request.head_mut(), payload).await;
             if forbids_embedding {
                 response = response.header("Cross-Origin-Resource-Policy", "same-origin");
             }
@@ -213,7 +230,7 @@ async fn serve_on_arbiter(
                 _ = stopping.wait_for(|stop| *stop) => return,
             };
             match opened {
-                Ok((stream, first)) if first == LINK => {
+                Ok((stream, first)) if first == LINK && port == Port::Node => {
                     let link = tokio::select! {
                         link = transport::accept_native(node, stream, first) => link,
                         () = permit.evicted() => return,

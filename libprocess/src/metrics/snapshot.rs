@@ -165,7 +165,7 @@ fn pull_all(upid: &Upid, pulls: Vec<(Arc<str>, Pull)>, part: Part) {
     if pulls.is_empty() {
         return;
     }
-    upid.post(Event::Call(Box::new(move |process, _| {
+    upid.post(Event::Continuation(Box::new(move |process, _| {
         let process = &*process;
         let values: Vec<Sample> = pulls
             .into_iter()

@@ -1,6 +1,7 @@
 //! `NodeBuilder`: configures and starts a node on the real host.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::entropy::os_rng;
 use crate::future::Promise;
 use crate::host::runtime::{Runtime, RuntimeError};
 use crate::host::{Arena, Environment, SubprocessRun, children, worker};
+use crate::state::{FileStore, RealDisk};
 use crate::subprocess::{self, Subprocess};
 use crate::tasks::Task;
 use crate::time::Time;
@@ -57,6 +59,7 @@ pub struct NodeBuilder {
     runtime: Option<RuntimeChoice>,
     pub(super) require_ip_match: bool,
     is_client: bool,
+    state_dir: Option<PathBuf>,
     #[cfg(feature = "http")]
     pub(super) tls: Option<Tls>,
     #[cfg(feature = "http")]
@@ -153,7 +156,7 @@ impl NodeBuilder {
             (Some(ip), Some(port)) => SocketAddr::new(ip, port),
             (ip, port) => advertised_address(&listener, ip, port).map_err(StartError::NoAddress)?,
         };
-        let (inner, clock) = new_node(address, self.delegate, &runtime);
+        let (inner, clock) = new_node(address, self.delegate, self.state_dir, &runtime);
         inner.hold_requests(self.holds_requests);
         inner.change_access(|access| *access = self.access);
         inner.set_transport(TcpTransport::new(
@@ -173,6 +176,14 @@ impl NodeBuilder {
     /// Runs the node on `runtime` instead of the [global](Runtime::global) runtime.
     pub fn runtime(mut self, runtime: Runtime) -> NodeBuilder {
         self.runtime = Some(RuntimeChoice(runtime));
+        self
+    }
+
+    /// Keeps the [state](crate::state) of this node's processes in `directory`, which is created on first use. Nodes on one machine
+    /// may share a directory.
+    pub fn state_dir(mut self, directory: impl Into<PathBuf>) -> NodeBuilder {
+        let directory = directory.into();
+        self.state_dir = Some(std::path::absolute(&directory).unwrap_or(directory));
         self
     }
 
@@ -196,7 +207,7 @@ impl NodeBuilder {
             // Unique in this program, even without a network.
             _ => unroutable_address(),
         };
-        let (inner, clock) = new_node(address, self.delegate, &runtime);
+        let (inner, clock) = new_node(address, self.delegate, self.state_dir, &runtime);
         Ok(Node::new(inner, clock, runtime))
     }
 }
@@ -205,6 +216,7 @@ impl NodeBuilder {
 fn new_node(
     address: Address,
     delegate: Option<String>,
+    state_dir: Option<PathBuf>,
     runtime: &Runtime,
 ) -> (Arc<NodeInner>, Arc<ClockInner>) {
     let clock = ClockInner::new();
@@ -212,13 +224,17 @@ fn new_node(
     runtime.control().spawn(ClockInner::drive(driven));
     let environment = Arc::new(RealEnvironment { clock: clock.clone(), runtime: runtime.clone() });
     let arenas = runtime.workers().iter().map(|worker| worker.clone() as Arc<dyn Arena>).collect();
-    let node = NodeInner::new(address, delegate, environment, arenas);
+    let node = NodeInner::new(address, delegate, environment.clone(), arenas);
+    if let Some(directory) = state_dir {
+        let disk = Arc::new(RealDisk { directory, environment: environment.clone() });
+        node.set_state_store(Arc::new(FileStore { disk, environment }));
+    }
     runtime.add_node(&node);
     (node, clock)
 }
 
 #[cfg(feature = "http")]
-fn listen(address: &str) -> std::io::Result<TcpListener> {
+pub(super) fn listen(address: &str) -> std::io::Result<TcpListener> {
     let addresses: Vec<SocketAddr> = address.to_socket_addrs()?.collect();
     let listener = TcpListener::bind(addresses.as_slice())?;
     listener.set_nonblocking(true)?;
@@ -278,6 +294,10 @@ impl Environment for RealEnvironment {
         self.clock.schedule(after, owner, thunk)
     }
 
+    fn cancel_timers(&self) {
+        self.clock.stop();
+    }
+
     #[allow(clippy::disallowed_methods)]
     fn seed(&self, _: &Upid) -> u64 {
         os_rng().random()
@@ -288,8 +308,12 @@ impl Environment for RealEnvironment {
     }
 
     fn spawn_task(&self, task: Task) {
-        // Only handlers start tasks, and they run on an arbiter.
-        drop(tokio::spawn(task));
+        // A process's tasks run on its own thread, so none is being polled when it exits.
+        if worker::is_worker_thread() {
+            drop(tokio::spawn(task));
+        } else {
+            self.runtime.control().spawn(task);
+        }
     }
 
     fn subprocess(&self, subprocess: Subprocess) -> SubprocessRun {

@@ -50,8 +50,23 @@ impl Node {
 
     #[cfg(feature = "http")]
     pub(super) fn serve(&self, listener: std::net::TcpListener) {
-        self.inner.set_serving(http::serve(&self.inner, &self.runtime, listener));
+        self.inner.add_server(http::serve(&self.inner, &self.runtime, listener, http::Port::Node));
         builtin::start(&self.inner);
+    }
+
+    /// Opens another port on `host:port`, which serves only the routes of this program's processes, without TLS. It accepts no
+    /// messages, and hides all built-in endpoints but `/health`. Use it for clients of a node whose own port is private. Returns the bound address.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the address cannot be resolved or bound.
+    #[cfg(feature = "http")]
+    pub fn serve_routes(&self, address: &str) -> Result<Address, super::StartError> {
+        let failed = |source| super::StartError::Listen { address: address.to_owned(), source };
+        let listener = super::builder::listen(address).map_err(failed)?;
+        let bound = listener.local_addr().map_err(failed)?;
+        self.inner.add_server(http::serve(&self.inner, &self.runtime, listener, http::Port::Routes));
+        Ok(bound)
     }
 
     /// Returns this node's advertised address.
@@ -208,14 +223,14 @@ impl Node {
         future
     }
 
-    /// Terminates a process before its next event, skipping its queue.
-    pub fn terminate(&self, upid: impl AsRef<Upid>) {
-        self.inner.terminate(upid.as_ref(), true);
+    /// See [`Context::stop`](crate::Context::stop).
+    pub fn stop(&self, upid: impl AsRef<Upid>, timeout: Duration) -> Future<()> {
+        self.inner.stop(upid.as_ref(), timeout)
     }
 
-    /// Terminates a process after it has handled the events already in its queue.
-    pub fn terminate_after_queued(&self, upid: impl AsRef<Upid>) {
-        self.inner.terminate(upid.as_ref(), false);
+    /// See [`Context::terminate`](crate::Context::terminate).
+    pub fn terminate(&self, upid: impl AsRef<Upid>) {
+        self.inner.terminate(upid.as_ref());
     }
 
     /// For tests: calls [`Process::exited`] on `to` as if `from` had exited. Links are unaffected. Returns
@@ -235,7 +250,18 @@ impl Node {
         ClockHandle { clock: self.clock.clone(), runtime: self.runtime.clone() }
     }
 
-    /// Shuts the node down. The future resolves when that is complete.
+    /// [Stops](crate::Context::stop) all processes, the newest first, and then [shuts the node down](Self::shutdown). A process can
+    /// therefore use those that were spawned before it until it has finished.
+    ///
+    /// # Errors
+    ///
+    /// The future fails like that of `stop` if anything was left after `timeout`. The node is shut down even then.
+    pub fn shutdown_gracefully(&self, timeout: Duration) -> Future<()> {
+        self.inner.shutdown_gracefully(timeout)
+    }
+
+    /// Shuts the node down, and cancels the work that its processes have started. The future resolves when that is complete. To
+    /// finish the work, use [`shutdown_gracefully`](Self::shutdown_gracefully).
     ///
     /// Messages that were sent before are delivered, whether their receiver is local or remote:
     ///
@@ -243,12 +269,7 @@ impl Node {
     /// 2. All timers are cancelled, and all processes terminated.
     /// 3. Connections that are being opened get 3 s to complete. All connections are then flushed and closed.
     pub fn shutdown(&self) -> Future<()> {
-        let (inner, clock) = (self.inner.clone(), self.clock.clone());
-        let terminate = move |_| {
-            clock.stop();
-            inner.shut_down()
-        };
-        self.inner.drain().outcome().map(terminate).flatten()
+        self.inner.shutdown()
     }
 }
 

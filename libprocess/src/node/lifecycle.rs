@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::NodeInner;
+use super::{NodeInner, StopError};
 use crate::backoff::Backoff;
 use crate::context::Context;
 use crate::event::Event;
@@ -16,6 +16,8 @@ use crate::upid::{Address, Id, NOWHERE, Upid};
 
 /// How long a shutdown waits for processes to handle the events that are already queued.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an exit waits for terminated children, and a shutdown for terminated processes.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl NodeInner {
     /// Returns whether this instance is still registered. It stays registered after its last event, until its
@@ -29,7 +31,7 @@ impl NodeInner {
     }
 
     /// Returns the instance that `spawn` returned. For a PID made from an ID and an address, returns the current one.
-    fn instance(&self, upid: &Upid) -> Option<Upid> {
+    pub(crate) fn instance(&self, upid: &Upid) -> Option<Upid> {
         match self.has_spawned(upid) {
             true => Some(upid.clone()),
             false => (upid.address() == self.address).then(|| self.resolve(upid)).flatten(),
@@ -71,7 +73,7 @@ impl NodeInner {
         self.links.lock().remove(linker, linkee);
     }
 
-    /// See [`Context::is_same_process`].
+    /// See [`is_same_process`](crate::daemon::DaemonContext::is_same_process).
     pub(crate) fn is_same_process(&self, from: &Upid, linked: &Upid) -> bool {
         from == linked
             || self.transport.get().is_some_and(|transport| transport.is_same_process(from, linked))
@@ -113,17 +115,26 @@ impl NodeInner {
         self.instance(to).is_some_and(|to| to.post(Event::exited(from, ExitReason::Unknown)))
     }
 
-    pub(crate) fn terminate(&self, upid: &Upid, skip_queue: bool) {
-        if let Some(upid) = self.instance(upid) {
-            if skip_queue {
-                upid.mark_terminating();
-            }
-            upid.post(Event::Terminate);
-        }
+    pub(crate) fn terminate(&self, upid: &Upid) {
+        self.instance(upid).iter().for_each(Upid::terminate);
     }
 
-    /// Terminates the children of an exited process, and then unregisters it.
-    pub(crate) fn process_exited(self: &Arc<Self>, upid: &Upid, reason: ExitReason) {
+    pub(super) fn newest_child_of(&self, upid: &Upid) -> Option<Upid> {
+        self.children.lock().get(upid)?.values().next_back().cloned()
+    }
+
+    fn children_of(&self, upid: &Upid) -> Vec<Upid> {
+        self.children.lock().get(upid).into_iter().flat_map(|children| children.values()).cloned().collect()
+    }
+
+    /// Terminates the children of an exited process, waits for them and for its work to have `returned`, and then unregisters it.
+    /// A restarted process therefore does not overlap the old one, and can reuse the IDs of its children.
+    pub(crate) fn process_exited(
+        self: &Arc<Self>,
+        upid: &Upid,
+        reason: ExitReason,
+        returned: Option<Future<Option<ExitReason>>>,
+    ) {
         match &reason {
             ExitReason::Panicked(panic) => {
                 tracing::error!(process = %upid, %panic, "a process panicked and was terminated")
@@ -131,24 +142,61 @@ impl NodeInner {
             ExitReason::Failed(error) => tracing::error!(process = %upid, %error, "a process failed"),
             _ => tracing::trace!(process = %upid, "a process exited"),
         }
-        // All this comes before releasing the ID, because the next process with that ID has its own entries.
-        self.fail_asks_to(upid, &reason);
-        if !upid.is_listed() {
+        let children = self.release(upid, &reason);
+        // Nothing is restarted on a node that shuts down.
+        let returned = returned.filter(|_| !self.closing.load(Ordering::Acquire));
+        if children.is_empty() && returned.is_none() {
             return self.unregister(upid, reason);
+        }
+        let children = self.wait_or_abandon(children);
+        let (node, upid) = (self.weak(), upid.clone());
+        let late_failure = children.map(|()| returned.unwrap_or_else(|| Future::ready(None))).flatten();
+        late_failure.settled(move |late_failure| {
+            if let Some((node, late_failure)) = node.upgrade().zip(late_failure.ok()) {
+                node.unregister(&upid, late_failure.filter(|_| reason.is_normal()).unwrap_or(reason));
+            }
+        });
+    }
+
+    /// Removes a process from the tables that the next process with its ID will use. Terminates its children, and returns them.
+    fn release(&self, upid: &Upid, reason: &ExitReason) -> Vec<Upid> {
+        if upid.local().is_none_or(|local| local.released.swap(true, Ordering::AcqRel)) {
+            return Vec::new();
+        }
+        self.fail_asks_to(upid, reason);
+        if !upid.is_listed() {
+            return Vec::new();
         }
         #[cfg(feature = "http")]
         self.remove_routes(upid);
         self.metrics.remove_all_of(upid);
         self.leave_all_groups(upid);
-        let children = self.children.lock().remove(upid).unwrap_or_default();
-        children.iter().for_each(|child| self.terminate(child, true));
-        let (node, upid) = (self.clone(), upid.clone());
-        // The children go first, so that a restarted parent can reuse their IDs.
-        self.wait_for_instances(&children).settled(move |result| {
-            if result.is_ok() {
-                node.unregister(&upid, reason);
-            }
-        });
+        let children = self.children_of(upid);
+        children.iter().for_each(Upid::terminate);
+        children
+    }
+
+    /// Waits for terminated processes to exit, and abandons those that are stuck.
+    fn wait_or_abandon(self: &Arc<Self>, processes: Vec<Upid>) -> Future<()> {
+        let (exited, node) = (self.wait_for_instances(&processes), self.weak());
+        if processes.is_empty() {
+            return exited.map(drop);
+        }
+        let abandon = move || node.upgrade().iter().for_each(|node| node.abandon(&processes));
+        let timer = self.environment.schedule(EXIT_TIMEOUT, None, Box::new(abandon));
+        exited.map(move |_| _ = timer.cancel())
+    }
+
+    /// Treats processes as exited. A thread cannot be killed, but a process handles nothing more if its handler ever returns.
+    fn abandon(&self, processes: &[Upid]) {
+        for upid in processes.iter().filter(|upid| self.is_instance_registered(upid)) {
+            tracing::error!(process = %upid, "a terminated process has not exited after {EXIT_TIMEOUT:?}, and is abandoned");
+            upid.report_to_stops(&StopError::Stuck);
+            upid.mark_exited();
+            self.release(upid, &ExitReason::Terminated);
+            self.abandon(&self.children_of(upid));
+            self.unregister(upid, ExitReason::Terminated);
+        }
     }
 
     /// Releases the ID of an exited process, and notifies its parent, linkers and waiters.
@@ -160,9 +208,15 @@ impl NodeInner {
             // Release the ID while holding the locks of these tables. They are keyed by ID, and entries for the next
             // process with that ID must not be removed.
             let mut processes = self.processes.write();
+            if !self.is_instance_registered(upid) {
+                return;
+            }
             processes.remove(upid.id());
+            if upid.is_listed() {
+                self.children.lock().remove(upid);
+            }
             if let Some(parent) = parent {
-                self.children.lock().get_mut(&parent.upid).map(|siblings| siblings.remove(upid));
+                self.children.lock().get_mut(&parent.upid).map(|siblings| siblings.remove(&upid.birth()));
             }
             drop(processes);
             upid.mark_gone();
@@ -172,11 +226,17 @@ impl NodeInner {
         if let Some(parent) = parent.filter(|parent| parent.is_notified && !linkers.contains(&parent.upid)) {
             linkers.push(parent.upid.clone());
         }
+        if !reason.is_normal() {
+            upid.report_to_stops(&StopError::Failed {
+                process: upid.id().to_owned(),
+                reason: reason.clone(),
+            });
+        }
         self.notify_exit(upid, &reason, linkers);
         waiting.into_iter().flatten().for_each(|promise| promise.set(()));
     }
 
-    /// See [`Context::report_exit`].
+    /// See [`report_exit`](crate::daemon::DaemonContext::report_exit).
     pub(crate) fn report_exit(&self, upid: &Upid, reason: &ExitReason) {
         let linkers = self.links.lock().take_linkers(upid);
         let asks = self.take_asks_to(upid, reason);
@@ -232,8 +292,14 @@ impl NodeInner {
         future
     }
 
+    /// See [`Node::shutdown`](super::Node::shutdown).
+    pub(crate) fn shutdown(self: &Arc<Self>) -> Future<()> {
+        let node = self.clone();
+        self.drain().outcome().map(move |_| node.terminate_all()).flatten()
+    }
+
     /// Begins a shutdown. Resolves when every process has handled the events that are in its queue now.
-    pub(super) fn drain(&self) -> Future<()> {
+    fn drain(&self) -> Future<()> {
         self.draining.store(true, Ordering::Release);
         let barriers = self.processes().into_iter().map(|upid| {
             let (promise, reached) = Promise::new();
@@ -244,17 +310,16 @@ impl NodeInner {
     }
 
     /// Rejects new processes, terminates the existing ones, flushes the connections, and then stops listening.
-    pub(super) fn shut_down(self: Arc<Self>) -> Future<()> {
+    fn terminate_all(self: Arc<Self>) -> Future<()> {
+        self.environment.cancel_timers();
         self.closing.store(true, Ordering::Release);
         let processes = self.processes();
-        for upid in &processes {
-            self.terminate(upid, true);
-        }
+        processes.iter().for_each(Upid::terminate);
         let node = self.clone();
         // A peer verifies a new link by connecting back, so the port stays open until the links are established.
         let connected =
             move |_| node.transport().map_or(Future::ready(()), |transport| transport.finish_connecting());
-        let connected = self.wait_for_instances(&processes).map(connected).flatten();
+        let connected = self.wait_or_abandon(processes).map(connected).flatten();
         connected.outcome().map(move |_| self.close()).flatten()
     }
 
@@ -266,10 +331,11 @@ impl NodeInner {
             None => done.set(()),
         }
         #[cfg(feature = "http")]
-        if let Some(serving) = { self.http.serving.lock().take() } {
-            let served = serving.stop();
-            return flushed.map(move |()| served).flatten();
-        }
+        let flushed = {
+            let servers = std::mem::take(&mut *self.http.serving.lock());
+            let served = Future::all(servers.into_iter().map(crate::http::ServerHandle::stop));
+            flushed.map(move |()| served.map(drop)).flatten()
+        };
         flushed
     }
 }

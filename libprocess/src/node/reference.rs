@@ -7,6 +7,8 @@ use super::{NodeInner, SpawnError};
 use crate::future::Future;
 use crate::message::{Ask, Message};
 use crate::process::Process;
+use crate::state::StateStore;
+use crate::supervision::{RestartPolicy, Supervised};
 use crate::upid::{Address, Id, Pid, Upid};
 
 /// A reference to a real or simulated node, for libraries that work with both. No method blocks.
@@ -38,6 +40,67 @@ impl NodeRef {
     /// See [`Node::ask`](super::Node::ask).
     pub fn ask<M: Ask>(&self, to: impl AsRef<Upid>, request: M, timeout: Duration) -> Future<M::Reply> {
         self.0.ask(to.as_ref(), request, timeout)
+    }
+
+    /// See [`Context::stop`](crate::Context::stop).
+    pub fn stop(&self, upid: impl AsRef<Upid>, timeout: Duration) -> Future<()> {
+        self.0.stop(upid.as_ref(), timeout)
+    }
+
+    /// Returns the processes that are no other process's child, oldest first.
+    pub fn roots(&self) -> Vec<Upid> {
+        self.0.roots()
+    }
+
+    /// See [`Node::supervise`](super::Node::supervise).
+    ///
+    /// # Errors
+    ///
+    /// Fails in the same cases as [`spawn`](Self::spawn).
+    pub fn supervise<P: Process>(
+        &self,
+        id: impl Into<Id>,
+        policy: RestartPolicy,
+        create: impl FnMut() -> P + Send + 'static,
+    ) -> Result<Supervised, SpawnError> {
+        self.0.supervise(None, None, id.into(), policy, create)
+    }
+
+    /// See [`Node::shutdown_gracefully`](super::Node::shutdown_gracefully).
+    pub fn shutdown_gracefully(&self, timeout: Duration) -> Future<()> {
+        self.0.shutdown_gracefully(timeout)
+    }
+
+    /// See [`Node::shutdown`](super::Node::shutdown).
+    pub fn shutdown(&self) -> Future<()> {
+        self.0.shutdown()
+    }
+
+    /// Passes an HTTP request to this node's routes, without a connection. If the future is discarded while the request is queued,
+    /// it is not started.
+    #[cfg(feature = "http")]
+    pub fn request(&self, request: crate::http::Outgoing) -> Future<crate::http::Response> {
+        let (node, (promise, future)) = (self.0.clone(), crate::Promise::new());
+        let crate::http::Outgoing { method, path, headers, body, .. } = request;
+        let (abort, registration) = futures_util::future::AbortHandle::new_pair();
+        promise.on_discard(move || abort.abort());
+        self.0.environment().spawn_task(Box::pin(async move {
+            let answer = crate::http::answer_in_memory(&node, method, &path, headers, body);
+            if let Ok(response) = futures_util::future::Abortable::new(answer, registration).await {
+                promise.set(response);
+            }
+        }));
+        future
+    }
+
+    /// Returns the store of [`Context::load_state`](crate::Context::load_state), if this node has one.
+    pub fn state_store(&self) -> Option<Arc<dyn StateStore>> {
+        self.0.state_store()
+    }
+
+    /// Replaces the [`state_store`](Self::state_store). Processes that have loaded their state keep using the old one.
+    pub fn set_state_store(&self, store: Arc<dyn StateStore>) {
+        self.0.set_state_store(store);
     }
 
     /// See [`Node::members`](super::Node::members).

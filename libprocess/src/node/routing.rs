@@ -128,6 +128,9 @@ impl NodeInner {
     /// Like [`deliver`](Self::deliver), if the process `id` was already looked up.
     pub(crate) fn post_to(&self, process: Option<&Upid>, id: &str, message: Event) -> bool {
         let unclaimed = match (process, ask::token(id)) {
+            (Some(process), _) if message.message().is_some_and(|(_, name)| name == ask::CANCELLED) => {
+                return process.post_cancellation(message);
+            }
             (Some(process), _) => process.post_message(message).err(),
             (None, Some(token)) => self.finish_ask(token, Ok(message)).and_then(Result::ok),
             (None, None) => Some(message),

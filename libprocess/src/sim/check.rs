@@ -81,7 +81,7 @@ pub enum Failure {
         /// The [sequence diagram](Simulation::sequence_diagram) of the shrunk run.
         diagram: String,
     },
-    /// Two runs with one seed differ. The usual causes are the iteration order of a `HashMap`, the real clock, and
+    /// Two runs with one seed differ. The usual causes are `tokio::select!` without `biased;`, the iteration order of a `HashMap`, the real clock, and
     /// random numbers that do not come from the context.
     Nondeterministic {
         /// The seed of both runs.
@@ -104,8 +104,8 @@ impl fmt::Display for Failure {
             }
             Failure::Nondeterministic { seed: Seed(seed), first, second } => write!(
                 f,
-                "two runs with seed {seed} differ; look for iteration over a HashMap, the real clock, or random \
-                 numbers that do not come from `ctx.rng()`\n first run: {first}\nsecond run: {second}"
+                "two runs with seed {seed} differ; look for `tokio::select!` without `biased;`, iteration over a HashMap, \
+                 another thread, the real clock, or random numbers that do not come from `ctx.rng()`\n first run: {first}\nsecond run: {second}"
             ),
         }
     }

@@ -77,9 +77,15 @@ impl Log {
             Event::Http { request, .. } => {
                 write!(self.line, "{at:?} {upid} http {} {}", request.method, request.path)
             }
-            Event::Call(_) | Event::Names(_) | Event::Mailbox | Event::Traced(_) => {
+            Event::Call(_)
+            | Event::Continuation(_)
+            | Event::Resume
+            | Event::Names(_)
+            | Event::Mailbox
+            | Event::Traced(_) => {
                 write!(self.line, "{at:?} {upid} dispatch")
             }
+            Event::Drain(_) => write!(self.line, "{at:?} {upid} drain"),
             Event::Terminate => write!(self.line, "{at:?} {upid} terminate"),
         };
         self.end_line();

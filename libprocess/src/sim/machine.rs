@@ -1,7 +1,8 @@
-//! The machine of a simulated node: its clock, the latency of blocking work, and whether it is stopped.
+//! The machine of a simulated node: its clock, its files, the latency of blocking work, and whether it is stopped.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::Rng as _;
@@ -9,6 +10,7 @@ use rand::Rng as _;
 use super::SimNode;
 use super::world::{State, World};
 use crate::clock::{self, Stalls};
+use crate::node::NodeRef;
 use crate::time::Time;
 
 type Thunk = Box<dyn FnOnce() + Send>;
@@ -32,6 +34,8 @@ pub(super) struct Machine {
     blocking: Range<Duration>,
     stopped: Option<Stopped>,
     stalls: Stalls,
+    pub(super) files: BTreeMap<String, Vec<u8>>,
+    pub(super) locks: BTreeMap<String, Arc<tokio::sync::Mutex<()>>>,
 }
 
 /// The work deferred until a stopped node resumes.
@@ -57,6 +61,8 @@ impl Machine {
             blocking,
             stopped: None,
             stalls,
+            files: BTreeMap::new(),
+            locks: BTreeMap::new(),
         }
     }
 
@@ -81,6 +87,21 @@ impl Machine {
     }
 }
 
+/// A handle with which simulated code starts more nodes on one machine. See [`Simulation::machine`](super::Simulation::machine).
+#[derive(Clone)]
+pub struct SimMachine {
+    pub(super) world: Weak<World>,
+    pub(super) host: usize,
+}
+
+impl SimMachine {
+    /// Starts a node on an unused port. It shares the machine's clock, disk and network faults, and is stopped and crashed with
+    /// it, but is not restarted. Returns `None` if the machine is down.
+    pub fn start_node(&self) -> Option<NodeRef> {
+        self.world.upgrade()?.add_guest(self.host).map(NodeRef)
+    }
+}
+
 /// Changes a node's clock, which [`Context::now`](crate::Context::now) and timers use. It does not change the world's
 /// clock, which [`Simulation::now`](super::Simulation::now) shows.
 pub struct Clock<'a> {
@@ -90,7 +111,7 @@ pub struct Clock<'a> {
 
 impl<'a> Clock<'a> {
     pub(super) fn new(world: &'a Arc<World>, node: SimNode) -> Clock<'a> {
-        Clock { world, node: node.0 }
+        Clock { world, node: world.state.lock().network.host(node.0) }
     }
 
     /// Sets the clock's rate relative to the world's clock: 1.01 runs one percent fast. Pending timers are
@@ -149,13 +170,17 @@ impl<'a> Clock<'a> {
 }
 
 impl State {
+    pub(super) fn machine(&mut self, node: usize) -> &mut Machine {
+        &mut self.nodes[self.network.host(node)].machine
+    }
+
     pub(super) fn is_stopped(&self, node: usize) -> bool {
-        self.nodes[node].machine.stopped.is_some()
+        self.nodes[self.network.host(node)].machine.stopped.is_some()
     }
 
     /// The processes of this node that have events.
     pub(super) fn runnable_of(&mut self, node: usize) -> &mut Vec<u64> {
-        match &mut self.nodes[node].machine.stopped {
+        match &mut self.nodes[self.network.host(node)].machine.stopped {
             Some(stopped) => &mut stopped.runnable,
             None => &mut self.runnable,
         }
@@ -163,7 +188,7 @@ impl State {
 
     /// Samples a latency for blocking work.
     fn blocking_takes(&mut self, node: usize) -> Duration {
-        let range = &self.nodes[node].machine.blocking;
+        let range = &self.machine(node).blocking;
         let nanos = range.start.as_nanos() as u64..range.end.as_nanos() as u64;
         Duration::from_nanos(self.rng.random_range(nanos))
     }
@@ -174,41 +199,41 @@ impl World {
     pub(super) fn clock(&self, node: usize) -> Time {
         let mut state = self.state.lock();
         let now = state.now();
-        state.nodes[node].machine.read(now)
+        state.machine(node).read(now)
     }
 
     pub(super) fn wall_time(&self, node: usize) -> Time {
         let state = self.state.lock();
-        let machine = &state.nodes[node].machine;
+        let machine = &state.nodes[state.network.host(node)].machine;
         let nanos = i128::from(machine.clock(state.now()).as_nanos()) + machine.wall_offset;
         Time::from_nanos(u64::try_from(nanos.max(0)).unwrap_or(u64::MAX))
     }
 
     pub(super) fn stalls(&self, node: usize) -> Stalls {
-        self.state.lock().nodes[node].machine.stalls
+        self.state.lock().machine(node).stalls
     }
 
     /// Converts a duration on a node's clock to world time.
     pub(super) fn world_duration(&self, node: usize, span: Duration) -> Duration {
-        self.state.lock().nodes[node].machine.world_duration(span)
+        self.state.lock().machine(node).world_duration(span)
     }
 
     pub(super) fn set_blocking(&self, node: usize, range: Range<Duration>) {
         assert!(range.start < range.end, "an empty range of durations: {range:?}");
-        self.state.lock().nodes[node].machine.blocking = range;
+        self.state.lock().machine(node).blocking = range;
     }
 
     /// Runs `thunk` on a node immediately, or when it resumes if it is stopped. Drops `thunk` if the node has
     /// crashed.
     pub(super) fn on_node(&self, node: usize, incarnation: u64, thunk: Thunk) {
         let mut state = self.state.lock();
-        let it = &mut state.nodes[node];
+        let it = &state.nodes[node];
         if it.incarnation != incarnation || it.inner.is_none() {
             // Release the lock first, because dropping the closure may use the world.
             drop(state);
             return;
         }
-        match &mut it.machine.stopped {
+        match &mut state.machine(node).stopped {
             Some(stopped) => stopped.held.push(thunk),
             None => {
                 drop(state);
@@ -219,11 +244,14 @@ impl World {
 
     pub(super) fn stop(&self, node: usize) {
         let mut state = self.state.lock();
+        let node = state.network.host(node);
         if state.nodes[node].inner.is_none() || state.is_stopped(node) {
             return;
         }
         let all = std::mem::take(&mut state.runnable);
-        let (here, elsewhere) = all.into_iter().partition(|key| state.node_of(*key) == Some(node));
+        let (here, elsewhere) = all
+            .into_iter()
+            .partition(|key| state.node_of(*key).is_some_and(|it| state.network.host(it) == node));
         state.runnable = elsewhere;
         let (now, address) = (state.now(), state.nodes[node].address);
         state.nodes[node].machine.stopped = Some(Stopped { since: now, runnable: here, held: Vec::new() });
@@ -233,6 +261,7 @@ impl World {
     pub(super) fn resume(&self, node: usize) {
         let held = {
             let mut state = self.state.lock();
+            let node = state.network.host(node);
             let Some(stopped) = state.nodes[node].machine.stopped.take() else { return };
             state.runnable.extend(stopped.runnable);
             let (now, address) = (state.now(), state.nodes[node].address);

@@ -12,6 +12,7 @@ mod arena;
 mod check;
 mod connections;
 mod diagram;
+mod disk;
 mod faults;
 mod flapping;
 mod log;
@@ -31,7 +32,7 @@ use rand::Rng as _;
 
 pub use check::{Failure, check, try_check};
 pub use faults::Fault;
-pub use machine::Clock;
+pub use machine::{Clock, SimMachine};
 pub use network::Network;
 use world::World;
 
@@ -104,7 +105,15 @@ pub struct Simulation {
 
 impl Simulation {
     /// Creates a simulation with no nodes. Virtual time starts at the same instant in every run.
+    ///
+    /// # Panics
+    ///
+    /// Panics inside a tokio runtime, whose real timers and threads the simulated tasks would use.
     pub fn new(seed: Seed) -> Simulation {
+        assert!(
+            tokio::runtime::Handle::try_current().is_err(),
+            "a simulation cannot replay inside a tokio runtime; use `#[test]` instead of `#[tokio::test]`"
+        );
         take_caught();
         Simulation { world: World::new(seed.0), seed, expects_panics: false }
     }
@@ -126,10 +135,16 @@ impl Simulation {
 
     fn step(&mut self, end: Time) -> bool {
         let has_stepped = self.world.step(end);
-        if let Some(panic) = take_caught().filter(|_| !self.expects_panics) {
-            panic!(
+        match take_caught() {
+            // tokio has no other way to report that it was used without a runtime.
+            Some(panic) if panic.0.contains("Tokio 1.x") => panic!(
+                "a simulation cannot replay tokio's timers (`sleep`, `timeout`, `interval`), sockets, files or `spawn`. Use \
+                 `ctx.sleep`, `ctx.after` and `ctx.spawn_task`, and replace calls to the outside. tokio said: {panic}"
+            ),
+            Some(panic) if !self.expects_panics => panic!(
                 "a simulated process panicked: {panic}\nIf that is intended, call `Simulation::expect_panics`."
-            );
+            ),
+            _ => {}
         }
         has_stepped
     }
@@ -162,6 +177,11 @@ impl Simulation {
     /// after the node has crashed.
     pub fn reference(&self, node: SimNode) -> Option<crate::NodeRef> {
         self.world.inner(node.0).map(crate::NodeRef)
+    }
+
+    /// Returns a handle that starts more nodes on the machine of `node`, also from within a simulated process.
+    pub fn machine(&self, node: SimNode) -> SimMachine {
+        SimMachine { world: Arc::downgrade(&self.world), host: node.0 }
     }
 
     /// Spawns a process on a node.
@@ -251,7 +271,7 @@ impl Simulation {
     pub fn terminate(&mut self, upid: impl AsRef<Upid>) {
         let upid = upid.as_ref();
         if let Some(inner) = self.world.node_at(upid.address()).and_then(|node| self.world.inner(node)) {
-            inner.terminate(upid, true);
+            inner.terminate(upid);
         }
     }
 
@@ -308,7 +328,8 @@ impl Simulation {
         Network::new(&self.world)
     }
 
-    /// Crashes a node. Its processes are dropped without `finalize`, and their pending work is lost.
+    /// Crashes a node. Its processes are dropped without `finalize`, and their pending work is lost. Its disk keeps their
+    /// [state](crate::state), and the file that was being written is torn.
     pub fn crash(&mut self, node: SimNode) {
         if self.injects("crash", node) {
             self.world.crash(node.0);

@@ -31,6 +31,8 @@ pub(super) struct NetworkState {
     pub(super) moves_values: bool,
     /// Pairs of nodes on one machine, in both orders.
     local: BTreeSet<(usize, usize)>,
+    /// The host of each guest. Faults and latencies are keyed by host.
+    pub(super) hosts: BTreeMap<usize, usize>,
     /// The (from, to) directions that are cut.
     cut: BTreeSet<(usize, usize)>,
     pub(super) flapping: Flapping,
@@ -41,7 +43,7 @@ pub(super) struct NetworkState {
     /// Packets awaiting retransmission, in order.
     unsent: BTreeMap<(usize, usize), Vec<InFlight>>,
     /// The directions that are held, with the packets that have arrived meanwhile.
-    held: BTreeMap<(usize, usize), VecDeque<InFlight>>,
+    held: BTreeMap<(usize, usize), VecDeque<Held>>,
 }
 
 impl Default for NetworkState {
@@ -53,6 +55,7 @@ impl Default for NetworkState {
             duplication: 0.0,
             moves_values: false,
             local: BTreeSet::new(),
+            hosts: BTreeMap::new(),
             cut: BTreeSet::new(),
             flapping: Flapping::default(),
             drop_next: BTreeMap::new(),
@@ -64,12 +67,32 @@ impl Default for NetworkState {
 }
 
 impl NetworkState {
+    /// Returns the node on whose [machine](super::SimMachine) `node` was started as a guest, or else `node` itself.
+    pub(super) fn host(&self, node: usize) -> usize {
+        self.hosts.get(&node).copied().unwrap_or(node)
+    }
+
+    pub(super) fn with_guests(&self, node: usize) -> Vec<usize> {
+        let guests = self.hosts.iter().filter(|(_, host)| **host == node).map(|(guest, _)| *guest);
+        [node].into_iter().chain(guests).collect()
+    }
+
+    fn between_hosts(&self, from: usize, to: usize) -> (usize, usize) {
+        (self.host(from), self.host(to))
+    }
+
+    /// Returns when the last packet that `node` has sent arrives.
+    pub(super) fn last_arrival_from(&self, node: usize) -> Option<Time> {
+        self.last_arrival.range((node, 0)..=(node, usize::MAX)).map(|(_, time)| *time).max()
+    }
+
     pub(super) fn is_cut(&self, from: usize, to: usize) -> bool {
+        let (from, to) = self.between_hosts(from, to);
         self.cut.contains(&(from, to)) || self.flapping.is_down(from, to)
     }
 
     fn latency(&self, from: usize, to: usize) -> Range<Duration> {
-        self.latency_between.get(&(from, to)).unwrap_or(&self.latency).clone()
+        self.latency_between.get(&self.between_hosts(from, to)).unwrap_or(&self.latency).clone()
     }
 }
 
@@ -95,6 +118,9 @@ pub(super) struct InFlight {
     from_incarnation: u64,
     to_incarnation: u64,
 }
+
+/// A packet with its sender and its receiver.
+type Held = (usize, usize, InFlight);
 
 /// A packet that waits for a stopped node. It is logged as lost if that node crashes.
 struct Arrived {
@@ -203,7 +229,10 @@ impl<'a> Network<'a> {
     /// Closes the connection between two nodes, as a firewall does with a TCP reset. Both nodes keep running.
     pub fn reset(&mut self, one: SimNode, other: SimNode) -> &mut Self {
         if self.injects("reset the connection between", one, other) {
-            self.world.reset(one.0, other.0);
+            let [ones, others] = [one, other].map(|node| self.world.state.lock().network.with_guests(node.0));
+            for one in ones {
+                others.iter().for_each(|other| self.world.reset(one, *other));
+            }
         }
         self
     }
@@ -257,7 +286,7 @@ impl<'a> Network<'a> {
     pub fn held(&self, from: SimNode, to: SimNode) -> Vec<String> {
         let state = self.world.state.lock();
         let held = state.network.held.get(&(from.0, to.0)).into_iter().flatten();
-        held.filter_map(|held| Some(held.packet.header()?.name.to_owned())).collect()
+        held.filter_map(|(_, _, held)| Some(held.packet.header()?.name.to_owned())).collect()
     }
 
     /// Delivers the oldest [held](Self::hold) message, and keeps holding the others. Returns false if none is held.
@@ -265,9 +294,9 @@ impl<'a> Network<'a> {
         loop {
             let next =
                 self.world.state.lock().network.held.get_mut(&(from.0, to.0)).and_then(VecDeque::pop_front);
-            let Some(next) = next else { return false };
+            let Some((sender, receiver, next)) = next else { return false };
             let is_message = next.packet.header().is_some();
-            self.world.pass(from.0, to.0, next);
+            self.world.pass(sender, receiver, next);
             if is_message {
                 return true;
             }
@@ -344,7 +373,8 @@ impl World {
         if let Packet::Message { from: sender, to: receiver, body, trace } = &packet {
             let header = Header { from: sender, to: receiver, name: body.name() };
             let network = &mut state.network;
-            let is_local = network.local.contains(&(from, to));
+            let hosts = network.between_hosts(from, to);
+            let is_local = network.local.contains(&hosts) || from != to && hosts.0 == hosts.1;
             let (loss, duplication) = if is_local { (0.0, 0.0) } else { (network.loss, network.duplication) };
             let is_dropped =
                 network.drop_next.get_mut(header.name).filter(|n| **n > 0).map(|n| *n -= 1).is_some();
@@ -381,9 +411,12 @@ impl World {
     }
 
     fn arrive(self: &Arc<Self>, from: usize, to: usize, in_flight: InFlight) {
-        if let Some(held) = self.state.lock().network.held.get_mut(&(from, to)) {
-            return held.push_back(in_flight);
+        let mut state = self.state.lock();
+        let hosts = state.network.between_hosts(from, to);
+        if let Some(held) = state.network.held.get_mut(&hosts) {
+            return held.push_back((from, to, in_flight));
         }
+        drop(state);
         self.pass(from, to, in_flight);
     }
 

@@ -23,7 +23,7 @@ impl World {
         let path = path.to_owned();
         let world = Arc::downgrade(self);
         let task = async move {
-            let response = http::answer_simulated(&inner, method, &path, headers, body).await;
+            let response = http::answer_in_memory(&inner, method, &path, headers, body).await;
             // A node that has crashed meanwhile sends no response.
             if world.upgrade().is_some_and(|world| world.is_alive(node, incarnation)) {
                 promise.set(response);

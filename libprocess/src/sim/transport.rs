@@ -1,6 +1,6 @@
 //! The simulation's `Transport`: passes messages to the simulated network.
 
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 use super::network::{Body, Packet};
 use super::world::World;
@@ -19,8 +19,13 @@ pub(super) struct SimTransport {
 }
 
 impl SimTransport {
+    /// Returns `None` after a crash. Destructors of the dropped work may still try to send.
+    fn world(&self) -> Option<Arc<World>> {
+        self.world.upgrade().filter(|world| world.is_alive(self.node, self.incarnation))
+    }
+
     fn transmit(&self, from: &Upid, to: &Upid, body: Body, trace: Option<TraceContext>) {
-        if let Some(world) = self.world.upgrade() {
+        if let Some(world) = self.world() {
             world.transmit(
                 self.node,
                 to.address(),
@@ -37,6 +42,9 @@ impl Transport for SimTransport {
         body: &[u8],
         trace: Option<TraceContext>,
     ) -> Result<(), Undeliverable> {
+        if body.len() > crate::message::MAX_BYTES {
+            return Err(Undeliverable::Unencodable);
+        }
         let body = Body::Encoded { name: header.name.to_owned(), bytes: body.to_vec() };
         self.transmit(header.from, header.to, body, trace);
         Ok(())
@@ -51,14 +59,14 @@ impl Transport for SimTransport {
     }
 
     fn link(&self, to: &Upid, reconnect: bool) {
-        if let Some(world) = self.world.upgrade() {
+        if let Some(world) = self.world() {
             world.connect(self.node, self.incarnation, to.address(), reconnect);
             world.transmit(self.node, to.address(), Packet::Link { linkee: to.clone() });
         }
     }
 
     fn local_exited(&self, upid: &Upid, reason: &ExitReason) {
-        let Some(world) = self.world.upgrade() else { return };
+        let Some(world) = self.world() else { return };
         let peers = {
             let mut state = world.state.lock();
             let peers = state.links.to_process.remove(upid).unwrap_or_default();
@@ -74,6 +82,16 @@ impl Transport for SimTransport {
     }
 
     fn close(&self, done: Promise<()>) {
-        done.set(());
+        let Some(world) = self.world() else { return done.set(()) };
+        // A connection is closed behind its messages.
+        let flushed = world.state.lock().network.last_arrival_from(self.node).unwrap_or_default();
+        let (weak, node, incarnation) = (self.world.clone(), self.node, self.incarnation);
+        let close = move || {
+            if let Some(world) = weak.upgrade().filter(|world| world.is_alive(node, incarnation)) {
+                done.set(());
+                world.take_down(node, "shut down");
+            }
+        };
+        world.schedule(flushed.saturating_since(world.now()), Box::new(close));
     }
 }

@@ -1,7 +1,7 @@
 //! The whole state of a simulation, and the step that advances it.
 
 use std::any::Any;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use rand::{Rng as _, SeedableRng};
 
 use super::arena::{SimArena, SimEnvironment};
 use super::connections::Links;
+use super::disk::SimDisk;
 use super::faults::Faults;
 use super::log::Log;
 use super::machine::Machine;
@@ -23,6 +24,7 @@ use crate::host::QueueReader;
 use crate::node::NodeInner;
 use crate::panic::{catch_panic, discard};
 use crate::process::{AnyCell, Flow, Process};
+use crate::state::FileStore;
 use crate::subprocess::Subprocess;
 use crate::time::Time;
 use crate::undeliverable::Header;
@@ -30,6 +32,8 @@ use crate::upid::{Address, Upid};
 
 /// The start time of every simulation, fixed so that logs are comparable.
 pub(super) const START_TIME: Time = Time::from_nanos(1_700_000_000_000_000_000);
+
+const FIRST_EPHEMERAL_PORT: u16 = 32768;
 
 /// Maximum events without time advancing. Reaching it indicates a livelock.
 const STEPS_AT_ONE_INSTANT: u64 = 10_000_000;
@@ -65,6 +69,7 @@ pub(super) struct NodeState {
     pub(super) incarnation: u64,
     /// `None` while it is down.
     pub(super) inner: Option<Arc<NodeInner>>,
+    /// Used only if this node is its own [host](NetworkState::host).
     pub(super) machine: Machine,
 }
 
@@ -127,7 +132,9 @@ impl World {
         let world = Arc::downgrade(self);
         let environment = Arc::new(SimEnvironment { world: world.clone(), node, incarnation });
         let arena = Arc::new(SimArena { world: world.clone(), node });
-        let inner = NodeInner::new(address, delegate, environment, vec![arena]);
+        let inner = NodeInner::new(address, delegate, environment.clone(), vec![arena]);
+        let disk = SimDisk { world: world.clone(), node, environment: environment.clone() };
+        inner.set_state_store(Arc::new(FileStore { disk: Arc::new(disk), environment }));
         inner.set_transport(Arc::new(SimTransport { world, node, incarnation }));
         let mut state = self.state.lock();
         state.nodes[node].inner = Some(inner);
@@ -135,12 +142,36 @@ impl World {
         state.log.note(now, format_args!("node {address} up, life {incarnation}"));
     }
 
+    /// Starts another node on the machine of `host`, unless that is down.
+    pub(super) fn add_guest(self: &Arc<Self>, host: usize) -> Option<Arc<NodeInner>> {
+        let (address, guest) = {
+            let mut state = self.state.lock();
+            state.nodes[host].inner.as_ref()?;
+            let ip = state.nodes[host].address.ip();
+            let mut addresses = (FIRST_EPHEMERAL_PORT..=u16::MAX).map(|port| Address::new(ip, port));
+            let used: BTreeSet<Address> = state.nodes.iter().map(|node| node.address).collect();
+            let (address, guest) = (addresses.find(|address| !used.contains(address))?, state.nodes.len());
+            let host = state.network.host(host);
+            state.network.hosts.insert(guest, host);
+            (address, guest)
+        };
+        self.add_node(address, None);
+        self.inner(guest)
+    }
+
+    /// Crashes a node, and its guests.
     pub(super) fn crash(self: &Arc<Self>, node: usize) {
+        let nodes = self.state.lock().network.with_guests(node);
+        nodes.into_iter().rev().for_each(|node| self.take_down(node, "crashed"));
+    }
+
+    pub(super) fn take_down(self: &Arc<Self>, node: usize, how: &str) {
         let mut gone = Vec::new();
         let (inner, stopped) = {
             let mut state = self.state.lock();
             let Some(inner) = state.nodes[node].inner.take() else { return };
             let stopped = World::forget_stopped(&mut state, node);
+            state.nodes[node].machine.locks.clear();
             let keys: Vec<u64> =
                 state.processes.iter().filter(|(_, slot)| slot.node == node).map(|(key, _)| *key).collect();
             for key in keys {
@@ -150,7 +181,7 @@ impl World {
             let runnable = state.runnable.iter().copied().filter(|key| alive.contains_key(key)).collect();
             state.runnable = runnable;
             let (now, address) = (state.now, state.nodes[node].address);
-            state.log.note(now, format_args!("node {address} crashed"));
+            state.log.note(now, format_args!("node {address} {how}"));
             for slot in &mut gone {
                 let Some(to) = &slot.upid else { continue };
                 slot.queue = slot.queue.drain(..).map(|event| to.open(event)).collect();
@@ -368,12 +399,23 @@ impl World {
             let State { processes, log, .. } = &mut *state;
             let Some(slot) = processes.get_mut(&key) else { return true };
             slot.runnable = false;
-            let Some(cell) = slot.cell.take() else { return true };
+            let Some(mut cell) = slot.cell.take() else { return true };
             let upid = cell.upid().clone();
             let event = match slot.initialized {
                 // The queue is left as it is, so that its messages are reported as undeliverable.
                 true if upid.is_terminating() => Some(Event::Terminate),
-                true => slot.queue.pop_front().map(|event| upid.open(event)),
+                true => {
+                    let admitted = slot.queue.pop_front().and_then(|event| cell.admit(event));
+                    let Some(event) = admitted else {
+                        let has_more = !slot.queue.is_empty();
+                        slot.cell = Some(cell);
+                        if has_more {
+                            state.make_runnable(key);
+                        }
+                        return true;
+                    };
+                    Some(upid.open(event))
+                }
                 false => None,
             };
             match &event {

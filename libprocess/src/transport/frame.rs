@@ -11,7 +11,7 @@ use bincode::{BorrowDecode, Encode};
 use crate::codec::bincode as codec;
 
 /// The largest frame accepted or sent, in bytes, without its length field.
-pub(crate) const MAX_FRAME: usize = 64 << 20;
+pub(crate) const MAX_FRAME: usize = crate::message::MAX_BYTES;
 /// Maximum bytes of a frame for the IDs and the message name.
 const MAX_ENVELOPE: usize = 64 << 10;
 /// Maximum interned names per connection and direction. At the limit, both sides reset their tables.

@@ -145,6 +145,7 @@ fn target(path: &str) -> Option<(&str, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::daemon::DaemonContext;
     use crate::http::{HeaderName, HeaderValue};
 
     const LOCALHOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);

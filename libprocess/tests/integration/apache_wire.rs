@@ -6,6 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Node, Process, Runtime, Upid};
 use mesos_testkit::eventually_some;
 

@@ -39,7 +39,7 @@ impl Server {
 impl Process for Server {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install_ask(|_, Square(n), _| n * n);
-        ctx.install(Self::misbehave);
+        ctx.install_from(Self::misbehave);
     }
 }
 

@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, FutureError, Mailbox, Node, Process, Undeliverable, Upid};
 use mesos_testkit::eventually_is;
 
@@ -101,7 +102,7 @@ impl<const DROPS_OLDEST: bool> Process for Bounded<DROPS_OLDEST> {
     const MAILBOX: Mailbox = if DROPS_OLDEST { Mailbox::DropOldest(3) } else { Mailbox::DropNewest(3) };
 
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|bounded: &mut Self, n: u32, _: &mut Context<Self>| bounded.0.push(n));
+        ctx.install(|bounded, n: u32, _| bounded.0.push(n));
     }
 }
 

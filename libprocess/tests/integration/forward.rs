@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Outgoing, Request, Response, StatusCode};
 use libprocess::{Context, Future, Node, Process};
 

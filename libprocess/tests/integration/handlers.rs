@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Id, Message, Node, Pid, Process, Upid};
 use serde::{Deserialize, Serialize};
 
@@ -77,7 +78,7 @@ fn a_later_handler_replaces_the_earlier_one() {
     let node = Node::local().unwrap();
     let clerk = clerk(&node, |ctx| {
         ctx.install(Clerk::note);
-        ctx.install(Clerk::newer_note);
+        ctx.install_from(Clerk::newer_note);
     });
     node.send(&clerk, Note(1));
     assert_eq!(received(&clerk), ["newer note 1 from "]);
@@ -104,7 +105,7 @@ fn another_version_of_a_local_message_is_decoded_like_a_remote_one() {
 #[test]
 fn typed_handlers_come_before_raw_ones_and_raw_ones_before_delegates() {
     let node = Node::local().unwrap();
-    let last = clerk(&node, |ctx| ctx.install(Clerk::newer_note));
+    let last = clerk(&node, |ctx| ctx.install_from(Clerk::newer_note));
     let to = last.upid().clone();
     let first = clerk(&node, move |ctx| ctx.delegate("test.Note", &to));
     let boss = clerk(&node, |_| ());

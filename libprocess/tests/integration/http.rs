@@ -9,6 +9,7 @@ use std::net::{Shutdown, TcpStream};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Answer, BodyWriter, Method, Request, Response, RouteOptions, StatusCode, WriteError};
 use libprocess::{Context, Future, Node, Pid, Process};
 use mesos_testkit::eventually_is;

@@ -236,7 +236,7 @@ fn panic_anywhere_terminates_one_process_and_notifies_linkers() {
             pid
         });
         let bomb = spawned.wait(SOON).unwrap();
-        node.terminate_after_queued(&bomb);
+        drop(node.stop(&bomb, SOON));
         assert_eq!(exits.recv_timeout(SOON).as_ref(), Ok(bomb.upid()), "{fuse:?}");
         assert_eq!(neighbour.dispatch(|_, _| 1).wait(SOON), Ok(1), "{fuse:?}: the worker lives");
     }
@@ -355,7 +355,7 @@ fn concurrent_spawn_and_terminate() {
                     match (n >> 40) % 8 {
                         0 => drop(node.spawn_on((n >> 32) as usize, id.as_str(), Counter(0))),
                         1 => node.terminate(&upid),
-                        2 => node.terminate_after_queued(&upid),
+                        2 => drop(node.stop(&upid, SOON)),
                         3 => watcher.call(move |_, ctx| ctx.link(&upid)),
                         4 => {
                             let ended = node.wait(&upid);
@@ -367,7 +367,7 @@ fn concurrent_spawn_and_terminate() {
                                 // Two events from one sender arrive in order, before the process terminates.
                                 node.send(&pid, Count);
                                 let count = pid.dispatch(|counter, _| counter.0);
-                                node.terminate_after_queued(&pid);
+                                drop(node.stop(&pid, SOON));
                                 assert_eq!(count.wait(SOON), Ok(1));
                                 answered.fetch_add(1, Ordering::Relaxed);
                             }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, DecodeError, Message, Node, Pid, Process, Runtime, Upid};
 use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
@@ -45,7 +46,7 @@ impl Peer {
 
 impl Process for Peer {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::note);
+        ctx.install_from(Self::note);
         ctx.install(Self::echo);
     }
     fn exited(&mut self, pid: &Upid, _: &mut Context<Self>) {

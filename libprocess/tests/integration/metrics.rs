@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::metrics::Queued;
 use libprocess::{Context, Node, Process};
 

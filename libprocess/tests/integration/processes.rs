@@ -3,6 +3,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, FutureError, Id, Message, Node, Pid, Process, SpawnError, Upid};
 use mesos_testkit::eventually;
 use serde::{Deserialize, Serialize};
@@ -49,7 +50,7 @@ impl Recorder {
 impl Process for Recorder {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::note);
-        ctx.install(Self::echo);
+        ctx.install_from(Self::echo);
         ctx.install(Self::boom);
     }
     fn finalize(&mut self, _: &mut Context<Self>) {
@@ -104,7 +105,7 @@ fn an_id_is_given_once_and_generated_ones_count_from_one() {
 }
 
 #[test]
-fn terminate_skips_the_queue_and_terminate_after_queued_does_not() {
+fn terminate_skips_the_queue_and_stop_does_not() {
     let node = Node::local().unwrap();
     for (patient, expected) in [(true, 100), (false, 0)] {
         let (process, _exits, ends) = recorder();
@@ -117,7 +118,7 @@ fn terminate_skips_the_queue_and_terminate_after_queued_does_not() {
         }
         let last = to.dispatch(|_, _| ());
         if patient {
-            node.terminate_after_queued(&to)
+            drop(node.stop(&to, SOON))
         } else {
             node.terminate(&to)
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{self, Method, StatusCode};
 use libprocess::sim::{Seed, SimNode, Simulation};
 use libprocess::{Context, Future, Message, Pid, Process, Upid};
@@ -25,7 +26,7 @@ impl Ponger {
 
 impl Process for Ponger {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::ping);
+        ctx.install_from(Self::ping);
     }
 }
 

@@ -23,7 +23,7 @@ struct Slow {
 
 impl Process for Slow {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|slow: &mut Self, _: Restock, _: &mut Context<Self>| {
+        ctx.install(|slow, _: Restock, _| {
             let _ = (slow.started.send(()), slow.released.recv());
         });
     }
@@ -60,7 +60,7 @@ struct Busy;
 
 impl Process for Busy {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|_: &mut Self, _: Restock, ctx: &mut Context<Self>| {
+        ctx.install(|_, _: Restock, ctx| {
             std::thread::sleep(Duration::from_millis(1));
             ctx.send(ctx.pid(), Restock);
         });

@@ -40,7 +40,7 @@ impl Worker {
 impl Process for Worker {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install_ask(|worker, GetInstance, _| worker.0);
-        ctx.install(|_: &mut Self, exit: Exit, ctx: &mut Context<Self>| match exit {
+        ctx.install(|_, exit: Exit, ctx| match exit {
             Exit::Finish => ctx.terminate_self(),
             Exit::Fail => ctx.fail("no disk"),
             Exit::Panic => panic!("a bug"),

@@ -55,7 +55,7 @@ impl<M: Message> Inbox<M> {
 
 impl<M: Message> Process for Inbox<M> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|inbox: &mut Self, message: M, _: &mut Context<Self>| drop(inbox.0.send(message)));
+        ctx.install(|inbox, message: M, _| drop(inbox.0.send(message)));
     }
 }
 

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Response, RouteOptions};
 use libprocess::{Context, Message, Node, Pid, Process, Tls, Upid};
 use mesos_testkit::eventually;
@@ -29,7 +30,7 @@ struct Counter {
 
 impl Process for Counter {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|counter: &mut Self, count: Count, ctx: &mut Context<Self>| {
+        ctx.install(|counter, count: Count, ctx| {
             counter.sum += count.0;
             if count.0.is_multiple_of(2) {
                 ctx.reply(Count(count.0 + 1, count.1));

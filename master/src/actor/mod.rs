@@ -29,6 +29,7 @@ use std::time::Duration;
 use authentication::{WaitingRegistrations, after_authentication};
 use lease::LeaseGate;
 use libprocess::access::Network;
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Method, Realm, RouteOptions};
 use libprocess::metrics::Counter;
 use libprocess::{Context, Deferred, Message, Pid, Process, Promise, Time, Upid};
@@ -179,38 +180,38 @@ impl Process for Master {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         // Schedulers.
         ctx.install(Self::submit_scheduler);
-        ctx.install(after_authentication(on(Cluster::register_framework), |_| true));
-        ctx.install(after_authentication(on(Cluster::reregister_framework), |_| true));
-        ctx.install(on(Cluster::unregister_framework));
-        ctx.install(on(Cluster::deactivate_framework_message));
-        ctx.install(on(Cluster::resource_request));
-        ctx.install(on(Cluster::launch_tasks));
-        ctx.install(on(Cluster::revive_offers));
-        ctx.install(on(Cluster::kill_task));
-        ctx.install(on(Cluster::acknowledge_status));
-        ctx.install(on(Cluster::framework_to_executor));
-        ctx.install(on(Cluster::reconcile_tasks));
-        ctx.install(after_authentication(on(Cluster::driver_call), |call| call.subscribe.is_some()));
+        ctx.install_from(after_authentication(on(Cluster::register_framework), |_| true));
+        ctx.install_from(after_authentication(on(Cluster::reregister_framework), |_| true));
+        ctx.install_from(on(Cluster::unregister_framework));
+        ctx.install_from(on(Cluster::deactivate_framework_message));
+        ctx.install_from(on(Cluster::resource_request));
+        ctx.install_from(on(Cluster::launch_tasks));
+        ctx.install_from(on(Cluster::revive_offers));
+        ctx.install_from(on(Cluster::kill_task));
+        ctx.install_from(on(Cluster::acknowledge_status));
+        ctx.install_from(on(Cluster::framework_to_executor));
+        ctx.install_from(on(Cluster::reconcile_tasks));
+        ctx.install_from(after_authentication(on(Cluster::driver_call), |call| call.subscribe.is_some()));
         ctx.install_raw(ProblemReport::name(), Self::problem_report);
         ctx.install_raw(TableUpdate::name(), Self::table_update);
         ctx.install_raw(CapacityRequest::name(), Self::capacity_request);
         // Agents. Their pongs go to the observer.
-        ctx.install(after_authentication(on(Cluster::register_agent), |_| true));
+        ctx.install_from(after_authentication(on(Cluster::register_agent), |_| true));
         ctx.install_raw(ReregisterSlaveMessage::name(), Self::reregister_after_authentication);
-        ctx.install(on(Cluster::unregister_slave));
-        ctx.install(on(Cluster::update_agent));
-        ctx.install(on(Cluster::agent_health));
-        ctx.install(on(Cluster::status_update));
-        ctx.install(on(Cluster::operation_status));
-        ctx.install(on(Cluster::executor_message));
-        ctx.install(on(Cluster::executor_exited));
-        ctx.install(Self::read_program);
+        ctx.install_from(on(Cluster::unregister_slave));
+        ctx.install_from(on(Cluster::update_agent));
+        ctx.install_from(on(Cluster::agent_health));
+        ctx.install_from(on(Cluster::status_update));
+        ctx.install_from(on(Cluster::operation_status));
+        ctx.install_from(on(Cluster::executor_message));
+        ctx.install_from(on(Cluster::executor_exited));
+        ctx.install_ask(Self::read_program);
         ctx.install_raw(RouterStatus::name(), Self::router_status);
         ctx.install_raw(AgentFeatures::name(), Self::agent_features);
         // Masters.
-        ctx.install(Self::table_request);
+        ctx.install_from(Self::table_request);
         // Agents and schedulers.
-        ctx.install(Self::authenticate);
+        ctx.install_from(Self::authenticate);
         // HTTP.
         let help = RouteOptions::help;
         let shown = |summary| help(summary).realm(Realm::ReadOnly);
@@ -271,6 +272,8 @@ impl Process for Master {
         ctx.route_with("/relay/files", files.only(Method::GET), Self::relay_files);
         let agents = shown("Proxies to an agent: /relay/agents/AGENT/containers, also flags.");
         ctx.route_with("/relay/agents", agents.only(Method::GET), Self::relay_agents);
+        let actors = shown("An actor that runs as a task: /relay/actors/NAME/metrics, also activity.");
+        ctx.route_with("/relay/actors", actors.only(Method::GET), Self::relay_actors);
         let masters = shown("The flags of another master: /relay/masters/HOST:PORT/flags.");
         ctx.route_with("/relay/masters", masters.only(Method::GET), Self::relay_masters);
         let exec =

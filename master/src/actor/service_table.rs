@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Message, Upid};
 use mesos_api::problems::reported_workloads;
 use mesos_discovery::{Refusal, RouterStatus, TableRequest, TableStatus, TableUpdate};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use libprocess::{Context, Upid};
+use libprocess::{Context, Future, Upid};
 use mesos_api::internal::{ProgramChunkMessage, ReadProgramMessage};
 use mesos_api::shipping::{CHUNK_MAX, READ_TIMEOUT};
 
@@ -15,21 +15,26 @@ const PENDING_MAX: usize = 8;
 pub(super) type PendingReads = BTreeMap<Upid, usize>;
 
 impl Master {
-    pub(super) fn read_program(&mut self, from: &Upid, read: ReadProgramMessage, ctx: &mut Context<Self>) {
+    pub(super) fn read_program(
+        &mut self,
+        read: ReadProgramMessage,
+        ctx: &mut Context<Self>,
+    ) -> Future<ProgramChunkMessage> {
+        let agent = self.cluster.agents.get(&read.agent_id);
         let is_agent =
-            self.cluster.agents.get(&read.agent_id).is_some_and(|agent| from.is_on_same_node(&agent.pid));
+            agent.zip(ctx.sender()).is_some_and(|(agent, asker)| asker.is_on_same_node(&agent.pid));
         let driver = self.cluster.frameworks.get(&read.framework_id).and_then(|framework| framework.pid());
         let has_room = |driver: &Upid| self.program_reads.get(driver).is_none_or(|n| *n < PENDING_MAX);
         let Some(driver) = driver.filter(|driver| is_agent && has_room(driver)).cloned() else {
-            return ctx.reply(ProgramChunkMessage::default());
+            return Future::ready(ProgramChunkMessage::default());
         };
         *self.program_reads.entry(driver.clone()).or_default() += 1;
-        let (agent, chunk) = (from.clone(), ctx.ask(&driver, read, READ_TIMEOUT));
-        ctx.then(chunk, move |master, chunk, ctx| {
+        let chunk = ctx.ask(&driver, read, READ_TIMEOUT);
+        ctx.map(chunk.outcome(), move |master, chunk, _| {
             if let Some(n @ 2..) = master.program_reads.remove(&driver) {
                 master.program_reads.insert(driver, n - 1);
             }
-            ctx.send(&agent, chunk.ok().filter(|chunk| chunk.data().len() <= CHUNK_MAX).unwrap_or_default());
-        });
+            chunk.ok().filter(|chunk| chunk.data().len() <= CHUNK_MAX).unwrap_or_default()
+        })
     }
 }

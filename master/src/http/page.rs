@@ -4,6 +4,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::LazyLock;
 
 use libprocess::Context;
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Answer, Method, Request, Response, RouteOptions, StatusCode};
 
 use crate::actor::Master;

@@ -37,8 +37,6 @@ pub(crate) struct LocalStore {
 /// Maximum request body size in bytes.
 pub(crate) const BODY_MAX: usize = CHANGE_MAX;
 
-type Reply<T> = Promise<Result<T, StoreError>>;
-
 fn unavailable<T>(why: &str) -> Result<T, StoreError> {
     Err(StoreError::Unavailable(why.to_owned()))
 }
@@ -77,10 +75,8 @@ impl Master {
         query: Query,
         ctx: &mut Context<Self>,
     ) -> Future<Result<List, StoreError>> {
-        let (promise, listed) = Promise::new();
         let until = ctx.now() + query.changed.map_or(Duration::ZERO, |(_, wait)| wait.min(WAIT_MAX));
-        self.list_later(owner, query, until, promise, ctx);
-        listed
+        self.list_later(owner, query, until, ctx)
     }
 
     /// Long poll: replies as soon as the entries differ from the version that the client has, or at `until`.
@@ -89,18 +85,17 @@ impl Master {
         owner: String,
         query: Query,
         until: Time,
-        promise: Reply<List>,
         ctx: &mut Context<Self>,
-    ) {
+    ) -> Future<Result<List, StoreError>> {
         if !self.catch_up(ctx) {
-            return promise.set(unavailable(NOT_LEADING));
+            return Future::ready(unavailable(NOT_LEADING));
         }
         // Read before the entries, so that a list without the flag has the writes that accepted the restore.
         let restore_pending = self.cluster.is_restore_pending();
         let of = owner.clone();
         let entries = ctx.dispatch(&self.registrar, move |registrar, _| registrar.entries_of(&of));
-        ctx.then(entries, move |master, entries, ctx| {
-            let Ok(Some(entries)) = entries else { return promise.set(unavailable(NOT_LEADING)) };
+        ctx.and_then(entries.outcome(), move |master, entries, ctx| {
+            let Ok(Some(entries)) = entries else { return Future::ready(unavailable(NOT_LEADING)) };
             let seen = query.changed.map(|(seen, _)| seen);
             let is_same = seen.is_some_and(|seen| seen == entries.version_below(&query.prefix));
             if !is_same || ctx.now() >= until {
@@ -108,18 +103,17 @@ impl Master {
                 let room = Some(
                     entries.room(Size { entries: limits.max_store_entries, bytes: *limits.max_store_size }),
                 );
-                return promise.follow(
-                    ctx.blocking(move || Ok(List { room, restore_pending, ..entries.list(&query.prefix) })),
-                );
+                return ctx
+                    .blocking(move || Ok(List { room, restore_pending, ..entries.list(&query.prefix) }));
             }
             let (of, at_most) = (owner.clone(), until - ctx.now());
             let changed = ctx.dispatch(&master.registrar, move |registrar, ctx| {
                 registrar.watch_entries(of, entries.version, at_most, ctx)
             });
-            ctx.then(changed.flatten(), move |master, _, ctx| {
-                master.list_later(owner, query, until, promise, ctx);
-            });
-        });
+            ctx.and_then(changed.flatten().outcome(), move |master, _, ctx| {
+                master.list_later(owner, query, until, ctx)
+            })
+        })
     }
 
     pub(super) fn change_entries(

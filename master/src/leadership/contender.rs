@@ -373,12 +373,12 @@ fn spread(n_agents: usize) -> u64 {
 impl Process for Contender {
     /// Installs all of this actor's handlers and gauges.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::watch_leader);
-        ctx.install(|_: &mut Self, message: ReadClockMessage, ctx: &mut Context<Self>| {
+        ctx.install_from(Self::watch_leader);
+        ctx.install(|_, message: ReadClockMessage, ctx| {
             let time = ctx.wall_time().as_secs_f64();
             ctx.reply(ClockReadingMessage { nonce: message.nonce, time });
         });
-        ctx.install(Self::lineage_refused);
+        ctx.install_from(Self::lineage_refused);
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));
         self.start(ctx);

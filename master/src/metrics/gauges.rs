@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use libprocess::Context;
+use libprocess::daemon::DaemonContext;
 use libprocess::metrics::Queued;
 use mesos_api::v1::{OperationState, TaskState};
 

@@ -250,6 +250,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
         ("GET", "/master/features", 200),
         ("GET", "/master/teams", 409),
         ("GET", "/master/relay/masters/none:1/flags", 404),
+        ("GET", "/master/relay/actors/none/metrics", 404),
         ("GET", "/master/nodes/tokens", 409),
         ("GET", "/master/nodes/rotation", 409),
         ("GET", "/master/nodes", 409),

@@ -57,20 +57,16 @@ impl Agent {
 
 impl Process for Agent {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(
-            |agent: &mut Agent, from: &Upid, message: SlaveRegisteredMessage, _: &mut Context<Self>| {
-                agent.welcome(from, message.slave_id);
-            },
-        );
-        ctx.install(
-            |agent: &mut Agent, from: &Upid, message: SlaveReregisteredMessage, _: &mut Context<Self>| {
-                agent.welcome(from, message.slave_id);
-            },
-        );
-        ctx.install(|_: &mut Agent, _: PingSlaveMessage, ctx: &mut Context<Self>| {
+        ctx.install_from(|agent, from, message: SlaveRegisteredMessage, _| {
+            agent.welcome(from, message.slave_id);
+        });
+        ctx.install_from(|agent, from, message: SlaveReregisteredMessage, _| {
+            agent.welcome(from, message.slave_id);
+        });
+        ctx.install(|_, _: PingSlaveMessage, ctx| {
             ctx.reply(PongSlaveMessage {});
         });
-        ctx.install(|agent: &mut Agent, _: ShutdownMessage, _: &mut Context<Self>| agent.shut_down = true);
+        ctx.install(|agent, _: ShutdownMessage, _| agent.shut_down = true);
         let told = ctx.defer(|agent: &mut Agent, leader, ctx| agent.led_by(leader, ctx));
         let masters: mesos_detector::Masters = self.masters.parse().unwrap();
         let detector = Detector::new(masters, move |leader, _| {
@@ -88,9 +84,7 @@ struct Watcher {
 
 impl Process for Watcher {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|watcher: &mut Watcher, message: LeaderIs, _: &mut Context<Self>| {
-            watcher.received.push(message)
-        });
+        ctx.install(|watcher, message: LeaderIs, _| watcher.received.push(message));
         ctx.send(&self.contender, WatchLeader {});
     }
 }
@@ -103,10 +97,10 @@ struct OneShotClient {
 
 impl Process for OneShotClient {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|it: &mut OneShotClient, _: FrameworkRegisteredMessage, _: &mut Context<Self>| {
+        ctx.install(|it, _: FrameworkRegisteredMessage, _| {
             it.answered.push("driver");
         });
-        ctx.install(|it: &mut OneShotClient, _: SlaveReregisteredMessage, _: &mut Context<Self>| {
+        ctx.install(|it, _: SlaveReregisteredMessage, _| {
             it.answered.push("agent");
         });
         let framework = FrameworkInfo { user: "u".into(), name: "f".into(), ..Default::default() };

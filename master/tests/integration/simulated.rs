@@ -136,7 +136,7 @@ struct Driver {
 
 impl Process for Driver {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|driver: &mut Driver, message: ResourceOffersMessage, _: &mut Context<Driver>| {
+        ctx.install(|driver, message: ResourceOffersMessage, _| {
             driver.offers += message.offers.len();
         });
         let framework = FrameworkInfo { user: "u".into(), name: "f".into(), ..Default::default() };

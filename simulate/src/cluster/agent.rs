@@ -51,8 +51,8 @@ impl Task {
 
 impl Process for Agent {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::registered);
-        ctx.install(Self::reregistered);
+        ctx.install_from(Self::registered);
+        ctx.install_from(Self::reregistered);
         ctx.install(Self::come_back);
         ctx.install(Self::ping);
         ctx.install(Self::run_task);

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Message, Node, Pid, Process, Tls, Upid};
 use mesos_api::internal::{
     RegisterFrameworkMessage, RegisterSlaveMessage, ReregisterSlaveMessage, ShutdownMessage,

@@ -156,6 +156,13 @@ impl KnownIds {
                 let call = Call { r#type: kind, launch_container: Some(launch), ..Default::default() };
                 encode(&(1u64, prost::Message::encode_to_vec(&call)), &mut out);
             }
+            "mesos.InspectTask" => {
+                let inspect = mesos_api::inspection::InspectTask {
+                    task_id: self.task_id.clone(),
+                    path: "/metrics".to_owned(),
+                };
+                libprocess::Message::encode(&inspect, &mut out).expect("it is encoded");
+            }
             "mesos.raft.Message" => {
                 // A heartbeat with a term that no member can reach, which commits entries that do not exist.
                 let mut heartbeat = Vec::new();

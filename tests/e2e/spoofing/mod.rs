@@ -11,6 +11,7 @@ use std::path::PathBuf;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Node, Pid, Process, Upid};
 use mesos_api::v1::TaskState;
 use mesos_batch::execute;

@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use indexmap::IndexMap;
+use libprocess::daemon::DaemonContext;
 use libprocess::metrics::{Counter, Gauge};
 use libprocess::{Context, Deferred, Future, Process, Promise};
 use mesos_api::error::with_causes;
@@ -139,18 +140,16 @@ impl Cache {
         };
         let keeps_query = self.settings.fetcher.keeps_query;
         let Some(name) = super::archive_name(&uri, &container.command.uris, keeps_query) else { return file };
-        let (promise, future) = Promise::new();
-        ctx.then(file, move |cache, archive, ctx| {
-            let Ok(Some(archive)) = archive else { return promise.set(None) };
+        ctx.and_then(file.outcome(), move |cache, archive, ctx| {
+            let Ok(Some(archive)) = archive else { return Future::ready(None) };
             let content = Content::Extracted { archive: archive.path.clone(), name: name.clone() };
             let key = CacheKey { content, ..key };
             let tree = cache.look_up(&key, ctx).unwrap_or_else(|| {
                 cache.extract(key, Uri { output_file: Some(name), ..uri }, &archive, confinement, ctx)
             });
             // Without a tree, the container extracts the archive itself and reports any error.
-            ctx.then(tree, move |_, tree, _| promise.set(tree.ok().flatten().or(Some(archive))));
-        });
-        future
+            tree.outcome().map(|tree| tree.ok().flatten().or(Some(archive)))
+        })
     }
 
     /// Returns `None` on a miss.
@@ -263,9 +262,8 @@ impl Cache {
         size: TreeSize,
         ctx: &mut Context<Self>,
     ) -> Future<CacheResult> {
-        let (promise, future) = Promise::new();
         let found = ctx.blocking(move || (file.size() == Some(size)).then_some(file));
-        ctx.then(found, move |cache, found, _| {
+        ctx.map(found.outcome(), move |cache, found, _| {
             let found = found.ok().flatten();
             if found.is_none()
                 && let Some(&CacheEntry::Ready { size, .. }) = cache.entries.get(&key)
@@ -274,9 +272,8 @@ impl Cache {
                 cache.used_bytes -= size.bytes;
                 cache.evict();
             }
-            promise.set(found);
-        });
-        future
+            found
+        })
     }
 
     fn filled(&mut self, key: CacheKey, got: Option<(Arc<CachedFile>, TreeSize)>) {

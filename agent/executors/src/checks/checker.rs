@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Process, Promise, Stalls, Timer};
 use mesos_api::try_eprintln;
 use mesos_api::v1::CommandInfo;

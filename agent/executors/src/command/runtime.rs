@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::Future;
+use libprocess::daemon::DaemonContext;
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::v1::task_status::Reason;

@@ -1,7 +1,7 @@
 //! Agent API calls for nested and standalone containers.
 
 use libprocess::http::StatusCode;
-use libprocess::{Context, Future, Promise};
+use libprocess::{Context, Future};
 use mesos_api::v1::agent::{Call, Response as Said, call, response};
 use mesos_api::v1::{ContainerId, TaskResourceLimitation};
 use mesos_containerizer::{ResourceLimits, Termination};
@@ -130,13 +130,10 @@ fn wait(
     };
     // The message of a check's container is the end of its output.
     if let Some(output) = agent.take_check_output(id) {
-        let (promise, with_output) = Promise::new();
-        ctx.then(ended, move |_, ended, ctx| {
-            let Ok(ended) = ended else { return };
+        ended = ctx.and_then(ended, move |_, ended, ctx| {
             let line = ctx.blocking(move || output.into_line());
-            promise.follow(line.map(move |line| response::WaitContainer { message: Some(line), ..ended }));
+            line.map(move |line| response::WaitContainer { message: Some(line), ..ended })
         });
-        ended = with_output;
     }
     ended.map(|ended| Ok((StatusCode::OK, Some(say(ended)))))
 }

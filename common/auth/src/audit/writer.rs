@@ -175,15 +175,15 @@ impl Writer {
             Ok(filter) => filter,
             Err(error) => return Response::text(StatusCode::BAD_REQUEST, error.to_string()).into(),
         };
-        let (flushed, (promise, answer)) = (self.flush(ctx), Promise::new());
-        ctx.then(flushed, move |_, _, ctx| {
-            promise.follow(ctx.blocking(move || match files.latest(filter.limit, |it| filter.matches(it)) {
+        let flushed = self.flush(ctx);
+        let answer = ctx.and_then(flushed, move |_, (), ctx| {
+            ctx.blocking(move || match files.latest(filter.limit, |it| filter.matches(it)) {
                 Ok(entries) => Response::json(json::to_vec(&entries)),
                 Err(error) => Response::text(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     format!("Cannot read the audit log: {error}"),
                 ),
-            }));
+            })
         });
         answer.into()
     }

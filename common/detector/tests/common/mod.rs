@@ -49,7 +49,7 @@ impl FakeContender {
 
 impl Process for FakeContender {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::watch);
+        ctx.install_from(Self::watch);
     }
 
     fn exited(&mut self, pid: &Upid, _: &mut Context<Self>) {

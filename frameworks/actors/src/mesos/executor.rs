@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use libprocess::{ExitReason, FutureError, GroupSync, Node, Pid, Promise, Runtime, Upid, codec};
+use libprocess::{ExitReason, FutureError, Node, Pid, Runtime, Upid, codec};
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::try_eprintln;
@@ -10,13 +10,13 @@ use mesos_api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, Outcome, bind_node_with};
 use serde::{Deserialize, Serialize};
 
-use super::key::SharedKey;
-use crate::host::Host;
+use crate::host::{Exit, Host};
+use crate::key::SharedKey;
 use crate::types::ActorTypes;
 
 /// The argument that makes a program an executor. Child processes would inherit an environment variable.
 pub(super) const ARGUMENT: &str = "--mesos-actor-executor";
-/// How long a killed actor has to finish its handler and `finalize`, and how long the node has to flush its messages.
+/// How long a killed actor has to finish its messages and their work.
 const GRACE_PERIOD: Duration = Duration::from_secs(3);
 const LAST_UPDATE_TIMEOUT: Duration = Duration::from_millis(200);
 
@@ -73,9 +73,8 @@ impl Executor for ActorExecutor {
     const NEEDS_REGISTRATION_INFO: bool = false;
 
     fn launch_task(&mut self, calls: &mut Calls, task: TaskInfo) {
-        let (exit, exited) = Promise::new();
-        match self.start_host(&task, exit) {
-            Ok(instance) => {
+        match self.start_host(&task) {
+            Ok((instance, exited)) => {
                 self.report(task.task_id, TaskState::TaskRunning, None, encode(instance.host.upid()), calls);
                 self.instance = Some(instance);
                 calls.then(exited, Self::host_exited);
@@ -106,11 +105,7 @@ impl Executor for ActorExecutor {
 }
 
 impl ActorExecutor {
-    fn start_host(
-        &self,
-        task: &TaskInfo,
-        exit: Promise<ExitReason>,
-    ) -> Result<Instance, Box<dyn std::error::Error>> {
+    fn start_host(&self, task: &TaskInfo) -> Result<(Instance, Exit), Box<dyn std::error::Error>> {
         let TaskData { proxy, key_pem } = codec::decode("task data", task.data())?;
         let key = SharedKey::from_pem(key_pem)?;
         // These workers run the host and the actor's children. The driver keeps its own thread, so that it can always exit.
@@ -118,32 +113,27 @@ impl ActorExecutor {
         // The agent's address is reachable in the cluster. There may be no route to the program's address.
         let agent = ExecutorEnvironment::from_env()?.agent;
         let node = bind_node_with(&agent.into(), key.node().runtime(runtime))?;
-        node.spawn(GroupSync::ID, GroupSync::leaf(proxy.address()))?;
-        let host = node.spawn(task.task_id.as_str(), Host::new(self.types.clone(), proxy, exit))?;
-        Ok(Instance { task_id: task.task_id.clone(), node, host, _key: key })
+        let (host, exited) = Host::spawn(node.reference(), task.task_id.as_str(), self.types.clone(), proxy)?;
+        Ok((Instance { task_id: task.task_id.clone(), node, host, _key: key }, exited))
     }
 
     fn kill(&mut self, calls: &mut Calls) {
         let Some(Instance { task_id, node, host, .. }) = &self.instance else { return };
-        node.terminate(host);
+        node.stop(host, GRACE_PERIOD).settled(drop);
         let task_id = task_id.clone();
         calls.timeout(GRACE_PERIOD, |executor, calls| {
             executor.report(task_id, TaskState::TaskKilled, None, None, calls)
         });
     }
 
-    /// Flushes the actor's last messages, so that the news of its exit does not overtake them.
-    fn host_exited(&mut self, exit: Result<ExitReason, FutureError>, calls: &mut Calls) {
-        let Some(Instance { task_id, node, .. }) = &self.instance else { return };
-        let (task_id, flushed) = (task_id.clone(), calls.context().after(GRACE_PERIOD, node.shutdown()));
-        calls.then(flushed, move |executor, _, calls| match exit {
-            Ok(reason) => {
-                let state = if reason.is_normal() { TaskState::TaskFinished } else { TaskState::TaskFailed };
-                let reason = reason.truncated();
-                executor.report(task_id, state, Some(format!("The actor {reason}")), encode(&reason), calls);
-            }
-            Err(_) => executor.report(task_id, TaskState::TaskKilled, None, None, calls),
-        });
+    fn host_exited(&mut self, exit: Result<Option<ExitReason>, FutureError>, calls: &mut Calls) {
+        let Some(task_id) = self.instance.as_ref().map(|instance| instance.task_id.clone()) else { return };
+        let Ok(Some(reason)) = exit else {
+            return self.report(task_id, TaskState::TaskKilled, None, None, calls);
+        };
+        let state = if reason.is_normal() { TaskState::TaskFinished } else { TaskState::TaskFailed };
+        let reason = reason.truncated();
+        self.report(task_id, state, Some(format!("The actor {reason}")), encode(&reason), calls);
     }
 
     fn report(

@@ -1,24 +1,27 @@
 //! The launcher for a real cluster: a framework with one task and one executor for each instance of an actor.
 //!
 //! The program and each executor have two nodes. The driver's node talks to Mesos, with the cluster's TLS settings. The actors'
-//! node talks only to the other processes of this run of the program, with the key in [`key`].
+//! node talks only to the other processes of this run of the program, with the key in [`key`](crate::key).
 
 mod executor;
-mod key;
 mod scheduler;
+mod store;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use executor::run_if_executor;
-use key::SharedKey;
 use libprocess::{Future, Node, Promise, Tls};
-use mesos_api::v1::FrameworkInfo;
 use mesos_api::v1::framework_info::{Capability, capability};
+use mesos_api::v1::{FrameworkInfo, Labels};
 use mesos_driver::run::ExecutorCommand;
+use mesos_driver::store::MastersStore;
 use mesos_driver::{Account, Masters, SchedulerDriver, SchedulerOptions, bind_node_with};
 use scheduler::ActorScheduler;
+use store::InMasters;
 
 use crate::error::ConnectError;
+use crate::key::SharedKey;
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher};
 
 /// How to [connect](crate::Cluster::connect) to a cluster.
@@ -27,14 +30,15 @@ use crate::launcher::{InstanceEvent, LaunchRequest, Launcher};
 pub struct ConnectOptions {
     /// Where to find the leading master.
     pub masters: Masters,
-    /// The framework's name. The default is the name of the executable.
+    /// The framework's name. The default is the name of the executable. The actors' saved state belongs to this name and the account.
     pub name: String,
-    /// The role whose resources the actors use. The default is `*`.
+    /// The role whose resources the actors use. The default is `MESOS_ROLE`, or else `*`.
     pub role: String,
     /// The Unix user that runs the actors. The default is the user of this process. A cluster with teams
     /// replaces a user that the team does not have with the team's default user.
     pub user: String,
-    /// The credential for authenticating with the master.
+    /// The credential for authenticating with the master. The default is the account `MESOS_PRINCIPAL` with the token
+    /// `MESOS_SECRET`.
     pub account: Option<Account>,
     /// The TLS settings for connections to the masters. The default comes from the `LIBPROCESS_SSL_*` variables.
     pub tls: Option<Tls>,
@@ -50,15 +54,19 @@ impl ConnectOptions {
     ///
     /// # Errors
     ///
-    /// Fails if `masters` or a `LIBPROCESS_SSL_*` variable is invalid.
+    /// Fails if `masters` or a variable is invalid.
     pub fn new(masters: &str) -> Result<ConnectOptions, ConnectError> {
-        let program = std::env::current_exe().unwrap_or_default();
+        let account = match ["MESOS_PRINCIPAL", "MESOS_SECRET"].map(|name| std::env::var(name).ok()) {
+            [Some(principal), Some(secret)] => Some(Account::new(principal, secret)),
+            [None, None] => None,
+            _ => return Err(ConnectError::IncompleteAccount),
+        };
         Ok(ConnectOptions {
             masters: masters.parse()?,
-            name: program.file_name().map_or("actors".into(), |name| name.to_string_lossy().into_owned()),
-            role: "*".to_owned(),
+            name: program_name(),
+            role: std::env::var("MESOS_ROLE").unwrap_or_else(|_| "*".to_owned()),
             user: mesos_driver::user(),
-            account: None,
+            account,
             tls: Tls::from_env()?,
             timeout: Duration::from_secs(15),
             failover_timeout: Duration::from_secs(120),
@@ -66,9 +74,14 @@ impl ConnectOptions {
     }
 }
 
+pub(crate) fn program_name() -> String {
+    let program = std::env::current_exe().unwrap_or_default();
+    program.file_name().map_or("actors".into(), |name| name.to_string_lossy().into_owned())
+}
+
 pub(crate) struct MesosLauncher {
     driver: SchedulerDriver<ActorScheduler>,
-    nodes: [Node; 2],
+    driver_node: Node,
     _key: SharedKey,
 }
 
@@ -78,7 +91,8 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
     let capabilities =
         [capability::Type::MultiRole, capability::Type::GpuResources, capability::Type::PartitionAware];
     let framework = FrameworkInfo {
-        name,
+        name: name.clone(),
+        labels: Some(Labels { labels: vec![mesos_api::inspection::label()] }),
         user,
         roles: vec![role],
         checkpoint: Some(true),
@@ -92,16 +106,18 @@ pub(crate) fn connect(options: ConnectOptions) -> Result<(Node, MesosLauncher), 
         ActorScheduler::new(ExecutorCommand::ship(executor::ARGUMENT, &masters)?, key.pem.clone(), promise);
     let driver_node = bind_node_with(&masters, Node::builder().tls(tls))?;
     let actors_node = bind_node_with(&masters, key.node())?;
+    let store = MastersStore::connect(&driver_node, masters.clone(), account.clone())?;
+    actors_node.reference().set_state_store(Arc::new(InMasters { store, program: name }));
     let no_answer = format!("no answer from {masters} within {timeout:?}");
     let options = SchedulerOptions { account, ..SchedulerOptions::default() };
     let driver = SchedulerDriver::start_with(&driver_node, scheduler, framework, masters, options)?;
-    let launcher = MesosLauncher { driver, nodes: [driver_node, actors_node.clone()], _key: key };
+    let launcher = MesosLauncher { driver, driver_node, _key: key };
 
     let registered = registered.wait(timeout).unwrap_or_else(|_| {
         let why = launcher.driver.with(|scheduler, _| scheduler.why_no_master.take()).wait(timeout);
         Err(ConnectError::NoMaster(why.ok().flatten().unwrap_or(no_answer)))
     });
-    registered.inspect_err(|_| launcher.shutdown().settled(drop))?;
+    registered.inspect_err(|_| Future::all([launcher.shutdown(), actors_node.shutdown()]).settled(drop))?;
     Ok((actors_node, launcher))
 }
 
@@ -121,11 +137,7 @@ impl Launcher for MesosLauncher {
 
     fn shutdown(&self) -> Future<()> {
         self.driver.stop(false);
-        let nodes = self.nodes.clone();
-        self.driver
-            .terminated()
-            .map(move |()| Future::all(nodes.iter().map(Node::shutdown)))
-            .flatten()
-            .map(drop)
+        let node = self.driver_node.clone();
+        self.driver.terminated().map(move |()| node.shutdown()).flatten()
     }
 }

@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use libprocess::{ExitReason, Promise, Time, codec};
+use libprocess::{ExitReason, Future, Promise, Time, codec};
+use mesos_api::inspection::{InspectTask, Inspection};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{
-    ExecutorInfo, FrameworkId, MasterInfo, Offer, TaskInfo, TaskState, TaskStatus, task_status,
+    CommandInfo, ContainerInfo, Environment, ExecutorInfo, FrameworkId, Image, MasterInfo, Offer, TaskInfo,
+    TaskState, TaskStatus, container_info, environment, image, task_status,
 };
 use mesos_driver::run::ExecutorCommand;
 use mesos_driver::{OfferRemainder, ReconciliationSchedule, Scheduler, SchedulerCalls, refuse_for};
 
-use super::executor::{TaskData, encode};
+use super::executor::{ARGUMENT, TaskData, encode};
 use crate::error::ConnectError;
 use crate::launcher::{InstanceEvent, LaunchRequest, Placement};
+use crate::spec::{Fields, TaskSpec};
 
 /// How long declined resources are withheld, and how long a request waits for an agent that it does not avoid.
 const OFFER_FILTER: Duration = Duration::from_secs(1);
@@ -21,12 +24,18 @@ const WARN_IF_PENDING_FOR: Duration = Duration::from_secs(5);
 
 type Calls<'a> = SchedulerCalls<'a, ActorScheduler>;
 
+struct Launched {
+    request: LaunchRequest,
+    placement: Placement,
+    fields: Fields,
+}
+
 pub(super) struct ActorScheduler {
     command: ExecutorCommand,
     key_pem: String,
     /// The requests without a task, oldest first, with their times of arrival.
     pending: Vec<(LaunchRequest, Time)>,
-    launched: BTreeMap<String, (LaunchRequest, Placement)>,
+    launched: BTreeMap<String, Launched>,
     registered: Option<Promise<Result<(), ConnectError>>>,
     pub(super) why_no_master: Option<String>,
     /// Why the driver has aborted.
@@ -49,7 +58,9 @@ impl Scheduler for ActorScheduler {
 
     /// Implicit reconciliation also finds replaced instances whose agent has returned.
     fn reconcile(&mut self, calls: &mut Calls) {
-        let ids = |(_, it): &(_, Placement)| (it.task_id.as_str().into(), Some(it.agent_id.as_str().into()));
+        let ids = |Launched { placement: it, .. }: &Launched| {
+            (it.task_id.as_str().into(), Some(it.agent_id.as_str().into()))
+        };
         calls.reconcile_all(self.launched.values().map(ids).collect());
     }
 
@@ -63,8 +74,13 @@ impl Scheduler for ActorScheduler {
             offers.sort_by_cached_key(|(free, offer, _)| {
                 (is_avoided(offer), std::cmp::Reverse(free.resources().cpus()))
             });
-            let mut usable = offers.iter_mut().filter(|(_, offer, _)| takes_any || !is_avoided(offer));
-            match usable.find_map(|(free, offer, tasks)| Some((free.take(&request.resources)?, offer, tasks)))
+            let running = self.launched.values().map(|it| (&it.request.spec, &it.fields));
+            let is_usable = |offer: &Offer| {
+                (takes_any || !is_avoided(offer)) && request.spec.allows(offer, running.clone())
+            };
+            let mut usable = offers.iter_mut().filter(|(_, offer, _)| is_usable(offer));
+            match usable
+                .find_map(|(free, offer, tasks)| Some((free.take(&request.spec.resources)?, offer, tasks)))
             {
                 Some((resources, offer, tasks)) => tasks.push(self.add_task(request, offer, &resources)),
                 None => self.pending.push((request, since)),
@@ -77,7 +93,7 @@ impl Scheduler for ActorScheduler {
     }
 
     fn status_update(&mut self, calls: &mut Calls, status: TaskStatus) {
-        let Some((request, placement)) = self.launched.get(status.task_id.as_str()) else {
+        let Some(Launched { request, placement, .. }) = self.launched.get(status.task_id.as_str()) else {
             if matches!(
                 status.state(),
                 TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskRunning
@@ -94,6 +110,15 @@ impl Scheduler for ActorScheduler {
         }
     }
 
+    fn inspect_task(&mut self, InspectTask { task_id, path }: InspectTask) -> Future<Inspection> {
+        let (promise, inspection) = Promise::new();
+        match self.launched.get(&task_id) {
+            Some(launched) => _ = launched.request.events.call(InstanceEvent::Inspect(path, promise)),
+            None => promise.set(Inspection::Failed("this instance has been replaced".to_owned())),
+        }
+        inspection
+    }
+
     fn error(&mut self, calls: &mut Calls, message: &str) {
         // A framework that is merely aborted would keep its tasks.
         calls.stop(false);
@@ -101,7 +126,8 @@ impl Scheduler for ActorScheduler {
         if let Some(registered) = self.registered.take() {
             registered.set(Err(ConnectError::Refused(message.to_owned())));
         }
-        for request in self.pending.iter().map(|it| &it.0).chain(self.launched.values().map(|it| &it.0)) {
+        for request in self.pending.iter().map(|it| &it.0).chain(self.launched.values().map(|it| &it.request))
+        {
             request.events.call(InstanceEvent::FrameworkRemoved(message.to_owned()));
         }
     }
@@ -126,10 +152,15 @@ impl ActorScheduler {
         self.pending.push((request, calls.now()));
         calls.revive(Vec::new());
         calls.after(WARN_IF_PENDING_FOR, move |scheduler, _| {
-            if let Some((request, _)) = scheduler.pending.iter().find(|(it, _)| it.task_id == task_id)
-            {
-                let (actor, resources) = (request.proxy.id(), &request.resources);
-                tracing::warn!(actor, %resources, "an actor is waiting for resources; see `mesos why '{resources}'`");
+            if let Some((request, _)) = scheduler.pending.iter().find(|(it, _)| it.task_id == task_id) {
+                let (actor, resources) = (request.proxy.id(), &request.spec.resources);
+                let constraints = Vec::from_iter(request.spec.constraints.iter().map(ToString::to_string));
+                let hint = format!("`mesos why '{resources}'` shows the agents that have room");
+                tracing::warn!(
+                    actor,
+                    ?constraints,
+                    "an actor is waiting for an agent that has room and fits its constraints; {hint}"
+                );
             }
         });
     }
@@ -137,7 +168,7 @@ impl ActorScheduler {
     /// If the kill is lost, reconciliation finds the task, and kills it again.
     pub(super) fn kill(&mut self, task_id: &str, calls: &mut Calls) {
         self.pending.retain(|(request, _)| request.task_id != task_id);
-        if let Some((_, placement)) = self.launched.remove(task_id) {
+        if let Some(Launched { placement, .. }) = self.launched.remove(task_id) {
             calls.kill(task_id.into(), Some(placement.agent_id.into()), None);
         }
     }
@@ -147,7 +178,8 @@ impl ActorScheduler {
         let executor = ExecutorInfo {
             executor_id: task_id.as_str().into(),
             name: Some(name.clone()),
-            command: Some(self.command.to_command_info()),
+            command: Some(command(&self.command, &request.spec)),
+            container: request.spec.image.clone().map(container),
             ..Default::default()
         };
         let task = TaskInfo {
@@ -160,9 +192,37 @@ impl ActorScheduler {
             ..Default::default()
         };
         let (agent_id, hostname) = (offer.agent_id.to_string(), offer.hostname.clone());
-        self.launched.insert(task_id.clone(), (request, Placement { task_id, agent_id, hostname }));
+        let (fields, placement) =
+            (request.spec.fields(offer), Placement { task_id: task_id.clone(), agent_id, hostname });
+        self.launched.insert(task_id, Launched { request, placement, fields });
         task
     }
+}
+
+fn command(executor: &ExecutorCommand, spec: &TaskSpec) -> CommandInfo {
+    let command = CommandInfo { environment: Some(environment(spec)), ..executor.to_command_info() };
+    if spec.image.is_none() {
+        return command;
+    }
+    // The program's path is relative to the sandbox, and an image has its own working directory.
+    let script = format!(r#"exec "$MESOS_SANDBOX"/'{}' {ARGUMENT}"#, command.value().replace('\'', r"'\''"));
+    CommandInfo { shell: Some(true), value: Some(script), arguments: Vec::new(), ..command }
+}
+
+fn environment(spec: &TaskSpec) -> Environment {
+    let variable = |(name, value): (&String, &String)| environment::Variable {
+        name: name.clone(),
+        value: Some(value.clone()),
+        ..Default::default()
+    };
+    Environment { variables: spec.environment.iter().map(variable).collect() }
+}
+
+fn container(image: String) -> ContainerInfo {
+    let docker = Some(image::Docker { name: image, ..Default::default() });
+    let image = Some(Image { r#type: image::Type::Docker.into(), docker, ..Default::default() });
+    let mesos = Some(container_info::MesosInfo { image });
+    ContainerInfo { r#type: container_info::Type::Mesos.into(), mesos, ..Default::default() }
 }
 
 /// Only the executor's own updates have data. An answer to a reconciliation has none.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Future, Process, Promise, Timer, Upid};
 use mesos_api::internal::{
     ExecutorRegisteredMessage, ExecutorReregisteredMessage, FrameworkToExecutorMessage, KillTaskMessage,
@@ -62,7 +63,7 @@ impl<E: Executor> Process for ExecutorProcess<E> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install(Self::executor_registered);
         ctx.install(Self::executor_reregistered);
-        ctx.install(Self::reconnect_executor);
+        ctx.install_from(Self::reconnect_executor);
         ctx.install(Self::run_task);
         ctx.install(Self::run_task_group);
         ctx.install(Self::kill_task);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Future, Promise, Time};
 use mesos_api::internal::FrameworkToExecutorMessage;
 use mesos_api::v0::scheduler::call;

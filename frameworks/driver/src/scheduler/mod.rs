@@ -11,6 +11,7 @@ use std::time::Duration;
 
 pub use calls::{InvalidFramework, SchedulerCalls, ids_of, refuse_for};
 pub use handle::SchedulerDriver;
+use mesos_api::inspection::{InspectTask, Inspection};
 use mesos_api::problems::{ProblemRequest, WorkloadProblem};
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus};
 use mesos_auth::Account;
@@ -132,6 +133,12 @@ pub trait Scheduler: Sized + Send + 'static {
     ) -> Vec<WorkloadProblem> {
         let _ = (calls, request);
         Vec::new()
+    }
+
+    /// Answers `mesos actors` for one of this framework's tasks. Called only if the framework has the
+    /// [`label`](mesos_api::inspection::label).
+    fn inspect_task(&mut self, request: InspectTask) -> libprocess::Future<Inspection> {
+        libprocess::Future::ready(Inspection::Failed(format!("the task {} runs no actors", request.task_id)))
     }
 
     /// Called when an agent is lost. Its tasks are reported through [status updates](Self::status_update).

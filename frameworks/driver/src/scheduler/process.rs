@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::{Backoff, Context, Future, Process, Promise, Timer, Upid};
+use mesos_api::inspection::{InspectTask, Inspection};
 use mesos_api::internal::{
     DeactivateFrameworkMessage, ExecutorToFrameworkMessage, ExitedExecutorMessage, FrameworkErrorMessage,
     FrameworkRegisteredMessage, FrameworkReregisteredMessage, LostSlaveMessage, RescindResourceOfferMessage,
@@ -62,17 +64,18 @@ pub struct SchedulerProcess<S: Scheduler> {
 
 impl<S: Scheduler> Process for SchedulerProcess<S> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::framework_registered);
-        ctx.install(Self::framework_reregistered);
-        ctx.install(Self::resource_offers);
-        ctx.install(Self::rescind_offer);
-        ctx.install(Self::status_update);
-        ctx.install(Self::lost_agent);
-        ctx.install(Self::exited_executor);
-        ctx.install(Self::executor_message);
-        ctx.install(Self::framework_error);
-        ctx.install(Self::come_back);
-        ctx.install(Self::report_problems);
+        ctx.install_from(Self::framework_registered);
+        ctx.install_from(Self::framework_reregistered);
+        ctx.install_from(Self::resource_offers);
+        ctx.install_from(Self::rescind_offer);
+        ctx.install_from(Self::status_update);
+        ctx.install_from(Self::lost_agent);
+        ctx.install_from(Self::exited_executor);
+        ctx.install_from(Self::executor_message);
+        ctx.install_from(Self::framework_error);
+        ctx.install_from(Self::come_back);
+        ctx.install_from(Self::report_problems);
+        ctx.install_ask(Self::inspect_task);
         #[cfg(feature = "ship")]
         ctx.install_ask(|_, read: mesos_api::internal::ReadProgramMessage, _| crate::ship::read_chunk(&read));
         if !self.options.manual_registration {
@@ -456,6 +459,13 @@ impl<S: Scheduler> SchedulerProcess<S> {
                 ctx.send(master, ProblemReport::bounded(problems));
             }
         }
+    }
+
+    fn inspect_task(&mut self, request: InspectTask, ctx: &mut Context<Self>) -> Future<Inspection> {
+        if !ctx.sender().is_some_and(|asker| self.session.is_registered_with(&asker)) {
+            return Future::ready(Inspection::Failed("only the leading master may ask".to_owned()));
+        }
+        self.scheduler.inspect_task(request)
     }
 
     fn exited_executor(&mut self, from: &Upid, message: ExitedExecutorMessage, ctx: &mut Context<Self>) {

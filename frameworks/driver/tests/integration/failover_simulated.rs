@@ -146,10 +146,8 @@ struct SlowAuthenticator {
 
 impl Process for SlowAuthenticator {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|it: &mut Self, from: &Upid, _: AuthenticateMessage, _: &mut Context<Self>| {
-            it.attempts.push(from.clone())
-        });
-        ctx.install(|it: &mut Self, _: &Upid, _: Call, _: &mut Context<Self>| it.has_subscription = true);
+        ctx.install_from(|it, from, _: AuthenticateMessage, _| it.attempts.push(from.clone()));
+        ctx.install_from(|it, _, _: Call, _| it.has_subscription = true);
     }
 }
 

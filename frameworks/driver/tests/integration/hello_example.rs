@@ -24,8 +24,8 @@ struct FakeCluster {
 
 impl Process for FakeCluster {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::call);
-        ctx.install(Self::register);
+        ctx.install_from(Self::call);
+        ctx.install_from(Self::register);
         ctx.install(Self::update);
     }
 }

@@ -11,7 +11,7 @@ struct Agent;
 
 impl Process for Agent {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|_: &mut Agent, _: RegisterExecutorMessage, ctx: &mut Context<Agent>| {
+        ctx.install(|_, _: RegisterExecutorMessage, ctx| {
             ctx.reply(ExecutorRegisteredMessage::default());
             ctx.reply(RunTaskMessage::default());
         });

@@ -34,6 +34,57 @@ impl std::fmt::Display for Constraint {
     }
 }
 
+/// Why the text of a constraint is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the constraint `{text}` {reason}; write FIELD:OPERATOR[:VALUE], such as `rack:LIKE:r1` or `hostname:UNIQUE`"
+)]
+pub struct InvalidConstraint {
+    text: String,
+    reason: String,
+}
+
+impl Constraint {
+    /// The valid values of `operator`.
+    pub const OPERATORS: [&str; 7] = ["UNIQUE", "CLUSTER", "GROUP_BY", "MAX_PER", "LIKE", "UNLIKE", "IS"];
+
+    /// Returns what is wrong with the value, as a predicate. A regular expression needs [`PatternBudget::check`] instead.
+    pub fn value_error(&self) -> Option<&'static str> {
+        match (&*self.operator, self.value.as_deref()) {
+            ("MAX_PER", None) => Some("needs a number"),
+            ("MAX_PER" | "GROUP_BY", Some(value)) if value.parse::<usize>().is_err() => {
+                Some("needs a number")
+            }
+            ("IS", None) => Some("needs a value"),
+            ("UNIQUE", Some(_)) => Some("has no value"),
+            _ => None,
+        }
+    }
+}
+
+impl std::str::FromStr for Constraint {
+    type Err = InvalidConstraint;
+
+    fn from_str(text: &str) -> Result<Constraint, InvalidConstraint> {
+        let mut parts = text.splitn(3, ':').map(str::to_owned);
+        let (field_name, operator) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+        let constraint = Constraint { field_name, operator, value: parts.next() };
+        let reason = match (&*constraint.operator, &constraint.value) {
+            _ if constraint.field_name.is_empty() => Some("names no field".to_owned()),
+            (operator, _) if !Self::OPERATORS.contains(&operator) => {
+                Some(format!("needs one of the operators {}", Self::OPERATORS.join(", ")))
+            }
+            ("LIKE" | "UNLIKE", None) => Some("needs a regular expression".to_owned()),
+            ("LIKE" | "UNLIKE", Some(pattern)) => PatternBudget::default()
+                .check(pattern)
+                .err()
+                .map(|error| format!("has a bad expression: {error}")),
+            _ => constraint.value_error().map(str::to_owned),
+        };
+        reason.map_or(Ok(constraint), |reason| Err(InvalidConstraint { text: text.to_owned(), reason }))
+    }
+}
+
 /// Bounds the work of validating the regular expressions of one request.
 pub struct PatternBudget {
     left: Budget,

@@ -75,7 +75,7 @@ impl NameReplica {
 
 impl Process for NameReplica {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::leader_is);
+        ctx.install_from(Self::leader_is);
         ctx.send(Upid::new(CONTENDER, ctx.address()), WatchLeader {});
         self.poll(ctx);
     }

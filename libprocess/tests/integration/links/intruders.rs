@@ -2,6 +2,8 @@
 
 use mesos_testkit::eventually;
 
+use libprocess::daemon::DaemonContext;
+
 use super::*;
 
 #[test]

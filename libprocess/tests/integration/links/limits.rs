@@ -192,7 +192,7 @@ struct Sizes(Vec<usize>);
 
 impl Process for Sizes {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|sizes: &mut Sizes, bulk: Bulk, _: &mut Context<Sizes>| sizes.0.push(bulk.0.len()));
+        ctx.install(|sizes, bulk: Bulk, _| sizes.0.push(bulk.0.len()));
     }
 }
 
@@ -266,7 +266,7 @@ struct Flooded(Vec<u8>);
 
 impl Process for Flooded {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|flooded: &mut Flooded, slab: Slab, _: &mut Context<Flooded>| flooded.0.push(slab.0));
+        ctx.install(|flooded, slab: Slab, _| flooded.0.push(slab.0));
     }
 }
 

@@ -40,6 +40,7 @@ pub use failure::{RegistryFailure, SharedError};
 use fencing::Fencing;
 pub use fencing::LineageConflict;
 use known_masters::KnownMasters;
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{Realm, RouteOptions};
 use libprocess::{Context, Future, Process, Promise, Time, Upid};
 use mesos_api::v1::MasterInfo;
@@ -350,13 +351,13 @@ fn reject(callers: impl IntoIterator<Item = Caller>, error: &RegistrarError) {
 
 impl Process for Registrar {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::raft_message);
-        ctx.install(Self::piece);
-        ctx.install(Self::piece_received);
-        ctx.install(Self::hello);
-        ctx.install(Self::introduction);
-        ctx.install(Self::fence);
-        ctx.install(Self::superseded);
+        ctx.install_from(Self::raft_message);
+        ctx.install_from(Self::piece);
+        ctx.install_from(Self::piece_received);
+        ctx.install_from(Self::hello);
+        ctx.install_from(Self::introduction);
+        ctx.install_from(Self::fence);
+        ctx.install_from(Self::superseded);
         let registry = RouteOptions::help("The registry, as JSON.").realm(Realm::ReadOnly);
         ctx.route_with("/registry", registry, Self::registry);
         ctx.pull_gauge("registrar/queued_operations", |this| this.queue.len() as f64);

@@ -41,7 +41,7 @@ pub(crate) struct Viewer {
 
 impl Process for Viewer {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::clock_reading);
+        ctx.install_from(Self::clock_reading);
         self.sample(ctx);
     }
 }
@@ -171,13 +171,7 @@ impl Viewer {
         if !permissions.are_limited() {
             return whole;
         }
-        let (promise, seen) = Promise::new();
-        ctx.then(whole, move |viewer, whole, ctx| {
-            if let Ok(whole) = whole {
-                promise.follow(viewer.limit(whole, &permissions, ctx));
-            }
-        });
-        seen
+        ctx.and_then(whole, move |viewer, whole, ctx| viewer.limit(whole, &permissions, ctx))
     }
 
     /// Builds the unfiltered view snapshot by adding the allocator's roles and the registrar's members.
@@ -224,16 +218,13 @@ impl Viewer {
         snapshot: Snapshot,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        let (promise, answer) = Promise::new();
         let seen = self.view_snapshot(snapshot, permissions, ctx);
-        ctx.then(seen, move |_, seen, ctx| {
-            let Ok(seen) = seen else { return };
-            promise.follow(ctx.blocking(move || match document(&wanted, &seen) {
+        ctx.and_then(seen, move |_, seen, ctx| {
+            ctx.blocking(move || match document(&wanted, &seen) {
                 Ok(document) => request.json(document),
                 Err(why) => Response::text(StatusCode::BAD_REQUEST, why.to_string()),
-            }));
-        });
-        answer
+            })
+        })
     }
 
     /// `GET /views/why`.
@@ -244,25 +235,22 @@ impl Viewer {
         snapshot: Snapshot,
         ctx: &mut Context<Self>,
     ) -> Future<Response> {
-        let (promise, answer) = Promise::new();
         let seen = self.view_snapshot(snapshot, permissions, ctx);
-        ctx.then(seen, move |viewer, seen, ctx| {
-            let Ok(seen) = seen else { return };
+        ctx.and_then(seen, move |viewer, seen, ctx| {
             let subject = match Subject::find(&request.query, &seen) {
                 Ok(subject) => subject,
-                Err(error) => return promise.set(Response::text(error.status(), error.to_string())),
+                Err(error) => return Future::ready(Response::text(error.status(), error.to_string())),
             };
             let frameworks: Vec<_> = seen.snapshot.frameworks.keys().cloned().collect();
             let asked = subject.clone();
             let explained = ctx.dispatch(&viewer.allocator, move |allocator, ctx| {
                 asked.ask(allocator.state(), &frameworks, ctx.now())
             });
-            promise.follow(explained.map(move |explained| match subject.answer(explained, &seen) {
+            explained.map(move |explained| match subject.answer(explained, &seen) {
                 Ok(answer) => request.json(mesos_api::json::to_vec(&answer)),
                 Err(error) => Response::text(error.status(), error.to_string()),
-            }));
-        });
-        answer
+            })
+        })
     }
 
     /// Adds a sample to the history and updates the start times of problems.

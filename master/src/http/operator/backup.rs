@@ -1,7 +1,7 @@
 //! `/masters/backup` and `/masters/accept`: downloads a backup, and accepts a restore.
 
 use libprocess::http::{Answer, Request, Response, StatusCode};
-use libprocess::{Context, Promise};
+use libprocess::{Context, Future};
 use mesos_api::store::{StoreError, Transaction};
 
 use super::masters::require_json;
@@ -17,15 +17,15 @@ const NOT_AN_ADMINISTRATOR: &str = "Backups and restores need unrestricted `view
 impl Master {
     /// `GET /masters/backup`: the contents of a backup file.
     pub(crate) fn download_backup(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
-        self.for_administrator(request, ctx, |master, _, promise, ctx| {
+        self.for_administrator(request, ctx, |master, _, ctx| {
             let backup = ctx.dispatch(&master.registrar, |registrar, ctx| registrar.backup(ctx));
-            ctx.then(backup, move |_, backup, ctx| {
-                let Ok(Some(backup)) = backup else { return promise.set(no_leader()) };
-                promise.follow(ctx.blocking(move || {
+            ctx.and_then(backup.outcome(), move |_, backup, ctx| {
+                let Ok(Some(backup)) = backup else { return Future::ready(no_leader()) };
+                ctx.blocking(move || {
                     let response = Response::ok().header("Content-Type", "application/octet-stream");
                     response.header("Cache-Control", "no-store").body(backup.encode())
-                }));
-            });
+                })
+            })
         })
     }
 
@@ -35,12 +35,12 @@ impl Master {
         if let Some(refused) = require_json(&request) {
             return refused.into();
         }
-        self.for_administrator(request, ctx, |master, request, promise, ctx| {
+        self.for_administrator(request, ctx, |master, request, ctx| {
             match serde_json::from_slice(&request.body) {
-                Ok(writes) => master.write_and_accept(writes, promise, ctx),
+                Ok(writes) => master.write_and_accept(writes, ctx),
                 Err(error) => {
                     let why = format!("{error}; expected [[OWNER, TRANSACTION], …]");
-                    promise.set(Response::text(StatusCode::BAD_REQUEST, why));
+                    Future::ready(Response::text(StatusCode::BAD_REQUEST, why))
                 }
             }
         })
@@ -49,26 +49,23 @@ impl Master {
     fn write_and_accept(
         &mut self,
         mut writes: Vec<(String, Transaction)>,
-        promise: Promise<Response>,
         ctx: &mut Context<Self>,
-    ) {
+    ) -> Future<Response> {
         if !self.cluster.is_restore_pending() {
-            return promise.set(Response::ok());
+            return Future::ready(Response::ok());
         }
         let Some((owner, transaction)) = writes.pop() else {
-            return promise.follow(self.operate(OperatorRequest::AcceptRestore, ctx).map(|accepted| {
-                match accepted {
-                    Ok(()) => Response::ok(),
-                    Err(error) => Response::text(StatusCode::CONFLICT, error.to_string()),
-                }
-            }));
+            return self.operate(OperatorRequest::AcceptRestore, ctx).map(|accepted| match accepted {
+                Ok(()) => Response::ok(),
+                Err(error) => Response::text(StatusCode::CONFLICT, error.to_string()),
+            });
         };
         let written = self.change_entries(owner, transaction, ctx);
-        ctx.then(written, move |master, written, ctx| match written {
-            Ok(Ok(_)) => master.write_and_accept(writes, promise, ctx),
-            Ok(Err(StoreError::Unavailable(_))) | Err(_) => promise.set(no_leader()),
-            Ok(Err(error)) => promise.set(Response::text(StatusCode::CONFLICT, error.to_string())),
-        });
+        ctx.and_then(written.outcome(), move |master, written, ctx| match written {
+            Ok(Ok(_)) => master.write_and_accept(writes, ctx),
+            Ok(Err(StoreError::Unavailable(_))) | Err(_) => Future::ready(no_leader()),
+            Ok(Err(error)) => Future::ready(Response::text(StatusCode::CONFLICT, error.to_string())),
+        })
     }
 
     /// Calls `handle` on the leader, if the client is an administrator at a trusted address.
@@ -76,7 +73,7 @@ impl Master {
         &mut self,
         request: Request,
         ctx: &mut Context<Self>,
-        handle: fn(&mut Self, Request, Promise<Response>, &mut Context<Self>),
+        handle: fn(&mut Self, Request, &mut Context<Self>) -> Future<Response>,
     ) -> Answer {
         if let Some(elsewhere) = self.redirect_if_not_leader(&request, ctx) {
             return elsewhere.into();
@@ -90,12 +87,10 @@ impl Master {
             return Response::text(StatusCode::FORBIDDEN, why).into();
         }
         tracing::info!(path = request.path, peer = ?request.peer, "processing an administrator's request");
-        let (allowed, (promise, answer)) = (self.check_admin_address(&request, ctx), Promise::new());
-        ctx.then(allowed, move |master, allowed, ctx| match allowed {
-            Ok(Ok(())) => handle(master, request, promise, ctx),
-            Ok(Err(why)) => promise.set(Response::text(StatusCode::FORBIDDEN, why.to_string())),
-            // The promise is dropped, so the client gets an error.
-            Err(_) => {}
+        let allowed = self.check_admin_address(&request, ctx);
+        let answer = ctx.and_then(allowed, move |master, allowed, ctx| match allowed {
+            Ok(()) => handle(master, request, ctx),
+            Err(why) => Future::ready(Response::text(StatusCode::FORBIDDEN, why.to_string())),
         });
         answer.into()
     }

@@ -1,7 +1,7 @@
 //! `/masters`: lists the members of the Raft group, adds and removes members, and transfers leadership.
 
 use libprocess::http::{Answer, Request, Response, StatusCode};
-use libprocess::{Context, Future, Promise, Upid, quoted};
+use libprocess::{Context, Future, Upid, quoted};
 use mesos_auth::gate::forbidden;
 use mesos_detector::HostPort;
 use mesos_http::json::Object;
@@ -35,11 +35,9 @@ impl Master {
                 .into();
         }
         let is_authorized = self.may_change_masters(&request);
-        let (allowed, (promise, answered)) = (self.check_admin_address(&request, ctx), Promise::new());
-        ctx.then(members, move |_, members, _| {
-            // If the registrar does not reply, the promise is dropped and the client gets an error.
-            let Ok((members, waits, is_fenced)) = members else { return };
-            promise.follow(allowed.map(move |allowed| {
+        let allowed = self.check_admin_address(&request, ctx);
+        let answered = ctx.and_then(members, move |_, (members, waits, is_fenced), _| {
+            allowed.map(move |allowed| {
                 request.json(document(
                     term,
                     &members,
@@ -47,7 +45,7 @@ impl Master {
                     is_fenced,
                     Some(is_authorized && allowed.is_ok()),
                 ))
-            }));
+            })
         });
         answered.into()
     }
@@ -100,14 +98,13 @@ impl Master {
         };
         tracing::info!(path = request.path, %master, peer = ?request.peer, "membership change requested");
         let allowed = self.check_admin_address(&request, ctx);
-        let (promise, answered) = Promise::new();
-        ctx.then(allowed, move |this, allowed, ctx| {
-            if let Ok(Err(why)) = allowed {
-                return promise.set(Response::text(StatusCode::FORBIDDEN, why.to_string()));
+        let answered = ctx.and_then(allowed, move |this, allowed, ctx| {
+            if let Err(why) = allowed {
+                return Future::ready(Response::text(StatusCode::FORBIDDEN, why.to_string()));
             }
             let changed =
                 ctx.dispatch(&this.registrar, move |registrar, ctx| change(registrar, master, ctx)).flatten();
-            promise.follow(changed.map(move |changed| answer(&request, changed)));
+            changed.map(move |changed| answer(&request, changed))
         });
         answered.into()
     }

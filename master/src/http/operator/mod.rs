@@ -1,5 +1,6 @@
 //! Operator endpoints: `/masters`, `/api/v1`, its v0 equivalents, and the relay to agents.
 
+mod actors;
 mod admin_address;
 mod api;
 mod backup;

@@ -18,10 +18,11 @@
 //! In other clusters, the agent authorizes the request as if it came from the client. The master checks its own
 //! ACLs first, because an agent may have none.
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::{
     Answer, Body, HeaderMap, HeaderValue, Method, Outgoing, Request, Response, StatusCode, WebSocket, header,
 };
-use libprocess::{Context, Future, Promise, quoted};
+use libprocess::{Context, Future, quoted};
 use mesos_api::error::ErrorCode;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId};
 use mesos_auth::Action;
@@ -207,14 +208,13 @@ impl Master {
         if self.setup.security.managed.is_none() {
             outgoing.headers.insert(header::AUTHORIZATION, self.account(&request, ctx));
         }
-        let (promise, answered) = Promise::new();
         let resolved = ctx.blocking(move || master.resolve());
-        ctx.then(resolved, move |_, resolved, ctx| match resolved {
-            Ok(Ok(addresses)) if !addresses.is_empty() => {
-                promise.follow(ctx.forward(addresses[0], outgoing).map(sanitize_response));
-            }
-            _ => promise
-                .set(Response::text(StatusCode::BAD_GATEWAY, "Cannot resolve the hostname of that master")),
+        let answered = ctx.and_then(resolved, move |_, resolved, ctx| match resolved.as_deref() {
+            Ok([address, ..]) => ctx.forward(*address, outgoing).map(sanitize_response),
+            _ => Future::ready(Response::text(
+                StatusCode::BAD_GATEWAY,
+                "Cannot resolve the hostname of that master",
+            )),
         });
         answered.into()
     }
@@ -278,16 +278,17 @@ impl Master {
                 self.check_admin_address(&request, ctx)
             }
         };
-        let (promise, answered) = Promise::new();
-        ctx.then(allowed, move |_, allowed, ctx| {
-            if let Ok(Err(why)) = allowed {
-                return promise
-                    .set(reject_websocket(&request, Response::text(StatusCode::FORBIDDEN, why.to_string())));
+        let answered = ctx.and_then(allowed, move |_, allowed, ctx| {
+            if let Err(why) = allowed {
+                return Future::ready(reject_websocket(
+                    &request,
+                    Response::text(StatusCode::FORBIDDEN, why.to_string()),
+                ));
             }
-            promise.follow(ctx.forward(to, outgoing).map(move |answer| match answer.status {
+            ctx.forward(to, outgoing).map(move |answer| match answer.status {
                 StatusCode::SWITCHING_PROTOCOLS => answer,
                 _ => reject_websocket(&request, sanitize_response(answer)),
-            }));
+            })
         });
         answered.into()
     }

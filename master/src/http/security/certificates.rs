@@ -4,7 +4,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::Arc;
 
 use libprocess::http::{Answer, Request, Response, StatusCode};
-use libprocess::{Context, Future, Promise, quoted};
+use libprocess::{Context, Future, quoted};
 use mesos_auth::Managed;
 use mesos_auth::authority::{CertificateError, NodeKey};
 use mesos_auth::directory::nodes::{
@@ -133,14 +133,11 @@ impl Master {
         let peer = request.peer.unwrap_or(ctx.address()).ip().to_canonical();
         let issuance =
             Issuance { keys: keyring.get(), managed, peer, now: ctx.wall_time().as_secs_f64() as u64 };
-        let (promise, response) = Promise::new();
         let authenticated =
             ctx.blocking(move || issuance.authenticate(&request.body).map(|it| (issuance, it)));
-        ctx.then(authenticated, move |master, authenticated, ctx| match authenticated {
-            Ok(Ok((issuance, applicant))) => promise.follow(master.sign_and_record(issuance, applicant, ctx)),
-            Ok(Err(error)) => promise.set(error.response()),
-            // The promise is dropped, so the client gets an error.
-            Err(_) => {}
+        let response = ctx.and_then(authenticated, move |master, authenticated, ctx| match authenticated {
+            Ok((issuance, applicant)) => master.sign_and_record(issuance, applicant, ctx),
+            Err(error) => Future::ready(error.response()),
         });
         response.into()
     }
@@ -160,28 +157,22 @@ impl Master {
                 "too many certificate requests; retry",
             ));
         }
-        let (promise, response) = Promise::new();
         let signed = ctx.blocking(move || issuance.sign(applicant));
-        ctx.then(signed, move |master, signed, ctx| {
-            let Ok(signed) = signed else {
-                master.certificate_requests.remove(&name);
-                return;
-            };
-            let node = name.clone();
-            let recorded = master.edit_directory(ctx, move |directory| {
+        let node = name.clone();
+        let recorded = ctx.and_then(signed, move |master, signed, ctx| {
+            master.edit_directory(ctx, move |directory| {
                 let (record, response) = signed?;
                 directory.put_node(node, record, now)?;
                 Ok::<_, RequestError>(response)
-            });
-            ctx.then(recorded, move |master, recorded, _| {
-                master.certificate_requests.remove(&name);
-                match recorded {
-                    Ok(Ok(response)) => promise.set(Response::json(json!(response).to_string())),
-                    Ok(Err(error)) => promise.set(error.response(RequestError::status)),
-                    Err(_) => {}
-                }
-            });
+            })
         });
-        response
+        ctx.map(recorded.outcome(), move |master, recorded, _| {
+            master.certificate_requests.remove(&name);
+            match recorded {
+                Ok(Ok(response)) => Response::json(json!(response).to_string()),
+                Ok(Err(error)) => error.response(RequestError::status),
+                Err(_) => Response::new(StatusCode::INTERNAL_SERVER_ERROR),
+            }
+        })
     }
 }

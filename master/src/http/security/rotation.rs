@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
-use libprocess::{Context, Future, Promise};
+use libprocess::{Context, Future};
 use mesos_auth::authority::NodeKey;
 use mesos_auth::directory::Directory;
 use mesos_auth::directory::nodes::{NodeError, NodeRole, RotationStatus};
@@ -51,22 +51,19 @@ impl Master {
             directory.approved_generation = old.generation().max(directory.key_generation) + 1;
             Ok(old)
         });
-        let (promise, response) = Promise::new();
-        ctx.then(checked, move |_, checked, ctx| {
+        ctx.and_then(checked, move |_, checked, ctx| {
             let old = match checked {
-                Ok(Ok(old)) => old,
-                Ok(Err(error)) => return promise.set(error.response(status_of)),
-                Err(_) => return,
+                Ok(old) => old,
+                Err(error) => return Future::ready(error.response(status_of)),
             };
             let now = ctx.wall_time().as_secs_f64() as u64;
-            promise.follow(ctx.blocking(move || {
+            ctx.blocking(move || {
                 match old.rotated(before.key_generation, now).and_then(|new| keyring.advance(new)) {
                     Ok(()) => json(&status(&keyring.get(), &before)),
                     Err(error) => Response::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
                 }
-            }));
-        });
-        response
+            })
+        })
     }
 
     /// `POST /nodes/keys`, whose body is a certificate signing request. A certificate would not do, because the thief of

@@ -1,7 +1,7 @@
 //! `/teams`: lists and changes teams.
 
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
-use libprocess::{Context, Future, Promise, quoted};
+use libprocess::{Context, Future, quoted};
 use mesos_api::store::Version;
 use mesos_auth::Permissions;
 use mesos_auth::directory::teams::{Level, SCHEDULERS, Team, TeamChange, TeamError, TeamRow};
@@ -118,15 +118,13 @@ impl Master {
         let stored = ctx.dispatch(&self.registrar, move |registrar, _| {
             (registrar.entries_of("services")?.version_below(&prefix) != Version::NONE).then_some("apps")
         });
-        let (promise, response) = Promise::new();
-        ctx.then(stored, move |master, stored, ctx| {
-            let Ok(stored) = stored else { return promise.set(no_leader()) };
+        ctx.and_then(stored.outcome(), move |master, stored, ctx| {
+            let Ok(stored) = stored else { return Future::ready(no_leader()) };
             match stored.or_else(|| master.objects_of_team(&name)) {
-                Some(what) => promise.set(Refusal::from(TeamError::InUse { team: name, what }).response()),
-                None => promise.follow(master.change_team(&request, name, TeamChange::Remove, ctx)),
+                Some(what) => Future::ready(Refusal::from(TeamError::InUse { team: name, what }).response()),
+                None => master.change_team(&request, name, TeamChange::Remove, ctx),
             }
-        });
-        response
+        })
     }
 
     /// Names a kind of object that the team still has in the cluster.

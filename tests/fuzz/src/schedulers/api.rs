@@ -51,7 +51,7 @@ struct Contender;
 
 impl Process for Contender {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(|_: &mut Contender, from: &Upid, _: WatchLeader, ctx: &mut Context<Self>| {
+        ctx.install_from(|_, from, _: WatchLeader, ctx| {
             let leader = Leader {
                 pid: Upid::new("master", ctx.address()),
                 id: "m".to_owned(),

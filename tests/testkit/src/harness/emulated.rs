@@ -96,9 +96,9 @@ pub fn no_program() -> ExecutorCommand {
 
 impl<E: Executor + Default> Process for FakeCluster<E> {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::call);
-        ctx.install(Self::register_executor);
-        ctx.install(Self::status_update);
+        ctx.install_from(Self::call);
+        ctx.install_from(Self::register_executor);
+        ctx.install_from(Self::status_update);
         ctx.install(Self::executor_message);
     }
 }

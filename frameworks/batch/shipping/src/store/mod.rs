@@ -129,9 +129,8 @@ struct PeerLink {
 
 impl PeerLink {
     fn ask<M: Ask>(&self, request: M, timeout: Duration) -> Option<M::Reply> {
-        let (to, (promise, reply)) = (Upid::new(ID, self.address?), Promise::new());
-        self.store.call(move |_, ctx| promise.follow(ctx.ask(to, request, timeout)));
-        reply.wait(timeout).ok()
+        let to = Upid::new(ID, self.address?);
+        self.store.dispatch(move |_, ctx| ctx.ask(to, request, timeout)).flatten().wait(timeout).ok()
     }
 }
 
@@ -149,10 +148,10 @@ impl Process for Disk {}
 
 impl Process for ShipmentStore {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::leader_is);
-        ctx.install(Self::replicate);
-        ctx.install(Self::summarize);
-        ctx.install(Self::sweep);
+        ctx.install_from(Self::leader_is);
+        ctx.install_ask(Self::replicate);
+        ctx.install_ask(Self::summarize);
+        ctx.install_from(Self::sweep);
         ctx.send(Upid::new(CONTENDER, ctx.address()), WatchLeader {});
     }
 }
@@ -226,7 +225,10 @@ impl ShipmentStore {
             (self.n_requests, Tally::new(self.masters.len().max(1), &message.request.operation));
         self.pending.insert(number, Pending { owner: message.owner, client, tally });
         if self.masters.is_empty() {
-            return self.on_disk(message, ctx, move |store, reply, ctx| store.count(number, reply, ctx));
+            let reply = self.on_disk(message, ctx);
+            return ctx.then(reply, move |store, reply, ctx| {
+                store.count(number, reply.unwrap_or(UNAVAILABLE), ctx)
+            });
         }
         for (name, peer) in &mut self.masters {
             let asked = match peer.address.filter(|_| peer.n_unanswered < PENDING_MAX) {
@@ -260,12 +262,11 @@ impl ShipmentStore {
         }
     }
 
-    fn replicate(&mut self, from: &Upid, message: Replicate, ctx: &mut Context<Self>) {
-        if !self.is_leader(from) {
-            return ctx.reply(Performed(UNAVAILABLE));
+    fn replicate(&mut self, message: Replicate, ctx: &mut Context<Self>) -> Future<Performed> {
+        if !ctx.sender().is_some_and(|asker| self.is_leader(&asker)) {
+            return Future::ready(Performed(UNAVAILABLE));
         }
-        let leader = from.clone();
-        self.on_disk(message, ctx, move |_, reply, ctx| ctx.send(leader, Performed(reply)));
+        self.on_disk(message, ctx).map(Performed)
     }
 
     /// Returns the outcome of the `awaited` pass, by default the next one. Starts a pass if that is necessary and possible.
@@ -291,38 +292,31 @@ impl ShipmentStore {
         Reply::Repairing(awaited)
     }
 
-    fn summarize(&mut self, from: &Upid, Summarize { after }: Summarize, ctx: &mut Context<Self>) {
-        let Some(disk) = self.is_leader(from).then(|| self.disk(ctx)).flatten() else {
-            return ctx.reply(Summarized(None));
+    fn summarize(&mut self, Summarize { after }: Summarize, ctx: &mut Context<Self>) -> Future<Summarized> {
+        let is_leader = ctx.sender().is_some_and(|asker| self.is_leader(&asker));
+        let Some(disk) = is_leader.then(|| self.disk(ctx)).flatten() else {
+            return Future::ready(Summarized(None));
         };
-        let listed = ctx.dispatch(&disk, move |disk, _| {
-            disk.summaries(after)
-                .inspect_err(|error| tracing::warn!(%error, "cannot list shipped files"))
-                .ok()
-        });
-        let leader = from.clone();
-        ctx.then(listed, move |_, listed, ctx| ctx.send(leader, Summarized(listed.ok().flatten())));
+        disk.dispatch(move |disk, _| {
+            let listed = disk.summaries(after);
+            Summarized(listed.inspect_err(|error| tracing::warn!(%error, "cannot list shipped files")).ok())
+        })
     }
 
-    fn on_disk(
-        &mut self,
-        message: Replicate,
-        ctx: &mut Context<Self>,
-        then: impl FnOnce(&mut Self, Reply, &mut Context<Self>) + Send + 'static,
-    ) {
+    fn on_disk(&mut self, message: Replicate, ctx: &mut Context<Self>) -> Future<Reply> {
         let Some(disk) = self.disk(ctx).filter(|_| self.n_disk_requests < PENDING_MAX) else {
-            return then(self, UNAVAILABLE, ctx);
+            return Future::ready(UNAVAILABLE);
         };
         self.n_disk_requests += 1;
         let performed =
             ctx.dispatch(&disk, move |disk, _| disk.perform(&message).unwrap_or_else(Reply::Failed));
-        ctx.then(performed, move |store, reply, ctx| {
+        ctx.map(performed.outcome(), |store, reply, _| {
             store.n_disk_requests -= 1;
             if let Ok(Reply::Failed(StoreError::Disk(error))) = &reply {
                 tracing::warn!(error, "cannot access shipped files");
             }
-            then(store, reply.unwrap_or(UNAVAILABLE), ctx);
-        });
+            reply.unwrap_or(UNAVAILABLE)
+        })
     }
 
     fn disk(&mut self, ctx: &mut Context<Self>) -> Option<Pid<Disk>> {

@@ -31,8 +31,8 @@ pub(crate) struct FakeMaster {
 
 impl Process for FakeMaster {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::call);
-        ctx.install(|master: &mut Self, _: DeactivateFrameworkMessage, _: &mut Context<Self>| {
+        ctx.install_from(Self::call);
+        ctx.install(|master, _: DeactivateFrameworkMessage, _| {
             master.deactivated += 1;
         });
     }
@@ -108,17 +108,15 @@ pub(crate) struct FakeAgent {
 
 impl Process for FakeAgent {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install(Self::register);
+        ctx.install_from(Self::register);
         ctx.install(Self::update);
-        ctx.install(|agent: &mut Self, message: ExecutorToFrameworkMessage, _: &mut Context<Self>| {
+        ctx.install(|agent, message: ExecutorToFrameworkMessage, _| {
             agent.messages.push(message.data);
         });
-        ctx.install(
-            |agent: &mut Self, from: &Upid, message: ReregisterExecutorMessage, _: &mut Context<Self>| {
-                agent.executor = Some(from.clone());
-                agent.reregistration = Some(message);
-            },
-        );
+        ctx.install_from(|agent, from, message: ReregisterExecutorMessage, _| {
+            agent.executor = Some(from.clone());
+            agent.reregistration = Some(message);
+        });
     }
 }
 

@@ -222,29 +222,14 @@ impl Validator {
     }
 
     fn constraints(&mut self, constraints: &[Constraint], path: &str) {
-        const OPERATORS: [&str; 7] = ["UNIQUE", "CLUSTER", "GROUP_BY", "MAX_PER", "LIKE", "UNLIKE", "IS"];
         for (n, constraint) in constraints.iter().enumerate() {
             let path = format!("{path}/{n}");
             self.reject_if(constraint.field_name.is_empty(), &path, "names no field");
-            self.one_of(&constraint.operator, &OPERATORS, &path);
-            let value = constraint.value.as_deref();
-            match &*constraint.operator {
-                "LIKE" | "UNLIKE" => self.pattern(value, &path),
-                "MAX_PER" => self.reject_if(
-                    value.is_none_or(|it| it.parse::<usize>().is_err()),
-                    &path,
-                    "needs a number",
-                ),
-                "GROUP_BY" => {
-                    self.reject_if(
-                        value.is_some_and(|it| it.parse::<usize>().is_err()),
-                        &path,
-                        "needs a number",
-                    );
-                }
-                "IS" => self.reject_if(value.is_none(), &path, "needs a value"),
-                "UNIQUE" => self.reject_if(value.is_some(), &path, "has no value"),
-                _ => {}
+            self.one_of(&constraint.operator, &Constraint::OPERATORS, &path);
+            if matches!(&*constraint.operator, "LIKE" | "UNLIKE") {
+                self.pattern(constraint.value.as_deref(), &path);
+            } else if let Some(error) = constraint.value_error() {
+                self.reject_if(true, &path, error);
             }
         }
     }

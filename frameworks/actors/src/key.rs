@@ -1,4 +1,4 @@
-//! The TLS key that one run of a program shares with its executors, so that nobody else can send to its actors.
+//! The TLS key that one run of a program shares with the nodes of its actors, so that nobody else can send to its actors.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -9,15 +9,15 @@ use libprocess::{Node, NodeBuilder, Tls};
 use rcgen::{CertificateParams, KeyPair};
 use rustix::fs::{MemfdFlags, memfd_create};
 
-pub(super) struct SharedKey {
+pub(crate) struct SharedKey {
     /// A self-signed certificate, and its private key.
-    pub(super) pem: String,
+    pub(crate) pem: String,
     /// libprocess reads keys from files, but others may read a sandbox. See memfd_create(2).
     file: File,
 }
 
 impl SharedKey {
-    pub(super) fn generate() -> io::Result<SharedKey> {
+    pub(crate) fn generate() -> io::Result<SharedKey> {
         // The default, P-384, would add milliseconds to each handshake.
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(io::Error::other)?;
         // The certificate names no host, so it is accepted from any address.
@@ -25,7 +25,7 @@ impl SharedKey {
         SharedKey::from_pem(certificate.pem() + &key.serialize_pem())
     }
 
-    pub(super) fn from_pem(pem: String) -> io::Result<SharedKey> {
+    pub(crate) fn from_pem(pem: String) -> io::Result<SharedKey> {
         let mut file = File::from(memfd_create("actors-key", MemfdFlags::CLOEXEC)?);
         file.write_all(pem.as_bytes())?;
         Ok(SharedKey { pem, file })
@@ -33,7 +33,7 @@ impl SharedKey {
 
     /// Returns a builder for a node that talks only to holders of this key. The holders are one program, so they need no
     /// callback, and the program may be behind NAT or a firewall.
-    pub(super) fn node(&self) -> NodeBuilder {
+    pub(crate) fn node(&self) -> NodeBuilder {
         let access = AccessPolicy { peer_identity: PeerIdentity::Certificate, ..AccessPolicy::default() };
         Node::builder().tls(self.tls()).access(access)
     }

@@ -1,0 +1,195 @@
+//! Named counters behind an HTTP API, spread over shards that keep them on disk. An increment that was acknowledged is never lost.
+//!
+//! ```text
+//! $ cargo run --package mesos-actors --example counter -- 127.0.0.1:8000 &
+//! $ curl -X POST 127.0.0.1:8000/counters/visits
+//! 1
+//! $ curl 127.0.0.1:8000/counters
+//! visits 1
+//! ```
+//!
+//! With `MESOS_MASTER`, each shard is a task on that cluster. `tests/actors/counter.rs` also runs this file in a simulation.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use libprocess::http::{Answer, Method, Request, Response, RouteOptions, StatusCode};
+use libprocess::{Address, Context, Future, FutureError, Message, Process};
+use mesos_actors::{ActorRef, ActorTypes, Cluster};
+use serde::{Deserialize, Serialize};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// Changing this would move names to other shards.
+const N_SHARDS: usize = 3;
+/// These two limits keep a shard's state below `libprocess::state::MAX_BYTES`.
+const MAX_COUNTERS_PER_SHARD: usize = 5000;
+const MAX_NAME_BYTES: usize = 100;
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+type Counts = BTreeMap<String, u64>;
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Result<u64, ShardFull>)]
+struct Increment(String);
+
+#[derive(Serialize, Deserialize)]
+struct ShardFull;
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Option<u64>)]
+struct Get(String);
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Vec<(String, u64)>)]
+struct List;
+
+/// Owns some of the counters.
+#[derive(Default, Serialize, Deserialize)]
+struct Shard {
+    counts: Counts,
+}
+
+impl Process for Shard {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        // Requests wait until the counters are loaded.
+        ctx.load_state(|shard, saved: Option<Counts>, _| shard.counts = saved.unwrap_or_default());
+        ctx.install_ask(Self::increment);
+        ctx.install_ask(|shard, Get(name), _| shard.counts.get(&name).copied());
+        ctx.install_ask(|shard, List, _| Vec::from_iter(shard.counts.clone()));
+    }
+}
+
+impl Shard {
+    /// Replies once the new count is durable. Other requests wait meanwhile, so none sees a count that a crash could undo.
+    fn increment(
+        &mut self,
+        Increment(name): Increment,
+        ctx: &mut Context<Self>,
+    ) -> Future<Result<u64, ShardFull>> {
+        if self.counts.len() >= MAX_COUNTERS_PER_SHARD && !self.counts.contains_key(&name) {
+            return Future::ready(Err(ShardFull));
+        }
+        let count = *self.counts.entry(name).and_modify(|count| *count += 1).or_insert(1);
+        ctx.metrics().counter("shard/increments").add(1);
+        ctx.save_state(&self.counts).map(move |()| Ok(count))
+    }
+}
+
+/// Serves `/counters`. It has no state of its own.
+struct Front {
+    shards: Vec<ActorRef>,
+}
+
+impl Process for Front {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        let options =
+            RouteOptions { catch_all: true, methods: vec![Method::GET, Method::POST], ..Default::default() };
+        ctx.route_with("/", options, Self::serve);
+    }
+}
+
+impl Front {
+    fn serve(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
+        let response = match (request.method, &request.rest[..]) {
+            (Method::GET, []) => self.list(ctx),
+            (Method::GET, [name]) => self.get(name, ctx),
+            (Method::POST, [name]) if name.len() <= MAX_NAME_BYTES => self.increment(name, ctx),
+            _ => {
+                let usage = format!("Use /counters/NAME, with a name of at most {MAX_NAME_BYTES} bytes.\n");
+                return Response::text(StatusCode::BAD_REQUEST, usage).into();
+            }
+        };
+        response.outcome().map(|response| response.unwrap_or_else(unavailable)).into()
+    }
+
+    fn list(&self, ctx: &mut Context<Self>) -> Future<Response> {
+        Future::all(self.shards.iter().map(|shard| ctx.ask(shard, List, TIMEOUT))).map(|lists| {
+            let counts = Counts::from_iter(lists.into_iter().flatten());
+            let lines = counts.iter().map(|(name, count)| format!("{name} {count}\n"));
+            Response::text(StatusCode::OK, String::from_iter(lines))
+        })
+    }
+
+    fn get(&self, name: &str, ctx: &mut Context<Self>) -> Future<Response> {
+        ctx.ask(self.shard_of(name), Get(name.to_owned()), TIMEOUT).map(|count| match count {
+            Some(count) => Response::text(StatusCode::OK, format!("{count}\n")),
+            None => Response::text(StatusCode::NOT_FOUND, "There is no such counter.\n"),
+        })
+    }
+
+    fn increment(&self, name: &str, ctx: &mut Context<Self>) -> Future<Response> {
+        ctx.ask(self.shard_of(name), Increment(name.to_owned()), TIMEOUT).map(|count| match count {
+            Ok(count) => Response::text(StatusCode::OK, format!("{count}\n")),
+            Err(ShardFull) => {
+                Response::text(StatusCode::INSUFFICIENT_STORAGE, "There are too many counters.\n")
+            }
+        })
+    }
+
+    /// The hash must be the same in every run, which `std::hash` does not promise.
+    fn shard_of(&self, name: &str) -> &ActorRef {
+        let hash = name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into()));
+        &self.shards[hash as usize % self.shards.len()]
+    }
+}
+
+/// An increment may have happened even so.
+fn unavailable(error: FutureError) -> Response {
+    Response::text(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
+}
+
+pub(crate) fn register(types: ActorTypes) -> ActorTypes {
+    types.register::<Shard>()
+}
+
+/// Starts the service, and returns its address and its shards.
+pub(crate) fn start(cluster: &Cluster, listen: &str) -> Result<(Address, Vec<ActorRef>), Box<dyn Error>> {
+    let spawn = |n| cluster.spawn(&format!("shard-{n}"), Shard::default(), "cpus:0.25;mem:64");
+    let shards: Vec<ActorRef> = (0..N_SHARDS).map(spawn).collect::<Result<_, _>>()?;
+    // The front is the newest actor, so a shutdown lets it answer its open requests first.
+    cluster.node().spawn("counters", Front { shards: shards.clone() })?;
+    Ok((cluster.serve_http(listen)?, shards))
+}
+
+async fn interrupted() -> std::io::Result<()> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    tokio::select! {
+        interrupted = tokio::signal::ctrl_c() => interrupted,
+        _ = terminate.recv() => Ok(()),
+    }
+}
+
+/// Serves until SIGINT or SIGTERM, or until a shard has failed for good, which `shutdown` reports.
+fn serve(cluster: &Cluster, listen: &str) -> Result<(), Box<dyn Error>> {
+    let (address, shards) = start(cluster, listen)?;
+    println!("http://{address}/counters");
+    let failed = Future::select(shards.iter().map(ActorRef::exited));
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        tokio::select! {
+            interrupted = interrupted() => interrupted,
+            _ = failed => Ok(()),
+        }
+    })?;
+    Ok(())
+}
+
+fn run(types: ActorTypes) -> Result<(), Box<dyn Error>> {
+    let listen = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:8000".to_owned());
+    let cluster = Cluster::from_env(types)?;
+    let served = serve(&cluster, &listen);
+    served.and(cluster.shutdown().wait(Duration::MAX)?.map_err(Box::from))
+}
+
+fn main() -> ExitCode {
+    // On an agent, this runs one shard, and does not return.
+    let types = register(ActorTypes::new()).run_if_executor();
+    match run(types) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,181 @@
+//! The graceful stop of a process and its descendants.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::NodeInner;
+use crate::event::Event;
+use crate::exit::ExitReason;
+use crate::future::{Future, FutureError, Promise};
+use crate::upid::Upid;
+
+/// How long a stop waits for the exit of a process that it has terminated at its deadline.
+const TERMINATION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Why a [stop](crate::Context::stop) was not clean.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StopError {
+    /// The process does not exist on this node, or has already exited.
+    #[error("the process does not run on this node")]
+    NotRunning,
+    /// The process or a descendant failed or panicked during the stop, or its work panicked.
+    #[error("`{process}` {reason}")]
+    Failed {
+        /// The ID of the first process that failed.
+        process: String,
+        /// How it exited.
+        reason: ExitReason,
+    },
+    /// The deadline passed, a process exited early, or this node dropped a message that a stopping process had sent. The numbers include all descendants.
+    #[error("{n_queued} queued messages were dropped, and the work of {n_started} more was cut short")]
+    Unfinished {
+        /// Messages and HTTP requests that were never handled.
+        n_queued: usize,
+        /// Events whose handler has run, but whose work was not finished.
+        n_started: usize,
+    },
+    /// A handler or blocking work has not returned by the deadline. It may still be running.
+    #[error("a handler or its blocking work has not returned")]
+    Stuck,
+}
+
+impl StopError {
+    /// Adds up two losses. Otherwise returns the more serious error, or the earlier one.
+    fn and(self, later: StopError) -> StopError {
+        use StopError::Unfinished;
+        match (self, later) {
+            (Unfinished { n_queued, n_started }, Unfinished { n_queued: more_queued, n_started: more }) => {
+                Unfinished { n_queued: n_queued + more_queued, n_started: n_started + more }
+            }
+            (Unfinished { .. }, later) => later,
+            (earlier, _) => earlier,
+        }
+    }
+}
+
+/// What went wrong during one stop.
+#[derive(Default)]
+pub(crate) struct StopReport(Mutex<Option<StopError>>);
+
+impl StopReport {
+    fn add(&self, error: StopError) {
+        let mut report = self.0.lock();
+        *report = Some(match report.take() {
+            Some(earlier) => earlier.and(error),
+            None => error,
+        });
+    }
+
+    fn result(&self) -> Result<(), FutureError> {
+        self.0.lock().clone().map_or(Ok(()), |error| Err(FutureError::Stop(error)))
+    }
+}
+
+impl Upid {
+    /// Returns the stops of this process and of its ancestors.
+    fn stops(&self) -> Vec<Arc<StopReport>> {
+        let lineage = std::iter::successors(Some(self), |process| process.parent());
+        lineage.filter_map(Upid::rare).flat_map(|rare| rare.stops.lock().clone()).collect()
+    }
+
+    pub(crate) fn is_being_stopped(&self) -> bool {
+        self.rare().is_some_and(|rare| !rare.stops.lock().is_empty())
+            || self.parent().is_some_and(Upid::is_being_stopped)
+    }
+
+    pub(crate) fn report_to_stops(&self, error: &StopError) {
+        self.stops().iter().for_each(|report| report.add(error.clone()));
+    }
+
+    /// Returns whether one stop includes both this process and `sender`, or the asker behind it.
+    pub(crate) fn stops_with(&self, sender: &Upid) -> bool {
+        if !self.is_being_stopped() {
+            return false;
+        }
+        let own = self.stops();
+        let sender = self.node().and_then(|node| node.instance(&crate::ask::asker(sender)));
+        sender.iter().flat_map(Upid::stops).any(|other| own.iter().any(|stop| Arc::ptr_eq(stop, &other)))
+    }
+}
+
+impl NodeInner {
+    /// See [`Context::stop`](crate::Context::stop).
+    pub(crate) fn stop(self: &Arc<Self>, upid: &Upid, timeout: Duration) -> Future<()> {
+        match self.instance(upid).filter(|upid| !upid.has_exited()) {
+            Some(upid) => self.stop_all(vec![upid], timeout),
+            None => Future::failed(FutureError::Stop(StopError::NotRunning)),
+        }
+    }
+
+    /// See [`Node::shutdown_gracefully`](super::Node::shutdown_gracefully).
+    pub(crate) fn shutdown_gracefully(self: &Arc<Self>, timeout: Duration) -> Future<()> {
+        self.draining.store(true, Ordering::Release);
+        let (node, (promise, future)) = (self.clone(), Promise::new());
+        self.stop_all(self.roots(), timeout)
+            .settled(move |stopped| node.shutdown().settled(|closed| promise.settle(stopped.and(closed))));
+        future
+    }
+
+    pub(crate) fn roots(&self) -> Vec<Upid> {
+        let mut roots = Vec::from_iter(self.processes().into_iter().filter(|upid| upid.parent().is_none()));
+        roots.sort_by_key(Upid::birth);
+        roots
+    }
+
+    /// Stops `roots` one by one, from the last.
+    fn stop_all(self: &Arc<Self>, roots: Vec<Upid>, timeout: Duration) -> Future<()> {
+        let report = Arc::new(StopReport::default());
+        roots.iter().filter_map(Upid::make_rare).for_each(|rare| rare.stops.lock().push(report.clone()));
+        let exited = self.wait_for_instances(&roots).map(|_| true);
+
+        let (node, overdue, late) = (self.weak(), roots.clone(), report.clone());
+        let terminated = self.sleep(timeout).map(move |()| {
+            if overdue.iter().any(|root| !root.has_exited()) {
+                // The processes add their numbers when they exit.
+                late.add(StopError::Unfinished { n_queued: 0, n_started: 0 });
+            }
+            overdue.iter().for_each(Upid::terminate);
+            node.upgrade().map_or(Future::ready(()), |node| node.sleep(TERMINATION_TIMEOUT))
+        });
+        stop_in_turn(roots);
+
+        let (promise, future) = Promise::new();
+        Future::select([exited, terminated.flatten().map(|()| false)]).settled(move |has_exited| {
+            if !matches!(has_exited, Ok((_, true))) {
+                report.add(StopError::Stuck);
+            }
+            promise.settle(report.result());
+        });
+        future
+    }
+}
+
+fn stop_in_turn(mut roots: Vec<Upid>) {
+    while let Some(root) = roots.pop() {
+        if let Some(node) = root.node().filter(|_| !root.has_exited()) {
+            stop_tree(root.clone());
+            return node.wait_for_instances([&root]).settled(|_| stop_in_turn(roots));
+        }
+    }
+}
+
+/// Drains a process until it is quiet, and again after the stop of each child, whose last messages may start more work.
+fn stop_tree(upid: Upid) {
+    let (promise, drained) = Promise::new();
+    upid.post(Event::Drain(promise));
+    drained.settled(move |drained| {
+        let (Ok(was_quiet), Some(node)) = (drained, upid.node()) else { return };
+        match node.newest_child_of(&upid) {
+            _ if !was_quiet => stop_tree(upid),
+            None => upid.terminate(),
+            Some(child) => {
+                stop_tree(child.clone());
+                node.wait_for_instances([&child]).settled(|_| stop_tree(upid));
+            }
+        }
+    });
+}

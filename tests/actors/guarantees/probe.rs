@@ -1,0 +1,169 @@
+//! The actors with which the guarantees are tested.
+
+use std::time::Duration;
+
+use libprocess::http::Response;
+use libprocess::{Context, Future, Mailbox, Message, Process, Promise, Upid};
+use serde::{Deserialize, Serialize};
+
+pub(super) const CAPACITY: usize = 300;
+pub(super) const WORK: Duration = Duration::from_millis(50);
+
+pub(super) type Nested = Result<Option<Option<()>>, Vec<(i128, String)>>;
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Nested)]
+pub(super) struct Echo(pub(super) Nested);
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Option<Upid>)]
+pub(super) struct WhoAsks;
+
+#[derive(Clone, Serialize, Deserialize, Message)]
+pub(super) struct Append(pub(super) u32);
+
+/// Each request is answered with the log.
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = Vec<u32>)]
+pub(super) enum Request {
+    Read,
+    Append(u32),
+    /// Appends after some work, during which the mailbox waits.
+    AppendSlowly(u32),
+    AppendAndSave(u32),
+    /// Pauses the mailbox until the observer has answered a [`Gate`].
+    PauseFor(Upid),
+    ReplyOnRelease,
+    /// Whether to drop the promises of `ReplyOnRelease`.
+    Release {
+        drops: bool,
+    },
+    Join,
+    Publish(u32),
+    Panic,
+    /// Fails while blocking work of this duration runs.
+    FailDuring(Duration),
+    /// After some work, has its child send the number to the observer, after more work.
+    Report(Upid, u32),
+}
+
+#[derive(Serialize, Deserialize, Message)]
+#[message(reply = ())]
+pub(super) struct Gate;
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Probe {
+    log: Vec<u32>,
+    #[serde(skip)]
+    waiting: Vec<Promise<Vec<u32>>>,
+}
+
+struct Reporter;
+
+impl Process for Reporter {}
+
+impl Process for Probe {
+    const MAILBOX: Mailbox = Mailbox::DropNewest(CAPACITY);
+
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.load_state(|probe, log, _| probe.log = log.unwrap_or_default());
+        ctx.install(|probe, Append(n), _| probe.log.push(n));
+        ctx.install_ask(Self::handle);
+        ctx.install_ask(|_, Echo(value), _| value);
+        ctx.install_ask(|_, WhoAsks, ctx| ctx.sender());
+        ctx.route("/echo", |_, request, _| {
+            Response::ok().body(format!("{:?} {}", request.rest, request.query_string))
+        });
+        // A stop must wait for neither of these.
+        drop(ctx.spawn_task(std::future::pending::<()>()));
+        self.tick(ctx);
+    }
+}
+
+impl Probe {
+    fn tick(&mut self, ctx: &mut Context<Self>) {
+        let overlapping = ctx.sleep(8 * WORK);
+        ctx.then(overlapping, |_, _, _| {});
+        ctx.delay(4 * WORK, Self::tick);
+    }
+
+    fn handle(&mut self, request: Request, ctx: &mut Context<Self>) -> Future<Vec<u32>> {
+        let mut done = Future::ready(());
+        match request {
+            Request::Read => {}
+            Request::Append(n) => self.log.push(n),
+            Request::AppendSlowly(n) => {
+                ctx.pause_mailbox();
+                let (mut log, slept) = (self.log.clone(), ctx.sleep(WORK));
+                let task = ctx.spawn_task(async move {
+                    slept.await.unwrap();
+                    log.push(n);
+                    log
+                });
+                return ctx.map(task, |probe, log, _| {
+                    probe.log = log;
+                    probe.log.clone()
+                });
+            }
+            Request::AppendAndSave(n) => {
+                self.log.push(n);
+                done = ctx.save_state(&self.log);
+            }
+            Request::PauseFor(observer) => {
+                ctx.pause_mailbox();
+                done = ctx.ask(observer, Gate, Duration::MAX);
+            }
+            Request::ReplyOnRelease => {
+                let (promise, reply) = Promise::new();
+                self.waiting.push(promise);
+                return reply;
+            }
+            Request::Release { drops: true } => self.waiting.clear(),
+            Request::Release { .. } => self.waiting.drain(..).for_each(|reply| reply.set(self.log.clone())),
+            Request::Join => ctx.join("probes"),
+            Request::Publish(n) => self.log.push(ctx.publish("probes", Append(n)) as u32),
+            // Unlike `panic!`, this prints nothing.
+            Request::Panic => std::panic::resume_unwind(Box::new("as requested")),
+            Request::FailDuring(duration) => {
+                #[allow(clippy::disallowed_methods, reason = "it stands for a slow disk")]
+                drop(ctx.blocking(move || std::thread::sleep(duration)));
+                ctx.fail("as requested");
+            }
+            Request::Report(observer, n) => {
+                let (child, slept) =
+                    (ctx.spawn_child(libprocess::Id::prefix("child"), Reporter).unwrap(), ctx.sleep(WORK));
+                ctx.then(slept, move |_, _, _| {
+                    child.call(move |_, ctx| {
+                        let slept = ctx.sleep(WORK);
+                        ctx.then(slept, move |_, _, ctx| ctx.send(observer, Append(n)));
+                    });
+                });
+            }
+        }
+        let log = self.log.clone();
+        done.map(|()| log)
+    }
+}
+
+/// Runs on the test's own node.
+#[derive(Default)]
+pub(super) struct Observer {
+    pub(super) log: Vec<u32>,
+    pub(super) exits: Vec<String>,
+    pub(super) gates: Vec<Promise<()>>,
+}
+
+impl Process for Observer {
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        ctx.install(|observer, Append(n), _| observer.log.push(n));
+        ctx.install_ask(|observer, Gate, _| {
+            let (gate, opened) = Promise::new();
+            observer.gates.push(gate);
+            opened
+        });
+    }
+
+    fn exited(&mut self, _: &Upid, ctx: &mut Context<Self>) {
+        self.exits.extend(ctx.exit_reason().map(ToString::to_string));
+    }
+}
