@@ -21,6 +21,7 @@ class Driver:
         # Messages for executors go directly to the agents that were offered.
         self.upids = {}
         self.failover, self.detects, self.second_port = bool(id), True, Node(Codec()) if second_port else None
+        self.is_authenticated = False
         self.node.events.put(self.join)
 
     def send(self, kind, **body):
@@ -32,7 +33,7 @@ class Driver:
         self.node.send(self.upid, self.upids[agent], "internal.FrameworkToExecutorMessage", message)
 
     def join(self):
-        self.registered = False
+        self.registered, self.is_authenticated = False, not self.credential
         self.node.link(self.upid.split("@")[0], self.master)
         if self.credential:
             Authenticatee(self.second_port or self.node, self.upid, self.master, self.credential, self.authenticated)
@@ -44,12 +45,14 @@ class Driver:
             self.node.wrong += self.second_port.wrong
             self.second_port.kill()
         if result == "completed":
+            self.is_authenticated = True
             self.node.events.put(self.subscribe)
         else:
             self.errors.append("Master refused authentication: " + result)
 
     def subscribe(self):
-        if self.registered or self.errors:
+        # A retry for the previous master can be due here. Apache's driver skips it until it has authenticated.
+        if self.registered or self.errors or not self.is_authenticated:
             return
         info = {**self.info, "id": self.id} if self.id else self.info
         self.send("SUBSCRIBE", framework_info=info, **({"force": self.failover} if self.id else {}))
@@ -57,7 +60,7 @@ class Driver:
 
     def exited(self, _):
         self.heard.append("exited")
-        self.registered = False
+        self.registered = self.is_authenticated = False
         # Apache's driver waits for its detector to report the next leader.
         if self.detects:
             self.node.later(0.5, self.join)
