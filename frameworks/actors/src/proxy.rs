@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use libprocess::daemon::{ASK_CANCELLED, DaemonContext};
 use libprocess::http::RouteOptions;
-use libprocess::state::{StateStore, StoreError, Versioned};
+use libprocess::state::{StateStore, StoreError};
 use libprocess::{
     Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, Time, Timer, Undeliverable, Upid,
 };
@@ -19,7 +19,7 @@ use crate::http::{self, HttpCall};
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher, Placement};
 use crate::outbox::Outbox;
 use crate::spec::{ActorOptions, TaskSpec};
-use crate::state::{Owner, ReadState, WriteState};
+use crate::state::{Owner, ReadState, Stored, WriteState};
 
 const MAX_START_FAILURES_PER_AGENT: usize = 3;
 const MAX_START_FAILURES: usize = 10;
@@ -165,13 +165,9 @@ impl Proxy {
         }
     }
 
-    fn read_state(
-        &mut self,
-        ReadState(owner): ReadState,
-        _: &mut Context<Self>,
-    ) -> Future<Result<Option<Versioned>, StoreError>> {
+    fn read_state(&mut self, ReadState(owner): ReadState, _: &mut Context<Self>) -> Future<Stored> {
         match self.state_key(&owner) {
-            Ok(key) => self.store.read(&key),
+            Ok(key) => self.store.read(&key).map(|read| Ok(read?.map(|it| (it.version, it.value.into())))),
             Err(error) => Future::ready(Err(error)),
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use libprocess::state::{StateStore, StoreError, Versioned};
 use libprocess::{Ask, Future, Message, Pid, Upid};
 use serde::{Deserialize, Serialize};
+use serde_bytes::ByteBuf;
 
 use crate::host::Host;
 
@@ -17,8 +18,11 @@ pub(crate) struct Owner {
     pub(crate) process: String,
 }
 
+/// The version and the value, if there is one.
+pub(crate) type Stored = Result<Option<(u64, ByteBuf)>, StoreError>;
+
 #[derive(Serialize, Deserialize, Message)]
-#[message(reply = Result<Option<Versioned>, StoreError>)]
+#[message(reply = Stored)]
 pub(crate) struct ReadState(pub(crate) Owner);
 
 #[derive(Serialize, Deserialize, Message)]
@@ -49,7 +53,8 @@ impl ThroughProxy {
 
 impl StateStore for ThroughProxy {
     fn read(&self, key: &str) -> Future<Result<Option<Versioned>, StoreError>> {
-        self.ask(ReadState(self.owner(key)))
+        let versioned = |(version, value): (u64, ByteBuf)| Versioned { version, value: value.into_vec() };
+        self.ask(ReadState(self.owner(key))).map(move |stored| Ok(stored?.map(versioned)))
     }
 
     fn compare_and_set(

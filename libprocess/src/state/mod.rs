@@ -29,12 +29,11 @@ use crate::process::Process;
 pub const MAX_BYTES: usize = 1 << 20;
 
 /// A stored value, and the version that its last write gave it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Versioned {
     /// Differs from every earlier version of the same key.
     pub version: u64,
     /// At most [`MAX_BYTES`], plus a short header.
-    #[serde(with = "serde_bytes")]
     pub value: Vec<u8>,
 }
 
