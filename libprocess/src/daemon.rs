@@ -78,6 +78,16 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         ctx.node().report_exit(ctx.upid(), reason);
     }
 
+    /// Reports whether the process behind this proxy responds. Each linker, on any node, gets [`Process::unresponsive`] or
+    /// [`Process::responsive`] if that is news to it. Repeat the call during a silence, so that new linkers learn of it.
+    fn report_responsive(&mut self, is_responsive: bool) {
+        let ctx: &mut Context<P> = self.borrow_mut();
+        ctx.node().set_proxy_responsive(ctx.upid(), is_responsive);
+        if let Some(transport) = ctx.node().transport() {
+            transport.report_responsive(ctx.upid(), is_responsive);
+        }
+    }
+
     /// Drops all further remote messages except those from `sender`. Local messages are unaffected.
     fn accept_only_from(&mut self, sender: &Upid) {
         let ctx: &mut Context<P> = self.borrow_mut();

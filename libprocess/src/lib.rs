@@ -83,7 +83,7 @@ pub use future::{Discarder, Future, FutureError, Promise};
 pub use groups::GroupSync;
 pub use host::runtime::{Runtime, RuntimeError};
 pub use libprocess_macros::Message;
-pub use limiter::{Limiter, Sequence};
+pub use limiter::Limiter;
 pub use mailbox::Mailbox;
 pub use message::{Ask, DecodeError, EncodeError, Message};
 pub use metrics::Metrics;

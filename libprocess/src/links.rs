@@ -26,6 +26,8 @@ pub(crate) struct Links {
     remote: HashMap<Address, BTreeSet<Upid>>,
     /// The nodes whose connection is open but silent.
     unresponsive: HashSet<Address>,
+    /// For each proxy, the linkers that know that the process behind it is unresponsive.
+    warned: UpidMap<UpidSet>,
 }
 
 impl Links {
@@ -40,6 +42,7 @@ impl Links {
     /// Removes all links to the exited `linkee`, and returns their linkers.
     pub(crate) fn take_linkers(&mut self, linkee: &Upid) -> Vec<Upid> {
         let Some(linkers) = self.linkers.remove(linkee) else { return Vec::new() };
+        self.warned.remove(linkee);
         let mut linkers: Vec<Upid> = linkers.into_iter().collect();
         linkers.sort_unstable();
         for linker in &linkers {
@@ -70,8 +73,10 @@ impl Links {
     fn remove_linker_of(&mut self, linkee: &Upid, linker: &Upid) {
         if let Some(linkers) = self.linkers.get_mut(linkee) {
             linkers.remove(linker);
+            self.warned.get_mut(linkee).map(|warned| warned.remove(linker));
             if linkers.is_empty() {
                 self.linkers.remove(linkee);
+                self.warned.remove(linkee);
                 self.forget_remote(linkee);
             }
         }
@@ -105,11 +110,25 @@ impl Links {
         };
         let mut links = Vec::new();
         for linkee in self.remote.get(&address).filter(|_| has_changed).into_iter().flatten() {
+            self.warned.remove(linkee);
             let linkers = self.linkers.get(linkee).into_iter().flatten();
             links.extend(linkers.map(|linker| (linkee.clone(), linker.clone())));
         }
         links.sort_unstable();
         links
+    }
+
+    /// Records whether the process behind `proxy` is responsive. Returns the linkers for which that is news.
+    pub(crate) fn set_proxy_responsive(&mut self, proxy: &Upid, is_responsive: bool) -> Vec<Upid> {
+        let warned = self.warned.remove(proxy).unwrap_or_default();
+        let Some(linkers) = self.linkers.get(proxy) else { return Vec::new() };
+        let mut changed =
+            Vec::from_iter(linkers.iter().filter(|it| warned.contains(it) == is_responsive).cloned());
+        changed.sort_unstable();
+        if !is_responsive {
+            self.warned.insert(proxy.clone(), linkers.clone());
+        }
+        changed
     }
 
     fn forget_remote(&mut self, linkee: &Upid) {

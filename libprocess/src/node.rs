@@ -85,6 +85,8 @@ pub(crate) struct NodeInner {
     http: HttpState,
     /// Set when a shutdown begins. Only processes may still spawn.
     draining: AtomicBool,
+    /// See [`NodeRef::n_dropped_messages`].
+    pub(crate) n_dropped: AtomicUsize,
     /// Set when a shutdown terminates the processes.
     closing: AtomicBool,
 }
@@ -127,6 +129,7 @@ impl NodeInner {
             tallies: Mutex::default(),
             recorder: Recorder::default(),
             draining: AtomicBool::new(false),
+            n_dropped: AtomicUsize::new(0),
             transport: OnceLock::new(),
             state_store: Mutex::default(),
             #[cfg(feature = "http")]

@@ -1,6 +1,7 @@
 //! Counts and logs the messages that a node cannot deliver.
 
 use std::fmt::{self, Display};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -139,6 +140,9 @@ impl NodeInner {
         let has_receiver = header.to.address() != NOWHERE && crate::ask::token(header.to.id()).is_none();
         if has_receiver && reason.fails_a_stop() {
             header.from.report_to_stops(&StopError::Unfinished { n_queued: 1, n_started: 0 });
+            if header.to.address() == self.address() && crate::ask::token(header.from.id()).is_none() {
+                self.n_dropped.fetch_add(1, Ordering::SeqCst);
+            }
         }
     }
 

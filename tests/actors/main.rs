@@ -53,6 +53,9 @@ fn main() {
         simulated::an_actor_is_replaced_only_after_a_long_stall,
         simulated::a_shutdown_stops_a_receiver_after_its_newer_sender,
         simulated::a_cancellation_overtakes_a_backlog_and_a_stop,
+        simulated::a_shutdown_reports_a_message_to_a_receiver_that_has_stopped,
+        simulated::a_stop_reports_a_failure_of_its_last_message,
+        simulated::a_late_link_from_another_node_learns_of_a_stall,
         simulated::constraints_decide_the_placement,
         simulated::messages_wait_until_an_agent_has_room,
     ];

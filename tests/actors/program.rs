@@ -23,6 +23,8 @@ pub(crate) enum Request {
     Meet(usize),
     /// Increments the total, which must be this number.
     Expect(u64),
+    /// Sends another counter an `Expect`, after a second.
+    Tell(Upid, u64),
     Block,
     Pause(Duration),
     OsPid,
@@ -52,6 +54,10 @@ impl Counter {
             Request::AddTo(other, n) => {
                 let total = ctx.ask(other, Request::Add(n), SOON);
                 ctx.then(total, |_, total, ctx| ctx.send(from, total.unwrap()));
+            }
+            Request::Tell(other, n) => {
+                let slept = ctx.sleep(Duration::from_secs(1));
+                ctx.then(slept, move |_, _, ctx| ctx.send(other, Request::Expect(n)));
             }
             Request::Meet(n) => {
                 ctx.join("counters");

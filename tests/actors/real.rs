@@ -245,5 +245,8 @@ pub(crate) fn a_blocked_actor_delays_no_other_and_fails_the_shutdown() {
         os_pid(&cluster, &other);
         assert_eq!(other.stop().wait(SOON), Ok(Ok(())));
     }
-    assert_eq!(cluster.shutdown().wait(SOON), Ok(Err(ActorError::StopTimedOut(stop_timeout))));
+    assert_eq!(
+        cluster.shutdown().wait(SOON),
+        Ok(Err(ActorError::StopTimedOut { actor: "blocked".to_owned(), timeout: stop_timeout }))
+    );
 }

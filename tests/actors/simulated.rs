@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use libprocess::sim::{self, SimNode, Simulation};
-use libprocess::{Future, FutureError};
+use libprocess::{Context, Future, FutureError, Process, StopError, Upid};
 use mesos_actors::{ActorError, ActorOptions, ActorRef, Cluster, SimulatedAgents};
 
 use crate::program::{self, Counter, RESOURCES, Request, Wait};
@@ -144,6 +144,62 @@ pub(crate) fn a_shutdown_stops_a_receiver_after_its_newer_sender() {
         let local_total = cluster.node().ask(&local, Request::AddTo(sink.upid().clone(), 1), MINUTE);
         assert_eq!(sim.wait_for(cluster.shutdown()), Ok(Ok(())));
         assert_eq!(sim.wait_for(Future::all([total, local_total])), Ok(vec![7, 8]));
+    });
+}
+
+pub(crate) fn a_shutdown_reports_a_message_to_a_receiver_that_has_stopped() {
+    sim::check(0..5, |sim| {
+        let (cluster, _) = start(sim);
+        let [source, sink] =
+            ["source", "sink"].map(|name| cluster.spawn(name, Counter(0), RESOURCES).unwrap());
+        cluster.node().send(&source, Request::Tell(sink.upid().clone(), 0));
+        assert_eq!(sim.wait_for(cluster.shutdown()), Ok(Err(ActorError::MessagesDropped(1))));
+    });
+}
+
+pub(crate) fn a_stop_reports_a_failure_of_its_last_message() {
+    sim::check(0..5, |sim| {
+        sim.expect_panics();
+        let (cluster, _) = start(sim);
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        for request in [Request::Pause(MINUTE / 60), Request::Panic] {
+            cluster.node().send(&counter, request);
+        }
+        let result = sim.wait_for(counter.stop()).unwrap();
+        assert!(
+            matches!(result, Err(ActorError::StopFailed { error: StopError::Failed { .. }, .. })),
+            "{result:?}"
+        );
+    });
+}
+
+/// Records the changes of its links: whether each was to responsive.
+#[derive(Default)]
+struct Watcher(Vec<bool>);
+
+impl Process for Watcher {
+    fn unresponsive(&mut self, _: &Upid, _: &mut Context<Self>) {
+        self.0.push(false);
+    }
+
+    fn responsive(&mut self, _: &Upid, _: &mut Context<Self>) {
+        self.0.push(true);
+    }
+}
+
+pub(crate) fn a_late_link_from_another_node_learns_of_a_stall() {
+    sim::check(0..5, |sim| {
+        let (cluster, _) = start(sim);
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        let (stalled, other) = (node_of(sim, &counter), sim.node(([10, 0, 0, 9], 5051).into()));
+        let watcher = sim.spawn(other, "watcher", Watcher::default()).unwrap();
+        sim.stop(stalled);
+        sim.run_for(MINUTE / 6);
+        watcher.call(move |_, ctx| ctx.link(counter));
+        sim.run_for(MINUTE / 6);
+        sim.resume(stalled);
+        sim.run_for(MINUTE / 6);
+        assert_eq!(sim.wait_for(watcher.dispatch(|watcher, _| watcher.0.clone())), Ok(vec![false, true]));
     });
 }
 

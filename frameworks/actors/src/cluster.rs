@@ -199,9 +199,10 @@ impl Cluster {
     /// [Stops](ActorRef::stop) the placed and the local actors one by one, the newest first, and then removes the
     /// framework. If no master leads, the framework is removed after its failover timeout. Every call gets the same result.
     ///
-    /// An actor refuses messages once its stop has begun, so spawn a receiver before its senders. A local actor gets 10 s.
+    /// An actor refuses messages once its stop has begun, so spawn a receiver before its senders. A local actor gets 10 s, and must
+    /// not wait for this future, because its own stop would wait for that.
     ///
-    /// The result is an error if an actor does not stop cleanly, or if any actor had failed for good before.
+    /// The result is an error if an actor does not stop cleanly, if a message to one is dropped meanwhile, or if any actor had failed for good before.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
         let (promise, future) = Promise::new();
         let mut phase = self.phase.lock();
@@ -222,19 +223,27 @@ impl Cluster {
         let (launcher, node, phase) = (self.launcher.clone(), self.node.clone(), self.phase.clone());
         // The library's own processes are older than the hub, and are needed until the end.
         let spawned = node.roots().into_iter().rev().take_while(|upid| upid.id() != GroupSync::ID);
-        let mut stopped = Future::ready(Ok(()));
+        let (mut stopped, n_dropped_before) = (Future::ready(Ok(())), node.n_dropped_messages());
         for upid in spawned {
             let (placed, node) = (actors.iter().rfind(|actor| *actor.upid() == upid).cloned(), node.clone());
             stopped = after(stopped, move || match placed {
                 Some(actor) => actor.stop(),
-                None => local_result(node.stop(upid, LOCAL_STOP_TIMEOUT)),
+                None => stop_local(&node, &upid),
             });
         }
         // An actor may have failed before the shutdown.
         for actor in actors {
             stopped = after(stopped, move || actor.stop());
         }
-        let stopped = after(stopped, move || local_result(node.shutdown_gracefully(LOCAL_STOP_TIMEOUT)));
+        // Every message to a stable name or to a local actor passes this node, ahead of the news of its sender's exit.
+        let stopped = after(stopped, move || {
+            let dropped = match node.n_dropped_messages() - n_dropped_before {
+                0 => Ok(()),
+                n => Err(ActorError::MessagesDropped(n)),
+            };
+            let closed = node.shutdown_gracefully(LOCAL_STOP_TIMEOUT).outcome();
+            closed.map(|closed| dropped.and(closed.map_err(ActorError::Node)))
+        });
         after(stopped, move || launcher.shutdown().outcome().map(|_| Ok(()))).settled(move |result| {
             let result = result.unwrap_or(Err(ActorError::Stopped));
             let before = std::mem::replace(&mut *phase.lock(), Phase::ShutDown(result.clone()));
@@ -252,10 +261,12 @@ fn after(earlier: Stopped, next: impl FnOnce() -> Stopped + Send + 'static) -> S
     earlier.map(|earlier| next().map(|result| earlier.and(result))).flatten()
 }
 
-fn local_result(stopped: Future<()>) -> Stopped {
-    stopped.outcome().map(|stopped| match stopped {
+fn stop_local(node: &NodeRef, upid: &Upid) -> Stopped {
+    let actor = upid.id().to_owned();
+    node.stop(upid, LOCAL_STOP_TIMEOUT).outcome().map(|stopped| match stopped {
         Ok(()) | Err(FutureError::Stop(StopError::NotRunning)) => Ok(()),
-        Err(error) => Err(ActorError::LocalActors(error)),
+        Err(FutureError::Stop(error)) => Err(ActorError::StopFailed { actor, error }),
+        Err(error) => Err(ActorError::Node(error)),
     })
 }
 

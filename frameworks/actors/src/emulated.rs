@@ -192,8 +192,8 @@ impl Agent {
         let (host, exited) = Host::spawn(node, &request.task_id, types, request.proxy.clone())?;
         let (upid, events) = (host.upid().clone(), request.events.clone());
         exited.settled(move |exited| {
-            if let Ok(Some(reason)) = exited {
-                events.call(InstanceEvent::Exited(reason));
+            if let Ok(Some(ending)) = exited {
+                events.call(InstanceEvent::Exited(ending));
             }
         });
         self.hosts.insert(request.task_id.clone(), Running { host, request, fields });

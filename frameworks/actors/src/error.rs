@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use libprocess::ExitReason;
+use libprocess::{ExitReason, FutureError, StopError};
 
 /// Why a [`Cluster`](crate::Cluster) could not be created.
 #[derive(Debug, thiserror::Error)]
@@ -82,14 +82,18 @@ pub enum ActorError {
     #[error("the framework was removed or rejected by the master: {0}")]
     FrameworkRemoved(String),
     #[error(
-        "the actor did not stop within {0:?}: it never started, or it is stuck or unreachable and may still be running"
+        "`{actor}` did not stop within {timeout:?}: it never started, or it is stuck or unreachable and may still be running"
     )]
-    StopTimedOut(Duration),
-    /// It failed, or its `stop_timeout` passed. The reason says how many messages were dropped.
-    #[error("the actor was being stopped when it {0}")]
-    StopFailed(ExitReason),
-    #[error("the program's local actors did not stop: {0}")]
-    LocalActors(libprocess::FutureError),
+    StopTimedOut { actor: String, timeout: Duration },
+    /// It failed, or its `stop_timeout` passed.
+    #[error("`{actor}` did not stop cleanly: {error}")]
+    StopFailed { actor: String, error: StopError },
+    #[error(
+        "{0} messages were dropped during the shutdown; spawn a receiver before its senders, so that it is stopped after them"
+    )]
+    MessagesDropped(usize),
+    #[error("the program's node did not shut down: {0}")]
+    Node(FutureError),
     #[error("the actor has finished or was stopped")]
     Stopped,
 }

@@ -67,10 +67,13 @@ pub(crate) struct Stop {
 
 /// Host to proxy: the actor has exited. It follows the actor's last messages to the program.
 #[derive(Serialize, Deserialize, Message)]
-pub(crate) struct ActorExited(pub(crate) ExitReason);
+pub(crate) struct ActorExited(pub(crate) Ending);
+
+/// Why an actor has exited, or why its stop was not clean.
+pub(crate) type Ending = Result<ExitReason, StopError>;
 
 /// Resolves when the actor has exited, or to `None` if its host was killed first.
-pub(crate) type Exit = Future<Option<ExitReason>>;
+pub(crate) type Exit = Future<Option<Ending>>;
 
 pub(crate) struct Host {
     types: ActorTypes,
@@ -83,7 +86,7 @@ pub(crate) struct Host {
     /// While a stop is running, its result decides how the actor has exited.
     is_stopping: bool,
     exited_during_stop: Option<ExitReason>,
-    exit: Option<Promise<ExitReason>>,
+    exit: Option<Promise<Ending>>,
 }
 
 impl Process for Host {
@@ -104,7 +107,7 @@ impl Process for Host {
         let reason = ctx.exit_reason().cloned().unwrap_or(ExitReason::Unknown);
         match self.is_stopping {
             true => self.exited_during_stop = Some(reason),
-            false => self.finish(reason, ctx),
+            false => self.finish(Ok(reason), ctx),
         }
     }
 
@@ -151,8 +154,8 @@ impl Host {
             // Decoding runs the user's code. Its panic must count against the actor's restart limit.
             match catch_unwind(AssertUnwindSafe(|| host.types.construct(&start, ctx))) {
                 Ok(Ok(actor)) => host.actor = Some(actor),
-                Ok(Err(error)) => host.finish(ExitReason::Failed(error.to_string()), ctx),
-                Err(_) => host.finish(ExitReason::Panicked("while decoding its state".to_owned()), ctx),
+                Ok(Err(error)) => host.finish(Ok(ExitReason::Failed(error.to_string())), ctx),
+                Err(_) => host.finish(Ok(ExitReason::Panicked("while decoding its state".to_owned())), ctx),
             }
         })
     }
@@ -200,27 +203,25 @@ impl Host {
     fn stop(&mut self, Stop { n_messages, timeout }: Stop, ctx: &mut Context<Self>) {
         let is_due = !self.is_stopping && self.progress.n_received >= n_messages;
         let Some(actor) = self.actor.as_ref().filter(|_| is_due) else { return };
-        let (id, stopped) = (actor.upid.id().to_owned(), ctx.stop(&actor.upid, timeout));
+        let stopped = ctx.stop(&actor.upid, timeout);
         self.is_stopping = true;
         ctx.then(stopped, move |host, stopped, ctx| match stopped {
-            Ok(()) => host.finish(ExitReason::Terminated, ctx),
-            Err(FutureError::Stop(StopError::Failed { process, reason })) if process == id => {
-                host.finish(reason, ctx);
-            }
+            Ok(()) => host.finish(Ok(ExitReason::Terminated), ctx),
             Err(FutureError::Stop(StopError::NotRunning)) => match host.exited_during_stop.take() {
-                Some(reason) => host.finish(reason, ctx),
+                Some(reason) => host.finish(Ok(reason), ctx),
                 None => host.is_stopping = false,
             },
             // The proxy kills it.
             Err(FutureError::Stop(StopError::Stuck)) => {}
-            Err(error) => host.finish(ExitReason::Failed(error.to_string()), ctx),
+            Err(FutureError::Stop(error)) => host.finish(Err(error), ctx),
+            Err(error) => host.finish(Ok(ExitReason::Failed(error.to_string())), ctx),
         });
     }
 
-    fn finish(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
-        ctx.send(&self.proxy, ActorExited(reason.clone()));
+    fn finish(&mut self, ending: Ending, ctx: &mut Context<Self>) {
+        ctx.send(&self.proxy, ActorExited(ending.clone()));
         if let Some(exit) = self.exit.take() {
-            exit.set(reason);
+            exit.set(ending);
         }
         ctx.terminate_self();
     }

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use libprocess::{Deferred, ExitReason, Future, Promise, Upid};
+use libprocess::{Deferred, Future, Promise, Upid};
 use mesos_api::inspection::Inspection;
 
 use crate::error::SpawnError;
+use crate::host::Ending;
 use crate::spec::TaskSpec;
 
 pub(crate) trait Launcher: Send + Sync {
@@ -39,7 +40,7 @@ pub(crate) enum InstanceEvent {
     /// The host is waiting for [`Start`](crate::host::Start).
     HostStarted(Upid, Placement),
     /// The actor has exited.
-    Exited(ExitReason),
+    Exited(Ending),
     /// The executor could not be started, or has died.
     Crashed(Placement, String),
     /// The instance is gone through no fault of its own: its agent was lost or drained, or its launch was dropped.

@@ -9,12 +9,13 @@ use libprocess::daemon::{ASK_CANCELLED, DaemonContext};
 use libprocess::http::RouteOptions;
 use libprocess::state::{StateStore, StoreError};
 use libprocess::{
-    Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, Time, Timer, Undeliverable, Upid,
+    Backoff, Context, ExitReason, Future, Process, Promise, RestartHistory, StopError, Time, Timer,
+    Undeliverable, Upid,
 };
 use mesos_api::inspection::Inspection;
 
 use crate::error::ActorError;
-use crate::host::{ActorExited, Cancel, Forward, Poll, RELINK_DELAY, Start, Stop};
+use crate::host::{ActorExited, Cancel, Ending, Forward, Poll, RELINK_DELAY, Start, Stop};
 use crate::http::{self, HttpCall};
 use crate::launcher::{InstanceEvent, LaunchRequest, Launcher, Placement};
 use crate::outbox::Outbox;
@@ -60,6 +61,7 @@ pub(crate) struct Proxy {
     task_id: String,
     state: State,
     is_exit_reported: bool,
+    is_unresponsive: bool,
     outbox: Outbox,
     /// Set from the start of a poll until the host answers. It replaces the instance if it fires.
     poll_deadline: Option<Timer>,
@@ -109,8 +111,11 @@ impl Process for Proxy {
         });
     }
 
-    fn unresponsive(&mut self, host: &Upid, _: &mut Context<Self>) {
+    fn unresponsive(&mut self, host: &Upid, ctx: &mut Context<Self>) {
         tracing::warn!(actor = self.start.name, address = %host.address(), "an actor's process is not responding");
+        if host.id() == self.task_id && !std::mem::replace(&mut self.is_unresponsive, true) {
+            Self::report_silence(host.clone(), ctx);
+        }
     }
 
     fn finalize(&mut self, ctx: &mut Context<Self>) {
@@ -138,6 +143,7 @@ impl Proxy {
             task_id: String::new(),
             state: State::Launching,
             is_exit_reported: false,
+            is_unresponsive: false,
             outbox: Outbox::default(),
             poll_deadline: None,
             restarts: RestartHistory::new(options.restart),
@@ -224,6 +230,22 @@ impl Proxy {
         });
     }
 
+    /// Tells the linkers until the host answers. The link cannot say when that is, because it may be lost meanwhile.
+    fn report_silence(host: Upid, ctx: &mut Context<Self>) {
+        ctx.report_responsive(false);
+        let reply = ctx.ask(&host, Poll, POLL_TIMEOUT);
+        ctx.then(reply, move |_, reply, ctx| {
+            ctx.delay(RELINK_DELAY, move |proxy, ctx| match reply {
+                _ if host.id() != proxy.task_id => {}
+                Ok(_) => {
+                    proxy.is_unresponsive = false;
+                    ctx.report_responsive(true);
+                }
+                Err(_) => Self::report_silence(host, ctx),
+            });
+        });
+    }
+
     /// Drops the messages for an instance that is gone. It may have handled some, so the next instance must not get them.
     fn clear_outbox(&mut self, ctx: &mut Context<Self>) {
         self.poll_deadline.take().map(|deadline| deadline.cancel());
@@ -234,7 +256,7 @@ impl Proxy {
 
     fn launch_after(&mut self, delay: Duration, ctx: &mut Context<Self>) {
         self.task_id = format!("{}.{:08x}", self.start.name, ctx.uuid().as_fields().0);
-        self.is_exit_reported = false;
+        (self.is_exit_reported, self.is_unresponsive) = (false, false);
         let task_id = self.task_id.clone();
         let request = LaunchRequest {
             task_id: task_id.clone(),
@@ -249,17 +271,20 @@ impl Proxy {
         ctx.delay(delay, |proxy, _| proxy.launcher.launch(request));
     }
 
-    fn actor_exited(&mut self, host: &Upid, ActorExited(reason): ActorExited, ctx: &mut Context<Self>) {
-        self.instance_event(host.id(), InstanceEvent::Exited(reason), ctx);
+    fn actor_exited(&mut self, host: &Upid, ActorExited(ending): ActorExited, ctx: &mut Context<Self>) {
+        self.instance_event(host.id(), InstanceEvent::Exited(ending), ctx);
     }
 
     /// Both the host and the launcher report an exit. After both reports, the actor's last messages have reached this node, and have
     /// been sent to all others. One report may never come, for example while no master leads.
-    fn exit_reported(&mut self, reason: ExitReason, ctx: &mut Context<Self>) {
+    fn exit_reported(&mut self, ending: Ending, ctx: &mut Context<Self>) {
         if std::mem::replace(&mut self.is_exit_reported, true) {
-            return self.restart(reason, ctx);
+            return match ending {
+                Ok(reason) => self.restart(reason, ctx),
+                Err(error) => self.stop_failed(error, ctx),
+            };
         }
-        Self::unless_replaced(self.task_id.clone(), InstanceEvent::Exited(reason), ctx);
+        Self::unless_replaced(self.task_id.clone(), InstanceEvent::Exited(ending), ctx);
     }
 
     /// Applies `event` after the launcher has had time to give a better report.
@@ -284,7 +309,7 @@ impl Proxy {
                 self.start_failed(placement, why, ctx)
             }
             (InstanceEvent::Crashed(_, why), _) => self.restart(ExitReason::Failed(why), ctx),
-            (InstanceEvent::Exited(reason), _) => self.exit_reported(reason, ctx),
+            (InstanceEvent::Exited(ending), _) => self.exit_reported(ending, ctx),
             (InstanceEvent::Lost(_), _) if self.is_exit_reported => {}
             (InstanceEvent::Lost(why), _) => {
                 let delay = self.relaunch_backoff.next_delay();
@@ -349,7 +374,7 @@ impl Proxy {
         // If the instance never ran, the queued messages wait for the next one.
         if let State::Running(host, _) = std::mem::replace(&mut self.state, State::Launching) {
             if self.stop_deadline.is_some() {
-                return self.fail(ActorError::StopFailed(reason), ctx);
+                return self.stop_failed(StopError::Failed { process: self.start.name.clone(), reason }, ctx);
             }
             ctx.unlink(host);
             ctx.report_exit(&reason);
@@ -379,7 +404,8 @@ impl Proxy {
             self.stop_deadline = Some(ctx.now() + self.stop_timeout);
             self.send_stop(ctx);
             ctx.timeout(self.stop_timeout.saturating_add(STOP_REPORT_TIMEOUT), |proxy, ctx| {
-                proxy.fail(ActorError::StopTimedOut(proxy.stop_timeout), ctx)
+                let (actor, timeout) = (proxy.start.name.clone(), proxy.stop_timeout);
+                proxy.fail(ActorError::StopTimedOut { actor, timeout }, ctx);
             });
         }
     }
@@ -387,6 +413,10 @@ impl Proxy {
     fn send_stop(&mut self, ctx: &mut Context<Self>) {
         self.flush(ctx);
         ctx.delay(STOP_RESEND_INTERVAL, Self::send_stop);
+    }
+
+    fn stop_failed(&mut self, error: StopError, ctx: &mut Context<Self>) {
+        self.fail(ActorError::StopFailed { actor: self.start.name.clone(), error }, ctx);
     }
 
     fn finish(&mut self, reason: &ExitReason, ctx: &mut Context<Self>) {

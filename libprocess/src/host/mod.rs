@@ -134,6 +134,9 @@ pub(crate) trait Transport: Send + Sync {
     /// Notifies linked peers that a local process has exited.
     fn local_exited(&self, upid: &Upid, reason: &ExitReason);
 
+    /// Notifies linked peers whether the process behind a local proxy responds.
+    fn report_responsive(&self, proxy: &Upid, is_responsive: bool);
+
     /// Sends an HTTP request to another node. The simulated network does not support this.
     #[cfg(feature = "http")]
     fn forward(&self, _to: Address, _request: Outgoing, answer: Promise<Response>) {

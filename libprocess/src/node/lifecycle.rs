@@ -96,7 +96,15 @@ impl NodeInner {
         // Posted under the lock, so that a linker gets the notifications in the order of the changes.
         let mut links = self.links.lock();
         for (linkee, linker) in links.set_responsive(address, is_responsive) {
-            linker.post(if is_responsive { Event::Responsive(linkee) } else { Event::Unresponsive(linkee) });
+            linker.post(responsiveness(linkee, is_responsive));
+        }
+    }
+
+    /// See [`report_responsive`](crate::daemon::DaemonContext::report_responsive). The proxy may be on another node.
+    pub(crate) fn set_proxy_responsive(&self, proxy: &Upid, is_responsive: bool) {
+        let mut links = self.links.lock();
+        for linker in links.set_proxy_responsive(proxy, is_responsive) {
+            linker.post(responsiveness(proxy.clone(), is_responsive));
         }
     }
 
@@ -338,6 +346,10 @@ impl NodeInner {
         };
         flushed
     }
+}
+
+fn responsiveness(linkee: Upid, is_responsive: bool) -> Event {
+    if is_responsive { Event::Responsive(linkee) } else { Event::Unresponsive(linkee) }
 }
 
 /// Waits for the exit of a remote process.

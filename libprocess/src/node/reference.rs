@@ -52,6 +52,12 @@ impl NodeRef {
         self.0.roots()
     }
 
+    /// Returns how many messages for this node's processes were dropped because the receiver was gone, stopping or full. Requests
+    /// are not counted, because their `ask` fails.
+    pub fn n_dropped_messages(&self) -> usize {
+        self.0.n_dropped.load(std::sync::atomic::Ordering::SeqCst)
+    }
+
     /// See [`Node::supervise`](super::Node::supervise).
     ///
     /// # Errors

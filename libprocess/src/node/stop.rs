@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
 use super::NodeInner;
 use crate::event::Event;
@@ -16,7 +17,7 @@ use crate::upid::Upid;
 const TERMINATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Why a [stop](crate::Context::stop) was not clean.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
     /// The process does not exist on this node, or has already exited.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bytes::Bytes;
 use rand::Rng as _;
 
 use super::SimNode;
@@ -101,13 +102,14 @@ pub(super) enum Packet {
     Message { from: Upid, to: Upid, body: Body, trace: Option<TraceContext> },
     Link { linkee: Upid },
     Exited { linkee: Upid, reason: ExitReason },
+    Responsive { proxy: Upid, is_responsive: bool },
 }
 
 impl Packet {
     fn header(&self) -> Option<Header<'_>> {
         match self {
             Packet::Message { from, to, body, .. } => Some(Header { from, to, name: body.name() }),
-            Packet::Link { .. } | Packet::Exited { .. } => None,
+            Packet::Link { .. } | Packet::Exited { .. } | Packet::Responsive { .. } => None,
         }
     }
 }
@@ -144,7 +146,7 @@ impl Drop for Arrived {
 
 /// The payload of a message in flight.
 pub(super) enum Body {
-    Encoded { name: String, bytes: Vec<u8> },
+    Encoded { name: String, bytes: Bytes },
     Value(Box<dyn AnyMessage>),
 }
 
@@ -160,10 +162,10 @@ impl Body {
     fn duplicate(&self) -> Option<Body> {
         let mut copy = Vec::new();
         match self {
-            Body::Encoded { bytes, .. } => copy.clone_from(bytes),
+            Body::Encoded { bytes, .. } => copy.extend_from_slice(bytes),
             Body::Value(message) => message.encode_into(&mut copy).ok()?,
         }
-        Some(Body::Encoded { name: self.name().to_owned(), bytes: copy })
+        Some(Body::Encoded { name: self.name().to_owned(), bytes: copy.into() })
     }
 }
 
@@ -208,7 +210,7 @@ impl<'a> Network<'a> {
     }
 
     /// Passes messages between nodes by value, skipping encoding and decoding. The run is identical and
-    /// faster, but cannot detect codec bugs.
+    /// faster, but cannot detect codec bugs, and has no backpressure.
     pub fn move_values(&mut self) -> &mut Self {
         self.world.state.lock().network.moves_values = true;
         self
@@ -472,7 +474,7 @@ impl World {
                     Body::Encoded { name, bytes } => Event::Wire(Box::new(WireMessage {
                         from,
                         name: name.into(),
-                        body: bytes.into(),
+                        body: bytes,
                         held: None,
                     })),
                     Body::Value(message) => Event::Message { from, message },
@@ -491,6 +493,7 @@ impl World {
                 }
             }
             Packet::Exited { linkee, reason } => inner.remote_exited(&linkee, &reason),
+            Packet::Responsive { proxy, is_responsive } => inner.set_proxy_responsive(&proxy, is_responsive),
         }
     }
 

@@ -1,6 +1,11 @@
 //! The simulation's `Transport`: passes messages to the simulated network.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
 
 use super::network::{Body, Packet};
 use super::world::World;
@@ -10,12 +15,32 @@ use crate::host::Transport;
 use crate::message::AnyMessage;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
-use crate::upid::Upid;
+use crate::upid::{Address, Upid};
+
+/// What a real receiver holds before it stops reading, plus what the sender queues then.
+const MAX_UNHANDLED_BYTES: usize = 128 << 20;
 
 pub(super) struct SimTransport {
     pub(super) world: Weak<World>,
     pub(super) node: usize,
     pub(super) incarnation: u64,
+    /// For each peer, the bytes that were sent to it and are neither handled nor lost.
+    pub(super) unhandled: Mutex<BTreeMap<Address, Arc<AtomicUsize>>>,
+}
+
+/// A message's body, which counts as unhandled until it is dropped.
+struct Counted(Vec<u8>, Arc<AtomicUsize>);
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.1.fetch_sub(self.0.len(), Ordering::Relaxed);
+    }
 }
 
 impl SimTransport {
@@ -45,7 +70,13 @@ impl Transport for SimTransport {
         if body.len() > crate::message::MAX_BYTES {
             return Err(Undeliverable::Unencodable);
         }
-        let body = Body::Encoded { name: header.name.to_owned(), bytes: body.to_vec() };
+        let unhandled = self.unhandled.lock().entry(header.to.address()).or_default().clone();
+        if unhandled.load(Ordering::Relaxed) + body.len() > MAX_UNHANDLED_BYTES {
+            return Err(Undeliverable::SendQueueFull);
+        }
+        unhandled.fetch_add(body.len(), Ordering::Relaxed);
+        let bytes = Bytes::from_owner(Counted(body.to_vec(), unhandled));
+        let body = Body::Encoded { name: header.name.to_owned(), bytes };
         self.transmit(header.from, header.to, body, trace);
         Ok(())
     }
@@ -78,6 +109,19 @@ impl Transport for SimTransport {
                 peer,
                 Packet::Exited { linkee: upid.clone(), reason: reason.truncated() },
             );
+        }
+    }
+
+    fn report_responsive(&self, proxy: &Upid, is_responsive: bool) {
+        let Some(world) = self.world() else { return };
+        let peers = {
+            let state = world.state.lock();
+            Vec::from_iter(
+                state.links.to_process.get(proxy).into_iter().flatten().map(|it| state.nodes[*it].address),
+            )
+        };
+        for peer in peers {
+            world.transmit(self.node, peer, Packet::Responsive { proxy: proxy.clone(), is_responsive });
         }
     }
 

@@ -135,7 +135,12 @@ impl World {
         let inner = NodeInner::new(address, delegate, environment.clone(), vec![arena]);
         let disk = SimDisk { world: world.clone(), node, environment: environment.clone() };
         inner.set_state_store(Arc::new(FileStore { disk: Arc::new(disk), environment }));
-        inner.set_transport(Arc::new(SimTransport { world, node, incarnation }));
+        inner.set_transport(Arc::new(SimTransport {
+            world,
+            node,
+            incarnation,
+            unhandled: Default::default(),
+        }));
         let mut state = self.state.lock();
         state.nodes[node].inner = Some(inner);
         let now = state.now;

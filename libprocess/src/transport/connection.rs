@@ -174,6 +174,13 @@ impl Connection {
         }
     }
 
+    /// Tells the peer whether the process behind the local proxy `id` responds.
+    pub(crate) fn report_responsive(&self, id: &str, is_responsive: bool) {
+        let _ = self
+            .outbox
+            .append(id.len() + 16, |out, _| frame::append(&Frame::Responsive(id, is_responsive), out));
+    }
+
     pub(crate) fn is_alive(&self) -> bool {
         !self.outbox.is_closed()
     }
@@ -478,6 +485,9 @@ impl Receiver {
                     Frame::Keepalive => {}
                     Frame::Forget => self.names.forget(),
                     Frame::Link(id) => self.link(&node, id),
+                    Frame::Responsive(id, is_responsive) => {
+                        node.set_proxy_responsive(&Upid::new(id, self.connection.address), is_responsive);
+                    }
                     Frame::Exited(..)
                         if self.exit_order == ExitOrder::Unchecked
                             && self.epoch.is_none()

@@ -38,6 +38,8 @@ pub(crate) enum Frame<'a> {
     EndEpoch,
     /// The trace ID and the parent span ID of the next message.
     Trace([u8; 16], u64),
+    /// Whether the process behind the proxy with this ID responds.
+    Responsive(&'a str, bool),
 }
 
 /// A message with its receiver, sender and name.
@@ -325,6 +327,7 @@ mod tests {
             (Frame::BeginEpoch(([10, 0, 0, 1], 5050).into(), 7), "0a00000005 000a000001fbba13 07"),
             (Frame::EndEpoch, "0100000006"),
             (Frame::Trace([1; 16], 2), "1200000007 01010101010101010101010101010101 02"),
+            (Frame::Responsive("a", true), "0400000008 0161 01"),
         ];
         for (frame, written) in all {
             let mut out = Vec::new();

@@ -431,6 +431,12 @@ impl Transport for TcpTransport {
         self.report_exited(upid.id(), reason);
     }
 
+    fn report_responsive(&self, proxy: &Upid, is_responsive: bool) {
+        for connection in self.watchers.lock().get(proxy.id()).into_iter().flat_map(|all| all.iter()) {
+            connection.report_responsive(proxy.id(), is_responsive);
+        }
+    }
+
     fn finish_connecting(&self) -> Future<()> {
         let peers: Vec<_> =
             self.peers.read().known.values().filter(|peer| peer.expects_connection()).cloned().collect();

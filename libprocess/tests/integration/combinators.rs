@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use libprocess::{Context, Future, FutureError, Node, Promise, Sequence};
+use libprocess::{Context, Future, FutureError, Node, Promise};
 
 use crate::support::{Idle, SOON, simulation};
 
@@ -21,17 +21,6 @@ fn a_panic_reaches_the_waiting_caller() {
     assert_eq!(idle.dispatch(|_, ctx| ctx.spawn_task(async { bug::<()>() })).flatten().wait(SOON), panicked);
     assert_eq!(Future::ready(()).map(|()| bug::<()>()).map(|()| ()).wait(SOON), panicked);
     assert_eq!(idle.dispatch(|_, _| bug::<()>()).wait(SOON), panicked);
-}
-
-#[test]
-fn a_sequence_continues_after_a_job_that_panics() {
-    let (sequence, (promise, first)) = (Sequence::new(), Promise::<()>::new());
-    let jobs = [sequence.add(|| first), sequence.add(bug), sequence.add(|| Future::ready(()))];
-    promise.set(());
-    assert_eq!(
-        jobs.map(|job| job.wait(SOON)),
-        [Ok(()), Err(FutureError::Panicked("a bug".to_owned())), Ok(())]
-    );
 }
 
 #[test]

@@ -1,6 +1,4 @@
 //! The guarantees in libprocess's README. Each is written once, and runs in all [`modes`].
-//!
-//! Forged senders and the limits of a connection need raw sockets, so `libprocess/tests/integration/links` tests them.
 
 pub(crate) mod modes;
 pub(crate) mod probe;
@@ -8,7 +6,7 @@ pub(crate) mod probe;
 use std::time::Duration;
 
 use libprocess::http::Body;
-use libprocess::{ExitReason, Future, FutureError, Undeliverable};
+use libprocess::{ExitReason, Future, FutureError, StopError, Undeliverable};
 use mesos_testkit::SOON;
 use modes::{Mode, Spawned};
 use probe::{Append, CAPACITY, Echo, Observer, Request, WORK, WhoAsks};
@@ -16,7 +14,7 @@ use probe::{Append, CAPACITY, Echo, Observer, Request, WORK, WhoAsks};
 /// The least time that blocking work takes.
 const BLOCKING: Duration = Duration::from_millis(500);
 
-const ALL: [fn(&mut Mode); 13] = [
+const ALL: [fn(&mut Mode); 15] = [
     messages_arrive_in_order_once_and_unchanged,
     a_handler_sees_who_asks,
     a_reply_can_come_later_and_a_dropped_promise_fails_the_ask,
@@ -29,7 +27,9 @@ const ALL: [fn(&mut Mode); 13] = [
     a_stop_reports_what_it_has_dropped,
     the_first_publish_reaches_a_member,
     routes_are_served,
+    a_sender_cannot_be_forged,
     silence_is_not_an_exit,
+    a_flood_is_refused,
 ];
 
 impl Mode<'_> {
@@ -195,7 +195,7 @@ fn a_stop_reports_what_it_has_dropped(mode: &mut Mode) {
     let _gate = mode.pause(&probe);
     drop(fill_mailbox(mode, &probe));
     let error = mode.wait(probe.stop()).unwrap().unwrap_err();
-    assert!(error.contains(&format!("{CAPACITY} queued messages were dropped, and the work of ")), "{error}");
+    assert!(matches!(error, StopError::Unfinished { n_queued: CAPACITY, n_started: 1.. }), "{error}");
 }
 
 fn the_first_publish_reaches_a_member(mode: &mut Mode) {
@@ -216,17 +216,42 @@ fn routes_are_served(mode: &mut Mode) {
     mode.finish(probe);
 }
 
+fn a_sender_cannot_be_forged(mode: &mut Mode) {
+    let probe = mode.spawn();
+    mode.call(&probe, Request::Impersonate(mode.observer.upid().clone())).unwrap();
+    let log = mode.observe(|observer| observer.log.contains(&2).then(|| observer.log.clone()));
+    // The processes of one node trust each other.
+    assert_eq!(log, if mode.has_one_node() { vec![1, 2] } else { vec![2] });
+    mode.finish(probe);
+}
+
 fn silence_is_not_an_exit(mode: &mut Mode) {
     let probe = mode.spawn();
     let to = probe.upid.clone();
     mode.wait(mode.observer.dispatch(|_, ctx| ctx.link(to))).unwrap();
     mode.set_stalled(true);
     let logs = Future::all([1, 2].map(|n| mode.ask(&probe, Request::Append(n))));
-    // Longer than it takes for a node to count as unresponsive.
-    let stall = if mode.can_stall() { Duration::from_secs(5) } else { Duration::ZERO };
-    mode.wait(mode.observer.dispatch(move |_, ctx| ctx.sleep(stall)).flatten()).unwrap();
-    mode.set_stalled(false);
+    if mode.can_stall() {
+        mode.observe(|observer| (observer.responsive == [false]).then_some(()));
+        mode.set_stalled(false);
+        mode.observe(|observer| (observer.responsive == [false, true]).then_some(()));
+    }
     assert_eq!(mode.wait(logs), Ok(vec![vec![1], vec![1, 2]]));
     assert_eq!(mode.observe(|observer| Some(observer.exits.len())), 0);
     mode.finish(probe);
+}
+
+/// The mailbox's own limit is not what refuses the requests: there are fewer than fit.
+fn a_flood_is_refused(mode: &mut Mode) {
+    if mode.has_one_node() {
+        return;
+    }
+    let probe = mode.spawn_with(Duration::from_secs(1));
+    mode.call(&probe, Request::Read).unwrap();
+    let _gate = mode.pause(&probe);
+    let flood = (0..CAPACITY / 4).map(|_| mode.ask(&probe, Request::Padding("x".repeat(4 << 20))).outcome());
+    let refusal = mode.wait(Future::select(flood)).unwrap().1.unwrap_err();
+    use Undeliverable::{MailboxFull, SendQueueFull};
+    assert!(matches!(refusal, FutureError::Undeliverable(MailboxFull | SendQueueFull)), "{refusal}");
+    assert!(mode.wait(probe.stop()).unwrap().is_err());
 }

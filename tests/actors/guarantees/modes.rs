@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use libprocess::http::{Outgoing, Response};
 use libprocess::sim::{self, Simulation};
-use libprocess::{Future, FutureError, GroupSync, Node, NodeRef, Pid, RestartPolicy, Upid};
-use mesos_actors::{ActorOptions, ActorRef, Cluster};
+use libprocess::{Future, FutureError, GroupSync, Node, NodeRef, Pid, RestartPolicy, StopError, Upid};
+use mesos_actors::{ActorError, ActorOptions, ActorRef, Cluster};
 use mesos_testkit::{self as kit, SOON};
 use nix::sys::signal::{SIGCONT, SIGSTOP};
 
@@ -49,11 +49,11 @@ pub(super) struct Spawned {
     pub(super) upid: Upid,
     /// The node that serves its routes.
     node: NodeRef,
-    stop: Box<dyn FnOnce() -> Future<Result<(), String>>>,
+    stop: Box<dyn FnOnce() -> Future<Result<(), StopError>>>,
 }
 
 impl Spawned {
-    pub(super) fn stop(self) -> Future<Result<(), String>> {
+    pub(super) fn stop(self) -> Future<Result<(), StopError>> {
         (self.stop)()
     }
 
@@ -65,6 +65,10 @@ impl Spawned {
 impl Mode<'_> {
     pub(super) fn is_simulated(&self) -> bool {
         matches!(self.world, World::Simulation(_))
+    }
+
+    pub(super) fn has_one_node(&self) -> bool {
+        matches!(&self.placement, Placement::Nodes(nodes) if nodes.len() == 1)
     }
 
     pub(super) fn can_stall(&self) -> bool {
@@ -100,7 +104,12 @@ impl Mode<'_> {
                 let (upid, stopper) = (probe.upid().clone(), node.clone());
                 let stop = move || {
                     let stopped = stopper.stop(probe.supervisor(), stop_timeout);
-                    stopped.outcome().map(|stopped| stopped.map_err(|error| error.to_string()))
+                    stopped.outcome().map(|stopped| {
+                        stopped.map_err(|error| match error {
+                            FutureError::Stop(error) => error,
+                            other => panic!("{other}"),
+                        })
+                    })
                 };
                 Spawned { upid, node, stop: Box::new(stop) }
             }
@@ -108,7 +117,15 @@ impl Mode<'_> {
                 let options = ActorOptions { stop_timeout, ..program::RESOURCES.into() };
                 let probe: ActorRef = cluster.spawn(&name, Probe::default(), options).unwrap();
                 let upid = probe.upid().clone();
-                let stop = move || probe.stop().map(|stopped| stopped.map_err(|error| error.to_string()));
+                let stop = move || {
+                    probe.stop().map(|stopped| {
+                        stopped.map_err(|error| match error {
+                            ActorError::StopFailed { error, .. } => error,
+                            ActorError::StopTimedOut { .. } => StopError::Stuck,
+                            other => panic!("{other}"),
+                        })
+                    })
+                };
                 Spawned { upid, node: self.node.clone(), stop: Box::new(stop) }
             }
         }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use libprocess::daemon::DaemonContext;
 use libprocess::http::Response;
 use libprocess::{Context, Future, Mailbox, Message, Process, Promise, Upid};
 use serde::{Deserialize, Serialize};
@@ -45,6 +46,9 @@ pub(super) enum Request {
     FailDuring(Duration),
     /// After some work, has its child send the number to the observer, after more work.
     Report(Upid, u32),
+    /// Sends the observer 1 in the name of the observer itself, and then 2 in its own.
+    Impersonate(Upid),
+    Padding(String),
 }
 
 #[derive(Serialize, Deserialize, Message)]
@@ -90,7 +94,11 @@ impl Probe {
     fn handle(&mut self, request: Request, ctx: &mut Context<Self>) -> Future<Vec<u32>> {
         let mut done = Future::ready(());
         match request {
-            Request::Read => {}
+            Request::Read | Request::Padding(_) => {}
+            Request::Impersonate(observer) => {
+                ctx.send_as(&observer, &observer, Append(1));
+                ctx.send(&observer, Append(2));
+            }
             Request::Append(n) => self.log.push(n),
             Request::AppendSlowly(n) => {
                 ctx.pause_mailbox();
@@ -151,6 +159,7 @@ pub(super) struct Observer {
     pub(super) log: Vec<u32>,
     pub(super) exits: Vec<String>,
     pub(super) gates: Vec<Promise<()>>,
+    pub(super) responsive: Vec<bool>,
 }
 
 impl Process for Observer {
@@ -165,5 +174,13 @@ impl Process for Observer {
 
     fn exited(&mut self, _: &Upid, ctx: &mut Context<Self>) {
         self.exits.extend(ctx.exit_reason().map(ToString::to_string));
+    }
+
+    fn unresponsive(&mut self, _: &Upid, _: &mut Context<Self>) {
+        self.responsive.push(false);
+    }
+
+    fn responsive(&mut self, _: &Upid, _: &mut Context<Self>) {
+        self.responsive.push(true);
     }
 }

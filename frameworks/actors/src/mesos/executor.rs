@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use libprocess::{ExitReason, FutureError, Node, Pid, Runtime, Upid, codec};
+use libprocess::{FutureError, Node, Pid, Runtime, StopError, Upid, codec};
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::try_eprintln;
@@ -10,7 +10,7 @@ use mesos_api::v1::{TaskId, TaskInfo, TaskState, TaskStatus};
 use mesos_driver::{Executor, ExecutorCalls, ExecutorDriver, ExecutorEnvironment, Outcome, bind_node_with};
 use serde::{Deserialize, Serialize};
 
-use crate::host::{Exit, Host};
+use crate::host::{Ending, Exit, Host};
 use crate::key::SharedKey;
 use crate::types::ActorTypes;
 
@@ -126,14 +126,23 @@ impl ActorExecutor {
         });
     }
 
-    fn host_exited(&mut self, exit: Result<Option<ExitReason>, FutureError>, calls: &mut Calls) {
+    fn host_exited(&mut self, exit: Result<Option<Ending>, FutureError>, calls: &mut Calls) {
         let Some(task_id) = self.instance.as_ref().map(|instance| instance.task_id.clone()) else { return };
-        let Ok(Some(reason)) = exit else {
+        let Ok(Some(ending)) = exit else {
             return self.report(task_id, TaskState::TaskKilled, None, None, calls);
         };
-        let state = if reason.is_normal() { TaskState::TaskFinished } else { TaskState::TaskFailed };
-        let reason = reason.truncated();
-        self.report(task_id, state, Some(format!("The actor {reason}")), encode(&reason), calls);
+        let ending = match ending {
+            Err(StopError::Failed { process, reason }) => {
+                Err(StopError::Failed { process, reason: reason.truncated() })
+            }
+            ending => ending.map(|reason| reason.truncated()),
+        };
+        let (state, message) = match &ending {
+            Ok(reason) if reason.is_normal() => (TaskState::TaskFinished, format!("The actor {reason}")),
+            Ok(reason) => (TaskState::TaskFailed, format!("The actor {reason}")),
+            Err(error) => (TaskState::TaskFailed, format!("The actor did not stop cleanly: {error}")),
+        };
+        self.report(task_id, state, Some(message), encode(&ending), calls);
     }
 
     fn report(

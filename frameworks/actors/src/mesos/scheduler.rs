@@ -231,14 +231,13 @@ fn event_for(status: &TaskStatus, placement: &Placement) -> Option<InstanceEvent
     let why = status.message().lines().next().unwrap_or(status.state().as_str_name());
     let crashed =
         || InstanceEvent::Crashed(placement.clone(), format!("{why}; see `mesos why {}`", status.task_id));
-    let exit_reason = codec::decode("exit reason", status.data());
-    Some(match (status.state(), exit_reason) {
+    Some(match (status.state(), codec::decode("ending", status.data())) {
         (TaskState::TaskStaging | TaskState::TaskStarting | TaskState::TaskKilling, _) => return None,
         (TaskState::TaskRunning, _) => {
             InstanceEvent::HostStarted(codec::decode("host", status.data()).ok()?, placement.clone())
         }
-        (TaskState::TaskFinished | TaskState::TaskFailed, Ok(reason)) => InstanceEvent::Exited(reason),
-        (TaskState::TaskFinished, _) => InstanceEvent::Exited(ExitReason::Finished),
+        (TaskState::TaskFinished | TaskState::TaskFailed, Ok(ending)) => InstanceEvent::Exited(ending),
+        (TaskState::TaskFinished, _) => InstanceEvent::Exited(Ok(ExitReason::Finished)),
         (TaskState::TaskFailed | TaskState::TaskError, _) => crashed(),
         // The agent has refused the task, for example because its user does not exist there.
         (TaskState::TaskDropped, _) if status.source() == task_status::Source::Agent => crashed(),
