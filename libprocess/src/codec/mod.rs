@@ -4,7 +4,7 @@
 //! Every value carries its type and every field its name, so `flatten`, `skip_serializing_if`, tagged and untagged
 //! enums and `serde_json::Value` all work, and fields can be added, removed and reordered between versions. JSON,
 //! CBOR and MessagePack are not used because they write `Some(None)` and `Some(())` as `None`, which would change
-//! a message on its way.
+//! a message on its way. serde itself cannot read a 128-bit integer inside an internally tagged or untagged enum, or a flattened struct.
 //!
 //! The codec cannot restore what a type's own serde implementation loses: a field with `#[serde(skip)]`, or the
 //! variant of an untagged enum whose variants have the same shape.

@@ -94,6 +94,12 @@ pub(crate) struct Writer {
     claim: tokio::sync::Mutex<Result<Claim, StateError>>,
     /// The latest value, until its write begins.
     unsaved: parking_lot::Mutex<Option<Vec<u8>>>,
+    /// Decodes a value as `load_state` will. One that fails must not replace a good one.
+    check: fn(&[u8]) -> Result<(), StateError>,
+}
+
+fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, StateError> {
+    codec::decode(std::any::type_name::<T>(), value).map_err(|error| StateError::Codec(error.to_string()))
 }
 
 impl Writer {
@@ -119,13 +125,13 @@ impl<P: Process> Context<P> {
         let loaded = self.spawn_task(Claim::take(self.upid().clone()));
         self.then(loaded, move |process, loaded, ctx| {
             let Ok(loaded) = loaded else { return ctx.fail("could not load its state: the store panicked") };
-            let decoded = loaded.and_then(|(claim, value)| {
-                let state = value.map(|value| codec::decode(std::any::type_name::<T>(), &value)).transpose();
-                Ok((claim, state.map_err(|error| StateError::Codec(error.to_string()))?))
-            });
+            let decoded =
+                loaded.and_then(|(claim, value)| Ok((claim, value.as_deref().map(decode).transpose()?)));
             match decoded {
                 Ok((claim, state)) => {
-                    ctx.state = Some(Arc::new(Writer { claim: Ok(claim).into(), unsaved: None.into() }));
+                    let check = |value: &[u8]| decode::<T>(value).map(drop);
+                    ctx.state =
+                        Some(Arc::new(Writer { claim: Ok(claim).into(), unsaved: None.into(), check }));
                     f(process, state, ctx);
                 }
                 Err(error) => ctx.fail(format_args!("could not load its state: {error}")),
@@ -138,8 +144,8 @@ impl<P: Process> Context<P> {
     /// message sees a change that a crash could undo. The state is encoded with the [`codec`], in at most [`MAX_BYTES`].
     ///
     /// An unavailable store is retried. If the state cannot be saved, this process [fails](Self::fail) and the future is abandoned,
-    /// so that a supervisor restarts it from what is stored. That happens if the state is too large or was never
-    /// [loaded](Self::load_state), if the disk fails, or if a newer instance has loaded it.
+    /// so that a supervisor restarts it from what is stored. That happens if the state is too large, was never [loaded](Self::load_state) or would
+    /// not load as that type again, if the disk fails, or if a newer instance has loaded it.
     pub fn save_state(&mut self, state: &impl Serialize) -> Future<()> {
         let mut value = Vec::new();
         let encoded = codec::encode(state, &mut value).map_err(|error| StateError::Codec(error.to_string()));
@@ -148,6 +154,7 @@ impl<P: Process> Context<P> {
             size if size > MAX_BYTES => Err(StateError::TooLarge(size)),
             _ => self.state.clone().ok_or(StateError::NotLoaded),
         });
+        let writer = writer.and_then(|writer| (writer.check)(&value).map(|()| writer));
         let why = |error| format!("could not save its state: {error}");
         let writer = match writer {
             Ok(writer) => writer,

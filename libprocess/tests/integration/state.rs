@@ -154,3 +154,14 @@ fn state_that_cannot_be_kept_fails_the_process() {
     assert!(exit_of(with_store(), "log".into()).contains("`log.state` is damaged"));
     assert_eq!(std::fs::read(&file).unwrap(), content);
 }
+
+#[test]
+fn a_state_that_would_not_load_does_not_replace_the_saved_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = Node::builder().state_dir(dir.path().join("new/state")).start().unwrap();
+    let log = node.spawn("log", Log::default()).unwrap();
+    assert_eq!(grow(&node, 2), Ok(2));
+    let saved = log.dispatch(|_, ctx| ctx.save_state(&7)).flatten();
+    assert_eq!(saved.wait(SOON), Err(FutureError::Abandoned));
+    assert_eq!(grow(&start(&dir, Log::default()), 0), Ok(2));
+}
