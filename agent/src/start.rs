@@ -154,6 +154,11 @@ impl Handle {
         self.pid.upid()
     }
 
+    /// Sets the descriptions of the extensions that keep failing, which `mesos status` shows. The agent still gets tasks.
+    pub fn set_failing_extensions(&self, failing: Vec<String>) {
+        self.pid.call(|agent, ctx| agent.set_failing_extensions(failing, ctx));
+    }
+
     /// Terminates the agent. Executors of checkpointing frameworks keep running, and the next agent with the
     /// same `work_dir` recovers them. [`Handle::ended`] resolves once the agent has terminated.
     pub fn leave(&self) {

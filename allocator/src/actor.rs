@@ -139,6 +139,8 @@ impl AllocatorProcess {
 }
 
 impl Process for AllocatorProcess {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         self.metrics = Some(Metrics::new(ctx));
         Self::install_explanations(ctx);

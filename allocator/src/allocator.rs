@@ -89,7 +89,7 @@ impl Allocator {
     /// Creates an allocator with no agents or frameworks.
     pub fn new(options: Options) -> Allocator {
         let mut pool = Pool::new(&options.fair_sharing_excluded_resource_names);
-        pool.set_measure(options.measure.clone());
+        pool.set_policy(options.policy.clone());
         Allocator {
             ledger: QuotaLedger::default(),
             minimums: Minimums::new(&options.min_allocatable_resources, &mut pool),

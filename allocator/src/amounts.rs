@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesos_api::resources::{Entry, Name};
 use slab::Slab;
 
-use crate::fairness::Measure;
+use crate::policy::{Claimant, Policy, Rank, SharedPolicy, StrictPriority};
 
 /// An interned resource name, valid within one [`Pool`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -78,7 +78,7 @@ pub struct Pool {
     names_version: u64,
     /// The number of names after the last [`Pool::forget`].
     n_left: usize,
-    measure: Option<Measure>,
+    policy: Option<SharedPolicy>,
 }
 
 #[derive(Clone, Debug)]
@@ -105,9 +105,9 @@ impl Pool {
         pool
     }
 
-    /// Replaces the dominant share with a custom measure.
-    pub(crate) fn set_measure(&mut self, measure: Option<Measure>) {
-        self.measure = measure;
+    /// Sets the policy that ranks by these totals.
+    pub(crate) fn set_policy(&mut self, policy: Option<SharedPolicy>) {
+        self.policy = policy;
     }
 
     /// Interns a resource name and returns its ID.
@@ -208,13 +208,15 @@ impl Pool {
         }
     }
 
-    /// Returns the share of `amounts`. The default is the dominant share: the largest fraction of any
-    /// resource's total.
+    /// Returns the dominant share of `amounts`: the largest fraction of any resource's total.
     pub(crate) fn share(&self, amounts: &Amounts) -> f64 {
-        let fractions = self.fractions(amounts);
-        match &self.measure {
-            None => fractions.fold(0.0, |share, (_, fraction)| f64::max(share, fraction)),
-            Some(own) => own.0.share(&mut fractions.map(|(id, fraction)| (self.name_of(id), fraction))),
+        self.fractions(amounts).fold(0.0, |share, (_, fraction)| f64::max(share, fraction))
+    }
+
+    pub(crate) fn rank(&self, claimant: &Claimant<'_>) -> Rank {
+        match &self.policy {
+            None => StrictPriority.rank(claimant),
+            Some(policy) => policy.0.rank(claimant),
         }
     }
 
@@ -224,7 +226,7 @@ impl Pool {
     }
 
     /// Returns each amount as a fraction of its total, skipping excluded names.
-    fn fractions(&self, amounts: &Amounts) -> impl Iterator<Item = (NameId, f64)> {
+    pub(crate) fn fractions(&self, amounts: &Amounts) -> impl Iterator<Item = (NameId, f64)> {
         amounts.iter().filter_map(|(id, amount)| {
             let name = self.names.get(id.0 as usize)?;
             let counts = name.total != 0 && !name.excluded;
@@ -294,14 +296,5 @@ mod tests {
         assert_eq!(pool.share(&held), 0.2);
         assert_eq!(pool.dominant(&held), Some((cpus, 0.2)));
         assert_eq!(pool.dominant(&Amounts::default()), None);
-
-        struct Sum;
-        impl crate::Fairness for Sum {
-            fn share(&self, parts: &mut dyn Iterator<Item = (&str, f64)>) -> f64 {
-                parts.inspect(|(name, _)| assert_eq!(*name, "cpus")).map(|(_, part)| 7.0 * part).sum()
-            }
-        }
-        pool.set_measure(Some(Measure(std::sync::Arc::new(Sum))));
-        assert_eq!(pool.share(&held), 7.0 * 0.2);
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesos_api::resources::{Name, Quantities, Scalar};
 
 use crate::constraints::Constraints;
-use crate::fairness::Measure;
+use crate::policy::SharedPolicy;
 use crate::sorter::SorterKind;
 
 /// Allocator options, fixed at startup.
@@ -25,8 +25,8 @@ pub struct Options {
     pub filter_gpu_resources: bool,
     /// The sorter that orders roles, and frameworks within a role.
     pub sorter: SorterKind,
-    /// A custom share computation. `None` uses dominant shares.
-    pub measure: Option<Measure>,
+    /// `None` stands for [`StrictPriority`](crate::StrictPriority). The random sorter uses no policy.
+    pub policy: Option<SharedPolicy>,
     /// The region of the master. Agents in another region are offered only to frameworks with REGION_AWARE.
     pub region: Option<String>,
     /// Offer the remainder even if the quota headroom took all cpus or all mem. If false, only frameworks
@@ -58,7 +58,7 @@ impl Default for Options {
             fair_sharing_excluded_resource_names: BTreeSet::new(),
             filter_gpu_resources: true,
             sorter: SorterKind::Drf,
-            measure: None,
+            policy: None,
             region: None,
             headroom_scraps: false,
             agent_recovery_factor: 0.8,

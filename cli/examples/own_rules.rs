@@ -1,4 +1,4 @@
-//! A custom `mesos` binary that plugs in its own authenticator, authorizer, fairness policy, isolator,
+//! A custom `mesos` binary that plugs in its own authenticator, authorizer, allocation policy, isolator,
 //! resource estimator and hook.
 //!
 //! ```console
@@ -11,7 +11,7 @@ use mesos::agent::{ContainerConfig, Estimate, IsolatorError, Observation, Prepar
 use mesos::api::resources::Resources;
 use mesos::api::v1::AgentInfo;
 use mesos::libprocess::http::RequestInfo;
-use mesos::{Action, Authenticator, Authorizer, Estimator, Fairness, Hook, Isolator, Mesos};
+use mesos::{Action, Authenticator, Authorizer, Claimant, Estimator, Hook, Isolator, Mesos, Policy, Rank};
 
 /// Trusts the `X-User` header set by a reverse proxy on the loopback interface.
 struct ProxyAuthenticator;
@@ -37,9 +37,10 @@ impl Authorizer for TeamAuthorizer {
 /// Computes a share from CPUs only.
 struct CpuFairness;
 
-impl Fairness for CpuFairness {
-    fn share(&self, parts: &mut dyn Iterator<Item = (&str, f64)>) -> f64 {
-        parts.filter(|(name, _)| *name == "cpus").map(|(_, part)| part).sum()
+impl Policy for CpuFairness {
+    fn rank(&self, claimant: &Claimant<'_>) -> Rank {
+        let cpus = claimant.shares().find(|(name, _)| *name == "cpus").map_or(0.0, |(_, share)| share);
+        Rank { priority: claimant.priority, share: cpus / claimant.weight }
     }
 }
 
@@ -81,7 +82,7 @@ fn main() -> ExitCode {
     Mesos::new()
         .authenticator(ProxyAuthenticator)
         .authorizer(TeamAuthorizer)
-        .fairness(CpuFairness)
+        .policy(CpuFairness)
         .isolator(TmpDirIsolator)
         .estimator(|| SpareCpuEstimator)
         .hook(Licenses)

@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use mesos::api::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Label, Task, TaskInfo};
-use mesos::libprocess::http::{Method, Realm, Request, Response, RouteOptions};
-use mesos::libprocess::{Context, Future, Process};
-use mesos::{Hook, Mesos, master};
+use mesos::libprocess::http::{Method, Response, RouteOptions};
+use mesos::libprocess::{Context, Process};
+use mesos::master::{LeaderRequest, LocalMaster};
+use mesos::{Access, Hook, Mesos};
 
 /// Adds the framework's user to each task as a label and as an environment variable.
 struct Owner;
@@ -34,32 +35,31 @@ impl Hook for Owner {
 
 /// Serves `/tasks-per-user`.
 struct TasksPerUser {
-    cluster: master::Reader,
+    master: LocalMaster,
 }
 
 impl Process for TasksPerUser {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        let options = RouteOptions::help("Number of tasks per user.");
-        ctx.route_with("/", options.only(Method::GET).realm(Realm::ReadOnly), Self::count);
+        let options =
+            RouteOptions::help("Number of tasks per user.").only(Method::GET).realm(Access::Accounts);
+        ctx.route_with("/", options, self.master.on_leader(Self::count));
     }
 }
 
 impl TasksPerUser {
-    fn count(&mut self, request: Request, _: &mut Context<Self>) -> Future<Response> {
-        self.cluster.answer(request, |view| {
-            let mut n_tasks: BTreeMap<String, usize> = BTreeMap::new();
-            for (framework, task) in view.tasks() {
-                let user = task.user.unwrap_or_else(|| framework.user.clone());
-                *n_tasks.entry(user).or_default() += 1;
-            }
-            n_tasks.into_iter().collect()
-        })
+    fn count(&mut self, call: LeaderRequest, _: &mut Context<Self>) -> Response {
+        let mut n_tasks: BTreeMap<String, usize> = BTreeMap::new();
+        for (framework, task) in call.cluster.limited_to(call.permissions).tasks() {
+            let user = task.to_task().user.unwrap_or_else(|| framework.info.user.clone());
+            *n_tasks.entry(user).or_default() += 1;
+        }
+        call.request.json(mesos::api::json::to_vec(&n_tasks))
     }
 }
 
 fn main() -> ExitCode {
     Mesos::new()
         .hook(Owner)
-        .beside_master("tasks-per-user", |master| TasksPerUser { cluster: master.reader() })
+        .beside_master("tasks-per-user", |master| TasksPerUser { master: master.local() })
         .run()
 }

@@ -152,7 +152,7 @@ subcommands! {
   mesos tasks web --until=state:running --timeout=5mins
                                              wait until all tasks named web are running")]
     Tasks(ListFlags),
-    /// List roles and set their weights.
+    /// List roles, and set their weights and priorities.
     Roles(Box<RolesFlags>),
     /// Manage teams, their members and their privileges.
     Teams(Box<TeamsFlags>),

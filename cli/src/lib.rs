@@ -42,13 +42,15 @@ mod tenancy;
 mod terminal;
 mod vacate;
 
-pub use extend::Mesos;
+pub use extend::{Mesos, batch_job};
 pub use libprocess;
 pub use mesos_agent as agent;
 pub use mesos_agent::{Estimator, Isolator};
-pub use mesos_allocator::Fairness;
+pub use mesos_allocator::{Claimant, FairSharing, Policy, Rank, StrictPriority};
 pub use mesos_api as api;
 pub use mesos_api::hooks::Hook;
 pub use mesos_auth::Action;
 pub use mesos_auth::extend::{Authenticator, Authorizer};
+pub use mesos_auth::gate::Access;
+pub use mesos_batch_api as batch;
 pub use mesos_master as master;

@@ -18,6 +18,8 @@ pub(crate) fn start(node: &Node) -> Result<(), SpawnError> {
 struct Profiler;
 
 impl Process for Profiler {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         refuse(&["/start", "/stop"], NO_CPU_PROFILES, ctx);
     }
@@ -26,6 +28,8 @@ impl Process for Profiler {
 struct MemoryProfiler;
 
 impl Process for MemoryProfiler {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.route_shared("/statistics", options("The statistics of mimalloc."), |request| {
             statistics(&request).into()

@@ -120,11 +120,11 @@ pub(crate) fn start(
     let (url, master_url) = port.map(|it| (it.url.clone(), it.master_url.clone())).unwrap_or_default();
     let webui_url = |id: &str| Some(format!("{}/{id}", master_url.as_ref()?));
     let options = |owner: &str| {
-        let reader = master.reader();
+        let local = master.local();
         Options {
-            store: reader.store(owner),
+            store: local.store(owner),
             url: url.clone(),
-            admit: Box::new(move |request| reader.admit(request)),
+            admit: Box::new(move |request| local.admit(request)),
         }
     };
     let shipments =

@@ -425,7 +425,17 @@ impl<P: Process> Context<P> {
         handler: impl Fn(&mut P, http::Request, &mut Context<P>) -> R + Send + 'static,
     ) {
         let path = http::normalized(path);
-        self.node.add_route(&self.upid, &path, http::Route { options, shared: None });
+        self.upid.mark_listed();
+        self.node.add_route(self.upid.id(), &path, http::Route::of::<P>(options));
+        self.install_route(path, handler);
+    }
+
+    #[cfg(feature = "http")]
+    pub(crate) fn install_route<R: Into<http::Answer>>(
+        &mut self,
+        path: String,
+        handler: impl Fn(&mut P, http::Request, &mut Context<P>) -> R + Send + 'static,
+    ) {
         let handler = Box::new(move |process: &mut P, request, ctx: &mut Context<P>| {
             handler(process, request, ctx).into()
         });

@@ -217,8 +217,32 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         handler: impl Fn(http::Request) -> http::Answer + Send + Sync + 'static,
     ) {
         let ctx: &mut Context<P> = self.borrow_mut();
-        let route = http::Route { options, shared: Some(Arc::new(handler)) };
-        ctx.node().add_route(&ctx.upid, &http::normalized(path), route);
+        let route = http::Route { shared: Some(Arc::new(handler)), ..http::Route::of::<P>(options) };
+        ctx.upid.mark_listed();
+        ctx.node().add_route(ctx.upid.id(), &http::normalized(path), route);
+    }
+
+    /// Like [`Context::route_with`], for a path below the process `id`, so that several processes can serve one API. The route is
+    /// reachable while a process `id` runs. After this process has exited, it answers 503 until another one takes it over.
+    #[cfg(feature = "http")]
+    fn route_under<R: Into<http::Answer>>(
+        &mut self,
+        id: &str,
+        path: &str,
+        options: http::RouteOptions,
+        handler: impl Fn(&mut P, http::Request, &mut Context<P>) -> R + Send + 'static,
+    ) {
+        let ctx: &mut Context<P> = self.borrow_mut();
+        if id == ctx.upid.id() {
+            return ctx.route_with(path, options, handler);
+        }
+        let path = http::normalized(path);
+        ctx.node().add_route(
+            id,
+            &path,
+            http::Route { served_by: Some(ctx.upid.clone()), ..http::Route::of::<P>(options) },
+        );
+        ctx.install_route(path, handler);
     }
 }
 

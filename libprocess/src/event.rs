@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::exit::ExitReason;
 use crate::future::Promise;
 use crate::message::AnyMessage;
+use crate::peer::Peer;
 use crate::process::Process;
 use crate::trace::{self, TraceContext};
 use crate::unhandled::BackpressureGuard;
@@ -20,6 +21,7 @@ pub(crate) type Call = Box<dyn FnOnce(&mut dyn Any, &mut dyn Any) + Send>;
 /// A message from another node.
 pub(crate) struct WireMessage {
     pub(crate) from: Upid,
+    pub(crate) peer: Peer,
     pub(crate) name: Arc<str>,
     pub(crate) body: Bytes,
     /// Counts the message against its connection's backpressure limit until it is handled.

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use crate::activity::HandlerId;
 use crate::context::Context;
 use crate::message::{AnyMessage, DecodeError, Message};
+use crate::peer::Peer;
 use crate::process::Process;
 use crate::undeliverable::{Header, Undeliverable};
 use crate::unhandled::BackpressureGuard;
@@ -74,6 +75,10 @@ pub(crate) enum Registration<P: Process> {
         handler: Raw<P>,
     },
     Fallback(Raw<P>),
+    Open {
+        name: String,
+        peers: &'static [Peer],
+    },
     Delegate {
         name: String,
         to: Upid,
@@ -88,6 +93,15 @@ pub(crate) enum Registration<P: Process> {
 pub(crate) struct AnyHandler<P: Process>(Box<dyn Installed<P>>);
 
 impl<P: Process> Registration<P> {
+    /// Returns the wire name of the message that this handles.
+    pub(crate) fn name(&self) -> Option<String> {
+        match self {
+            Registration::Typed { name, .. } => Some((*name).to_owned()),
+            Registration::Raw { name, .. } | Registration::Delegate { name, .. } => Some(name.clone()),
+            _ => None,
+        }
+    }
+
     pub(crate) fn typed<M: Message>(
         handler: impl Fn(&mut P, M, &mut Context<P>) + Send + 'static,
     ) -> Registration<P> {
@@ -131,6 +145,8 @@ struct Others<P: Process> {
     raw: HashMap<String, Raw<P>>,
     delegates: HashMap<String, Upid>,
     fallback: Option<Raw<P>>,
+    /// By wire name, who may send a message apart from trusted peers.
+    open: HashMap<String, &'static [Peer]>,
     #[cfg(feature = "http")]
     routes: HashMap<String, Route<P>>,
 }
@@ -141,6 +157,7 @@ impl<P: Process> Default for Others<P> {
             raw: HashMap::default(),
             delegates: HashMap::default(),
             fallback: None,
+            open: HashMap::default(),
             #[cfg(feature = "http")]
             routes: HashMap::default(),
         }
@@ -176,6 +193,9 @@ impl<P: Process> Handlers<P> {
                 Registration::Fallback(handler) => {
                     self.others.get_or_insert_default().fallback = Some(handler)
                 }
+                Registration::Open { name, peers } => {
+                    self.others.get_or_insert_default().open.insert(name, peers);
+                }
                 Registration::Delegate { name, to } => {
                     self.others.get_or_insert_default().delegates.insert(name, to);
                 }
@@ -193,6 +213,12 @@ impl<P: Process> Handlers<P> {
         let names: BTreeSet<String> =
             self.named.keys().map(|&name| name.to_owned()).chain(others.cloned()).collect();
         names.into_iter().collect()
+    }
+
+    #[inline]
+    pub(crate) fn is_open_to(&self, peer: Peer, name: &str) -> bool {
+        let declared = || self.others.as_ref()?.open.get(name);
+        peer == Peer::Trusted || declared().is_some_and(|peers| peers.contains(&peer))
     }
 
     fn raw(&self, name: &str) -> Option<&Raw<P>> {

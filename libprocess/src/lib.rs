@@ -39,6 +39,7 @@ pub mod metrics;
 mod node;
 pub mod open_files;
 mod panic;
+mod peer;
 mod process;
 mod quoted;
 #[cfg(feature = "http")]
@@ -88,6 +89,7 @@ pub use mailbox::Mailbox;
 pub use message::{Ask, DecodeError, EncodeError, Message};
 pub use metrics::Metrics;
 pub use node::{ClockHandle, Node, NodeBuilder, NodeRef, SpawnError, StartError, StopError};
+pub use peer::Peer;
 pub use process::Process;
 pub use quoted::{QUOTED_MAX, Quoted, quoted};
 pub use subprocess::Subprocess;

@@ -363,10 +363,8 @@ impl NodeInner {
         }
     }
 
-    pub(crate) fn add_route(&self, upid: &Upid, path: &str, route: http::Route) {
-        upid.mark_listed();
-        let before =
-            self.http.routes.write().entry(upid.id().into()).or_default().insert(path.to_owned(), route);
+    pub(crate) fn add_route(&self, id: &str, path: &str, route: http::Route) {
+        let before = self.http.routes.write().entry(id.into()).or_default().insert(path.to_owned(), route);
         // Drop outside the lock, because the old route holds user code.
         drop(before);
     }
@@ -404,7 +402,14 @@ impl NodeInner {
     }
 
     fn remove_routes(&self, upid: &Upid) {
-        let routes = self.http.routes.write().remove(upid.id());
-        crate::panic::discard(routes);
+        let mut routes = self.http.routes.write();
+        let Some((id, own)) = routes.remove_entry(upid.id()) else { return };
+        let others = own.iter().filter(|(_, route)| route.served_by.is_some());
+        let others: Vec<_> = others.map(|(path, route)| (path.clone(), route.clone())).collect();
+        if !others.is_empty() {
+            routes.entry(id).or_default().extend(others);
+        }
+        drop(routes);
+        crate::panic::discard(own);
     }
 }

@@ -24,6 +24,10 @@ pub trait Process: Sized + Send + 'static {
     /// The capacity of this process's mailbox.
     const MAILBOX: Mailbox = Mailbox::Unbounded;
 
+    /// Whether this process's routes check the client's permissions themselves. The node's guard is told, and a Mesos daemon's
+    /// guard otherwise admits only admins.
+    const AUTHORIZES_REQUESTS: bool = false;
+
     /// Runs before the first event. Call `install` and `route` here. Work that it starts runs in the background: a
     /// [stop](Context::stop) does not wait for it.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
@@ -121,8 +125,8 @@ impl<P: Process> ProcessCell<P> {
                 self.handlers.message(&mut self.process, from, message, &mut self.ctx);
             }
             Event::Wire(message) => {
-                let WireMessage { from, name, body, held } = *message;
-                if !self.ctx.accepts_from(&from) {
+                let WireMessage { from, peer, name, body, held } = *message;
+                if !self.handlers.is_open_to(peer, &name) || !self.ctx.accepts_from(&from) {
                     let header = Header { from: &from, to: self.ctx.upid(), name: &name };
                     self.ctx.node().undeliverable(Undeliverable::SenderRefused, header, None);
                     return self.after_step();

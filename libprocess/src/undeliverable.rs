@@ -36,7 +36,7 @@ pub enum Undeliverable {
     #[error("the receiver's mailbox is full")]
     MailboxFull,
     /// The receiver accepts messages [only from another sender](crate::daemon::DaemonContext::accept_only_from), or the peer sent
-    /// on behalf of a process that is not its own, or the access policy rejects the peer's certificate for the message.
+    /// on behalf of a process that is not its own, or the receiver has not [opened](crate::Context::open_to) the message to that peer.
     #[error("the sender is not accepted")]
     SenderRefused,
     /// [`Message::encode`](crate::Message::encode) failed, or the result exceeds 64 MiB.

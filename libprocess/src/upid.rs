@@ -282,8 +282,9 @@ impl Upid {
         Upid::from_parts(id.into(), self.0.address, self.0.claimed_from, None)
     }
 
-    /// Like [`sibling`](Self::sibling), and keeps what the link has established about the peer.
-    pub(crate) fn with_id(&self, id: &str) -> Upid {
+    /// Like [`sibling`](Self::sibling), and keeps what the link has established about the peer. A message to the result reaches only a
+    /// node with the same certificate.
+    pub fn with_id(&self, id: &str) -> Upid {
         self.sibling(id).with_link(self.0.certificate.clone(), self.0.link_ip, self.0.pinned)
     }
 

@@ -21,6 +21,7 @@ use clap::{ArgAction, Parser, ValueEnum};
 use libprocess::access::{AccessPolicy, PeerIdentity, Senders};
 use mesos_allocator::constraints::RegexLimits;
 use mesos_allocator::sorter::SorterKind;
+use mesos_allocator::{FairSharing, SharedPolicy};
 use mesos_api::flag;
 use mesos_api::hooks::Hooks;
 use mesos_api::v1::{DomainInfo, WeightInfo};
@@ -131,6 +132,10 @@ pub struct Flags {
     /// The allocator: `hierarchical`, also called `HierarchicalDRF`.
     #[arg(long, value_name = "NAME", default_value = "hierarchical")]
     pub allocator: String,
+    /// Who is offered resources first: `priority` (the role with the highest priority, then by dominant resource fairness) or `drf`
+    /// (priorities are refused and ignored).
+    #[arg(long, value_name = "POLICY", default_value = "priority")]
+    pub allocation_policy: String,
     /// Sorter for roles: `drf` (dominant resource fairness) or `random`.
     #[arg(long, alias = "user_sorter", value_name = "SORTER", default_value = "drf")]
     pub role_sorter: String,
@@ -252,10 +257,10 @@ pub struct Flags {
     #[arg(skip = true)]
     #[serde(skip)]
     pub has_lists: bool,
-    /// A custom measure of shares for the allocator, in place of DRF.
+    /// A custom allocation policy, in place of `--allocation_policy`.
     #[arg(skip)]
     #[serde(skip)]
-    pub measure: Option<mesos_allocator::Measure>,
+    pub policy: Option<SharedPolicy>,
 }
 
 impl Default for Flags {
@@ -392,6 +397,8 @@ impl Flags {
         Ok(crate::cluster::ClusterConfig {
             agent_removal_limit,
             weights,
+            has_priorities: (self.policy.is_some() || self.allocation_policy == "priority")
+                && self.role_sorter == "drf",
             acls: None,
             managed: self.security.http.managed.clone(),
             hooks: self.hooks.clone(),
@@ -441,6 +448,18 @@ impl Flags {
             let expected = format!("it must match `--role_sorter`, `{}`", self.role_sorter);
             return Err(invalid("framework_sorter", &self.framework_sorter, &expected));
         }
+        let built_in = match self.allocation_policy.as_str() {
+            "priority" => None,
+            "drf" => Some(SharedPolicy(std::sync::Arc::new(FairSharing))),
+            other => return Err(invalid("allocation_policy", other, "it is `priority` or `drf`")),
+        };
+        if roles == SorterKind::Random && self.policy.is_some() {
+            return Err(invalid(
+                "role_sorter",
+                &self.role_sorter,
+                "this program has its own allocation policy, which needs `drf`",
+            ));
+        }
         let factor = self.allocator_agent_recovery_factor;
         if !(0.0..=1.0).contains(&factor) {
             let expected = "it must be a fraction from 0 to 1";
@@ -460,7 +479,7 @@ impl Flags {
             filter_gpu_resources: self.filter_gpu_resources,
             headroom_scraps: self.headroom_scraps,
             sorter: roles,
-            measure: self.measure.clone(),
+            policy: self.policy.clone().or(built_in),
             region: fault_domain.map(|domain| domain.region.name.clone()),
             recovery_timeout: self
                 .allocator_recovery_timeout

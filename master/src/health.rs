@@ -205,6 +205,6 @@ impl ObservedAgent {
 
 impl Process for Observer {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install_from(Self::pong);
+        ctx.open_to(&[libprocess::Peer::Member], |ctx| ctx.install_from(Self::pong));
     }
 }

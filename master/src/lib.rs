@@ -3,25 +3,41 @@
 //! See `docs/architecture.md` for the module layout.
 
 mod actor;
-mod admission;
+mod admin_address;
+mod backups;
 mod cluster;
-mod distribution;
+mod endpoints;
 mod flags;
 mod health;
-mod http;
+mod identity;
 mod leadership;
-mod metrics;
+mod lists;
+mod membership;
+mod program_relay;
+mod redirect;
+mod relay;
+mod service_table;
+mod snapshot;
 mod start;
+mod stored_services;
+mod views;
 
+pub use actor::admission::Bounds;
+pub use actor::subscriptions::{Change, ClusterEvent};
 pub use actor::{Master, PROCESS_ID};
-pub use admission::Bounds;
-pub use cluster::{InvariantViolation, OperatorError, OperatorRequest};
+pub use cluster::agents::{Agent, AgentMap, AgentTotals, Duplicate, LostAgent};
+pub use cluster::effect::OfferOptions;
+pub use cluster::frameworks::{BoundedTasks, Framework};
+pub use cluster::offers::OfferRecord;
+pub use cluster::tasks::{TaskRecord, TaskSummary};
+pub use cluster::{ClusterChange, InvariantViolation, OperatorError, OperatorRequest};
 pub use flags::{BackupFlags, Flags, InvalidFlag, RegistryKind, SecurityFlags, StoreLimits};
-pub use http::{Reader, View};
-pub use leadership::Contender;
+pub use leadership::{Contender, LeaderRequest, LocalMaster};
 pub use mesos_registry::{
     Backup, ImportError, InitialGroup, MachineKey, MemoryDisk, PendingRestore, Registrar, Registry,
     RegistryOperation, RestoreError, RestoreOptions, Storage, import_answer, import_log, read_directory,
     restore,
 };
+pub use redirect::NotLeading;
+pub use snapshot::{Fault, Report, Snapshot};
 pub use start::{Handle, Prepared, StartError, prepare, prepare_with, start};

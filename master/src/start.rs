@@ -15,12 +15,19 @@ use mesos_http::files::{Files, MayRead};
 use mesos_registry::{Registrar, Storage};
 use uuid::Uuid;
 
+use crate::actor::admission::Bounds;
 use crate::actor::{Master, MasterConfig};
-use crate::admission::Bounds;
+use crate::admin_address::AdminAddresses;
+use crate::backups::Backups;
 use crate::cluster::ClusterConfig;
 use crate::flags::{self, Flags, InvalidFlag, RegistryKind};
-use crate::http::Reader;
-use crate::leadership::{Contender, MasterTemplate};
+use crate::identity::Identity;
+use crate::leadership::{Contender, LocalMaster, MasterTemplate};
+use crate::lists::Lists;
+use crate::membership::Membership;
+use crate::program_relay::ProgramRelay;
+use crate::relay::{self, Relay};
+use crate::service_table::ServiceTable;
 
 /// Timeout for the master's processes to start.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,9 +98,9 @@ impl Handle {
         self.pid.dispatch(|master, _| master.serves())
     }
 
-    /// Returns a reader of the cluster state, for other processes in the same program.
-    pub fn reader(&self) -> Reader {
-        Reader::new(self.contender.clone())
+    /// Returns what the actors beside this master use to read and change the cluster.
+    pub fn local(&self) -> LocalMaster {
+        LocalMaster::new(self.contender.clone())
     }
 }
 
@@ -140,12 +147,16 @@ pub fn start(node: &Node, flags: Flags) -> Result<Handle, StartError> {
     }
     security.report_authorizer_panics(node);
     let policy = security.clone();
-    node.metrics().hide(move |client| crate::metrics::hidden_from(&policy.permissions(client.cloned())));
+    node.metrics()
+        .hide(move |client| crate::actor::metrics::hidden_from(&policy.permissions(client.cloned())));
     security.start_audit_log(node, work_dir.as_deref())?;
     node.spawn("files", Files::new(files::one(LOG, log), may_read, || vec![LOG.to_owned()]))?;
     let contender = node.spawn(mesos_detector::CONTENDER, contender)?;
     let pid = contender.dispatch(|contender, _| contender.master()).wait(START_TIMEOUT);
     let pid = pid.ok().flatten().ok_or(StartError::Ended)?;
+    // An actor answers only after it has added its routes, and no client must get a 404 for those.
+    let initialized = Future::all(node.processes().iter().map(|upid| node.messages_of(upid).outcome()));
+    initialized.wait(START_TIMEOUT).map_err(|_| StartError::Ended)?;
     Ok(Handle {
         pid,
         contender,
@@ -216,7 +227,7 @@ pub fn prepare_with(
     let own_flags = Flags { others: Default::default(), ..flags.clone() };
     let template = MasterTemplate {
         address,
-        config,
+        config: config.clone(),
         setup: MasterConfig {
             allocator: flags.allocator()?,
             ping_interval: *flags.agent_ping_timeout,
@@ -236,7 +247,6 @@ pub fn prepare_with(
             trusted_networks: flags.security.http.access.trusted_networks.as_slice().into(),
             max_subscribers: flags.max_operator_event_stream_subscribers,
             store_limits: flags.store_limits,
-            backups: flags.backups.clone(),
             places: files::one(LOG, flags.external_log_file.clone()),
         },
         hostname: flags.hostname.clone(),
@@ -245,6 +255,35 @@ pub fn prepare_with(
     };
     let (fatal, failed) = Promise::new();
     let info = template.announce(id);
-    let contender = Contender::new(template, registrar, id, fatal);
+    let contender =
+        with_built_in_actors(Contender::new(template, registrar, id, fatal), &flags, &config, &security);
     Ok(Prepared { contender, info, fatal: failed, guard, may_read, security })
+}
+
+fn with_built_in_actors(
+    contender: Contender,
+    flags: &Flags,
+    config: &ClusterConfig,
+    security: &AuthPolicy,
+) -> Contender {
+    /// Adapts a constructor, so that each instance of the actor gets a copy of `settings`.
+    fn with<S: Clone, P>(settings: S, new: fn(LocalMaster, S) -> P) -> impl Fn(LocalMaster) -> P {
+        move |master| new(master, settings.clone())
+    }
+    let admins = AdminAddresses::new(&flags.security.http.access.trusted_networks, security.clone());
+    let relay = relay::Settings {
+        security: security.clone(),
+        admins: admins.clone(),
+        authenticate_agents: config.authenticate_agents,
+        root_submissions: config.root_submissions,
+    };
+    // An ID must not begin the path of an endpoint, because `/ID/…` would then lead to that actor.
+    contender
+        .beside("identity", with(security.clone(), Identity::new))
+        .beside("membership", with((security.clone(), admins.clone()), Membership::new))
+        .beside("backups", with((flags.backups.clone(), admins), Backups::new))
+        .beside("lists", with((security.clone(), flags.has_lists), Lists::new))
+        .beside("agent-relay", with(relay, Relay::new))
+        .beside(mesos_discovery::RELAY_ID, with(security.clone(), ServiceTable::new))
+        .beside(mesos_api::shipping::RELAY_ID, ProgramRelay::new)
 }

@@ -6,7 +6,8 @@ use std::process::Stdio;
 
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Daemon, SOON, agent_command, eventually, free_port, get_json, master_command, post, program,
+    Cluster, Daemon, Role, SOON, agent_command, eventually, free_port, get_json, master_command, post,
+    program,
 };
 use serde_json::json;
 
@@ -87,4 +88,77 @@ fn a_program_adds_hooks_and_a_process_to_the_command() {
     drop(framework);
     cluster.signal("-TERM");
     assert!(cluster.wait(SOON).success());
+}
+
+#[test]
+fn a_controller_a_hook_and_a_policy_work_on_a_secure_cluster_through_a_failover() {
+    let sensors = tempfile::tempdir().expect("a directory");
+    let sensor = sensors.path().join("temperature");
+    let set_temperature = |text: &str| {
+        fs::write(sensor.with_extension("new"), text).expect("written");
+        fs::rename(sensor.with_extension("new"), &sensor).expect("renamed");
+    };
+    set_temperature("45000");
+    let builder = Cluster::builder().masters(3).workers(1).dedicated_masters().program(example("thermostat"));
+    let mut cluster = builder.env("SENSOR_FILE", sensor.to_str().expect("UTF-8")).start();
+    let (admin, member) = (cluster.admin(), cluster.member());
+    let agent_id = cluster.get("/slaves")["slaves"][0]["id"].as_str().expect("an ID").to_owned();
+
+    // Routes are for admins, unless they say otherwise. Those of an agent are reached through the master.
+    let request = |method: &str, path: &str, token: Option<&str>, body: &str| {
+        cluster.request(cluster.machines[cluster.leader()].port, method, path, token, body)
+    };
+    let statuses = |method: &str, path: &str| {
+        [None, Some(member.token.as_str()), Some(&admin.token)]
+            .map(|token| request(method, path, token, "70").0)
+    };
+    let relayed = format!("/relay/custom/{agent_id}/sensor");
+    assert_eq!(statuses("POST", "/thermostat/limit"), [401, 403, 200]);
+    assert_eq!(statuses("GET", "/thermostat"), [401, 200, 200]);
+    assert_eq!(statuses("GET", &relayed), [401, 403, 200]);
+    assert_eq!(request("GET", &format!("/relay/custom/{agent_id}/flags"), Some(&admin.token), "").0, 404);
+    assert_eq!(cluster.request(cluster.machines[3].agent_port, "GET", "/sensor", None, "").0, 401);
+    eventually(SOON, "the sensor is asked", || cluster.get(&relayed) == 45);
+
+    let rejected = member.run(&["submit", "--", "./xmrig"]);
+    assert!(
+        rejected.code != Some(0) && rejected.stderr.contains("mining is not allowed here"),
+        "{rejected:?}"
+    );
+    assert_eq!(member.run(&["submit", "--", "exit 42"]).code, Some(42));
+    eventually(SOON, "the hook learns of the failure", || {
+        let logs =
+            cluster.machines[..3].iter().filter_map(|it| fs::read_to_string(it.log(Role::Master)).ok());
+        let parts = ["a job has failed", "exit 42", "exited with status 42"];
+        logs.collect::<String>().lines().any(|line| parts.iter().all(|part| line.contains(part)))
+    });
+
+    cluster.add_team("oncall");
+    let olga = cluster.add_person("olga", "oncall", "member");
+    // The policy is asked only about roles that have work.
+    olga.ok(&["submit", "--detach", "--name=pager", "--", "sleep 1000"]);
+    assert_ne!(member.run(&["roles", "priority", "web=7", "--yes"]).code, Some(0));
+    admin.ok(&["roles", "priority", "web=7", "--yes"]);
+    let priority = |cluster: &Cluster, role: &str| {
+        cluster.get(&format!("/views/roles?filter=name:{role}"))["rows"][0]["priority"].as_f64()
+    };
+    eventually(SOON, "the policy ranks the role", || priority(&cluster, "oncall") == Some(1000.0));
+    olga.ok(&["jobs", "cancel", "pager"]);
+
+    set_temperature("broken");
+    eventually(SOON, "the failures are a problem", || {
+        admin.run(&["status"]).stdout.contains("An extension keeps failing")
+    });
+    set_temperature("45000");
+
+    // The next leader has the limit and the priority, and its controller takes over.
+    let leader = cluster.leader();
+    cluster.masters[leader] = Daemon::default();
+    eventually(SOON, "the limit is kept", || cluster.get("/thermostat") == 70);
+    eventually(SOON, "the priority is kept", || priority(&cluster, "web") == Some(7.0));
+    cluster.wait_for_agents(1);
+    set_temperature("71000");
+    eventually(SOON, "the agent is drained", || {
+        cluster.get("/slaves")["slaves"][0]["drain_info"]["state"] == "DRAINED"
+    });
 }

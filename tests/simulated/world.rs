@@ -15,7 +15,7 @@ use mesos_api::v1::{AgentId, FrameworkInfo};
 use mesos_detector::Masters;
 use mesos_driver::{SchedulerOptions, SchedulerProcess};
 use mesos_host::Options;
-use mesos_master::{Contender, Flags, Master, MemoryDisk, OperatorRequest, Reader, Storage};
+use mesos_master::{Contender, Flags, LocalMaster, Master, MemoryDisk, OperatorRequest, Storage};
 use mesos_services as services;
 use mesos_services::Host;
 use parking_lot::Mutex;
@@ -204,7 +204,7 @@ impl SimulatedCluster {
         let MasterNode { node, contender, .. } = &self.masters[n];
         let Some(contender) = contender.clone() else { return };
         let options = |owner, peer_uid| {
-            let reader = Reader::new(contender.clone());
+            let reader = LocalMaster::new(contender.clone());
             Options {
                 store: reader.store(owner),
                 url: String::new(),

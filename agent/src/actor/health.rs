@@ -36,10 +36,16 @@ impl Agent {
     pub(super) fn report_health(&self, ctx: &mut Context<Self>) {
         if let Some(master) = self.registration.registered_with().filter(|_| self.was_ever_unhealthy) {
             let (agent_id, conditions) = (self.workload.agent_id(), self.health.conditions());
-            ctx.send(
-                master,
-                AgentHealthMessage { agent_id, conditions, full_disks: self.data_disks.full.clone() },
-            );
+            let (full_disks, failing_extensions) =
+                (self.data_disks.full.clone(), self.failing_extensions.clone());
+            ctx.send(master, AgentHealthMessage { agent_id, conditions, full_disks, failing_extensions });
+        }
+    }
+
+    pub(crate) fn set_failing_extensions(&mut self, failing: Vec<String>, ctx: &mut Context<Self>) {
+        if failing != self.failing_extensions {
+            (self.failing_extensions, self.was_ever_unhealthy) = (failing, true);
+            self.report_health(ctx);
         }
     }
 

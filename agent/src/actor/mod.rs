@@ -30,7 +30,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use libprocess::daemon::DaemonContext;
-use libprocess::{Context, Id, Limiter, Message, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
+use libprocess::{Context, Id, Limiter, Message, Peer, Pid, Process, Rng, SpawnError, Time, Timer, Upid};
 use mesos_api::internal::{LastRegistration, StatusUpdate, WorkDirEpoch};
 use mesos_api::v1::{AgentId, AgentInfo, ContainerId, Task};
 use mesos_auth::AuthPolicy;
@@ -167,6 +167,8 @@ pub struct Agent {
     pub(crate) health: Health,
     /// Until this is set, the registration has told the master all there is to know about `health`.
     was_ever_unhealthy: bool,
+    /// Describes each extension that keeps failing.
+    failing_extensions: Vec<String>,
     data_disks: crate::health::DataDisks,
     boot_id: String,
     failure: Arc<OnceLock<String>>,
@@ -239,6 +241,7 @@ impl Agent {
             checkpoints: Checkpoints::default(),
             health: Health::default(),
             was_ever_unhealthy: false,
+            failing_extensions: Vec::new(),
             data_disks: Default::default(),
             boot_id: setup.host.boot_id,
             failure: setup.failure,
@@ -392,6 +395,8 @@ impl Agent {
 }
 
 impl Process for Agent {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     /// Installs all message handlers and HTTP endpoints, then starts recovery.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         (self.started, self.start_time) = (ctx.now(), ctx.wall_time());
@@ -437,11 +442,13 @@ impl Process for Agent {
         ctx.install_from(Self::framework_to_executor);
         // From executors.
         ctx.inspect_connections();
-        ctx.install_from(authenticated(Self::register_executor));
-        ctx.install_from(authenticated(Self::reregister_executor));
-        ctx.install_from(authenticated(Self::reconnect_executor));
-        ctx.install_from(authenticated(Self::status_update));
-        ctx.install_from(authenticated(Self::executor_to_framework));
+        ctx.open_to(&[Peer::Anonymous], |ctx| {
+            ctx.install_from(authenticated(Self::register_executor));
+            ctx.install_from(authenticated(Self::reregister_executor));
+            ctx.install_from(authenticated(Self::reconnect_executor));
+            ctx.install_from(authenticated(Self::status_update));
+            ctx.install_from(authenticated(Self::executor_to_framework));
+        });
         (self.install_api)(self.security.gate.clone(), ctx);
         metrics::install(ctx);
         self.recover(ctx);

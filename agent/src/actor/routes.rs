@@ -38,7 +38,7 @@ impl Routes {
 
 impl Agent {
     pub(super) fn table_update(&mut self, from: &Upid, _: &str, body: Bytes, ctx: &mut Context<Self>) {
-        if self.admit_from_master(from, "service table", ctx) {
+        if self.admit_from_master(&from.with_id(mesos_api::MASTER_ID), "service table", ctx) {
             self.routes.queued = Some(body);
             self.run_router(ctx);
         }
@@ -47,7 +47,7 @@ impl Agent {
     /// Tells a new master of the table, whose services may all have been removed meanwhile.
     pub(super) fn report_routes(&self, master: &Upid, ctx: &mut Context<Self>) {
         if self.routes.has_services {
-            ctx.send(master, self.routes.status.clone());
+            ctx.send(master.with_id(mesos_discovery::RELAY_ID), self.routes.status.clone());
         }
     }
 
@@ -82,7 +82,7 @@ impl Agent {
             if let Some(master) = agent.registration.registered_with()
                 && (needs_reply || status != agent.routes.status)
             {
-                ctx.send(master, status.clone());
+                ctx.send(master.with_id(mesos_discovery::RELAY_ID), status.clone());
             }
             agent.routes.has_services = router.has_services();
             (agent.routes.router, agent.routes.status) = (Some(router), status);

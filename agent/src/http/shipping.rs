@@ -41,7 +41,7 @@ impl Download {
         let Some(master) = agent.registration.registered_with().filter(|_| has_room) else {
             return self.retry(ctx);
         };
-        let chunk = ctx.ask(master, self.read.clone(), READ_TIMEOUT);
+        let chunk = ctx.ask(master.with_id(mesos_api::shipping::RELAY_ID), self.read.clone(), READ_TIMEOUT);
         ctx.then(chunk, move |agent, chunk, ctx| match chunk.unwrap_or_default() {
             ProgramChunkMessage { not_found: Some(true), .. } => self.body.abort(),
             ProgramChunkMessage { data: None, .. } => self.retry(ctx),

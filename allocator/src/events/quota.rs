@@ -27,6 +27,18 @@ impl Allocator {
         Ok(())
     }
 
+    /// Sets role priorities, including for roles that have no frameworks. The [`Policy`](crate::Policy) decides what they mean.
+    ///
+    /// # Errors
+    ///
+    /// Returns `InvalidRole`, in which case no priority is set.
+    pub fn update_priorities(&mut self, priorities: &BTreeMap<String, i32>) -> Result<()> {
+        priorities.keys().try_for_each(|role| check_role(role))?;
+        self.roles_version += u64::from(!priorities.is_empty());
+        priorities.iter().for_each(|(role, priority)| self.role_sorter.set_priority(role, *priority));
+        Ok(())
+    }
+
     /// Sets the guarantees and limits of a top-level role, which also cover its descendants. The default
     /// quota removes them.
     ///

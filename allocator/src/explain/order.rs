@@ -7,7 +7,7 @@ use mesos_api::resources::Resources;
 use serde::Serialize;
 
 use crate::cycle::Stage;
-use crate::sorter::{Rank, Sorter, SorterKind};
+use crate::sorter::{Sorter, SorterKind, Standing};
 use crate::tables::keys::{AgentKey, ClientKey, RoleKey};
 use crate::tables::rounds::Tier;
 use crate::{Allocator, Time};
@@ -37,7 +37,9 @@ pub struct Level {
     pub position: Option<usize>,
     /// The number of active siblings, including this entry.
     pub n_active: usize,
-    /// `share / weight`. The smallest sorts first; ties go to the fewest allocations, then by name.
+    /// The highest sorts first.
+    pub priority: i32,
+    /// `share / weight`. Among equal priorities the smallest sorts first; ties go to the fewest allocations, then by name.
     pub weighted_share: f64,
     /// The dominant share: the largest fraction of any cluster resource held by this entry and its
     /// descendants.
@@ -74,7 +76,10 @@ impl fmt::Display for Level {
             }
             (None, None) => write!(f, "is inactive, {n_active} others are active")?,
         }
-        write!(f, " (share {share:.4}")?;
+        match self.priority {
+            0 => write!(f, " (share {share:.4}")?,
+            priority => write!(f, " (priority {priority}, share {share:.4}")?,
+        }
         if let Some(name) = &self.dominant_resource {
             write!(f, " of {name}")?;
         }
@@ -86,7 +91,7 @@ impl Allocator {
     pub(super) fn sort_position(&self, client: ClientKey) -> SortPosition {
         let state = &self.clients[client.0];
         let role = &self.roles[state.role.0];
-        let levels = |ranks: Option<Vec<Rank>>| -> Vec<Level> {
+        let levels = |ranks: Option<Vec<Standing>>| -> Vec<Level> {
             ranks.into_iter().flatten().rev().map(|rank| self.level(rank)).collect()
         };
         SortPosition {
@@ -96,7 +101,7 @@ impl Allocator {
         }
     }
 
-    fn level(&self, rank: Rank) -> Level {
+    fn level(&self, rank: Standing) -> Level {
         Level {
             name: rank.path,
             position: rank.position,
@@ -105,6 +110,7 @@ impl Allocator {
             share: rank.dominant.map_or(0.0, |(_, share)| share),
             dominant_resource: rank.dominant.map(|(name, _)| self.pool.name_of(name).to_owned()),
             weight: rank.weight,
+            priority: rank.priority,
             n_allocations: rank.n_allocations,
             chance: rank.chance,
         }

@@ -23,12 +23,14 @@ pub struct RoleTree {
 pub struct RoleView {
     pub name: String,
     pub weight: f64,
+    /// The role with the highest priority is served first. A custom policy may differ from what an operator has set.
+    pub priority: i32,
     /// The dominant share: the largest fraction of any cluster resource that the role's frameworks hold.
     pub share: f64,
     /// The resource that determines `share`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub dominant_resource: Option<String>,
-    /// `share / weight`. The role with the smallest value is served first.
+    /// `share / weight`, or the share of a custom policy. Among equal priorities, the role with the smallest value is served first.
     pub weighted_share: f64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub quota: Option<QuotaView>,
@@ -106,12 +108,14 @@ impl Allocator {
                 exhausted: account.exhausted,
             }
         });
+        let rank = self.role_sorter.rank_at(name, &self.pool);
         RoleView {
             name: (*name).to_owned(),
             weight,
             share,
             dominant_resource: dominant.map(|(id, _)| self.pool.name_of(id).to_owned()),
-            weighted_share: share / weight,
+            priority: rank.map_or(self.role_sorter.priority(name), |rank| rank.priority),
+            weighted_share: rank.map_or(0.0, |rank| rank.share),
             quota,
             offered_or_allocated: shown(all_held),
             reserved: shown(&reserved),

@@ -19,7 +19,8 @@ impl Allocator {
         let mut tree = BTreeSet::new();
         let reserved = self.reservations.keys().map(|role| &**role);
         let with_quota = self.quotas().map(|(role, _)| role);
-        for role in self.roles().chain(reserved).chain(with_quota).chain(self.role_sorter.weighted_paths()) {
+        for role in self.roles().chain(reserved).chain(with_quota).chain(self.role_sorter.configured_paths())
+        {
             if tree.insert(role) {
                 tree.extend(ancestors(role));
             }

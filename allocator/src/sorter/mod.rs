@@ -6,7 +6,8 @@
 //!
 //! ```text
 //! share(node) = max over resource names of held(node, name) / total(name)
-//! order of siblings: share / weight ascending, then number of allocations, then path (bytes)
+//! order of siblings: the policy's rank (by default priority descending, share / weight ascending),
+//!                    then number of allocations, then path (bytes)
 //! order of clients: depth first, skipping inactive clients
 //! ```
 //!
@@ -26,11 +27,12 @@ mod tree;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
 use std::hash::Hash;
+use std::sync::Arc;
 
 pub use iter::{Order, SortedClients};
 pub use random::Draws;
 use random::Lottery;
-pub(crate) use ranks::Rank;
+pub(crate) use ranks::Standing;
 use slab::Slab;
 use tree::{Inner, Kind, Node, Stale, VIRTUAL};
 
@@ -54,6 +56,10 @@ pub struct Sorter<K> {
     leaves: HashMap<K, usize>,
     /// Weights by path, including paths that are not in the tree. The default weight is 1.
     weights: BTreeMap<String, f64>,
+    /// Likewise. The default priority is 0.
+    priorities: BTreeMap<String, i32>,
+    /// The role whose frameworks are the clients. `None` if the clients are roles.
+    role: Option<Arc<str>>,
     ranking: Ranking<K>,
 }
 
@@ -79,12 +85,25 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     /// Creates an empty sorter.
     pub fn new(kind: SorterKind) -> Sorter<K> {
         let mut nodes = Slab::new();
-        let root = nodes.insert(Node::new("", None, Kind::Inner(Inner::default()), 1.0));
+        let root = nodes.insert(Node::new("", None, Kind::Inner(Inner::default()), "".into()));
         let ranking = match kind {
             SorterKind::Drf => Ranking::Drf { pool_version: None },
             SorterKind::Random => Ranking::Random(None),
         };
-        Sorter { nodes, root, leaves: HashMap::new(), weights: BTreeMap::new(), ranking }
+        Sorter {
+            nodes,
+            root,
+            leaves: HashMap::new(),
+            weights: BTreeMap::new(),
+            priorities: BTreeMap::new(),
+            role: None,
+            ranking,
+        }
+    }
+
+    /// Creates an empty sorter for the frameworks of `role`.
+    pub(crate) fn within(kind: SorterKind, role: Arc<str>) -> Sorter<K> {
+        Sorter { role: Some(role), ..Sorter::new(kind) }
     }
 
     /// Adds an inactive client with no allocation at `path`.
@@ -118,7 +137,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                     VIRTUAL,
                     Some(at),
                     Kind::Leaf { client, active: false },
-                    1.0,
+                    path.into(),
                 ));
                 self.inner_mut(at).children.insert(VIRTUAL.into(), leaf);
                 leaf
@@ -198,9 +217,22 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         }
     }
 
-    /// Returns the paths whose weight is not 1, including paths that are not in the tree.
-    pub(crate) fn weighted_paths(&self) -> impl Iterator<Item = &str> {
-        self.weights.keys().map(String::as_str)
+    /// Sets the priority of a path, which need not be in the tree yet.
+    pub fn set_priority(&mut self, path: &str, priority: i32) {
+        if priority == 0 {
+            self.priorities.remove(path);
+        } else {
+            self.priorities.insert(path.to_owned(), priority);
+        }
+        if let Some(node) = self.find(path) {
+            self.nodes[node].priority = priority;
+            self.touch(node);
+        }
+    }
+
+    /// Returns the paths that have a weight or a priority, including paths that are not in the tree.
+    pub(crate) fn configured_paths(&self) -> impl Iterator<Item = &str> {
+        self.weights.keys().chain(self.priorities.keys()).map(String::as_str)
     }
 
     /// Adds `amounts` to the client's allocation.
@@ -253,7 +285,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
 
     /// Returns the dominant share at `path`, divided by its weight.
     pub(crate) fn weighted_share(&self, path: &str, pool: &Pool) -> Option<f64> {
-        Some(self.nodes[self.find(path)?].weighted_share(pool))
+        Some(self.nodes[self.find(path)?].rank(pool).share)
     }
 
     pub(crate) fn is_active(&self, client: K) -> bool {

@@ -11,7 +11,7 @@ use crate::amounts::{NameId, Pool};
 
 /// A node's position among its siblings, and the values that determine it.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Rank {
+pub(crate) struct Standing {
     /// The node's path. A client with descendants competes with them as `PATH/.`.
     pub(crate) path: String,
     /// The dominant share divided by the weight.
@@ -19,6 +19,7 @@ pub(crate) struct Rank {
     /// The dominant resource, and the node's fraction of its cluster total.
     pub(crate) dominant: Option<(NameId, f64)>,
     pub(crate) weight: f64,
+    pub(crate) priority: i32,
     /// The number of allocations to the node and its descendants.
     pub(crate) n_allocations: u64,
     /// The 1-based position. `None` if the node is inactive or the order is random.
@@ -34,7 +35,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     ///
     /// Uses current allocations rather than the last [`Sorter::refresh`], and scans all siblings at each
     /// level.
-    pub(crate) fn ranks(&self, client: K, pool: &Pool) -> Option<Vec<Rank>> {
+    pub(crate) fn ranks(&self, client: K, pool: &Pool) -> Option<Vec<Standing>> {
         let mut at = *self.leaves.get(&client)?;
         let mut ranks = Vec::new();
         while let Some(parent) = self.nodes[at].parent {
@@ -44,7 +45,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         Some(ranks)
     }
 
-    fn rank(&self, at: usize, parent: usize, pool: &Pool) -> Rank {
+    fn rank(&self, at: usize, parent: usize, pool: &Pool) -> Standing {
         let node = &self.nodes[at];
         let siblings = self.inner(parent).children.values().map(|child| &self.nodes[*child]);
         let active: Vec<&Node<K>> = siblings.filter(|sibling| sibling.is_active()).collect();
@@ -60,9 +61,10 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
                 chance = Some(node.weight / heaviest / sum);
             }
         }
-        Rank {
+        Standing {
             path: self.path(at),
-            weighted_share: node.weighted_share(pool),
+            weighted_share: node.rank(pool).share,
+            priority: node.rank(pool).priority,
             dominant: pool.dominant(&node.held),
             weight: node.weight,
             n_allocations: node.count,
@@ -75,6 +77,16 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     /// Returns the weight of a path, which need not be in the tree.
     pub(crate) fn weight(&self, path: &str) -> f64 {
         self.weights.get(path).copied().unwrap_or(1.0)
+    }
+
+    /// Returns the priority of a path, which need not be in the tree.
+    pub(crate) fn priority(&self, path: &str) -> i32 {
+        self.priorities.get(path).copied().unwrap_or(0)
+    }
+
+    /// Returns the rank of a path, if it is in the tree.
+    pub(crate) fn rank_at(&self, path: &str, pool: &Pool) -> Option<crate::Rank> {
+        Some(self.nodes[self.find(path)?].rank(pool))
     }
 }
 

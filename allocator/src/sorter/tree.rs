@@ -4,10 +4,12 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::hash::Hash;
+use std::sync::Arc;
 
 use super::{Ranking, Sorter};
 use crate::InvariantViolation;
 use crate::amounts::{Amounts, Pool};
+use crate::policy::{Claimant, Rank};
 
 /// The name of the virtual leaf, which represents a client that has descendants.
 pub(super) const VIRTUAL: &str = ".";
@@ -22,9 +24,13 @@ pub(super) struct Node<K> {
     /// The number of allocations to this node and its descendants. Never decreases.
     pub(super) count: u64,
     pub(super) weight: f64,
-    /// The weighted share and count at which the node is sorted in its parent's `order`. `None` if it is not
+    pub(super) priority: i32,
+    /// The role that this node is, or that it is a framework of.
+    pub(super) role: Arc<str>,
+    pub(super) is_framework: bool,
+    /// The rank and count at which the node is sorted in its parent's `order`. `None` if it is not
     /// listed there.
-    pub(super) placed: Option<(f64, u64)>,
+    pub(super) placed: Option<(Rank, u64)>,
 }
 
 #[derive(Clone, Debug)]
@@ -70,8 +76,20 @@ impl Stale {
 }
 
 impl<K> Node<K> {
-    pub(super) fn new(name: &str, parent: Option<usize>, kind: Kind<K>, weight: f64) -> Node<K> {
-        Node { name: name.into(), parent, kind, held: Amounts::default(), count: 0, weight, placed: None }
+    pub(super) fn new(name: &str, parent: Option<usize>, kind: Kind<K>, role: Arc<str>) -> Node<K> {
+        let (name, held) = (name.into(), Amounts::default());
+        Node {
+            name,
+            parent,
+            kind,
+            held,
+            count: 0,
+            weight: 1.0,
+            priority: 0,
+            role,
+            is_framework: false,
+            placed: None,
+        }
     }
 
     pub(super) fn is_inner(&self) -> bool {
@@ -87,8 +105,10 @@ impl<K> Node<K> {
     }
 
     /// Returns the primary sort key among siblings.
-    pub(super) fn weighted_share(&self, pool: &Pool) -> f64 {
-        pool.share(&self.held) / self.weight
+    pub(super) fn rank(&self, pool: &Pool) -> Rank {
+        let Node { weight, priority, .. } = *self;
+        let framework = self.is_framework.then_some(&*self.name);
+        pool.rank(&Claimant { role: &self.role, framework, weight, priority, held: &self.held, pool })
     }
 
     /// Returns true if this node sorts before `sibling`, based on current allocations.
@@ -101,19 +121,20 @@ impl<K> Node<K> {
     }
 
     /// Returns the cached sort key. Meaningless if the node is not in its parent's `order`.
-    fn sort_key(&self) -> (f64, u64, &str) {
-        let (share, count) = self.placed.unwrap_or((f64::INFINITY, u64::MAX));
-        (share, count, &self.name)
+    fn sort_key(&self) -> (Rank, u64, &str) {
+        let (rank, count) =
+            self.placed.unwrap_or((Rank { priority: i32::MIN, share: f64::INFINITY }, u64::MAX));
+        (rank, count, &self.name)
     }
 
     /// Returns the sort key computed from the current allocation.
-    fn current_sort_key(&self, pool: &Pool) -> (f64, u64, &str) {
-        (self.weighted_share(pool), self.count, &self.name)
+    fn current_sort_key(&self, pool: &Pool) -> (Rank, u64, &str) {
+        (self.rank(pool), self.count, &self.name)
     }
 }
 
-fn compare(left: (f64, u64, &str), right: (f64, u64, &str)) -> Ordering {
-    left.0.total_cmp(&right.0).then(left.1.cmp(&right.1)).then(left.2.cmp(right.2))
+fn compare(left: (Rank, u64, &str), right: (Rank, u64, &str)) -> Ordering {
+    left.0.order(right.0).then(left.1.cmp(&right.1)).then(left.2.cmp(right.2))
 }
 
 impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
@@ -152,8 +173,13 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     }
 
     pub(super) fn insert_inner(&mut self, parent: usize, name: &str, path: &str) -> usize {
-        let weight = self.weights.get(path).copied().unwrap_or(1.0);
-        let node = self.nodes.insert(Node::new(name, Some(parent), Kind::Inner(Inner::default()), weight));
+        let role = self.role.clone().unwrap_or_else(|| path.into());
+        let node = self.nodes.insert(Node {
+            weight: self.weight(path),
+            priority: self.priority(path),
+            is_framework: self.role.is_some(),
+            ..Node::new(name, Some(parent), Kind::Inner(Inner::default()), role)
+        });
         self.inner_mut(parent).children.insert(name.into(), node);
         self.touch(node);
         node
@@ -162,7 +188,8 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
     /// Converts a leaf to an inner node, moving the client and its allocation to a virtual leaf.
     pub(super) fn open(&mut self, at: usize) {
         let Kind::Leaf { client, active } = self.nodes[at].kind else { return };
-        let mut leaf = Node::new(VIRTUAL, Some(at), Kind::Leaf { client, active }, 1.0);
+        let mut leaf =
+            Node::new(VIRTUAL, Some(at), Kind::Leaf { client, active }, self.nodes[at].role.clone());
         leaf.held = self.nodes[at].held.clone();
         leaf.count = self.nodes[at].count;
         let leaf = self.nodes.insert(leaf);
@@ -211,7 +238,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         if !self.nodes[node].belongs_in_order() {
             return;
         }
-        let wanted = (self.nodes[node].weighted_share(pool), self.nodes[node].count);
+        let wanted = (self.nodes[node].rank(pool), self.nodes[node].count);
         if self.nodes[node].placed == Some(wanted) {
             return;
         }
@@ -253,7 +280,7 @@ impl<K: Copy + Eq + Hash + Debug> Sorter<K> {
         order.extend(newcomers);
         for &child in &order {
             let node = &mut self.nodes[child];
-            node.placed = Some((node.weighted_share(pool), node.count));
+            node.placed = Some((node.rank(pool), node.count));
         }
         order.sort_by(|left, right| compare(self.nodes[*left].sort_key(), self.nodes[*right].sort_key()));
         self.inner_mut(at).order = order;

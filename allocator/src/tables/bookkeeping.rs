@@ -27,7 +27,7 @@ impl Allocator {
                 let key = RoleKey(self.roles.insert(Role {
                     quota: self.ledger.key(top_level(&name)),
                     name: name.clone(),
-                    sorter: Sorter::new(self.options.sorter),
+                    sorter: Sorter::within(self.options.sorter, name.clone()),
                     held: Amounts::default(),
                     allocated: Amounts::default(),
                 }));

@@ -14,4 +14,5 @@ mod histories;
 mod idle;
 mod naive;
 mod operations;
+mod priorities;
 mod properties;

@@ -76,13 +76,7 @@ pub(crate) static TASKS: List<TaskRow<'static>> = List {
         wide(column("FRAMEWORK", |row| or_empty(&row.framework))),
         wide(column("ROLE", |row| or_empty(&row.role))),
         column("ID", |row| row.id.to_string()),
-        column("", |row| {
-            match row.state == "finished" && row.id.starts_with(mesos_batch::queue::WORKER_PREFIX) {
-                // A worker exits with 0 whether or not the job succeeds.
-                true => "the job's worker; `mesos jobs` has the job's outcome".to_owned(),
-                false => or_empty(&row.reason),
-            }
-        }),
+        column("", |row| or_empty(&row.reason)),
     ],
 };
 
@@ -116,6 +110,7 @@ pub(crate) static ROLES: List<RoleRow<'static>> = List {
     name_fields: &["name"],
     columns: &[
         column("ROLE", |row| row.name.to_string()),
+        amount("PRIORITY", |row| number(row.priority)),
         amount("WEIGHT", |row| number(row.weight)),
         amount("SHARE", |row| percent(row.share)),
         amount("FRAMEWORKS", |row| number(row.frameworks as f64)),

@@ -5,6 +5,13 @@ use std::sync::Arc;
 use crate::parts::Extensions;
 use crate::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Label, Task, TaskInfo};
 
+/// The label on the tasks and executors of a batch job that holds the job's ID. Trust it only if the framework's principal is `jobs`.
+pub const JOB_ID_LABEL: &str = "mesos.job.id";
+/// Likewise for the job's command as `mesos jobs` shows it, which the submitter may word freely. `mesos::batch_job` has the exact one.
+pub const JOB_COMMAND_LABEL: &str = "mesos.job.command";
+/// The variable in the command of a job's container that holds the same, for isolators.
+pub const JOB_COMMAND_VARIABLE: &str = "MESOS_JOB_COMMAND";
+
 /// Callbacks that masters and agents invoke at fixed points. Every method defaults to a no-op.
 ///
 /// Calls are synchronous, so a method must not block on file or network I/O. A panic is logged and treated as
@@ -22,6 +29,22 @@ pub trait Hook: Send + Sync + 'static {
     fn agent_attributes(&self, agent: &AgentInfo) -> String {
         let _ = agent;
         String::new()
+    }
+
+    /// Called before the master launches a task, after it has authorized and validated it. An error rejects the task, or its
+    /// whole group, with `TASK_ERROR` and this reason. So does a panic.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason, which the task's owner sees.
+    fn admit_task(
+        &self,
+        task: &TaskInfo,
+        framework: &FrameworkInfo,
+        agent: &AgentInfo,
+    ) -> Result<(), String> {
+        let _ = (task, framework, agent);
+        Ok(())
     }
 
     /// Called when the master launches a task. Returns labels to add, which replace the framework's labels
@@ -65,6 +88,23 @@ impl Hooks {
     /// Returns true if there are no hooks.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns how often a hook has panicked.
+    pub fn n_panics(&self) -> u64 {
+        self.0.n_panics()
+    }
+
+    /// Calls [`Hook::admit_task`].
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason of the first hook that rejects the task.
+    pub fn admit(&self, task: &TaskInfo, framework: &FrameworkInfo, agent: &AgentInfo) -> Result<(), String> {
+        let mut answers = self.0.ask(|hook| hook.admit_task(task, framework, agent));
+        answers.try_for_each(|answer| {
+            answer.unwrap_or_else(|| Err("it has panicked; the master's log has the message".to_owned()))
+        })
     }
 
     /// Calls [`Hook::task_labels`] and adds the labels to the task. For duplicate keys, the last hook wins.

@@ -68,3 +68,6 @@ pub mod v0 {
 
 /// The agent's checkpointed registry of resource providers.
 pub use proto::mesos::resource_provider::registry as resource_provider_registry;
+
+/// The ID of the master process.
+pub const MASTER_ID: &str = "master";

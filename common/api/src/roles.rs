@@ -91,6 +91,11 @@ pub fn top_level(role: &str) -> &str {
     role.split_once('/').map_or(role, |(top_level, _)| top_level)
 }
 
+/// Returns the role's ancestors from the top, and the role: `a`, `a/b`, `a/b/c`.
+pub fn lineage(role: &str) -> impl Iterator<Item = &str> {
+    role.match_indices('/').map(|(at, _)| &role[..at]).chain([role])
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

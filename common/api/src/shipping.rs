@@ -12,6 +12,9 @@ pub const CHUNK_MAX: usize = 512 << 10;
 /// How long to wait for a chunk.
 pub const READ_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The ID of the process on a master that relays the chunks.
+pub const RELAY_ID: &str = "program-relay";
+
 impl libprocess::Ask for ReadProgramMessage {
     type Reply = ProgramChunkMessage;
 }

@@ -161,8 +161,10 @@ impl Sessions {
 
 impl Process for Session {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install_from(Self::start);
-        ctx.install_from(Self::step);
+        ctx.open_to(&[libprocess::Peer::Anonymous], |ctx| {
+            ctx.install_from(Self::start);
+            ctx.install_from(Self::step);
+        });
         ctx.link(&self.client);
         let mechanisms = [NAME].into_iter().chain(self.accounts.has_tokens().then_some(PLAIN));
         let mechanisms = mechanisms.map(str::to_owned).collect();

@@ -1,5 +1,6 @@
 //! Authenticates, rate-limits and authorizes HTTP requests, as the guard of a libprocess node.
 
+mod custom;
 mod nodes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,6 +9,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+pub use custom::{Access, CUSTOM_ROUTE_HEADER};
 use libprocess::http::{Guard, HeaderMap, Principal, Realm, RequestInfo, Response, StatusCode, header};
 use libprocess::{Node, quoted};
 use mesos_api::error::ErrorCode;
@@ -107,6 +109,21 @@ impl AuthPolicy {
     }
 
     fn check(&self, request: &RequestInfo<'_>) -> Result<Option<Principal>, Response> {
+        let Some(access) = Access::of(request) else {
+            if request.headers.contains_key(CUSTOM_ROUTE_HEADER) {
+                return Err(Response::text(StatusCode::NOT_FOUND, "No custom actor has this route."));
+            }
+            return self.admit(request);
+        };
+        let client = self.admit(&RequestInfo { realm: access.realm(request.method), ..*request })?;
+        match access.permits(&self.permissions(client.clone())) {
+            true => Ok(client),
+            false => Err(self.deny(client.as_ref())),
+        }
+    }
+
+    /// Authenticates the client, and applies the rules that no handler applies.
+    fn admit(&self, request: &RequestInfo<'_>) -> Result<Option<Principal>, Response> {
         if let Some(why) = request.untrusted.filter(|_| !self.serves_untrusted(request.realm)) {
             return Err(libprocess::access::refusal(why));
         }
@@ -279,6 +296,8 @@ impl AuthPolicy {
         // Agents accept no accounts, and must not be sent their tokens.
         if self.managed.as_ref().is_some_and(|own| crate::peers::is_master(Some(&own.name))) {
             text += " Sign in with `mesos login`, or send a bearer token from `mesos accounts token`.";
+        } else if self.managed.is_some() {
+            text += " An agent accepts no accounts. The master relays requests: /relay/agents/AGENT/… and /relay/custom/AGENT/….";
         }
         let response = Response::text(StatusCode::UNAUTHORIZED, text);
         // With only custom authenticators there is no challenge to send.
@@ -416,6 +435,7 @@ mod tests {
             headers.insert(header::AUTHORIZATION, HeaderValue::from_str(authorization).unwrap());
         }
         let request = RequestInfo {
+            is_authorized_by_route: true,
             realm: Some(realm),
             method: &Method::GET,
             path,
@@ -472,6 +492,7 @@ mod tests {
             };
             let served = realms.map(|realm| {
                 let request = RequestInfo {
+                    is_authorized_by_route: true,
                     realm,
                     method: &Method::GET,
                     path: "/master/x",
@@ -536,6 +557,7 @@ mod tests {
             let headers = [(header::AUTHORIZATION, Account::new("a", secret.to_string()).basic())];
             let headers = headers.map(|(name, value)| (name, HeaderValue::from_str(&value).unwrap()));
             let request = RequestInfo {
+                is_authorized_by_route: true,
                 realm: Some(Realm::ReadWrite),
                 method: &Method::POST,
                 path: "/master/api/v1",

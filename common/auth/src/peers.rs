@@ -1,10 +1,10 @@
 //! What a node's certificate allows on the links of a managed cluster.
 //!
-//! Masters may send any message. Everyone else may send only the messages that are listed here, so a new message is
-//! refused until it is listed. Handlers still check which agent, framework or executor has sent it.
+//! Masters may send any message. Everyone else may send only what the receiver has
+//! [opened](libprocess::Context::open_to) to them. Handlers still check which agent, framework or executor has sent it.
 
-use libprocess::Upid;
 use libprocess::access::PeerPolicy;
+use libprocess::{Peer, Upid};
 use sha2::{Digest, Sha256};
 
 use crate::Managed;
@@ -12,59 +12,6 @@ use crate::directory::nodes::NodeRole;
 
 /// The start of an agent certificate's name. Clients reject such servers, so that no agent sees their credentials.
 pub const AGENT_PREFIX: &str = "agent:";
-
-const AGENT_TO_MASTER: &[&str] = &[
-    "mesos.internal.StatusUpdateMessage",
-    "mesos.internal.PongSlaveMessage",
-    "mesos.internal.ExitedExecutorMessage",
-    "mesos.internal.ExecutorToFrameworkMessage",
-    "mesos.internal.UpdateOperationStatusMessage",
-    "mesos.internal.RegisterSlaveMessage",
-    "mesos.internal.ReregisterSlaveMessage",
-    "mesos.internal.UnregisterSlaveMessage",
-    "mesos.internal.UpdateSlaveMessage",
-    "mesos.internal.AgentHealthMessage",
-    "mesos.internal.ClockReadingMessage",
-    "mesos.internal.ReadProgramMessage",
-    "libprocess.AskCancelled",
-    "mesos.discovery.AgentFeatures",
-    "mesos.discovery.RouterStatus",
-    "mesos.WatchLeader",
-    "mesos.LineageRefused",
-];
-
-const SCHEDULER_TO_MASTER: &[&str] = &[
-    "mesos.scheduler.Call",
-    "mesos.internal.StatusUpdateAcknowledgementMessage",
-    "mesos.internal.LaunchTasksMessage",
-    "mesos.internal.KillTaskMessage",
-    "mesos.internal.ReviveOffersMessage",
-    "mesos.internal.ReconcileTasksMessage",
-    "mesos.internal.ResourceRequestMessage",
-    "mesos.internal.FrameworkToExecutorMessage",
-    "mesos.internal.RegisterFrameworkMessage",
-    "mesos.internal.ReregisterFrameworkMessage",
-    "mesos.internal.UnregisterFrameworkMessage",
-    "mesos.internal.DeactivateFrameworkMessage",
-    "mesos.internal.AuthenticateMessage",
-    "mesos.internal.AuthenticationStartMessage",
-    "mesos.internal.AuthenticationStepMessage",
-    "mesos.internal.ProgramChunkMessage",
-    "mesos.ProblemReport",
-    "mesos.Inspection",
-    "libprocess.AskRejected",
-    "mesos.WatchLeader",
-    "mesos.LineageRefused",
-];
-
-const EXECUTOR_TO_AGENT: &[&str] = &[
-    "mesos.internal.StatusUpdateMessage",
-    "mesos.internal.ExecutorToFrameworkMessage",
-    "mesos.internal.RegisterExecutorMessage",
-    "mesos.internal.ReregisterExecutorMessage",
-    "mesos.internal.ReconnectExecutorMessage",
-    "mesos.agent.Ask",
-];
 
 /// A revoked agent is still told to shut down. Refusing one of the periodic messages would close its link first.
 const TO_REVOKED: &[&str] = &[
@@ -75,7 +22,8 @@ const TO_REVOKED: &[&str] = &[
 ];
 
 /// The processes that only masters run.
-const MASTER_PROCESSES: &[&str] = &["master", "contender", "registrar(1)", "shipping"];
+const MASTER_PROCESSES: &[&str] =
+    &["master", "contender", "registrar(1)", "shipping", "service-table", "program-relay"];
 
 /// Returns whether a certificate's name is the name of a master.
 pub fn is_master(name: Option<&str>) -> bool {
@@ -87,17 +35,15 @@ impl PeerPolicy for Managed {
         self.directory.get().nodes.get(peer).is_some_and(|node| node.revoked)
     }
 
-    fn may_send(&self, peer: Option<&str>, message: &str) -> bool {
+    fn classify(&self, peer: Option<&str>) -> Option<Peer> {
         if peer.is_some_and(|peer| self.is_revoked(peer)) {
-            return false;
+            return None;
         }
-        match (peer.and_then(NodeRole::of), is_master(Some(&self.name))) {
-            (Some(NodeRole::Master), _) => true,
-            (Some(NodeRole::Agent), true) => AGENT_TO_MASTER.contains(&message),
-            (Some(NodeRole::Agent), false) => false,
-            (None, true) => SCHEDULER_TO_MASTER.contains(&message),
-            (None, false) => EXECUTOR_TO_AGENT.contains(&message),
-        }
+        Some(match peer.and_then(NodeRole::of) {
+            Some(NodeRole::Master) => Peer::Trusted,
+            Some(NodeRole::Agent) => Peer::Member,
+            None => Peer::Anonymous,
+        })
     }
 
     fn may_receive(&self, peer: Option<&str>, to: &Upid, message: &str) -> bool {
@@ -165,18 +111,10 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn each_kind_of_peer_sends_only_its_own_messages() {
-        for (receiver, message, senders) in [
-            ("master:1", "mesos.raft.Message", "master:2"),
-            ("master:1", "mesos.Unlisted", "master:2"),
-            ("master:1", "mesos.internal.RegisterSlaveMessage", "master:2 agent:1 agent:2"),
-            ("master:1", "mesos.scheduler.Call", "master:2 anonymous"),
-            ("agent:3", "mesos.internal.RunTaskMessage", "master:2"),
-            ("agent:3", "mesos.LeaderIs", "master:2"),
-            ("agent:3", "mesos.internal.RegisterExecutorMessage", "master:2 anonymous"),
-        ] {
-            assert_eq!(allowed(|peer| node(receiver).may_send(peer, message)), senders, "{message}");
-        }
+    fn a_certificate_decides_how_far_a_peer_is_trusted() {
+        let (trusted, member) = (Some(Peer::Trusted), Some(Peer::Member));
+        let classes = PEERS.map(|peer| node("master:1").classify(peer));
+        assert_eq!(classes, [trusted, member, member, None, None, Some(Peer::Anonymous)]);
     }
 
     #[test]

@@ -268,6 +268,7 @@ mod tests {
             headers.insert(header::ORIGIN, HeaderValue::try_from(origin).unwrap());
         }
         let request = RequestInfo {
+            is_authorized_by_route: true,
             realm: Some(Realm::ReadOnly),
             method: &Method::GET,
             path: "/master/live",

@@ -45,6 +45,8 @@ pub struct CapacityRequest {
     pub framework_id: String,
     /// What the first waiting job needs, by agent ID. Other frameworks may together hold only the rest of each agent.
     pub claim: BTreeMap<String, Amounts>,
+    /// The role of that job. The claim does not bind roles with a higher priority.
+    pub claim_role: String,
     /// The most that the sender wants to be offered, by role and agent ID. Offers count against quota, so a large offer
     /// of one agent could keep a gang from being offered its other agents.
     pub offer_caps: BTreeMap<String, BTreeMap<String, Amounts>>,
@@ -112,6 +114,8 @@ pub enum Availability {
 pub struct RoleCapacity {
     /// Defaults to 1.
     pub weight: Option<f64>,
+    /// Among roles with the same parent, the highest is served first.
+    pub priority: i32,
     /// The quota's guarantees.
     pub guarantees: Amounts,
     /// The quota's limits. A missing resource is unlimited.

@@ -32,3 +32,6 @@ pub use versioned::{Revision, TableUpdate, VersionedTable};
 /// The key of a `NetworkInfo` label. The agent starts such a container only once the table lists it, and gives it the
 /// names and the overlay IP from the table. The label itself grants nothing.
 pub const NAMES_LABEL: &str = "mesos.service-names";
+
+/// The ID of the process on a master that relays the table.
+pub const RELAY_ID: &str = "service-table";

@@ -415,6 +415,8 @@ fn send(path: PathBuf, rest: Range<u64>, body: BodyWriter, ctx: &mut Context<Fil
 }
 
 impl Process for Files {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let read = |summary| RouteOptions::help(summary).only(Method::GET).realm(Realm::ReadOnly);
         ctx.route_with("/browse", read("Lists the files in a directory."), Self::browse);

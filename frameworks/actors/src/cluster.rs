@@ -202,7 +202,8 @@ impl Cluster {
     /// An actor refuses messages once its stop has begun, so spawn a receiver before its senders. A local actor gets 10 s, and must
     /// not wait for this future, because its own stop would wait for that.
     ///
-    /// The result is an error if an actor does not stop cleanly, if a message to one is dropped meanwhile, or if any actor had failed for good before.
+    /// The result is an error if an actor does not stop cleanly, if a message finds its receiver already stopped, or if any actor had failed for good before.
+    /// `Ok` does not prove that every message between actors has arrived: an overflow or a crash loses messages at any time.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
         let (promise, future) = Promise::new();
         let mut phase = self.phase.lock();

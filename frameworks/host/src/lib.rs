@@ -438,6 +438,8 @@ fn exit_reason(ended: Result<Outcome, FutureError>) -> String {
 }
 
 impl<S: Hosted> Process for Host<S> {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         add_routes::<S, _>(ctx, Self::answer);
         ctx.install_from(Self::leader_is);

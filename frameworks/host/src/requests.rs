@@ -141,6 +141,8 @@ impl Exchange {
 pub struct Port<S: Hosted>(pub Pid<Host<S>>);
 
 impl<S: Hosted> Process for Port<S> {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         add_routes::<S, _>(ctx, |port: &mut Port<S>, path, request, _| {
             port.0

@@ -37,11 +37,12 @@ impl Marathon {
         // No agent may learn of an address that a failover could assign again.
         let (promise, stored) = Promise::new();
         self.pending_writes().defer(DeferredEffect::Notify(promise));
-        calls.then(stored, move |marathon, (), calls| match calls.ask_master(update, TIMEOUT) {
-            Some(reply) => {
-                calls.then(reply.outcome(), |marathon, reply, calls| marathon.table_sent(reply.ok(), calls))
+        calls.then(stored, move |marathon, (), calls| {
+            match calls.ask_master(mesos_discovery::RELAY_ID, update, TIMEOUT) {
+                Some(reply) => calls
+                    .then(reply.outcome(), |marathon, reply, calls| marathon.table_sent(reply.ok(), calls)),
+                None => marathon.is_syncing = false,
             }
-            None => marathon.is_syncing = false,
         });
         PendingWrites::write(self, calls);
     }

@@ -1,5 +1,6 @@
 //! Authorizes peers by the names in their TLS certificates.
 
+use crate::peer::Peer;
 use crate::upid::Upid;
 
 /// Decides which peers may send and receive which messages. Set it as
@@ -12,8 +13,9 @@ pub trait PeerPolicy: std::fmt::Debug + Send + Sync {
     /// Returns whether this node refuses new links from `peer`.
     fn is_revoked(&self, peer: &str) -> bool;
 
-    /// Returns whether `peer` may send `message` to this node. If not, the message is dropped.
-    fn may_send(&self, peer: Option<&str>, message: &str) -> bool;
+    /// Returns how far this node trusts `peer`, or `None` to drop all of its messages. Each process declares with
+    /// [`open_to`](crate::Context::open_to) what it accepts from peers that are not trusted.
+    fn classify(&self, peer: Option<&str>) -> Option<Peer>;
 
     /// Returns whether `peer` may receive a `message` that is addressed to `to`. If not, the connection leads to
     /// the wrong node, and is closed.

@@ -49,6 +49,8 @@ impl Help {
 }
 
 impl Process for Help {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let options = RouteOptions { catch_all: true, ..read_only("Lists the HTTP endpoints of this node.") };
         ctx.route_with("/", options, Self::help);

@@ -99,6 +99,8 @@ fn is_from_browser(request: &Request) -> bool {
 }
 
 impl Process for Logging {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let mut toggle = read_only("Sets the log's verbosity for a limited time.").realm(Realm::ReadWrite);
         toggle.methods.push(crate::http::Method::POST);

@@ -100,6 +100,8 @@ pub(super) fn rate_limit(text: &str) -> Result<Option<Limiter>, RateLimitError> 
 }
 
 impl Process for MetricsEndpoint {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let mut snapshot = read_only("The value of every metric, as JSON.").realm(Realm::ReadOnly);
         snapshot.description =

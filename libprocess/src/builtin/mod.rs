@@ -49,6 +49,8 @@ fn read_only(summary: &str) -> RouteOptions {
 struct Health;
 
 impl Process for Health {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.route_shared("/", read_only("Returns 200 while the node serves requests."), |_| {
             Response::ok().into()
@@ -69,6 +71,8 @@ impl Version {
 }
 
 impl Process for Version {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let document = self.0.clone();
         ctx.route_shared("/", read_only("The version of this program."), move |request: Request| {

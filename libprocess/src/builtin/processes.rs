@@ -31,6 +31,8 @@ const MAX_RECORDING: Duration = Duration::from_secs(60);
 pub(super) struct Processes;
 
 impl Process for Processes {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let mut route = |path, options: RouteOptions, answer: fn(Arc<NodeInner>, Request) -> Answer| {
             let node = ctx.node().weak();

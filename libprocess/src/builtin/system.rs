@@ -53,6 +53,8 @@ impl System {
 }
 
 impl Process for System {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.route_with(
             "/stats.json",

@@ -197,6 +197,7 @@ async fn answer_with_body(
     };
     let info = RequestInfo {
         realm: target.route.options.realm,
+        is_authorized_by_route: target.route.authorizes_requests,
         method: &head.method,
         path: &target.endpoint(),
         headers: &head.headers,
@@ -258,6 +259,7 @@ pub(crate) async fn answer_in_memory(
         let target = find(node, raw).await?;
         let info = RequestInfo {
             realm: target.route.options.realm,
+            is_authorized_by_route: target.route.authorizes_requests,
             method: &method,
             path: &target.endpoint(),
             headers: &headers,
@@ -336,6 +338,7 @@ fn request(head: &mut RequestHead, path: String, rest: Vec<String>, body: Bytes)
 
 /// Runs the route's handler, on the process or on this thread.
 async fn call(upid: Upid, name: String, route: Route, request: Request) -> Response {
+    let (is_delegated, upid) = (route.served_by.is_some(), route.served_by.unwrap_or(upid));
     let answer = match route.shared {
         Some(shared) => match catch_panic(|| shared(request)) {
             Ok(Answer::Now(response)) => return response,
@@ -354,7 +357,7 @@ async fn call(upid: Upid, name: String, route: Route, request: Request) -> Respo
     };
     // The future is abandoned if the process exited or dropped the promise. A terminated process may be
     // replaced, hence 503.
-    let status = || match upid.is_terminating() {
+    let status = || match upid.is_terminating() || upid.has_exited() && is_delegated {
         true => StatusCode::SERVICE_UNAVAILABLE,
         false => StatusCode::INTERNAL_SERVER_ERROR,
     };

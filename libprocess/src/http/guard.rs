@@ -13,6 +13,8 @@ use crate::time::Time;
 pub struct RequestInfo<'a> {
     /// The route's authentication realm, or `None` if the route is public.
     pub realm: Option<Realm>,
+    /// [`Process::AUTHORIZES_REQUESTS`](crate::Process::AUTHORIZES_REQUESTS) of the process that serves the route.
+    pub is_authorized_by_route: bool,
     /// The request method.
     pub method: &'a Method,
     /// The matched route's path, prefixed with the process ID.
@@ -57,6 +59,7 @@ pub(crate) struct AdmittedRequest {
     node: Weak<NodeInner>,
     principal: Principal,
     realm: Option<Realm>,
+    is_authorized_by_route: bool,
     method: Method,
     path: String,
     headers: HeaderMap,
@@ -75,6 +78,7 @@ impl AdmittedRequest {
             node: Arc::downgrade(node),
             principal,
             realm: request.realm,
+            is_authorized_by_route: request.is_authorized_by_route,
             method: request.method.clone(),
             path: request.path.to_owned(),
             headers: request.headers.clone(),
@@ -89,6 +93,7 @@ impl AdmittedRequest {
         let Some(node) = self.node.upgrade() else { return false };
         let request = RequestInfo {
             realm: self.realm,
+            is_authorized_by_route: self.is_authorized_by_route,
             method: &self.method,
             path: &self.path,
             headers: &self.headers,

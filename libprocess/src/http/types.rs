@@ -255,8 +255,8 @@ impl RouteOptions {
     }
 
     /// Sets the realm.
-    pub fn realm(self, realm: Realm) -> RouteOptions {
-        RouteOptions { realm: Some(realm), ..self }
+    pub fn realm(self, realm: impl Into<Realm>) -> RouteOptions {
+        RouteOptions { realm: Some(realm.into()), ..self }
     }
 
     /// Sets [`streamed`](Self::streamed).
@@ -278,6 +278,15 @@ pub(crate) struct Route {
     pub(crate) options: RouteOptions,
     /// Set if the handler runs outside the process.
     pub(crate) shared: Option<Shared>,
+    /// The process that handles the route, if it is not the one that the path names.
+    pub(crate) served_by: Option<crate::Upid>,
+    pub(crate) authorizes_requests: bool,
+}
+
+impl Route {
+    pub(crate) fn of<P: crate::Process>(options: RouteOptions) -> Route {
+        Route { options, shared: None, served_by: None, authorizes_requests: P::AUTHORIZES_REQUESTS }
+    }
 }
 
 /// Strips leading and trailing slashes from a route's path.

@@ -23,6 +23,15 @@ impl NodeRef {
         self.0.address()
     }
 
+    /// Resolves when the local process `id` has handled the events that are queued now. Fails if it exits first, or does not exist.
+    pub fn ping(&self, id: &str) -> Future<()> {
+        let (promise, future) = crate::Promise::new();
+        if let Some(upid) = self.0.find(id) {
+            upid.post(crate::event::Event::Names(promise));
+        }
+        future.map(drop)
+    }
+
     /// Spawns a process.
     ///
     /// # Errors

@@ -9,6 +9,7 @@ use crate::activity::Flow;
 use crate::ask;
 use crate::event::{Event, WireMessage};
 use crate::message::{AnyMessage, EncodeError, Message};
+use crate::peer::Peer;
 use crate::trace;
 use crate::undeliverable::{Header, Undeliverable};
 use crate::unhandled::BackpressureGuard;
@@ -82,7 +83,8 @@ impl NodeInner {
         held: Option<BackpressureGuard>,
     ) {
         if to.address() == self.address {
-            let message = WireMessage { from: from.clone(), name: name.into(), body, held };
+            let message =
+                WireMessage { from: from.clone(), peer: Peer::Trusted, name: name.into(), body, held };
             self.deliver(to.id(), Event::Wire(Box::new(message)).in_current_trace());
         } else {
             self.transmit(Header { from, to, name }, &body);

@@ -15,6 +15,7 @@ use crate::event::{Event, WireMessage};
 use crate::exit::ExitReason;
 use crate::message::{AnyMessage, Message};
 use crate::node::NodeInner;
+use crate::peer::Peer;
 use crate::time::Time;
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
@@ -473,6 +474,7 @@ impl World {
                 let message = match body {
                     Body::Encoded { name, bytes } => Event::Wire(Box::new(WireMessage {
                         from,
+                        peer: Peer::Trusted,
                         name: name.into(),
                         body: bytes,
                         held: None,

@@ -539,15 +539,16 @@ impl Receiver {
             None => self.text(None, envelope.name).into(),
         };
         let Connection { policy, certificate, .. } = &*self.connection;
-        let is_refused =
-            is_refused || policy.as_ref().is_some_and(|it| !it.may_send(certificate.as_deref(), &name));
+        let peer =
+            policy.as_ref().map_or(Some(crate::Peer::Trusted), |it| it.classify(certificate.as_deref()));
+        let (is_refused, peer) = (is_refused || peer.is_none(), peer.unwrap_or(crate::Peer::Anonymous));
         let body = match envelope.body.len() {
             0 => Bytes::new(),
             length if length <= COPIED || chunk.len() <= SHORT_READ => Bytes::copy_from_slice(envelope.body),
             _ => chunk.slice_ref(envelope.body),
         };
         let held = Some(self.unhandled.hold(body.len()));
-        let message = Event::Wire(Box::new(WireMessage { from, name, body, held })).traced(trace);
+        let message = Event::Wire(Box::new(WireMessage { from, peer, name, body, held })).traced(trace);
         let process = self.local(node, to, envelope.to);
         let Receiver { names, epoch, .. } = self;
         let id = text(names, to, envelope.to);

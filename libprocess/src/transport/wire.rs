@@ -11,7 +11,6 @@ use crate::access::Denied;
 use crate::event::{Event, WireMessage};
 use crate::http::{HeaderMap, Method, Response, StatusCode, header};
 use crate::node::NodeInner;
-use crate::undeliverable::{Header, Undeliverable};
 use crate::unhandled::Unhandled;
 use crate::upid::{NOWHERE, Upid};
 
@@ -87,18 +86,14 @@ pub(crate) fn deliver_wire_message(
     let Some((id, name)) = target(path) else {
         return Response::text(StatusCode::BAD_REQUEST, "400 Bad Request.\nThe path has to begin with `/`.");
     };
-    if node.access().peers.as_ref().is_some_and(|policy| !policy.may_send(None, name)) {
-        let header = Header { from: sender, to: &Upid::new(id, node.address()), name };
-        node.undeliverable(Undeliverable::SenderRefused, header, None);
-        // A node that has fallen back to this protocol returns to links after a 426.
-        return Response::text(StatusCode::UPGRADE_REQUIRED, "This message needs a link with a certificate.");
-    }
+    // This protocol does not carry the sender's certificate.
+    let peer = if node.access().peers.is_some() { crate::Peer::Anonymous } else { crate::Peer::Trusted };
     let deliver = |id: &str| {
         if node.find(id).is_some_and(|to| to.inspects_connections()) {
             unhandled.begin_inspection();
         }
         let held = Some(unhandled.hold(body.len()));
-        let message = WireMessage { from: sender.clone(), name: name.into(), body: body.clone(), held };
+        let message = WireMessage { from: sender.clone(), peer, name: name.into(), body: body.clone(), held };
         node.deliver(id, Event::Wire(Box::new(message)))
     };
     if deliver(id) {

@@ -26,6 +26,6 @@ pub use registrar::{
 };
 pub use state::{
     AGENT_DRAINING, AgentAdminState, ByAge, Drain, Entries, FrameworkOwner, InvalidRegistry, MachineKey,
-    MachineRename, Machines, Marked, Operation, PendingRestore, Prune, QUOTA_V2, QuotaError, Quotas, Refused,
-    Registry, RegistryOperation, StoreChange, WeightError, Weights,
+    MachineRename, Machines, Marked, Operation, PendingRestore, Priorities, Prune, QUOTA_V2, QuotaError,
+    Quotas, Refused, Registry, RegistryOperation, StoreChange, WeightError, Weights,
 };

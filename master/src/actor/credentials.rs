@@ -1,8 +1,7 @@
-//! Disconnects the drivers and agents whose credentials were revoked, and deletes expired tokens.
+//! Disconnects the drivers and agents whose credentials were revoked.
 //!
 //! HTTP streams need nothing here, because libprocess rechecks them with the guard.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use libprocess::Context;
@@ -18,18 +17,10 @@ impl Master {
     pub(super) fn watch_credentials(&mut self, mut authorized_at: u64, ctx: &mut Context<Self>) {
         if self.catch_up(ctx) {
             self.disconnect_revoked_peers(ctx);
-            if let Some(directory) = self.setup.security.managed.as_ref().map(|it| it.directory.get()) {
-                if std::mem::replace(&mut authorized_at, directory.version) != directory.version {
-                    self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
-                }
-                // Deleting the record also closes the token's streams and links. A failed edit is repeated.
-                let now = ctx.wall_time().as_secs_f64() as u64;
-                if directory.tokens.values().any(|token| token.expires_at <= now) {
-                    drop(self.edit_directory(ctx, move |directory| {
-                        directory.tokens.retain(|_, token| token.expires_at > now);
-                        Ok::<_, Infallible>(())
-                    }));
-                }
+            if let Some(version) = self.setup.security.managed.as_ref().map(|it| it.directory.get().version)
+                && std::mem::replace(&mut authorized_at, version) != version
+            {
+                self.act_when_allowed(ctx, Cluster::disconnect_unauthorized_frameworks);
             }
         }
         ctx.delay(INTERVAL, move |master, ctx| master.watch_credentials(authorized_at, ctx));

@@ -4,11 +4,11 @@ use libprocess::Context;
 use mesos_registry::Operation;
 use uuid::Uuid;
 
+use crate::actor::metrics::event_name;
 use crate::actor::send::{send_agent, send_to_driver};
 use crate::actor::streams::{heartbeat, v1_event};
 use crate::actor::{HEARTBEAT_INTERVAL, Master};
 use crate::cluster::effect::{Connection, Continuation, Effect, RequestId};
-use crate::metrics::event_name;
 
 impl Master {
     pub(crate) fn perform(&mut self, effect: Effect, ctx: &mut Context<Self>) {
@@ -63,7 +63,7 @@ impl Master {
             }
             Effect::Changed(change) => {
                 tracing::debug!("{change}");
-                self.report(&change, ctx);
+                self.queue_change(&change, ctx);
                 self.publish_to_subscribers(*change);
             }
             Effect::TaskEnded(task) => self.cluster.config.hooks.task_ended(&task.to_task()),

@@ -39,7 +39,6 @@ impl Master {
             }
             Err(error) => return self.fail(format!("the observer cannot be started: {error}"), ctx),
         }
-        self.start_viewer(ctx);
         if self.setup.has_lists {
             self.poll_schedulers(ctx);
         }
@@ -107,31 +106,7 @@ impl Master {
         });
         self.collect_garbage_later(ctx);
         self.watch_guarantees(ctx);
-        self.back_up(ctx);
         self.watch_revoked_nodes(ctx);
-        self.watch_unlisted_nodes(ctx);
-        self.reencrypt_secrets(ctx);
-    }
-
-    /// Records the agents that joined after a restored backup was taken, so that an admin can remove them.
-    fn watch_unlisted_nodes(&mut self, ctx: &mut Context<Self>) {
-        let (Some(managed), Some(keyring)) = (&self.setup.security.managed, self.keyring()) else {
-            return;
-        };
-        let unlisted = self.cluster.unlisted_nodes(&managed.directory.get());
-        if !unlisted.is_empty() {
-            let now = ctx.wall_time().as_secs_f64() as u64;
-            // The actual expiry was lost with the record.
-            let expires_at = keyring.get().authority.expiry(now);
-            // The next round retries a failed edit.
-            drop(self.edit_directory(ctx, move |directory| {
-                unlisted.into_iter().try_for_each(|(name, mut record)| {
-                    record.expires_at = expires_at;
-                    directory.put_node(name, record, now)
-                })
-            }));
-        }
-        ctx.delay(Duration::from_secs(5), Self::watch_unlisted_nodes);
     }
 
     fn watch_revoked_nodes(&mut self, ctx: &mut Context<Self>) {

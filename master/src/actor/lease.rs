@@ -204,7 +204,7 @@ impl Master {
 
     fn handle<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Cluster) -> R) -> R {
         self.version += 1;
-        self.cluster.has_event_history = self.viewer.is_some();
+        self.cluster.has_event_history = !self.subscriptions.is_empty();
         self.cluster.has_subscribers = self.subscribed.n > 0 || tracing::enabled!(tracing::Level::DEBUG);
         let result = event(self.cluster.set_clocks(ctx.now(), ctx.wall_time()));
         let mut effects = std::mem::take(&mut self.effects);
@@ -223,6 +223,8 @@ impl Master {
         }
         if let Some(why) = self.cluster.fatal.take() {
             self.fail(why, ctx);
+        } else {
+            self.send_snapshots();
         }
         result
     }
@@ -246,6 +248,9 @@ impl Master {
     /// Periodically updates the lost time and the uptime gauge.
     pub(crate) fn watch_time(&mut self, ctx: &mut Context<Self>) {
         self.measure_lost_time(ctx);
+        if self.catch_up(ctx) {
+            self.send_snapshots();
+        }
         ctx.metrics().gauge("master/uptime_secs").set((ctx.now() - self.started).as_secs_f64());
         ctx.delay(CLOCK_CHECK_INTERVAL, Self::watch_time);
     }

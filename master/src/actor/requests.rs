@@ -38,12 +38,12 @@ impl Master {
     /// Returns the number of registered agents. This and the following methods are for in-process tests and
     /// tools.
     pub fn n_agents(&self) -> usize {
-        self.cluster.agents.registered.len()
+        self.cluster.agents.registered().len()
     }
 
     /// Returns the number of unreachable agents.
     pub fn n_unreachable_agents(&self) -> usize {
-        self.cluster.agents.unreachable.len()
+        self.cluster.agents.unreachable().len()
     }
 
     /// Checks the cluster state for consistency.
@@ -67,11 +67,11 @@ impl Master {
 
     /// Returns true if the agent has been marked gone.
     pub fn is_gone(&self, id: &AgentId) -> bool {
-        self.cluster.agents.gone.contains_key(id)
+        self.cluster.agents.gone().contains_key(id)
     }
 
     /// Returns the agents recovered from the registry that have not reregistered yet.
     pub fn recovered_agents(&self) -> Vec<AgentId> {
-        self.cluster.agents.recovered.keys().cloned().collect()
+        self.cluster.agents.recovered().keys().cloned().collect()
     }
 }

@@ -97,6 +97,7 @@ fn apply(
         AllocatorCall::Suppress { id, roles } => allocator.suppress_offers(&id, &roles.into_iter().collect()),
         AllocatorCall::Revive { id, roles } => allocator.revive_offers(&id, &roles.into_iter().collect()),
         AllocatorCall::UpdateQuota { role, quota } => allocator.update_quota(&role, quota),
+        AllocatorCall::UpdatePriorities(priorities) => allocator.update_priorities(&priorities),
         AllocatorCall::UpdateWeights(weights) => {
             allocator.update_weights(weights.iter().map(|it| (it.role(), it.weight)))
         }

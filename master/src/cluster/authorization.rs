@@ -229,6 +229,9 @@ impl Cluster {
             OperatorRequest::SetQuota { role, .. } | OperatorRequest::RemoveQuota(role) => {
                 of(Action::UpdateQuota, role)
             }
+            OperatorRequest::UpdatePriorities(priorities) => {
+                may(Action::UpdateWeight) && priorities.keys().all(|role| of(Action::UpdateWeight, role))
+            }
             OperatorRequest::UpdateWeights(weights) if weights.is_empty() => may(Action::UpdateWeight),
             OperatorRequest::UpdateWeights(weights) => {
                 weights.iter().all(|weight| of(Action::UpdateWeight, weight.role()))

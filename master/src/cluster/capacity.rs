@@ -36,21 +36,21 @@ fn describe(info: &AgentInfo, total: &Resources) -> AgentCapacity {
 impl Cluster {
     /// Returns the capacity without the tasks of the framework `queue`.
     pub(crate) fn capacity(&self, queue: &FrameworkId, cluster_name: String) -> Capacity {
-        let registered = self.agents.registered.values();
+        let registered = self.agents.registered().values();
         let mut agents: BTreeMap<_, _> =
             registered.map(|it| (it.id.to_string(), self.agent_capacity(it, queue))).collect();
         let absent = |info: &AgentInfo| describe(info, &Resources::from_checked(&info.resources));
-        agents.extend(self.agents.recovered.iter().map(|(id, info)| (id.to_string(), absent(info))));
+        agents.extend(self.agents.recovered().iter().map(|(id, info)| (id.to_string(), absent(info))));
         // A machine that has returned with a new agent ID counts once.
         let hosts: BTreeSet<String> = agents.values().map(|it| it.host.clone()).collect();
-        let lost = self.agents.lost.iter().filter(|(_, it)| !hosts.contains(&it.info.hostname));
+        let lost = self.agents.lost().iter().filter(|(_, it)| !hosts.contains(&it.info.hostname));
         agents.extend(lost.map(|(id, it)| (id.to_string(), absent(&it.info))));
         Capacity {
             cluster_name,
             agent_timeout: self.config.total_ping_timeout,
             agents,
-            has_unknown_agents: self.agents.unreachable.iter().any(|(id, since)| {
-                !self.agents.lost.contains_key(id)
+            has_unknown_agents: self.agents.unreachable().iter().any(|(id, since)| {
+                !self.agents.lost().contains_key(id)
                     && self.wall_time.saturating_since(*since) < UNKNOWN_AGENT_TIMEOUT
             }),
             roles: self.role_capacities(queue),
@@ -90,7 +90,7 @@ impl Cluster {
 
     fn role_capacities(&self, queue: &FrameworkId) -> BTreeMap<String, RoleCapacity> {
         let mut used: BTreeMap<String, Quantities> = BTreeMap::new();
-        let others = self.agents.registered.values().flat_map(|it| &it.used).filter(|(id, _)| *id != queue);
+        let others = self.agents.registered().values().flat_map(|it| &it.used).filter(|(id, _)| *id != queue);
         for (role, resources) in others.flat_map(|(_, it)| it.allocations()) {
             *used.entry(role).or_default() += &usable(&resources);
         }
@@ -103,6 +103,9 @@ impl Cluster {
             role.guarantees = amounts(&quota.guarantees);
             role.limits =
                 quota.limits.iter().map(|(name, limit)| (name.to_string(), limit.to_f64())).collect();
+        }
+        for (role, priority) in self.priorities() {
+            roles.entry(role).or_default().priority = priority;
         }
         for weight in self.policy.weights().unwrap_or_default() {
             roles.entry(weight.role().to_owned()).or_default().weight = Some(weight.weight);

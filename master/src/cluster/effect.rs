@@ -79,7 +79,7 @@ pub(crate) enum AgentMessage {
 
 /// Settings outside [`FrameworkInfo`] that control a framework's offers.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct OfferOptions {
+pub struct OfferOptions {
     /// Roles for which offers are suppressed.
     pub suppressed_roles: Vec<String>,
     /// Per-role constraints on which agents are offered.
@@ -126,6 +126,7 @@ pub(crate) enum AllocatorCall {
         quotas: BTreeMap<String, Quota>,
     },
     UpdateWeights(Vec<WeightInfo>),
+    UpdatePriorities(std::collections::BTreeMap<String, i32>),
     UpdateQuota {
         role: String,
         quota: Quota,

@@ -11,6 +11,7 @@ pub(crate) mod authorization;
 mod calls;
 pub(crate) mod capabilities;
 mod capacity;
+pub(crate) mod counters;
 pub(crate) mod effect;
 pub(crate) mod frameworks;
 #[cfg(test)]
@@ -34,7 +35,7 @@ mod tests;
 mod unresponsive;
 pub(crate) mod validation;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,17 +45,17 @@ pub use invariant::InvariantViolation;
 use libprocess::{Time, Upid};
 use mesos_api::hooks::Hooks;
 use mesos_api::resources::Resources;
-use mesos_api::v1::{AgentId, FrameworkId, MasterInfo, OfferId, TaskId, TaskState, TimeInfo, WeightInfo};
+use mesos_api::v1::{AgentId, FrameworkId, MasterInfo, TaskId, TaskState, TimeInfo, WeightInfo};
 use mesos_registry::Registry;
 pub use operator::{OperatorError, OperatorRequest};
-pub(crate) use tables::ClusterChange;
+pub use tables::ClusterChange;
 
-use crate::cluster::agents::{Agent, Agents, RemovalQueue};
+use crate::cluster::agents::{Agent, RemovalQueue};
 use crate::cluster::authentication::AuthenticatedPeers;
-use crate::cluster::effect::{Connection, Effect, RequestId};
-use crate::cluster::frameworks::{Framework, Frameworks, Owners};
-use crate::cluster::offers::{InverseOffers, Offers};
-use crate::cluster::tables::Table;
+use crate::cluster::effect::{Effect, RequestId};
+use crate::cluster::frameworks::{Framework, Owners};
+use crate::cluster::preemption::Preemptions;
+use crate::cluster::tables::{Agents, Frameworks, OfferTable, TaskCounts};
 
 /// The configuration of the state machine, taken from the master's flags.
 #[derive(Debug, Clone)]
@@ -102,6 +103,8 @@ pub(crate) struct ClusterConfig {
     pub agent_removal_limit: Option<(u32, Duration)>,
     /// Used until the registry holds weights.
     pub weights: Vec<WeightInfo>,
+    /// Whether the allocator honours the priorities of roles.
+    pub has_priorities: bool,
     /// Limits on the regular expressions in offer constraints.
     pub regex: mesos_allocator::constraints::RegexLimits,
 }
@@ -113,15 +116,12 @@ pub(crate) struct Cluster {
     /// This master.
     pub info: MasterInfo,
     pub(crate) ids: Ids,
-    pub frameworks: Table<Frameworks>,
+    pub frameworks: Frameworks,
     owners: Owners,
-    pub agents: Table<Agents>,
-    pub offers: Table<Offers>,
-    /// Offers waiting for a later batch to their framework.
-    unsent_offers: BTreeMap<FrameworkId, VecDeque<OfferId>>,
+    pub agents: Agents,
+    pub offers: OfferTable,
     /// What the batch queue's first waiting job needs.
     claim: Option<offers::Claim>,
-    pub inverse_offers: Table<InverseOffers>,
     /// Implicit reconciliations in progress.
     reconciling: BTreeMap<FrameworkId, calls::Reconciliation>,
     /// The resources of the last launched task. The next task often has equal resources and then clones this `Arc`,
@@ -141,10 +141,7 @@ pub(crate) struct Cluster {
     current_request: Option<RequestId>,
     /// Operator requests waiting for an agent to confirm an operation, by operation UUID.
     confirming: BTreeMap<Vec<u8>, (RequestId, AgentId)>,
-    /// When each starved role was first seen below its quota guarantee, or last triggered preemption.
-    starved_since: BTreeMap<String, Time>,
-    /// Preempted tasks, with the names of the roles they were preempted for.
-    preempted: BTreeMap<(FrameworkId, TaskId), String>,
+    preemptions: Preemptions,
     /// Whether [`ClusterChange`]s are recorded.
     pub(crate) has_subscribers: bool,
     /// Whether changes are recorded without subscribers too. This omits the tasks of reregistering agents: a
@@ -158,10 +155,7 @@ pub(crate) struct Cluster {
     pub(crate) wall_time: Time,
     /// When the registry was recovered, by the monotonic clock.
     pub(crate) recovered_at: Time,
-    /// When this master marked each agent unreachable or gone, by the monotonic clock.
-    lost_at: BTreeMap<AgentId, Time>,
-    /// The tasks in the tables, counted by state.
-    n_tasks: Table<BTreeMap<TaskState, usize>>,
+    n_tasks: TaskCounts,
     effects: Vec<Effect>,
 }
 
@@ -200,23 +194,11 @@ impl Cluster {
 
     /// Checks the tables for consistency. The error describes the first violation.
     pub(crate) fn check_invariants(&self) -> Result<(), InvariantViolation> {
+        self.frameworks.check_invariants()?;
+        self.agents.check_invariants()?;
         let mut used: BTreeMap<(&FrameworkId, &AgentId), Resources> = BTreeMap::new();
         let mut n_tasks: BTreeMap<TaskState, usize> = BTreeMap::new();
-        for (id, framework) in &self.frameworks.registered {
-            if *id != framework.id || framework.info.id.as_ref() != Some(id) {
-                return Err(InvariantViolation::FrameworkKey { id: id.clone() });
-            }
-            if framework.active && !framework.is_connected() {
-                return Err(InvariantViolation::ActiveFrameworkDisconnected { id: id.clone() });
-            }
-            let owner = match &framework.connection {
-                Some(Connection::Driver(pid)) => self.frameworks.of_driver(pid),
-                Some(Connection::Stream(stream)) => self.frameworks.of_stream(stream),
-                None => Some(id),
-            };
-            if owner != Some(id) {
-                return Err(InvariantViolation::ConnectionOwner { id: id.clone(), owner: owner.cloned() });
-            }
+        for (id, framework) in self.frameworks.registered() {
             for (task_id, task) in &framework.tasks {
                 *n_tasks.entry(task.state()).or_default() += 1;
                 let agent = self.agents.get(&task.agent_id);
@@ -255,7 +237,7 @@ impl Cluster {
         }
         used.retain(|_, resources| !resources.is_empty());
         let mut charged = 0;
-        for (id, framework) in &self.frameworks.registered {
+        for (id, framework) in self.frameworks.registered() {
             for (agent_id, resources) in &framework.used {
                 charged += 1;
                 if used.get(&(id, agent_id)) != Some(resources) {
@@ -278,21 +260,7 @@ impl Cluster {
         if charged != used.len() {
             return Err(InvariantViolation::ChargedAgents { used: used.len(), charged });
         }
-        let sums = agents::AgentTotals::of(self.agents.registered.values().map(AsRef::as_ref));
-        if sums != self.agents.sums {
-            return Err(InvariantViolation::AgentSums {
-                sums: format!("{sums:?}"),
-                recorded: format!("{:?}", self.agents.sums),
-            });
-        }
-        for (id, agent) in self.agents.registered.iter() {
-            // While an agent is being removed, a new agent may use its address already.
-            if self.agents.at(&agent.pid) != Some(id) && !self.agents.has_pending_write(id) {
-                return Err(InvariantViolation::AgentAddress { id: id.clone(), pid: agent.pid.clone() });
-            }
-            if agent.active && !agent.connected {
-                return Err(InvariantViolation::ActiveAgentDisconnected { id: id.clone() });
-            }
+        for (id, agent) in self.agents.registered().iter() {
             for (framework_id, task_id) in &agent.tasks {
                 let task =
                     self.frameworks.get(framework_id).and_then(|framework| framework.tasks.get(task_id));
@@ -316,9 +284,6 @@ impl Cluster {
                     }
                 }
             }
-            if !agent.operations.is_empty() && !self.agents.operating.contains(id) {
-                return Err(InvariantViolation::OperationsNotIndexed { id: id.clone() });
-            }
             // A shared volume may be used and offered any number of times.
             if !agent.total.contains(&taken.unallocated().non_shared()) {
                 return Err(InvariantViolation::Overcommitted {
@@ -327,7 +292,7 @@ impl Cluster {
                 });
             }
         }
-        for (id, offer) in self.inverse_offers.iter() {
+        for (id, offer) in self.offers.inverse().iter() {
             let (framework, agent) =
                 (self.frameworks.get(&offer.framework_id), self.agents.get(&offer.agent_id));
             let is_tracked = framework.is_some_and(|it| it.active && it.inverse_offers.contains(id));
@@ -338,9 +303,10 @@ impl Cluster {
                 return Err(InvariantViolation::OrphanedInverseOffer { id: id.clone() });
             }
         }
-        let by_framework: usize = self.frameworks.registered.values().map(|it| it.inverse_offers.len()).sum();
-        let by_agent: usize = self.agents.registered.values().map(|it| it.inverse_offers.len()).sum();
-        if by_framework != self.inverse_offers.len() || by_agent != self.inverse_offers.len() {
+        let by_framework: usize =
+            self.frameworks.registered().values().map(|it| it.inverse_offers.len()).sum();
+        let by_agent: usize = self.agents.registered().values().map(|it| it.inverse_offers.len()).sum();
+        if by_framework != self.offers.inverse().len() || by_agent != self.offers.inverse().len() {
             return Err(InvariantViolation::DanglingInverseOffers);
         }
         for (id, offer) in self.offers.iter() {

@@ -3,12 +3,14 @@
 //! A request takes effect and is answered once the registry has committed it. Reservation and volume requests
 //! are confirmed by the agent instead.
 
+use std::collections::BTreeMap;
+
 use mesos_api::internal::FrameworkErrorMessage;
 use mesos_api::v1::maintenance::Schedule;
 use mesos_api::v1::offer::Operation;
 use mesos_api::v1::quota::QuotaConfig;
 use mesos_api::v1::{AgentId, DrainConfig, FrameworkId, MachineId, Resource, WeightInfo};
-use mesos_registry::{Machines, RegistryOperation, Weights};
+use mesos_registry::{Machines, Priorities, RegistryOperation, Weights};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, FrameworkEvent, RequestId};
@@ -48,6 +50,8 @@ pub enum OperatorRequest {
     Teardown(FrameworkId),
     /// Atomically set the weights of roles.
     UpdateWeights(Vec<WeightInfo>),
+    /// Atomically set the priorities of roles.
+    UpdatePriorities(BTreeMap<String, i32>),
     /// Replace the maintenance schedule.
     UpdateSchedule(Schedule),
     /// Take scheduled machines down.
@@ -132,6 +136,14 @@ pub enum OperatorError {
         "a restore is pending; review it with `mesos masters diff`, and run `mesos masters accept` first"
     )]
     RestorePending,
+    /// The allocator would ignore a priority.
+    #[error(
+        "priorities need masters with --allocation_policy=priority and --role_sorter=drf, which are the defaults"
+    )]
+    NoPriorities,
+    /// This master is not the leader, or has lost leadership meanwhile. In that case the request may have taken effect.
+    #[error("this master does not lead")]
+    NotLeading,
     /// Validation or the registry rejected the request, for this reason.
     #[error("{0}")]
     Refused(String),
@@ -165,6 +177,14 @@ impl Cluster {
                 Ok(())
             }
             OperatorRequest::Teardown(id) => Err(OperatorError::UnknownFramework(id.to_string())),
+            OperatorRequest::UpdatePriorities(by_role)
+                if !self.config.has_priorities && by_role.values().any(|it| *it != 0) =>
+            {
+                Err(OperatorError::NoPriorities)
+            }
+            OperatorRequest::UpdatePriorities(by_role) => {
+                self.change_policy(RegistryOperation::UpdatePriorities(Priorities { by_role }))
+            }
             OperatorRequest::UpdateWeights(weights) => {
                 self.change_policy(RegistryOperation::UpdateWeights(Weights { weights }))
             }

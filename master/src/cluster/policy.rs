@@ -1,5 +1,9 @@
 //! Updates quotas, weights and maintenance state, first in the registry and then in the master's copy.
 
+use std::collections::BTreeMap;
+
+use mesos_api::roles::is_below;
+use mesos_api::roles::lineage;
 use mesos_api::v1::AgentId;
 use mesos_registry::RegistryOperation;
 
@@ -23,6 +27,9 @@ impl Cluster {
             RegistryOperation::UpdateWeights(weights) => {
                 weights.weights.iter().map(|weight| weight.role()).collect()
             }
+            RegistryOperation::UpdatePriorities(priorities) => {
+                priorities.by_role.keys().map(String::as_str).collect()
+            }
             _ => Vec::new(),
         };
         for role in roles {
@@ -43,16 +50,14 @@ impl Cluster {
         }
         match kind {
             RegistryOperation::UpdateWeights(weights) => {
-                let set = |role: &str| weights.weights.iter().any(|weight| weight.role() == role);
-                let used =
-                    self.frameworks.registered.values().any(|it| it.roles().iter().any(|role| set(role)));
                 self.allocator(AllocatorCall::UpdateWeights(weights.weights.clone()));
-                if used {
-                    let offers: Vec<_> = self.offers.keys().cloned().collect();
-                    for offer in offers {
-                        self.rescind_offer(&offer);
-                    }
-                }
+                self.reoffer_if_used(|role| weights.weights.iter().any(|weight| weight.role() == role));
+            }
+            RegistryOperation::UpdatePriorities(priorities) => {
+                self.allocator(AllocatorCall::UpdatePriorities(priorities.by_role.clone()));
+                self.reoffer_if_used(|role| {
+                    priorities.by_role.keys().any(|it| it == role || is_below(role, it))
+                });
             }
             RegistryOperation::UpdateQuota(quotas) => {
                 let Ok(all) = self.policy.quotas() else { return };
@@ -63,8 +68,7 @@ impl Cluster {
                     // offers to any role.
                     let is_outdated = |role: &str| {
                         !quota.guarantees.is_empty()
-                            || !quota.is_default()
-                                && (role == config.role || mesos_api::roles::is_below(role, &config.role))
+                            || !quota.is_default() && (role == config.role || is_below(role, &config.role))
                     };
                     let offers = self.offers.iter().filter(|(_, offer)| is_outdated(&offer.role));
                     outdated.extend(offers.map(|(id, _)| id.clone()));
@@ -77,7 +81,7 @@ impl Cluster {
                 }
             }
             RegistryOperation::StartMaintenance(_) | RegistryOperation::AcceptRestore(()) => {
-                for id in self.agents.registered.keys().cloned().collect::<Vec<_>>() {
+                for id in self.agents.registered().keys().cloned().collect::<Vec<_>>() {
                     self.shut_down_if_machine_is_down(&id);
                 }
             }
@@ -85,6 +89,28 @@ impl Cluster {
             | RegistryOperation::StopMaintenance(_)
             | RegistryOperation::RenameMachine(_) => self.apply_schedule(),
             _ => {}
+        }
+    }
+
+    /// Returns the priorities that are in effect, by role.
+    pub(crate) fn priorities(&self) -> BTreeMap<String, i32> {
+        if self.config.has_priorities { self.policy.priorities() } else { BTreeMap::new() }
+    }
+
+    /// Returns whether `role` has a higher priority than `other`, where their paths part.
+    pub(crate) fn outranks(&self, role: &str, other: &str) -> bool {
+        let n_common = lineage(role).zip(lineage(other)).take_while(|(one, other)| one == other).count();
+        let priorities = self.priorities();
+        let priority =
+            |role| lineage(role).nth(n_common).and_then(|it| priorities.get(it)).copied().unwrap_or(0);
+        priority(role) > priority(other)
+    }
+
+    /// Rescinds all offers if a framework has a role whose place in the order has changed.
+    fn reoffer_if_used(&mut self, has_changed: impl Fn(&str) -> bool) {
+        if self.frameworks.registered().values().any(|it| it.roles().iter().any(|role| has_changed(role))) {
+            let offers: Vec<_> = self.offers.keys().cloned().collect();
+            offers.iter().for_each(|offer| self.rescind_offer(offer));
         }
     }
 
@@ -96,7 +122,7 @@ impl Cluster {
             (agent.unavailability != planned).then(|| (agent.id.clone(), planned))
         };
         let changed: Vec<(AgentId, _)> =
-            self.agents.registered.values().filter_map(|agent| changed(agent)).collect();
+            self.agents.registered().values().filter_map(|agent| changed(agent)).collect();
         for (id, planned) in changed {
             self.set_unavailability(&id, planned);
         }

@@ -32,7 +32,7 @@ impl Cluster {
         let mut guaranteed = Quantities::new();
         quotas.values().for_each(|quota| guaranteed += &quota.guarantees);
         let mut capacity = Quantities::new();
-        for agent in self.agents.registered.values() {
+        for agent in self.agents.registered().values() {
             capacity += &agent.total.clone().non_revocable().scalar_quantities();
         }
         let adds = configs.iter().any(|config| !config.guarantees.is_empty());
@@ -63,14 +63,14 @@ impl Cluster {
             other.strip_prefix(role).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
         };
         let mut consumed = Quantities::new();
-        for framework in self.frameworks.registered.values() {
+        for framework in self.frameworks.registered().values() {
             for (_, used) in
                 framework.used.values().flat_map(Resources::allocations).filter(|(it, _)| is_below(it))
             {
                 consumed += &used.unreserved().non_revocable().scalar_quantities();
             }
         }
-        let reserved = self.agents.registered.values().flat_map(|agent| agent.total.reservations());
+        let reserved = self.agents.registered().values().flat_map(|agent| agent.total.reservations());
         for (_, reserved) in reserved.filter(|(it, _)| is_below(it)) {
             consumed += &reserved.scalar_quantities();
         }

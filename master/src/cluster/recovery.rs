@@ -15,17 +15,17 @@ impl Cluster {
     /// Fails without changing anything if the registry holds an invalid quota or weight.
     pub(crate) fn recover(&mut self, registry: &mesos_registry::Registry) -> Result<(), InvalidRegistry> {
         let (quotas, weights) = (registry.quotas()?, registry.weights()?);
-        self.load_agents(registry);
+        self.agents.load(registry);
         self.ids.skip_agents(registry.admitted().chain(registry.removed()).map(|(id, _)| id));
         self.ids.skip_agents(registry.unreachable().chain(registry.gone()).map(|(id, _)| id));
         self.recovered_at = self.now;
         self.owners = Owners::recover(registry);
         self.policy = registry.without_agents();
-        self.admitted_at_recovery = self.agents.recovered.len();
+        self.admitted_at_recovery = self.agents.recovered().len();
         tracing::info!(
             admitted = self.admitted_at_recovery,
-            unreachable = self.agents.unreachable.len(),
-            gone = self.agents.gone.len(),
+            unreachable = self.agents.unreachable().len(),
+            gone = self.agents.gone().len(),
             "recovered the registry"
         );
         if self.admitted_at_recovery > 0 {
@@ -33,6 +33,9 @@ impl Cluster {
         }
         let n_agents = self.admitted_at_recovery;
         self.allocator(AllocatorCall::RecoverQuotas { n_agents, quotas });
+        if let Some(priorities) = Some(self.priorities()).filter(|it| !it.is_empty()) {
+            self.allocator(AllocatorCall::UpdatePriorities(priorities));
+        }
         if !weights.is_empty() {
             self.allocator(AllocatorCall::UpdateWeights(weights));
         } else if !self.config.weights.is_empty() {
@@ -48,8 +51,8 @@ impl Cluster {
     fn exceeds_max_age(&self, id: &AgentId, marked: libprocess::Time) -> bool {
         /// How long a new leader ignores the dates in the registry, since its own or its predecessor's may be wrong.
         const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(24 * 60 * 60);
-        let age = match (self.lost_at.get(id), self.now - self.recovered_at) {
-            (Some(at), _) => self.now - *at,
+        let age = match (self.agents.lost_at(id), self.now - self.recovered_at) {
+            (Some(at), _) => self.now - at,
             (None, leading) if leading < GRACE_PERIOD => leading,
             (None, leading) => leading.max(self.wall_time - marked),
         };
@@ -58,8 +61,6 @@ impl Cluster {
 
     /// Prunes unreachable and gone agents that exceed the maximum age or count, oldest first.
     pub(crate) fn collect_registry_garbage(&mut self) {
-        let agents = &self.agents;
-        self.lost_at.retain(|id, _| agents.unreachable.contains_key(id) || agents.gone.contains_key(id));
         let expired = |lost: &ByAge<libprocess::Time>| -> Vec<AgentId> {
             let excess = lost.len().saturating_sub(self.config.registry_max_agent_count);
             lost.iter()
@@ -68,7 +69,7 @@ impl Cluster {
                 .map(|(_, (id, _))| id.clone())
                 .collect()
         };
-        let (unreachable, gone) = (expired(&self.agents.unreachable), expired(&self.agents.gone));
+        let (unreachable, gone) = (expired(self.agents.unreachable()), expired(self.agents.gone()));
         if unreachable.is_empty() && gone.is_empty() {
             return;
         }

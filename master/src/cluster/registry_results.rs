@@ -35,7 +35,7 @@ impl Cluster {
             Continuation::Admitted(pending) => self.agent_admitted(*pending, result),
             Continuation::Readmitted(pending) => self.agent_readmitted(*pending, result),
             Continuation::MarkedUnreachable { id, at, cause } => {
-                self.finish_transition(&id, AgentTransition::MarkUnreachable);
+                self.agents.finish_transition(&id, AgentTransition::MarkUnreachable);
                 match result {
                     Ok(()) => self.agent_unreachable(&id, at, cause),
                     Err(refused) => {
@@ -44,7 +44,7 @@ impl Cluster {
                 }
             }
             Continuation::Removed { id, cause, counter } => {
-                self.finish_transition(&id, AgentTransition::Remove);
+                self.agents.finish_transition(&id, AgentTransition::Remove);
                 match result {
                     Ok(()) => self.agent_removed(&id, cause, counter),
                     Err(refused) => {
@@ -53,7 +53,7 @@ impl Cluster {
                 }
             }
             Continuation::MarkedGone { id, at } => {
-                self.finish_transition(&id, AgentTransition::MarkGone);
+                self.agents.finish_transition(&id, AgentTransition::MarkGone);
                 match result {
                     Ok(()) => self.agent_gone(&id, at),
                     Err(refused) => {
@@ -63,7 +63,7 @@ impl Cluster {
             }
             Continuation::OrderWritten { id, kind } => {
                 if matches!(*kind, RegistryOperation::MarkDrained(_)) {
-                    self.finish_transition(&id, AgentTransition::MarkDrained);
+                    self.agents.finish_transition(&id, AgentTransition::MarkDrained);
                 }
                 if result.is_ok() {
                     self.apply_order(&id, &kind);

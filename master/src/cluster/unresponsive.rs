@@ -21,7 +21,7 @@ impl Cluster {
     /// Records that the agent or driver at `pid` became unresponsive or responsive again.
     pub(crate) fn set_responsive(&mut self, pid: &Upid, is_responsive: bool) {
         if !is_responsive {
-            self.remove_duplicate(pid);
+            self.agents.remove_duplicate(pid);
         }
         if let Some(id) = self.agents.at(pid).cloned() {
             self.set_agent_responsive(&id, is_responsive);
@@ -33,7 +33,7 @@ impl Cluster {
 
     fn set_agent_responsive(&mut self, id: &AgentId, is_responsive: bool) {
         if self.agents.get(id).is_some_and(|agent| agent.connected && agent.unresponsive == is_responsive) {
-            self.set_agent_unresponsive(id, !is_responsive);
+            self.agents.set_unresponsive(id, !is_responsive);
             self.update_activity(id);
         }
     }
@@ -47,7 +47,7 @@ impl Cluster {
             && agent.is_healthy()
             && !self.agents.admin_state(id).deactivated;
         if agent.active != active {
-            self.set_agent_active(id, active);
+            self.agents.set_active(id, active);
             let call = if active { AllocatorCall::ActivateAgent } else { AllocatorCall::DeactivateAgent };
             self.allocator(call(id.clone()));
         }
@@ -60,7 +60,7 @@ impl Cluster {
             return;
         }
         let active = framework.active;
-        self.set_unresponsive_since(&id, (!is_responsive).then_some(since));
+        self.frameworks.set_unresponsive_since(&id, (!is_responsive).then_some(since));
         if active {
             let call = if is_responsive {
                 AllocatorCall::ActivateFramework

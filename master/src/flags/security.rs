@@ -13,7 +13,6 @@ use mesos_http::files::MayRead;
 use serde::Serialize;
 
 use super::InvalidFlag;
-use crate::PROCESS_ID;
 
 /// See [`Flags::security`](super::Flags::security).
 #[derive(Clone, Debug, Default, Args, Serialize)]
@@ -77,7 +76,7 @@ impl SecurityFlags {
         let schedulers = (Realm::Of("scheduler"), self.http_framework_authenticators.clone());
         let gate = self.http.read(DaemonAuthConfig {
             realms: "mesos-master",
-            delegate: PROCESS_ID,
+            delegate: mesos_api::MASTER_ID,
             credentials: "credentials",
             accounts: self.credentials.as_deref(),
             needs_accounts: self.authenticate_agents || self.authenticate_frameworks,

@@ -5,20 +5,22 @@
 //! empty state becomes the standby. State from an old term can therefore never be acted on, and every actor
 //! linked to the master is notified of its exit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use libprocess::{Context, Future, Id, Pid, Process, Promise, Upid, quoted};
+use libprocess::{Context, Future, Id, Peer, Pid, Process, Promise, RestartPolicy, SpawnError, Upid, quoted};
 use mesos_api::internal::{ClockReadingMessage, ReadClockMessage};
 use mesos_api::v1::MasterInfo;
 use mesos_detector::{Leader, LeaderIs, LineageRefused, WatchLeader};
 use mesos_registry::{Leadership, Lease, Registrar, RegistryFailure};
 use uuid::Uuid;
 
-use super::MasterTemplate;
 use super::announcer::{Announcement, Announcer};
+use super::{LocalMaster, MasterTemplate};
+use crate::actor::admission::Bounds;
+use crate::actor::subscriptions::Sink;
 use crate::actor::{ALLOCATOR_ID, Master, PROCESS_ID, StopReason};
-use crate::admission::Bounds;
+use crate::snapshot::Fault;
 
 /// Time per agent in the window over which reregistrations with a new leader are spread, to avoid a
 /// thundering herd.
@@ -54,7 +56,14 @@ pub struct Contender {
     told: Option<LeaderIs>,
     /// Completed with the reason when the master fails fatally.
     fatal: Option<Promise<String>>,
+    /// The actors to start beside the master.
+    beside: Vec<StartActor>,
+    /// The actors beside the master outlive it, so each new master gets their subscriptions and faults from here.
+    subscribers: BTreeMap<Upid, Sink>,
+    faults: BTreeMap<Fault, String>,
 }
+
+type StartActor = Box<dyn FnOnce(&mut Context<Contender>) -> Result<(), SpawnError> + Send>;
 
 /// The state of this node's master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -89,7 +98,49 @@ impl Contender {
             n_agents: 0,
             told: None,
             fatal: Some(fatal),
+            beside: Vec::new(),
+            subscribers: BTreeMap::new(),
+            faults: BTreeMap::new(),
         }
+    }
+
+    /// Adds an actor that runs beside the master for as long as this contender, and is restarted whenever it fails. Call this before
+    /// spawning the contender.
+    pub fn beside<P: Process>(
+        mut self,
+        id: &str,
+        create: impl Fn(LocalMaster) -> P + Send + 'static,
+    ) -> Contender {
+        let id = id.to_owned();
+        self.beside.push(Box::new(move |ctx| {
+            // Without a limit, because a client may be able to make a route panic.
+            let policy = RestartPolicy { max_restarts: usize::MAX, ..RestartPolicy::default() };
+            let master = LocalMaster::new(ctx.pid());
+            ctx.supervise(id, policy, move || create(master.clone())).map(drop)
+        }));
+        self
+    }
+
+    pub(super) fn subscribe(&mut self, subscriber: Upid, sink: Sink, ctx: &mut Context<Self>) {
+        ctx.link(&subscriber);
+        self.subscribers.insert(subscriber.clone(), sink.clone());
+        if let Some(master) = &self.master {
+            master.call(|master, ctx| master.subscribe_actor(subscriber, sink, ctx));
+        }
+    }
+
+    pub(super) fn set_fault(&mut self, fault: Fault, why: Option<String>) {
+        match why.clone() {
+            Some(why) => self.faults.insert(fault.clone(), why),
+            None => self.faults.remove(&fault),
+        };
+        if let Some(master) = &self.master {
+            master.call(|master, _| master.set_fault(fault, why));
+        }
+    }
+
+    pub(super) fn leadership(&self) -> (MasterInfo, Leadership) {
+        (self.info.clone(), self.leadership.clone())
     }
 
     /// Overrides the default resource bounds. Call this before spawning the contender.
@@ -135,14 +186,8 @@ impl Contender {
         ctx.link(&registrar);
         self.registrar = Some(registrar.clone());
         if let Some((address, timeout)) = self.template.zookeeper.clone() {
-            let on_failure = ctx.defer(|this: &mut Contender, failure: Option<String>, _| {
-                if let Some(master) = &this.master {
-                    master.call(move |master, _| {
-                        master.announcement_failure = failure;
-                        master.version += 1;
-                    });
-                }
-            });
+            let on_failure =
+                ctx.defer(|this: &mut Contender, why, _| this.set_fault(Fault::Announcement, why));
             match ctx.spawn("announcer", Announcer::new(address, timeout, self.lease.clone(), on_failure)) {
                 Ok(pid) => self.announcer = Some(pid),
                 Err(error) => return self.fail(format!("the announcer cannot be started: {error}"), ctx),
@@ -173,6 +218,11 @@ impl Contender {
         match ctx.spawn(PROCESS_ID, master) {
             Ok(pid) => {
                 ctx.link(&pid);
+                let (subscribers, faults) = (self.subscribers.clone(), self.faults.clone());
+                pid.call(|master, ctx| {
+                    faults.into_iter().for_each(|(fault, why)| master.set_fault(fault, Some(why)));
+                    subscribers.into_iter().for_each(|(upid, sink)| master.subscribe_actor(upid, sink, ctx));
+                });
                 self.master = Some(pid);
                 self.state = State::Standby;
                 self.notify_master();
@@ -373,18 +423,26 @@ fn spread(n_agents: usize) -> u64 {
 impl Process for Contender {
     /// Installs all of this actor's handlers and gauges.
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        ctx.install_from(Self::watch_leader);
+        ctx.open_to(&[Peer::Member, Peer::Anonymous], |ctx| {
+            ctx.install_from(Self::watch_leader);
+            ctx.install_from(Self::lineage_refused);
+        });
         ctx.install(|_, message: ReadClockMessage, ctx| {
             let time = ctx.wall_time().as_secs_f64();
             ctx.reply(ClockReadingMessage { nonce: message.nonce, time });
         });
-        ctx.install_from(Self::lineage_refused);
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));
         self.start(ctx);
+        for start in std::mem::take(&mut self.beside) {
+            if let Err(error) = start(ctx) {
+                return self.fail(format!("an actor beside the master cannot be started: {error}"), ctx);
+            }
+        }
     }
 
     fn exited(&mut self, pid: &Upid, ctx: &mut Context<Self>) {
+        self.subscribers.remove(pid);
         if self.watchers.remove(pid) {
             self.has_refused = false;
         }

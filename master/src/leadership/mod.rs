@@ -2,8 +2,10 @@
 
 mod announcer;
 mod contender;
+mod local;
 mod own_address;
 mod template;
 
 pub use contender::Contender;
+pub use local::{LeaderRequest, LocalMaster};
 pub(crate) use template::MasterTemplate;

@@ -209,6 +209,8 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
                        "disk": { "persistence": { "id": "v" }, "volume": { "container_path": "d", "mode": "RW" } } });
     let changes = [
         ("PUT", "/master/weights", r#"[{"role":"prod","weight":2}]"#.to_owned(), 200),
+        ("PUT", "/master/priorities", r#"{"prod":2}"#.to_owned(), 200),
+        ("GET", "/master/relay/custom/none/sensor", String::new(), 404),
         ("POST", "/master/quota", r#"{"role":"dev"}"#.to_owned(), 400),
         ("DELETE", "/master/quota/dev", String::new(), 400),
         ("POST", "/master/maintenance/schedule", "{}".to_owned(), 200),
@@ -236,7 +238,7 @@ fn endpoints() -> Vec<(&'static str, &'static str, String, u16, u16)> {
     ];
     // These endpoints filter their results by permission.
     let reads = "/master/state /master/state-summary /master/slaves /master/frameworks /master/tasks /master/roles \
-                 /master/weights /master/quota /master/maintenance/schedule /master/maintenance/status /master/authorized \
+                 /master/weights /master/priorities /master/quota /master/maintenance/schedule /master/maintenance/status /master/authorized \
                  /master/masters /master/views/tasks /metrics /metrics/snapshot /logging/toggle /files/debug";
     let reads = reads.split_whitespace().map(|path| ("GET", path, String::new(), 200, 200));
     // These are refused for other reasons.

@@ -5,6 +5,7 @@
 
 mod accounts;
 mod drivers;
+mod layers;
 mod masters;
 mod operators;
 mod scheduler_api;

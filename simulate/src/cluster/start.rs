@@ -45,6 +45,9 @@ pub enum RunError {
         /// The cause.
         source: OperatorError,
     },
+    /// The master rejected the priorities.
+    #[error("the priorities are refused")]
+    Priorities(#[source] OperatorError),
     /// A framework failed.
     #[error("framework `{name}` terminated: {why}")]
     Framework {
@@ -89,6 +92,7 @@ impl Cluster {
         }
         cluster.wait_for_agents()?;
         cluster.set_quotas(scenario)?;
+        cluster.set_priorities(scenario)?;
         cluster.start_frameworks(scenario)?;
         Ok(cluster)
     }
@@ -138,13 +142,29 @@ impl Cluster {
                 limits: amounts(framework.limit.as_ref()),
             };
             let request = OperatorRequest::UpdateQuota { configs: vec![config], force: true };
-            let asked = self.sim.dispatch(&self.agents.master, |master, ctx| master.operate(request, ctx));
-            // The outer future only says that the master has started the operation.
-            self.sim.run_for(Duration::from_secs(1));
-            let answer = asked.wait(Duration::ZERO).ok().and_then(|answer| answer.wait(Duration::ZERO).ok());
-            answer.ok_or(RunError::NotReady)?.map_err(|source| RunError::Quota { role, source })?;
+            self.operate(request)?.map_err(|source| RunError::Quota { role, source })?;
         }
         Ok(())
+    }
+
+    fn set_priorities(&mut self, scenario: &Scenario) -> Result<(), RunError> {
+        let frameworks = scenario.frameworks.iter();
+        let priorities =
+            frameworks.filter_map(|it| Some((it.role().to_owned(), *it.priority.as_ref()?.get_ref())));
+        match BTreeMap::from_iter(priorities) {
+            priorities if priorities.is_empty() => Ok(()),
+            priorities => {
+                self.operate(OperatorRequest::UpdatePriorities(priorities))?.map_err(RunError::Priorities)
+            }
+        }
+    }
+
+    fn operate(&mut self, request: OperatorRequest) -> Result<Result<(), OperatorError>, RunError> {
+        let asked = self.sim.dispatch(&self.agents.master, |master, ctx| master.operate(request, ctx));
+        // The outer future only says that the master has started the operation.
+        self.sim.run_for(Duration::from_secs(1));
+        let answer = asked.wait(Duration::ZERO).ok().and_then(|answer| answer.wait(Duration::ZERO).ok());
+        answer.ok_or(RunError::NotReady)
     }
 
     fn start_frameworks(&mut self, scenario: &Scenario) -> Result<(), RunError> {

@@ -14,11 +14,12 @@ use super::{Agents, Jobs, Scenario};
 const AGENTS_MAX: u64 = 100_000;
 
 /// The master flags that affect a simulation. Other flags could open files or connections.
-const FLAGS: [&str; 16] = [
+const FLAGS: [&str; 17] = [
     "agent_ping_timeout",
     "agent_removal_rate_limit",
     "agent_reregister_timeout",
     "allocation_interval",
+    "allocation_policy",
     "fair_sharing_excluded_resource_names",
     "filter_gpu_resources",
     "framework_sorter",
@@ -96,7 +97,7 @@ impl Scenario {
 
     fn check_frameworks(&self) -> Result<(), Fault> {
         let mut names = BTreeSet::new();
-        let (mut weights, mut quotas) = (BTreeMap::new(), BTreeMap::new());
+        let (mut weights, mut priorities, mut quotas) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
         for framework in &self.frameworks {
             let name = framework.name.get_ref();
             if !names.insert(name) {
@@ -114,6 +115,17 @@ impl Scenario {
                 if let Some(other) = other {
                     let message = format!("expected {other}, the weight that this role already has");
                     return Err((weight.span(), message));
+                }
+            }
+            if let Some(priority) = &framework.priority {
+                let value = *priority.get_ref();
+                if let Some(other) =
+                    priorities.insert(framework.role(), value).filter(|other| *other != value)
+                {
+                    return Err((
+                        priority.span(),
+                        format!("expected {other}, the priority that this role already has"),
+                    ));
                 }
             }
             let quota = (&framework.guarantee, &framework.limit);

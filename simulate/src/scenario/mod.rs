@@ -84,6 +84,8 @@ pub struct Framework {
     pub role: Option<String>,
     /// The role's weight.
     pub weight: Option<Spanned<f64>>,
+    /// The role's priority.
+    pub priority: Option<Spanned<i32>>,
     /// The role's quota guarantee.
     #[serde(default, deserialize_with = "some_resources")]
     pub guarantee: Option<Resources>,

@@ -161,6 +161,7 @@ impl Framework {
             copies: None,
             role: None,
             weight: None,
+            priority: None,
             guarantee: None,
             limit: None,
             refuse: super::five_seconds(),

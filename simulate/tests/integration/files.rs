@@ -85,7 +85,7 @@ fn errors_name_the_line_and_what_was_expected() {
         "[[agents]]",
         "[master]\nwork_dir = \"/tmp\"\n[[agents]]",
         expect![[r#"
-        line 3: expected one of agent_ping_timeout, agent_removal_rate_limit, agent_reregister_timeout, allocation_interval, fair_sharing_excluded_resource_names, filter_gpu_resources, framework_sorter, headroom_scraps, max_agent_ping_timeouts, min_allocatable_resources, offer_timeout, preemption, preemption_grace, role_sorter, roles, user_sorter, found `work_dir`
+        line 3: expected one of agent_ping_timeout, agent_removal_rate_limit, agent_reregister_timeout, allocation_interval, allocation_policy, fair_sharing_excluded_resource_names, filter_gpu_resources, framework_sorter, headroom_scraps, max_agent_ping_timeouts, min_allocatable_resources, offer_timeout, preemption, preemption_grace, role_sorter, roles, user_sorter, found `work_dir`
           3 | work_dir = "/tmp""#]],
     );
     check(
@@ -125,7 +125,7 @@ fn a_sweep_overrides_existing_values_and_adds_missing_ones() {
     expect!["line 1: expected agents or a framework with jobs for `weight.web`, and found none of that name"]
         .assert_eq(&parse("weight.web", "2").unwrap_err().to_string());
     expect![[r#"
-        line 8: unknown field `wieght`, expected one of `name`, `copies`, `role`, `weight`, `guarantee`, `limit`, `refuse`, `jobs`
+        line 8: unknown field `wieght`, expected one of `name`, `copies`, `role`, `weight`, `priority`, `guarantee`, `limit`, `refuse`, `jobs`
           8 | wieght = 2"#]]
     .assert_eq(&parse("wieght.ads", "2").unwrap_err().to_string());
     expect!["expected FIELD.NAME=VALUE,VALUE such as weight.ads=1,2,4, found `weight.ads`"]

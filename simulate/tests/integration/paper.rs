@@ -103,3 +103,12 @@ fn preemption_restores_a_guarantee() {
     assert_eq!([&without, &with].map(|it| it.frameworks[0].waiting.len() as u64), [web, 0]);
     assert_eq!(without.starved().count(), 0, "both frameworks have running tasks");
 }
+
+#[test]
+fn a_priority_lets_a_burst_have_the_whole_cluster() {
+    let changes = [("end", "8mins"), ("first.urgent", "1mins"), ("tasks.urgent", "100")];
+    let [strict, fair] =
+        ["priorities", "priorities-drf"].map(|it| mean(&run(it, &changes).frameworks[0].waits));
+    // It gets every slot that becomes free instead of a third.
+    assert!(fair > 1.7 * strict, "{strict} s with a priority, {fair} s without");
+}

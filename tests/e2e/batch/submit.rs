@@ -117,8 +117,8 @@ fn a_detached_job_is_managed_by_its_id_or_name() {
     shell.expect("jobs release train", 0, "1: released");
     shell.expect("jobs wait 1 2", 42, "job 2 was cancelled");
     shell.expect("why 2", 0, "job 1 did not end as required");
-    eventually(SOON, "the worker's success is not shown as the job's", || {
-        capture(&mut shell.command("tasks")).into_trimmed().1.contains("`mesos jobs` has the job's outcome")
+    eventually(SOON, "the worker's task fails with its job", || {
+        capture(&mut shell.command("tasks")).into_trimmed().1.contains("the job exited with status 42")
     });
     shell.expect("jobs retry 2", 6, "it depends on job 1, which has not succeeded");
     shell.expect("jobs logs 1", 0, "small");

@@ -13,6 +13,13 @@ use crate::launch::Preparation;
 use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits, Usage};
 
+static N_PANICS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
+
+/// Returns how often an isolator of this program has panicked.
+pub fn n_isolator_panics() -> u64 {
+    N_PANICS.load(Ordering::Relaxed)
+}
+
 /// Serializes the isolator calls for one container, and suppresses them after cleanup. Every method may
 /// block.
 pub(crate) struct Isolation {
@@ -40,6 +47,7 @@ impl Isolation {
         // The task's status names a custom isolator that panics.
         let call = |isolator: &dyn Isolator| {
             catch_unwind(AssertUnwindSafe(|| call(isolator))).unwrap_or_else(|_| {
+                N_PANICS.fetch_add(1, Ordering::Relaxed);
                 Err(IsolatorError {
                     isolator: isolator.name(),
                     what: "handle the container".to_owned(),

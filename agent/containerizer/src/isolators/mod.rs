@@ -44,6 +44,7 @@ use self::disk::{DiskIsolator, DiskMeter};
 use self::docker_runtime::DockerRuntime;
 use self::filesystem_linux::FilesystemLinux;
 pub(super) use self::isolation::Isolation;
+pub use self::isolation::n_isolator_panics;
 pub use self::operator_files::ReadFileError;
 use self::posix_cpu::PosixCpu;
 use self::posix_mem::PosixMem;

@@ -179,6 +179,15 @@ pub(crate) fn full_text(answer: &WhyResponse, on: Option<&str>) -> String {
             100.0 * share,
             number(*weight)
         ));
+        let priority = answer.turns[place].priority;
+        let ahead = answer.turns.iter().filter(|turn| turn.priority > priority);
+        let ahead: Vec<_> = ahead.map(|turn| format!("{} ({})", turn.role, turn.priority)).collect();
+        if !ahead.is_empty() {
+            text.push_str(&format!(
+                "Its priority is {priority}, so it gets only what these roles decline: {}.\n",
+                ahead.join(", ")
+            ));
+        }
     }
     for (n, Suggestion { what, effect, .. }) in answer.help.iter().enumerate() {
         text.push_str(if n == 0 { "\nSuggestions:\n" } else { "" });

@@ -186,6 +186,8 @@ pub struct RoleRow<'a> {
     pub name: Cow<'a, str>,
     /// DRF weight.
     pub weight: f64,
+    /// Among roles with the same parent, the highest is offered resources first. A whole number.
+    pub priority: f64,
     /// Dominant share of the cluster before weighting, from 0 to 1.
     pub share: f64,
     /// Number of subscribed frameworks.

@@ -73,6 +73,9 @@ pub struct RoleShare {
     pub share: f64,
     /// DRF weight.
     pub weight: f64,
-    /// `share / weight`. The role with the smallest value is offered resources first.
+    /// The role with the highest priority is offered resources first.
+    #[serde(default)]
+    pub priority: i32,
+    /// `share / weight`. Among equal priorities, the role with the smallest value is offered resources first.
     pub weighted: f64,
 }

@@ -105,6 +105,9 @@ pub(super) fn entry(request: &ObservedRequest, response: Option<&Response>) -> O
     };
     let mut object = if call.is_some() { Vec::new() } else { vec![normalized(&request.path())] };
     collect("", call.map_or(&body, |call| &body[call.to_ascii_lowercase()]), &mut object);
+    if let Some(by_role) = body.as_object().filter(|_| route == "/master/priorities") {
+        by_role.keys().for_each(|role| collect("", &json!({ "role": role }), &mut object));
+    }
     collect("", &json!(request.query()), &mut object);
     let address = request.peer.map(|it| it.ip().to_canonical());
     Some((stream, Entry { address, ..Entry::new(account.as_deref(), action, object.join(" "), outcome) }))

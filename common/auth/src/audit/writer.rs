@@ -39,6 +39,8 @@ pub(super) struct Writer {
 }
 
 impl Process for Writer {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         let help = RouteOptions::help("This daemon's audit log: ?limit=&since=&account=&outcome=&text=");
         ctx.route_with("/", help.realm(Realm::ReadWrite).only(Method::GET), Self::serve);

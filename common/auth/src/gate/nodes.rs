@@ -62,6 +62,7 @@ mod tests {
             headers.insert(header::AUTHORIZATION, format!("Bearer {token}").try_into().unwrap());
         }
         let request = RequestInfo {
+            is_authorized_by_route: true,
             realm: Some(Realm::ReadOnly),
             method: &Method::GET,
             path,

@@ -25,6 +25,8 @@ const REREGISTRATION_SECS: u64 = 30;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct ContestedClaim {
     job: JobId,
+    #[serde(default)]
+    role: String,
     /// By agent ID.
     resources: BTreeMap<String, Amounts>,
     since: Timestamp,
@@ -96,6 +98,12 @@ impl Planner {
             .collect()
     }
 
+    /// Returns the role of the job that has the claim.
+    pub(super) fn claim_role(&self) -> String {
+        let first = || self.outlook.bookings.first().map(|it| &it.class.account.role);
+        self.interrupted_claim().map(|it| &it.role).or_else(first).cloned().unwrap_or_default()
+    }
+
     /// Returns the contested claim if one of its agents is down, so that the job has lost its booking.
     fn interrupted_claim(&self) -> Option<&ContestedClaim> {
         let is_down =
@@ -126,8 +134,12 @@ impl Planner {
             let is_contested = capacity.agents.values().any(|it| it.is_contested);
             let since =
                 self.claim.contested.as_ref().map(|it| it.since.min(now)).or(is_contested.then_some(now));
-            self.claim.contested =
-                since.map(|since| ContestedClaim { job: first.ticket.job, resources: self.claimed(), since });
+            self.claim.contested = since.map(|since| ContestedClaim {
+                job: first.ticket.job,
+                role: self.claim_role(),
+                resources: self.claimed(),
+                since,
+            });
         }
     }
 }

@@ -367,6 +367,7 @@ impl Planner {
     pub fn capacity_request(&self) -> CapacityRequest {
         CapacityRequest {
             claim: self.claimed(),
+            claim_role: self.claim_role(),
             offer_caps: self.offers.caps.clone(),
             ..CapacityRequest::default()
         }

@@ -1,10 +1,11 @@
-//! The order of accounts: roles by quota and weighted DRF (Ghodsi et al., NSDI 2011), and their users by past usage.
+//! The order of accounts: roles by quota, priority and weighted DRF (Ghodsi et al., NSDI 2011), and their users by past usage.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
 use mesos_api::resources::{Limits, Name, Quantities, Scalar};
-use mesos_api::roles::top_level;
+use mesos_api::roles::{lineage, top_level};
 use mesos_capacity::quantities;
 
 use super::Planner;
@@ -19,8 +20,8 @@ const ADVANCE_SECS: f64 = 600.0;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
     has_its_guarantee: bool,
-    /// From the top-level role down.
-    role_shares: Vec<u64>,
+    /// Priority and weighted share, from the top-level role down. Among its child roles, a role's own jobs have priority 0.
+    role_shares: Vec<(Reverse<i32>, u64)>,
     user_share: u64,
 }
 
@@ -31,11 +32,6 @@ pub(super) struct Shares {
     /// Includes descendant roles and other frameworks.
     roles: BTreeMap<String, Quantities>,
     accounts: BTreeMap<AccountId, Quantities>,
-}
-
-/// Returns the role's ancestors from the top, and the role.
-fn lineage(role: &str) -> impl Iterator<Item = &str> {
-    role.match_indices('/').map(|(at, _)| &role[..at]).chain([role])
 }
 
 impl Shares {
@@ -71,8 +67,8 @@ impl Shares {
         let held = |role: &str| self.roles.get(role).unwrap_or(&nothing);
         let role_share = |role: &str| {
             let shares = held(role).iter().map(|(name, amount)| self.fraction(name, amount.to_f64()));
-            let weight = planner.roles.get(role).and_then(|it| it.weight).unwrap_or(1.0);
-            (shares.fold(0.0, f64::max) / weight).to_bits()
+            let (priority, weight) = planner.roles.get(role).map_or((0, None), |it| (it.priority, it.weight));
+            (Reverse(priority), (shares.fold(0.0, f64::max) / weight.unwrap_or(1.0)).to_bits())
         };
         let usage = planner.accounts.get(id).map(|it| it.usage_at(now)).unwrap_or_default();
         let running = self.accounts.get(id).unwrap_or(&nothing);
@@ -86,7 +82,7 @@ impl Shares {
         });
         Rank {
             has_its_guarantee,
-            role_shares: lineage(&id.role).map(role_share).collect(),
+            role_shares: lineage(&id.role).map(role_share).chain([(Reverse(0), 0)]).collect(),
             user_share: user_share(Name::CPUS, usage.cpu_secs)
                 .max(user_share(Name::GPUS, usage.gpu_secs))
                 .to_bits(),

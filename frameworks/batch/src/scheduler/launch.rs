@@ -1,11 +1,14 @@
 //! Describes a worker as a Mesos task.
 
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
+use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_COMMAND_VARIABLE, JOB_ID_LABEL};
 use mesos_api::json;
 use mesos_api::resources::Resources;
+use mesos_api::v1::environment::Variable;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
-    CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Offer, TaskInfo, container_info, image,
+    CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
+    container_info, image,
 };
 use mesos_batch_api::Program;
 use mesos_batch_api::protocol::Launch;
@@ -19,10 +22,20 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     let (job, id) = (&launch.job, launch.nodes[launch.node_index].task_id.as_str());
     let mut remainder = OfferRemainder::new(share);
     let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").ok().and_then(|it| remainder.take(&it));
+    let label = |key: &str, value: String| Label { key: key.to_owned(), value: Some(value) };
+    let labels = vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
+    let mut command = command(&launch.program, &job.owner.user);
+    let variable = Variable {
+        name: JOB_COMMAND_VARIABLE.to_owned(),
+        value: Some(job.command.clone()),
+        ..Variable::default()
+    };
+    command.environment.get_or_insert_default().variables.push(variable);
     let executor = ExecutorInfo {
+        labels: Some(Labels { labels: labels.clone() }),
         executor_id: id.into(),
         name: Some(job.spec.name.clone()),
-        command: Some(command(&launch.program, &job.owner.user)),
+        command: Some(command),
         container: container(&launch.program),
         resources: of_executor.unwrap_or_default().to_messages(),
         ..ExecutorInfo::default()
@@ -36,6 +49,7 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
         resources: remainder.resources().to_messages(),
         limits: unlimited.into_iter().collect(),
         executor: Some(executor),
+        labels: Some(Labels { labels }),
         data: Some(json::to_vec(launch)),
         ..TaskInfo::default()
     }

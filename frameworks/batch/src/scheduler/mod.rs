@@ -288,7 +288,7 @@ impl JobScheduler {
     pub(crate) fn refresh_capacity(&mut self, calls: &mut Calls<'_>) {
         let mut request = self.queue.planner.capacity_request();
         request.framework_id = calls.framework_id().map(ToString::to_string).unwrap_or_default();
-        let Some(reply) = calls.ask_master(request, CAPACITY_TIMEOUT) else {
+        let Some(reply) = calls.ask_master(mesos_api::MASTER_ID, request, CAPACITY_TIMEOUT) else {
             return self.connect(calls);
         };
         calls.then(reply.outcome(), |scheduler, capacity, calls| {

@@ -163,6 +163,10 @@ impl Worker {
                 self.finish(calls, TaskState::TaskFailed, &error.to_string());
             }
             Event::Failed(error) => self.finish(calls, TaskState::TaskFailed, &error.to_string()),
+            Event::Stopped if task.closing.is_some_and(|(state, _)| state == TaskState::TaskFinished) => {
+                let (state, message) = task.shared.attempts.lock().task_status();
+                self.finish(calls, state, &message);
+            }
             Event::Stopped => {
                 let (state, message) =
                     task.closing.unwrap_or((TaskState::TaskFailed, "the worker has panicked"));

@@ -284,14 +284,15 @@ impl<'a, S: Scheduler> SchedulerCalls<'a, S> {
         });
     }
 
-    /// Sends the master a request that is not part of the scheduler API. Returns `None` while disconnected. The future
+    /// Sends `process` on the master a request that is not part of the scheduler API. Returns `None` while disconnected. The future
     /// fails if the master does not know the request, or does not reply within `timeout`.
     pub fn ask_master<M: libprocess::Ask>(
         &mut self,
+        process: &str,
         request: M,
         timeout: Duration,
     ) -> Option<Future<M::Reply>> {
-        Some(self.ctx.ask(self.session.connected_to()?, request, timeout))
+        Some(self.ctx.ask(self.session.connected_to()?.with_id(process), request, timeout))
     }
 
     /// Reads the node's monotonic clock, for timeouts and backoff.

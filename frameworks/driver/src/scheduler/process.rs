@@ -462,7 +462,10 @@ impl<S: Scheduler> SchedulerProcess<S> {
     }
 
     fn inspect_task(&mut self, request: InspectTask, ctx: &mut Context<Self>) -> Future<Inspection> {
-        if !ctx.sender().is_some_and(|asker| self.session.is_registered_with(&asker)) {
+        if !ctx
+            .sender()
+            .is_some_and(|asker| self.session.is_registered_with(&asker.with_id(mesos_api::MASTER_ID)))
+        {
             return Future::ready(Inspection::Failed("only the leading master may ask".to_owned()));
         }
         self.scheduler.inspect_task(request)

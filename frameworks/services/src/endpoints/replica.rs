@@ -41,7 +41,11 @@ impl NameReplica {
 
     fn poll(&mut self, ctx: &mut Context<Self>) {
         let Some(leader) = &self.leader else { return Self::poll_later(ctx) };
-        let reply = ctx.ask(leader, TableRequest { since: self.replica.revision() }, TIMEOUT);
+        let reply = ctx.ask(
+            leader.with_id(mesos_discovery::RELAY_ID),
+            TableRequest { since: self.replica.revision() },
+            TIMEOUT,
+        );
         ctx.then(reply, |this, reply, ctx| match reply {
             Ok(update) => this.apply(update, ctx),
             Err(_) => Self::poll_later(ctx),

@@ -350,6 +350,8 @@ fn reject(callers: impl IntoIterator<Item = Caller>, error: &RegistrarError) {
 }
 
 impl Process for Registrar {
+    const AUTHORIZES_REQUESTS: bool = true;
+
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         ctx.install_from(Self::raft_message);
         ctx.install_from(Self::piece);

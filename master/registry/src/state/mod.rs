@@ -32,7 +32,7 @@ use mesos_api::v1::{AgentId, AgentInfo, DrainInfo, FrameworkId, TimeInfo};
 use mesos_auth::directory::{Directory, StalePatch};
 pub(crate) use operation::Batch;
 pub use operation::{
-    Drain, MachineRename, Machines, Marked, Operation, Prune, Quotas, RegistryOperation, Weights,
+    Drain, MachineRename, Machines, Marked, Operation, Priorities, Prune, Quotas, RegistryOperation, Weights,
 };
 pub use owners::FrameworkOwner;
 use prost::Message as _;
@@ -268,6 +268,7 @@ impl Registry {
                 Ok(())
             }
             RegistryOperation::UpdateQuota(quotas) => self.update_quota(quotas),
+            RegistryOperation::UpdatePriorities(priorities) => self.update_priorities(priorities),
             RegistryOperation::UpdateWeights(weights) => self.update_weights(weights),
             RegistryOperation::UpdateSchedule(schedule) => self.update_schedule(schedule),
             RegistryOperation::StartMaintenance(machines) => self.start_maintenance(machines),

@@ -28,7 +28,7 @@ pub struct Operation {
     /// `None` only if a newer master wrote an operation that this version does not know.
     #[prost(
         oneof = "RegistryOperation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27"
     )]
     pub kind: Option<RegistryOperation>,
 }
@@ -64,6 +64,9 @@ pub enum RegistryOperation {
     /// Sets quotas atomically. A config without guarantees and limits removes the role's quota.
     #[prost(message, tag = "9")]
     UpdateQuota(Quotas),
+    /// Sets priorities atomically.
+    #[prost(message, tag = "27")]
+    UpdatePriorities(Priorities),
     /// Sets weights atomically.
     #[prost(message, tag = "10")]
     UpdateWeights(Weights),
@@ -160,6 +163,14 @@ pub struct Quotas {
     /// At most one quota per role. Roles that are not listed keep their quota.
     #[prost(message, repeated, tag = "1")]
     pub configs: Vec<QuotaConfig>,
+}
+
+/// The argument of [`RegistryOperation::UpdatePriorities`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Priorities {
+    /// By role. Roles that are not listed keep their priority.
+    #[prost(btree_map = "string, int32", tag = "1")]
+    pub by_role: std::collections::BTreeMap<String, i32>,
 }
 
 /// The argument of [`RegistryOperation::UpdateWeights`].

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesos_allocator::Quota;
+use mesos_api::internal::RolePriority;
 use mesos_api::internal::registry::Weight;
 use mesos_api::resources::{Limits, Quantities, ResourceError, Resources, amounts, upgrade_all};
 use mesos_api::roles::RoleError;
 use mesos_api::v1::WeightInfo;
 use mesos_api::v1::quota::QuotaConfig;
 
-use super::operation::{Quotas, Weights};
+use super::operation::{Priorities, Quotas, Weights};
 use super::{QUOTA_V2, Refused};
 use crate::Registry;
 
@@ -95,6 +96,11 @@ impl Registry {
         Ok(quotas)
     }
 
+    /// The roles whose priority is not 0.
+    pub fn priorities(&self) -> BTreeMap<String, i32> {
+        self.rest.priorities.iter().map(|it| (it.role.clone(), it.priority)).collect()
+    }
+
     /// The explicitly set role weights.
     pub fn weights(&self) -> Result<Vec<WeightInfo>, InvalidRegistry> {
         let weights = self.rest.weights.iter().map(|weight| {
@@ -135,6 +141,19 @@ impl Registry {
         }
         let any = !rest.quota_configs.is_empty();
         self.require(QUOTA_V2, any);
+        Ok(())
+    }
+
+    pub(super) fn update_priorities(&mut self, Priorities { by_role }: &Priorities) -> Result<(), Refused> {
+        for role in by_role.keys() {
+            mesos_api::roles::validate(role)
+                .map_err(|why| Refused::invalid(format!("the role `{role}` is invalid: {why}")))?;
+        }
+        let mut all = self.priorities();
+        all.extend(by_role.clone());
+        let set = all.into_iter().filter(|(_, priority)| *priority != 0);
+        Arc::make_mut(&mut self.rest).priorities =
+            set.map(|(role, priority)| RolePriority { role, priority }).collect();
         Ok(())
     }
 

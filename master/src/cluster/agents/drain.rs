@@ -20,7 +20,7 @@ impl Cluster {
     ///
     /// Fails if the agent is unknown or another registry operation on it is pending.
     pub(crate) fn mark_gone(&mut self, id: &AgentId) -> Result<(), OperatorError> {
-        if self.agents.gone.contains_key(id) {
+        if self.agents.gone().contains_key(id) {
             return Ok(());
         }
         if !self.policy.is_removed(id) {
@@ -30,7 +30,7 @@ impl Cluster {
             return Err(OperatorError::WritePending(id.to_string()));
         }
         tracing::info!(agent = %id, "marking agent gone");
-        self.begin_transition(id, AgentTransition::MarkGone);
+        self.agents.begin_transition(id, AgentTransition::MarkGone);
         let marked = Marked { agent_id: id.clone(), time: time_info(self.wall_time) };
         self.write_registry(
             RegistryOperation::MarkGone(marked),
@@ -56,7 +56,7 @@ impl Cluster {
             }
         }
         self.check_known(id)?;
-        if self.agents.marking_gone.contains(id) {
+        if self.agents.marking_gone().contains(id) {
             return Err(OperatorError::WritePending(id.to_string()));
         }
         self.write_order(id, RegistryOperation::DrainAgent(Drain { agent_id: id.clone(), config }));
@@ -88,12 +88,12 @@ impl Cluster {
 
     fn check_known(&self, id: &AgentId) -> Result<(), OperatorError> {
         let agents = &self.agents;
-        if agents.gone.contains_key(id) {
+        if agents.gone().contains_key(id) {
             return Err(OperatorError::Gone(id.to_string()));
         }
         let known = agents.get(id).is_some()
-            || agents.recovered.contains_key(id)
-            || agents.unreachable.contains_key(id);
+            || agents.recovered().contains_key(id)
+            || agents.unreachable().contains_key(id);
         if known { Ok(()) } else { Err(OperatorError::Unknown(id.to_string())) }
     }
 
@@ -105,13 +105,13 @@ impl Cluster {
     /// Applies a drain, deactivation or reactivation that the registry has committed.
     pub(crate) fn apply_order(&mut self, id: &AgentId, kind: &RegistryOperation) {
         let Ok(admin_state) = self.agents.admin_state(id).after(id, kind) else { return };
-        self.set_admin_state(id, admin_state);
+        self.agents.set_admin_state(id, admin_state);
         if self.agents.get(id).is_none() {
             return;
         }
         if matches!(kind, RegistryOperation::DrainAgent(_) | RegistryOperation::ReactivateAgent(_)) {
-            self.set_drain_sent(id, None);
-            self.set_drain_held(id, None);
+            self.agents.set_drain_sent(id, None);
+            self.agents.set_drain_held(id, None);
         }
         self.update_activity(id);
         if admin_state.deactivated {
@@ -128,11 +128,11 @@ impl Cluster {
         if let Some(agent) = self.agents.get(id).filter(|it| it.connected) {
             let Some(config) = self.due_drain(agent, drain.config) else {
                 let since = agent.drain_held_since.unwrap_or(self.now);
-                self.set_drain_held(id, Some(since));
+                self.agents.set_drain_held(id, Some(since));
                 return self.check_drained(id);
             };
             let (pid, first_sent) = (agent.pid.clone(), agent.drain_sent.unwrap_or(self.wall_time));
-            self.set_drain_sent(id, Some(first_sent));
+            self.agents.set_drain_sent(id, Some(first_sent));
             self.send(&pid, AgentMessage::Drain(DrainSlaveMessage { config }));
         }
         self.check_drained(id);
@@ -147,7 +147,7 @@ impl Cluster {
             .agents
             .get(id)
             .is_some_and(|agent| agent.connected && agent.tasks.is_empty() && agent.operations.is_empty());
-        if !empty || self.agents.has_pending_write(id) || self.agents.marking_drained.contains(id) {
+        if !empty || self.agents.has_pending_write(id) || self.agents.marking_drained().contains(id) {
             return;
         }
         if drain.config.mark_gone() {
@@ -156,7 +156,7 @@ impl Cluster {
             }
             return;
         }
-        self.begin_transition(id, AgentTransition::MarkDrained);
+        self.agents.begin_transition(id, AgentTransition::MarkDrained);
         self.write_order(id, RegistryOperation::MarkDrained(id.clone()));
     }
 
@@ -175,7 +175,7 @@ impl Cluster {
             self.lose_operations(id, OperationState::OperationGoneByOperator);
             self.drop_agent(id, &pid, ClusterChange::AgentLost);
         }
-        for (framework_id, task_id) in self.take_unreachable_task_ids(id) {
+        for (framework_id, task_id) in self.agents.take_unreachable_task_ids(id) {
             self.mark_unreachable_task_gone(id, &framework_id, &task_id);
         }
         self.broadcast_agent_lost(id);
@@ -198,7 +198,9 @@ impl Cluster {
         task_id: &TaskId,
     ) {
         let (state, reason) = self.gone_state(framework_id);
-        let Some(mut task) = self.take_unreachable_task(agent_id, framework_id, task_id) else { return };
+        let Some(mut task) = self.frameworks.take_unreachable_task(agent_id, framework_id, task_id) else {
+            return;
+        };
         let update = self.master_update(framework_id, &task, state, reason, GONE);
         TaskRecord::update(&mut task, &update);
         self.task_changed(&task, &update);

@@ -17,9 +17,21 @@ const MESSAGE_CHARS_MAX: usize = 512;
 impl Cluster {
     /// Handles `AgentHealthMessage`.
     pub(crate) fn agent_health(&mut self, from: &Upid, message: AgentHealthMessage) {
-        let AgentHealthMessage { agent_id, conditions, full_disks } = message;
+        let AgentHealthMessage { agent_id, conditions, full_disks, failing_extensions } = message;
         if self.agent_of(&agent_id, from).is_some() {
             self.update_conditions(&agent_id, &conditions, &full_disks);
+            let failing = failing_extensions.iter().take(CONDITIONS_MAX);
+            self.agents.set_failing_extensions(
+                &agent_id,
+                failing.map(|it| it.chars().take(MESSAGE_CHARS_MAX).collect()).collect(),
+            );
+        }
+    }
+
+    /// Handles `AgentFeatures`, which an agent sends after each registration.
+    pub(crate) fn agent_features(&mut self, from: &Upid, features: mesos_discovery::AgentFeatures) {
+        if let Some(id) = self.agents.at(from).filter(|id| self.agent_of(id, from).is_some()).cloned() {
+            self.agents.set_missing_features(&id, features.missing);
         }
     }
 
@@ -30,7 +42,7 @@ impl Cluster {
         reported: &[AgentCondition],
         full_disks: &[AgentCondition],
     ) {
-        self.set_full_disks(id, full_disks.iter().take(CONDITIONS_MAX).map(truncated).collect());
+        self.agents.set_full_disks(id, full_disks.iter().take(CONDITIONS_MAX).map(truncated).collect());
         let conditions: Vec<_> = reported.iter().take(CONDITIONS_MAX).map(truncated).collect();
         let Some(agent) = self.agents.get(id).filter(|agent| agent.conditions != conditions) else { return };
         let was_healthy = agent.is_healthy();
@@ -41,7 +53,7 @@ impl Cluster {
             Some(_) => {}
             None => tracing::info!(agent = %id, "agent is healthy again"),
         }
-        self.set_agent_conditions(id, conditions);
+        self.agents.set_conditions(id, conditions);
         self.update_activity(id);
         if was_healthy {
             self.rescind_offers_of_agent(id);

@@ -22,8 +22,10 @@ const EPOCH_BYTES_MAX: usize = 1_024;
 
 /// A process that claims the ID of another agent, typically from a copy of the agent's work directory.
 #[derive(Debug, Clone)]
-pub(crate) struct Duplicate {
+pub struct Duplicate {
+    /// The ID that it claims.
     pub id: AgentId,
+    /// The host name that it reports.
     pub hostname: String,
     since: Time,
     /// See [`DUPLICATE_CONFIRMED_AFTER`]. A confirmed duplicate is also refused while the agent is down,
@@ -46,16 +48,16 @@ impl Cluster {
         epoch: Option<&WorkDirEpoch>,
     ) -> bool {
         let holder = self.agents.get(id).filter(|agent| agent.connected && agent.pid != *from);
-        let earlier = self.agents.duplicates.get(from).filter(|it| it.id == *id);
+        let earlier = self.agents.duplicates().get(from).filter(|it| it.id == *id);
         let is_copy = last.is_some_and(LastRegistration::is_copy)
             || epoch.is_some_and(|it| self.policy.is_superseded(it));
         if is_copy || holder.is_some_and(responds) || earlier.is_some_and(|it| it.is_confirmed) {
             tracing::warn!(from = %quoted(from), agent = %id, "ignoring the reregistration of an agent: its id belongs to another machine");
             let since = earlier.map_or(self.now, |it| it.since);
-            if earlier.is_some() || self.agents.duplicates.len() < DUPLICATES_MAX {
+            if earlier.is_some() || self.agents.duplicates().len() < DUPLICATES_MAX {
                 let is_confirmed = self.now - since >= DUPLICATE_CONFIRMED_AFTER;
                 let hostname = info.hostname.clone();
-                self.add_duplicate(from, Duplicate { id: id.clone(), hostname, since, is_confirmed });
+                self.agents.add_duplicate(from, Duplicate { id: id.clone(), hostname, since, is_confirmed });
                 // The record is deleted when the process exits.
                 self.push(Effect::Link(from.clone()));
             }
@@ -67,7 +69,7 @@ impl Cluster {
             self.send(&silent, AgentMessage::Disconnected);
             self.agent_exited(&silent);
         }
-        self.remove_duplicate(from);
+        self.agents.remove_duplicate(from);
         true
     }
 
@@ -114,8 +116,8 @@ impl Cluster {
         if self.policy.machine(&key).is_none() {
             return;
         }
-        let keep_old = self.agents.registered.values().any(|agent| {
-            agent.info.id != info.id && !self.agents.removing.contains(&agent.id) && agent.machine() == key
+        let keep_old = self.agents.registered().values().any(|agent| {
+            agent.info.id != info.id && !self.agents.removing().contains(&agent.id) && agent.machine() == key
         });
         let new = machine_id(info, from);
         let rename = RegistryOperation::RenameMachine(MachineRename { old, new, keep_old });

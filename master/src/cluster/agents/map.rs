@@ -12,7 +12,7 @@ use super::Agent;
 /// Almost every event looks up an agent several times. A search tree alone would miss the cache at most comparisons,
 /// because IDs are long strings on the heap.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct AgentMap {
+pub struct AgentMap {
     agents: Vector<Arc<Agent>>,
     /// Positions in `agents`. Never iterated, because hash map order is nondeterministic.
     by_id: HashMap<AgentId, usize>,
@@ -21,15 +21,18 @@ pub(crate) struct AgentMap {
 }
 
 impl AgentMap {
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of agents.
+    pub fn len(&self) -> usize {
         self.agents.len()
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns whether there is no agent.
+    pub fn is_empty(&self) -> bool {
         self.agents.is_empty()
     }
 
-    pub(crate) fn get(&self, id: &AgentId) -> Option<&Arc<Agent>> {
+    /// Returns the agent with this ID.
+    pub fn get(&self, id: &AgentId) -> Option<&Arc<Agent>> {
         self.agents.get(*self.by_id.get(id)?)
     }
 
@@ -65,15 +68,18 @@ impl AgentMap {
         self.in_order.insert(id.clone(), at);
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&AgentId, &Arc<Agent>)> {
+    /// Iterates over the IDs and their agents.
+    pub fn iter(&self) -> impl Iterator<Item = (&AgentId, &Arc<Agent>)> {
         self.in_order.iter().map(|(id, at)| (id, &self.agents[*at]))
     }
 
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &AgentId> {
+    /// Iterates over the IDs.
+    pub fn keys(&self) -> impl Iterator<Item = &AgentId> {
         self.in_order.keys()
     }
 
-    pub(crate) fn values(&self) -> impl Iterator<Item = &Arc<Agent>> {
+    /// Iterates over the agents.
+    pub fn values(&self) -> impl Iterator<Item = &Arc<Agent>> {
         self.iter().map(|(_, agent)| agent)
     }
 

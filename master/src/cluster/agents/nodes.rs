@@ -4,7 +4,6 @@
 use libprocess::{Upid, quoted};
 use mesos_api::v1::AgentId;
 use mesos_auth::directory::Directory;
-use mesos_auth::directory::nodes::{NodeRecord, is_host};
 use mesos_auth::peers::{AGENT_PREFIX, agent_id_prefix, owns_agent_id};
 
 use super::Agent;
@@ -25,7 +24,7 @@ impl Cluster {
     }
 
     fn agents_of_node(&self, node: &str) -> Vec<&Agent> {
-        self.agents.registered.with_prefix(agent_id_prefix(node)).collect()
+        self.agents.registered().with_prefix(agent_id_prefix(node)).collect()
     }
 
     /// Returns whether the node of `from` has a responsive agent at another address.
@@ -46,18 +45,6 @@ impl Cluster {
         for id in ids.iter().filter(|id| *id != newcomer) {
             self.mark_unreachable(id, "another agent uses its certificate");
         }
-    }
-
-    /// Returns records for the nodes of registered agents that `directory` lacks.
-    pub(crate) fn unlisted_nodes(&self, directory: &Directory) -> Vec<(String, NodeRecord)> {
-        let unlisted = self.agents.registered.values().filter_map(|agent| {
-            let name = self.node_of(&agent.pid).filter(|name| !directory.nodes.contains_key(*name))?;
-            let address = agent.pid.address().ip().to_string();
-            let hostname =
-                if is_host(&agent.info.hostname) { &agent.info.hostname } else { &address }.clone();
-            Some((name.to_owned(), NodeRecord { hostname, address, ..NodeRecord::default() }))
-        });
-        unlisted.collect()
     }
 
     /// Shuts down and removes the agents of revoked nodes. Skips agents with a pending registry write, so call

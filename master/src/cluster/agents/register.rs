@@ -19,7 +19,7 @@ impl Cluster {
     /// Handles `RegisterSlaveMessage`. The agent retries until it gets a reply.
     pub(crate) fn register_agent(&mut self, from: &Upid, mut message: RegisterSlaveMessage) {
         self.count("master/messages_register_slave");
-        if self.agents.registering.contains(from) || !self.is_agent_authenticated(from) {
+        if self.agents.registering().contains(from) || !self.is_agent_authenticated(from) {
             return;
         }
         let checked = validation::agent::register(&message).and_then(|()| {
@@ -79,7 +79,7 @@ impl Cluster {
         // would not know the agent, and its tasks would be orphaned.
         let id = self.ids.next_agent(self.node_of(from));
         message.slave.id = Some(id.clone());
-        self.begin_registration(from);
+        self.agents.begin_registration(from);
         let admission = RegistryOperation::AdmitAgent(message.slave.clone());
         self.write_registry(
             admission,
@@ -129,7 +129,7 @@ impl Cluster {
 
     pub(crate) fn agent_admitted(&mut self, pending: PendingRegistration, result: Result<(), Refused>) {
         let PendingRegistration { pid, id, message } = pending;
-        self.finish_registration(&pid);
+        self.agents.finish_registration(&pid);
         if let Err(refused) = result {
             tracing::error!(agent = %id, %refused, "the registry refused to admit an agent");
             return;
@@ -152,7 +152,7 @@ impl Cluster {
             message.resource_version_uuid,
         );
         self.add_agent(agent, Vec::new(), Vec::new());
-        self.record_shortfall(&id, &message.checkpointed_resources);
+        self.agents.record_shortfall(&id, &message.checkpointed_resources);
         self.update_conditions(&id, &message.conditions, &[]);
         let message = self.registered_message(&id);
         self.send(&pid, message);
@@ -193,6 +193,8 @@ impl Cluster {
             unresponsive: false,
             conditions: Vec::new(),
             full_disks: Vec::new(),
+            failing_extensions: Vec::new(),
+            missing_features: Default::default(),
             active: true,
             connection: 1,
             registered: self.wall_time,

@@ -14,12 +14,12 @@ impl Cluster {
     /// Handles a broken link: the agent exited or its connection closed.
     pub(crate) fn agent_exited(&mut self, pid: &Upid) {
         self.clear_authentication(pid);
-        self.remove_duplicate(pid);
+        self.agents.remove_duplicate(pid);
         let Some(id) = self.agents.at(pid).cloned() else { return };
         let Some(agent) = self.agents.get(&id).filter(|agent| agent.connected) else { return };
         tracing::info!(agent = %id, %pid, "agent disconnected");
         let (connection, was_active) = (agent.connection, agent.active);
-        self.record_disconnection(&id);
+        self.agents.record_disconnection(&id);
         if was_active {
             self.allocator(AllocatorCall::DeactivateAgent(id.clone()));
         }
@@ -71,12 +71,12 @@ impl Cluster {
     /// Asks the registry to mark an agent unreachable. Returns false if the agent is unknown, gone, or has a
     /// pending registry operation.
     pub(crate) fn mark_unreachable(&mut self, id: &AgentId, cause: &'static str) -> bool {
-        let known = self.agents.get(id).is_some() || self.agents.recovered.contains_key(id);
-        if !known || self.agents.has_pending_write(id) || self.agents.gone.contains_key(id) {
+        let known = self.agents.get(id).is_some() || self.agents.recovered().contains_key(id);
+        if !known || self.agents.has_pending_write(id) || self.agents.gone().contains_key(id) {
             return false;
         }
         tracing::info!(agent = %id, cause, "marking agent unreachable");
-        self.begin_transition(id, AgentTransition::MarkUnreachable);
+        self.agents.begin_transition(id, AgentTransition::MarkUnreachable);
         let time = time_info(self.wall_time);
         let marked = RegistryOperation::MarkUnreachable(Marked { agent_id: id.clone(), time });
         self.write_registry(
@@ -89,12 +89,12 @@ impl Cluster {
     pub(crate) fn agent_unreachable(&mut self, id: &AgentId, at: libprocess::Time, cause: &str) {
         self.count("master/slave_removals");
         self.count("master/slave_removals/reason_unhealthy");
-        if let Some(info) = self.take_recovered_agent(id) {
+        if let Some(info) = self.agents.take_recovered(id) {
             self.count("master/recovery_slave_removals");
             self.record_unreachable(id, at, LostAgent { info, last: None });
             return self.broadcast_agent_lost(id);
         }
-        let Some(agent) = self.agents.registered.get(id).cloned() else { return };
+        let Some(agent) = self.agents.registered().get(id).cloned() else { return };
         let (pid, tasks) = (agent.pid.clone(), agent.tasks.clone());
         let unreachable_time = time_info(at);
         for (framework_id, task_id) in &tasks {
@@ -157,7 +157,7 @@ impl Cluster {
             self.terminate_task(framework_id, task_id, TaskState::TaskLost, Reason::AgentRemoved, &message);
         }
         self.drop_agent(id, &agent_pid, ClusterChange::AgentRemoved);
-        self.set_admin_state(id, AgentAdminState::default());
+        self.agents.set_admin_state(id, AgentAdminState::default());
         self.broadcast_agent_lost(id);
     }
 }

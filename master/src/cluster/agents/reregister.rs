@@ -51,7 +51,7 @@ impl Cluster {
         };
         // The agent retries until it gets a reply. By then the pending registry write, for this agent or for
         // a new one at this address, has completed.
-        if self.agents.has_pending_write(&id) || self.agents.registering.contains(from) {
+        if self.agents.has_pending_write(&id) || self.agents.registering().contains(from) {
             return;
         }
         if !self.is_agent_authenticated(from) {
@@ -67,7 +67,7 @@ impl Cluster {
             let from = quoted(from);
             return tracing::warn!(%from, agent = %id, newer = %newer.id, "ignoring the reregistration of an agent: a newer one runs at its address");
         }
-        if self.agents.gone.contains_key(&id) {
+        if self.agents.gone().contains_key(&id) {
             return self.shut_down(from, GONE);
         }
         let valid =
@@ -95,7 +95,7 @@ impl Cluster {
         }
         let operation = if let Some(agent) = self.agents.get(&id) {
             (has_moved || agent.info != *info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
-        } else if let Some(recovered) = self.agents.recovered.get(&id) {
+        } else if let Some(recovered) = self.agents.recovered().get(&id) {
             (has_moved || recovered != info).then(|| RegistryOperation::UpdateAgent((**info).clone()))
         } else {
             Some(RegistryOperation::MarkReachable((**info).clone()))
@@ -104,14 +104,14 @@ impl Cluster {
         match operation {
             None => self.agent_readmitted(pending, Ok(())),
             Some(kind) => {
-                self.begin_reregistration(id, pending.reregistration.n_bytes);
+                self.agents.begin_reregistration(id, pending.reregistration.n_bytes);
                 self.write_registry(kind, Continuation::Readmitted(Box::new(pending)));
             }
         }
     }
 
     pub(crate) fn agent_readmitted(&mut self, pending: PendingReregistration, result: Result<(), Refused>) {
-        self.finish_reregistration(&pending.id);
+        self.agents.finish_reregistration(&pending.id);
         if let Err(refused) = result {
             tracing::error!(agent = %pending.id, %refused, "the registry refused the reregistration of an agent");
             if matches!(refused, Refused::AlreadyGone(_)) {
@@ -119,7 +119,7 @@ impl Cluster {
             }
             return;
         }
-        if self.agents.gone.contains_key(&pending.id) {
+        if self.agents.gone().contains_key(&pending.id) {
             return self.shut_down(&pending.pid, GONE);
         }
         self.count("master/slave_reregistrations");
@@ -144,7 +144,7 @@ impl Cluster {
         self.remove_other_agent_at(&pid, Some(&id));
         self.cancel_removal(&id);
         self.forget_removed(&id);
-        let expected = self.take_recovered_agent(&id).is_some();
+        let expected = self.agents.take_recovered(&id).is_some();
         for info in &message.frameworks {
             let Some(framework_id) = &info.id else { continue };
             if self.frameworks.get(framework_id).is_none() && !self.frameworks.is_completed(framework_id) {
@@ -172,7 +172,7 @@ impl Cluster {
         agent.connected_at = self.now;
         (agent.tasks, agent.used) = (task_ids, used);
         let duplicates = self.add_agent(agent, executors, tasks);
-        self.record_shortfall(&id, &message.checkpointed_resources);
+        self.agents.record_shortfall(&id, &message.checkpointed_resources);
         self.update_conditions(&id, &message.conditions, &[]);
 
         let connection = Some(self.connection());
@@ -220,7 +220,7 @@ impl Cluster {
             if framework.tasks.contains_key(&task.task_id) {
                 continue;
             }
-            self.take_unreachable_task(id, &task.framework_id, &task.task_id);
+            self.frameworks.take_unreachable_task(id, &task.framework_id, &task.task_id);
             reappeared.entry(&task.framework_id).or_default().insert(&task.task_id);
             let update = self.master_update(
                 &task.framework_id,
@@ -233,7 +233,7 @@ impl Cluster {
         }
         // Filter in one pass, because a framework may have 100,000 completed tasks.
         for (framework_id, task_ids) in reappeared {
-            self.remove_completed_tasks(framework_id, &task_ids);
+            self.frameworks.remove_completed_tasks(framework_id, &task_ids);
         }
     }
 
@@ -283,7 +283,7 @@ impl Cluster {
         self.cancel_removal(&id);
         if self.agents.get(&id).is_some_and(|agent| agent.pid != pid) {
             self.remove_other_agent_at(&pid, Some(&id));
-            self.set_agent_address(&id, pid.clone());
+            self.agents.set_address(&id, pid.clone());
         }
         self.push(Effect::Link(pid.clone()));
         let capabilities = message.agent_capabilities.clone();
@@ -309,7 +309,7 @@ impl Cluster {
             return;
         }
         self.record_reregistration(&id, &message, info.clone(), total.clone());
-        self.record_shortfall(&id, &message.checkpointed_resources);
+        self.agents.record_shortfall(&id, &message.checkpointed_resources);
         let unavailability = self.machine_of_agent(&info, &pid).and_then(|machine| machine.unavailability);
         self.set_unavailability(&id, unavailability);
         self.allocator(AllocatorCall::UpdateAgent { id: id.clone(), info, total, capabilities });

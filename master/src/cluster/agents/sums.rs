@@ -15,15 +15,24 @@ type Amounts = [[i128; 2]; 4];
 
 /// Totals over all registered agents.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct AgentTotals {
+pub struct AgentTotals {
+    /// In thousandths, by resource (cpus, mem, disk, gpus), and then non-revocable and revocable.
     pub total: Amounts,
+    /// What tasks and executors use, in the shape of `total`.
     pub used: Amounts,
+    /// Agents whose link is down.
     pub n_disconnected: i128,
+    /// Agents whose resources are not offered.
     pub n_inactive: i128,
+    /// Agents that report a fault.
     pub n_unhealthy: i128,
-    /// These three let the periodic search for problems skip its scans of all agents.
+    /// Agents with a full data disk. This count and the next ones let the periodic search for problems skip its scans of all agents.
     pub n_with_full_disks: i128,
+    /// Agents on which an extension keeps failing.
+    pub n_with_failing_extensions: i128,
+    /// Agents whose reservations exceed their resources.
     pub n_with_shortfall: i128,
+    /// Agents with persistent volumes.
     pub n_with_volumes: i128,
 }
 
@@ -35,12 +44,13 @@ impl AgentTotals {
     }
 
     /// Adds an agent to the totals, or subtracts it if `sign` is -1.
-    pub(super) fn count(&mut self, agent: &Agent, sign: i128) {
+    pub(in crate::cluster) fn count(&mut self, agent: &Agent, sign: i128) {
         add(&mut self.total, &agent.total, sign);
         agent.used.values().for_each(|used| add(&mut self.used, used, sign));
         self.n_disconnected += sign * i128::from(!agent.connected);
         self.n_inactive += sign * i128::from(!agent.active);
         self.n_unhealthy += sign * i128::from(!agent.is_healthy());
+        self.n_with_failing_extensions += sign * i128::from(!agent.failing_extensions.is_empty());
         self.n_with_full_disks += sign * i128::from(!agent.full_disks.is_empty());
         self.n_with_shortfall += sign * i128::from(!agent.shortfall.is_empty());
         self.n_with_volumes += sign * i128::from(agent.total.iter().any(|it| it.is_persistent_volume()));

@@ -74,7 +74,7 @@ impl Cluster {
     /// Handles the reregistration timeout after a failover by marking missing agents unreachable. If too many
     /// are missing, the fault more likely lies with this master, so it keeps waiting, and finally exits.
     pub(crate) fn recovery_timed_out(&mut self) {
-        let missing: Vec<AgentId> = self.agents.recovered.keys().cloned().collect();
+        let missing: Vec<AgentId> = self.agents.recovered().keys().cloned().collect();
         if missing.is_empty() {
             return;
         }
@@ -105,7 +105,7 @@ impl Cluster {
     pub(super) fn replace_recovered(&mut self, new: &AgentInfo, from: &libprocess::Upid) {
         let same_address = |it: &AgentInfo| it.port == new.port && it.hostname == new.hostname;
         let recovered =
-            self.agents.recovered.iter().filter(|(_, info)| new.port.is_some() && same_address(info));
+            self.agents.recovered().iter().filter(|(_, info)| new.port.is_some() && same_address(info));
         let replaced: Vec<_> =
             recovered.map(|(id, _)| id.clone()).filter(|id| self.may_use_id(from, id)).collect();
         for id in replaced {
@@ -175,7 +175,7 @@ impl Cluster {
             Cause::Disconnected { connection } => {
                 self.agents.get(id).is_some_and(|agent| !agent.connected && agent.connection == connection)
             }
-            Cause::Missing | Cause::Replaced => self.agents.recovered.contains_key(id),
+            Cause::Missing | Cause::Replaced => self.agents.recovered().contains_key(id),
         }
     }
 }

@@ -33,7 +33,7 @@ impl Cluster {
         let changed = total != agent.total;
         let (info, capabilities, offers) =
             (agent.info.clone(), agent.capability_list.clone(), agent.offers.clone());
-        self.set_agent_resources(id, total.clone(), message.resource_version_uuid);
+        self.agents.set_resources(id, total.clone(), message.resource_version_uuid);
         if let Some(reported) = message.operations {
             self.compare_operations(id, reported.operations);
         }

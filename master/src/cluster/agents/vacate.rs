@@ -27,7 +27,7 @@ fn is_due(window: Unavailability, now_nanos: i64) -> bool {
 
 impl Cluster {
     fn draining_agents(&self) -> impl Iterator<Item = &AgentId> {
-        let states = self.agents.admin_states.iter();
+        let states = self.agents.admin_states().iter();
         states
             .filter(|(_, it)| it.drain.is_some_and(|it| it.state() == DrainState::Draining))
             .map(|(id, _)| id)
@@ -36,7 +36,7 @@ impl Cluster {
     /// Returns the agents that schedulers should vacate, by ID.
     pub(crate) fn vacating_agents(&self, wall_time: libprocess::Time) -> BTreeMap<String, VacateReason> {
         let now = time_info(wall_time).nanoseconds;
-        let agents = self.agents.registered.values().take_while(|_| self.policy.has_machines());
+        let agents = self.agents.registered().values().take_while(|_| self.policy.has_machines());
         let due = agents.filter(|agent| agent.unavailability.is_some_and(|it| is_due(it, now)));
         due.map(|agent| (agent.id.to_string(), VacateReason::Maintenance))
             .chain(self.draining_agents().map(|id| (id.to_string(), VacateReason::Drain)))
@@ -65,7 +65,7 @@ impl Cluster {
 
     fn has_movable_tasks(&self, agent: &Agent) -> bool {
         let mut frameworks = agent.used.keys().filter_map(|id| self.frameworks.get(id));
-        let mut agents = self.agents.registered.keys().chain(self.agents.recovered.keys());
+        let mut agents = self.agents.registered().keys().chain(self.agents.recovered().keys());
         frameworks.any(|it| vacate::is_supported(&it.info))
             && agents.any(|id| !self.agents.admin_state(id).deactivated)
     }

@@ -40,6 +40,8 @@ enum LaunchError {
     Invalid(#[from] TaskError),
     #[error(transparent)]
     Secret(#[from] ResolveError),
+    #[error("Rejected by a hook: {}", quoted(.0))]
+    Rejected(String),
 }
 
 /// The framework or the agent of an operation is not registered.
@@ -176,7 +178,9 @@ impl Cluster {
                     self.audit_launch(framework_id, &task, &result);
                     if let Err(error) = result {
                         let reason = match error {
-                            LaunchError::Unauthorized(_) => Reason::TaskUnauthorized,
+                            LaunchError::Unauthorized(_) | LaunchError::Rejected(_) => {
+                                Reason::TaskUnauthorized
+                            }
                             _ => Reason::TaskInvalid,
                         };
                         let why = error.to_string();
@@ -218,7 +222,9 @@ impl Cluster {
                 group.tasks.iter().for_each(|task| self.audit_launch(framework_id, task, &result));
                 if let Err(error) = result {
                     let reason = match error {
-                        LaunchError::Unauthorized(_) => Reason::TaskGroupUnauthorized,
+                        LaunchError::Unauthorized(_) | LaunchError::Rejected(_) => {
+                            Reason::TaskGroupUnauthorized
+                        }
                         _ => Reason::TaskGroupInvalid,
                     };
                     let why = error.to_string();
@@ -250,7 +256,9 @@ impl Cluster {
         task: &TaskInfo,
         result: &Result<(), LaunchError>,
     ) {
-        let outcome = audit::outcome(result, |it| matches!(it, LaunchError::Unauthorized(_)));
+        let outcome = audit::outcome(result, |it| {
+            matches!(it, LaunchError::Unauthorized(_) | LaunchError::Rejected(_))
+        });
         let (task, agent) = (quoted(&task.task_id), quoted(&task.agent_id));
         self.audit(framework_id, "LAUNCH", format_args!("task_id={task} agent_id={agent} "), outcome);
     }
@@ -313,6 +321,7 @@ impl Cluster {
         }
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         validation::task::single(task, LaunchTarget { framework, agent, available: remaining })?;
+        self.config.hooks.admit(task, &framework.info, &agent.info).map_err(LaunchError::Rejected)?;
         self.config.hooks.label(task, &framework.info, &agent.info);
         self.label_team(framework, role, task);
 
@@ -365,6 +374,9 @@ impl Cluster {
         let (framework, agent) = self.framework_and_agent(framework_id, agent_id)?;
         let group = mesos_api::v1::TaskGroupInfo { tasks: tasks.to_vec() };
         validation::task::group(executor, &group, LaunchTarget { framework, agent, available: remaining })?;
+        for task in &group.tasks {
+            self.config.hooks.admit(task, &framework.info, &agent.info).map_err(LaunchError::Rejected)?;
+        }
 
         let launch_executor = !agent.has_executor(framework_id, &executor.executor_id);
         let mut for_agent = group;

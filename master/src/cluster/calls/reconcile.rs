@@ -63,19 +63,19 @@ impl Cluster {
             return self.send_latest_state(framework_id, &task);
         }
         let may_return = match agent_id {
-            Some(id) => self.agents.recovered.contains_key(id),
-            None => !self.agents.recovered.is_empty(),
+            Some(id) => self.agents.recovered().contains_key(id),
+            None => !self.agents.recovered().is_empty(),
         };
-        if may_return || agent_id.is_some_and(|id| self.agents.reregistering.contains(id)) {
+        if may_return || agent_id.is_some_and(|id| self.agents.reregistering().contains(id)) {
             return;
         }
         let mut unreachable_since = None;
         let (aware, message) = if agent_id.is_some_and(|id| self.agents.get(id).is_some()) {
             (TaskState::TaskGone, "Reconciliation: Task is gone")
-        } else if let Some(at) = agent_id.and_then(|id| self.agents.unreachable.get(id)) {
+        } else if let Some(at) = agent_id.and_then(|id| self.agents.unreachable().get(id)) {
             unreachable_since = Some(*at);
             (TaskState::TaskUnreachable, "Reconciliation: Task is unreachable")
-        } else if agent_id.is_some_and(|id| self.agents.gone.contains_key(id)) {
+        } else if agent_id.is_some_and(|id| self.agents.gone().contains_key(id)) {
             (TaskState::TaskGoneByOperator, "Reconciliation: Task is gone")
         } else {
             (TaskState::TaskUnknown, "Reconciliation: Task is unknown")

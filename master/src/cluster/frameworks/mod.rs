@@ -1,10 +1,9 @@
 //! The framework table and the events that modify it.
 
 mod owners;
-pub(crate) mod stored;
 mod subscribe;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
@@ -15,7 +14,6 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, OfferId, TaskId};
 pub(crate) use owners::Owners;
 pub(crate) use subscribe::Subscription;
-use uuid::Uuid;
 
 use crate::cluster::agents::sum;
 use crate::cluster::capabilities::FrameworkCapabilities;
@@ -24,23 +22,25 @@ use crate::cluster::tasks::TaskRecord;
 
 /// A framework. Cloning copies no tasks, because its collections use structural sharing.
 #[derive(Debug, Clone)]
-pub(crate) struct Framework {
+pub struct Framework {
+    /// Its ID.
     pub id: FrameworkId,
     /// With `id` set.
     pub info: Arc<FrameworkInfo>,
     /// Parsed from `info`.
-    pub capabilities: FrameworkCapabilities,
+    pub(crate) capabilities: FrameworkCapabilities,
+    /// Its suppressed roles and offer constraints.
     pub options: Arc<OfferOptions>,
     /// `None` while it is disconnected.
-    pub connection: Option<Connection>,
+    pub(crate) connection: Option<Connection>,
     /// The framework was reported by agents and has not subscribed with this master yet.
     pub recovered: bool,
     /// Whether it gets offers.
     pub active: bool,
     /// When the driver's connection went silent while staying open.
-    pub unresponsive_since: Option<Time>,
+    pub(crate) unresponsive_since: Option<Time>,
     /// Subscription counter, used to recognize stale timers from an earlier disconnection.
-    pub subscription: u64,
+    pub(crate) subscription: u64,
     /// When this master first learned of the framework.
     pub registered: Time,
     /// When it last resubscribed.
@@ -53,20 +53,22 @@ pub(crate) struct Framework {
     pub unreachable_tasks: BoundedTasks,
     /// Oldest first.
     pub completed_tasks: Vector<Arc<TaskRecord>>,
+    /// Its executors on all agents.
     pub executors: OrdMap<(AgentId, ExecutorId), Arc<ExecutorInfo>>,
+    /// Its outstanding offers.
     pub offers: OrdSet<OfferId>,
     /// When it was last sent an offer.
     pub offered: Option<Time>,
     /// When it last subscribed or was sent an offer, by the monotonic clock.
     pub waiting_since: Time,
-    pub inverse_offers: OrdSet<OfferId>,
+    pub(crate) inverse_offers: OrdSet<OfferId>,
     /// Resources used by its tasks and executors on each agent.
     pub used: OrdMap<AgentId, Resources>,
 }
 
 /// A bounded map of tasks that evicts the oldest entry.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct BoundedTasks {
+pub struct BoundedTasks {
     by_id: OrdMap<TaskId, (u64, Arc<TaskRecord>)>,
     by_age: OrdMap<u64, TaskId>,
     next: u64,
@@ -106,16 +108,18 @@ impl BoundedTasks {
         self.by_id.contains_key(id)
     }
 
-    pub(crate) fn len(&self) -> usize {
+    /// Returns the number of tasks.
+    pub fn len(&self) -> usize {
         self.by_id.len()
     }
 
-    #[cfg(test)]
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Returns whether there is no task.
+    pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<TaskRecord>> {
+    /// Iterates over the tasks.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<TaskRecord>> {
         self.by_id.values().map(|(_, task)| task)
     }
 }
@@ -156,16 +160,18 @@ impl Framework {
         }
     }
 
-    pub(crate) fn is_connected(&self) -> bool {
+    /// Returns whether its scheduler is connected.
+    pub fn is_connected(&self) -> bool {
         self.connection.is_some()
     }
 
-    pub(crate) fn roles(&self) -> Vec<String> {
+    /// Returns the roles that it subscribes to.
+    pub fn roles(&self) -> Vec<String> {
         roles_of(&self.info, self.capabilities)
     }
 
     /// Returns the roles of its tasks and executors, including roles that it has left.
-    pub(crate) fn roles_in_use(&self) -> BTreeSet<&str> {
+    pub fn roles_in_use(&self) -> BTreeSet<&str> {
         let unreachable = self.unreachable_tasks.iter().map(|task| task.resources());
         self.used
             .values()
@@ -176,7 +182,7 @@ impl Framework {
     }
 
     /// Returns the driver's PID, if the framework is connected through a driver.
-    pub(crate) fn pid(&self) -> Option<&Upid> {
+    pub fn pid(&self) -> Option<&Upid> {
         match &self.connection {
             Some(Connection::Driver(pid)) => Some(pid),
             _ => None,
@@ -233,78 +239,6 @@ pub(crate) fn single_role(info: &FrameworkInfo) -> Option<String> {
     if capabilities.multi_role { None } else { roles_of(info, capabilities).pop() }
 }
 
-/// All frameworks, and their connections.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct Frameworks {
-    /// Excludes completed frameworks.
-    pub registered: OrdMap<FrameworkId, Arc<Framework>>,
-    /// Oldest first.
-    pub completed: Vector<Arc<Framework>>,
-    by_driver: BTreeMap<Upid, FrameworkId>,
-    by_stream: BTreeMap<Uuid, FrameworkId>,
-}
-
-impl Frameworks {
-    pub(crate) fn get(&self, id: &FrameworkId) -> Option<&Framework> {
-        self.registered.get(id).map(Arc::as_ref)
-    }
-
-    /// Copy-on-write: readers that hold the framework keep the old version.
-    pub(crate) fn get_mut(&mut self, id: &FrameworkId) -> Option<&mut Framework> {
-        self.registered.get_mut(id).map(Arc::make_mut)
-    }
-
-    pub(crate) fn of_driver(&self, pid: &Upid) -> Option<&FrameworkId> {
-        self.by_driver.get(pid)
-    }
-
-    pub(crate) fn of_stream(&self, stream: &Uuid) -> Option<&FrameworkId> {
-        self.by_stream.get(stream)
-    }
-
-    /// Returns the principal of the framework whose driver is `pid`.
-    pub(crate) fn principal_at(&self, pid: &Upid) -> Option<&str> {
-        self.get(self.of_driver(pid)?)?.info.principal.as_deref()
-    }
-
-    /// Returns true if the framework is in the bounded list of completed frameworks.
-    pub(crate) fn is_completed(&self, id: &FrameworkId) -> bool {
-        self.completed.iter().any(|framework| framework.id == *id)
-    }
-
-    pub(crate) fn insert(&mut self, framework: Framework) {
-        self.registered.insert(framework.id.clone(), Arc::new(framework));
-    }
-
-    /// Replaces a framework's connection and updates the indexes.
-    pub(crate) fn connect(&mut self, id: &FrameworkId, connection: Option<Connection>) {
-        let Some(framework) = self.registered.get_mut(id).map(Arc::make_mut) else { return };
-        match std::mem::replace(&mut framework.connection, connection.clone()) {
-            Some(Connection::Driver(pid)) => drop(self.by_driver.remove(&pid)),
-            Some(Connection::Stream(stream)) => drop(self.by_stream.remove(&stream)),
-            None => {}
-        }
-        match connection {
-            Some(Connection::Driver(pid)) => drop(self.by_driver.insert(pid, id.clone())),
-            Some(Connection::Stream(stream)) => drop(self.by_stream.insert(stream, id.clone())),
-            None => {}
-        }
-    }
-
-    /// Moves a framework to the completed list. Returns the IDs of the oldest frameworks evicted beyond
-    /// `bound`.
-    pub(crate) fn complete(&mut self, id: &FrameworkId, bound: usize) -> Vec<FrameworkId> {
-        self.connect(id, None);
-        let mut forgotten = Vec::new();
-        let Some(framework) = self.registered.remove(id) else { return forgotten };
-        self.completed.push_back(framework);
-        while self.completed.len() > bound {
-            forgotten.extend(self.completed.pop_front().map(|framework| framework.id.clone()));
-        }
-        forgotten
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use mesos_api::v1::Task;
@@ -322,27 +256,5 @@ mod tests {
         assert_eq!(tasks.iter().map(|task| task.task_id.clone()).collect::<Vec<_>>(), [id(1), id(2)]);
         assert!(tasks.remove(&id(2)).is_some());
         assert_eq!(tasks.len(), 1);
-    }
-
-    #[test]
-    fn a_new_connection_replaces_the_old_one() {
-        let mut frameworks = Frameworks::default();
-        let id = FrameworkId::from("f");
-        frameworks.insert(Framework::new(
-            id.clone(),
-            FrameworkInfo::default(),
-            OfferOptions::default(),
-            Time::EPOCH,
-            Time::EPOCH,
-        ));
-        let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
-        frameworks.connect(&id, Some(Connection::Stream(first)));
-        frameworks.connect(&id, Some(Connection::Stream(second)));
-        assert_eq!(frameworks.of_stream(&first), None);
-        assert_eq!(frameworks.of_stream(&second), Some(&id));
-        frameworks.complete(&id, 1);
-        assert_eq!(frameworks.of_stream(&second), None);
-        assert!(frameworks.is_completed(&id));
-        assert!(frameworks.get(&id).is_none());
     }
 }

@@ -6,9 +6,9 @@ use mesos_api::v1::{FrameworkId, FrameworkInfo};
 use mesos_registry::{FrameworkOwner, Refused, Registry, RegistryOperation};
 
 use super::Subscription;
-use super::stored::stored_scheduler;
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Connection, Continuation};
+use crate::stored_services::stored_scheduler;
 
 /// Maximum number of stored owner records.
 const OWNERS_MAX: usize = 100_000;

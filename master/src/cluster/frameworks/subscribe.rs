@@ -122,7 +122,7 @@ impl Cluster {
             // The ID may be that of another team's former framework, whose sandboxes are still on the agents.
             let permissions = self.permissions_of(info);
             if permissions.directory().is_some() && !permissions.allow(Action::RegisterFramework, None) {
-                let is_final = self.agents.recovered.is_empty();
+                let is_final = self.agents.recovered().is_empty();
                 return Err(if is_final { SubscribeError::Removed } else { SubscribeError::UnknownId });
             }
         }
@@ -162,7 +162,7 @@ impl Cluster {
     fn subscribe_new(&mut self, id: FrameworkId, subscription: Subscription) {
         let Subscription { connection, info, options, .. } = subscription;
         tracing::info!(framework = %id, name = %quoted(&info.name), "framework subscribed");
-        self.insert_framework(Framework::new(
+        self.frameworks.insert(Framework::new(
             id.clone(),
             info.clone(),
             options.clone(),
@@ -170,7 +170,7 @@ impl Cluster {
             self.wall_time,
         ));
         self.connect_framework(&id, connection);
-        self.set_framework_active(&id, true);
+        self.frameworks.set_active(&id, true);
         self.framework_changed(&id, ClusterChange::FrameworkAdded);
         self.push(Effect::UpdateRoleMetrics(id.clone()));
         let info = Box::new(self.frameworks.get(&id).map(|it| (*it.info).clone()).unwrap_or(info));
@@ -219,7 +219,7 @@ impl Cluster {
         self.withdraw_offers_of_framework(&id, !takes_over);
         let by_driver = matches!(connection, Connection::Driver(_));
         self.connect_framework(&id, connection);
-        self.set_framework_active(&id, true);
+        self.frameworks.set_active(&id, true);
         self.framework_changed(&id, ClusterChange::FrameworkUpdated);
         self.allocator(AllocatorCall::ActivateFramework(id.clone()));
         // The event selects whether a driver calls `registered` (the scheduler is new to this master) or
@@ -300,7 +300,7 @@ impl Cluster {
 
     /// Disconnects the frameworks whose principals may no longer use their roles.
     pub(crate) fn disconnect_unauthorized_frameworks(&mut self) {
-        for framework in self.frameworks.registered.clone().values() {
+        for framework in self.frameworks.registered().clone().values() {
             if let Some(connection) = &framework.connection
                 && let Err(why) = self.authorize_roles(&framework.info)
             {
@@ -324,7 +324,7 @@ impl Cluster {
     /// Stops offers to a framework and withdraws its outstanding offers. Sends rescind events if `notify` is
     /// true.
     pub(crate) fn deactivate_framework(&mut self, id: &FrameworkId, notify: bool) {
-        if self.set_framework_active(id, false) {
+        if self.frameworks.set_active(id, false) {
             self.allocator(AllocatorCall::DeactivateFramework(id.clone()));
         }
         self.withdraw_offers_of_framework(id, notify);
@@ -378,7 +378,7 @@ impl Cluster {
         }
         self.acknowledge_operations_of(id);
         self.allocator(AllocatorCall::RemoveFramework(id.clone()));
-        let draining: Vec<_> = self.agents.admin_states.keys().cloned().collect();
+        let draining: Vec<_> = self.agents.admin_states().keys().cloned().collect();
         for agent_id in draining {
             self.check_drained(&agent_id);
         }
@@ -418,8 +418,8 @@ impl Cluster {
             if TaskRecord::update(&mut task, &update).changed {
                 self.run_task_end_hooks(&task);
             }
-            self.forget_unreachable_task(&task.agent_id, id, &task.task_id);
-            self.take_unreachable_task(&task.agent_id, id, &task.task_id);
+            self.agents.forget_unreachable_task(&task.agent_id, id, &task.task_id);
+            self.frameworks.take_unreachable_task(&task.agent_id, id, &task.task_id);
             self.add_completed_task(id, task);
         }
     }

@@ -23,7 +23,7 @@ impl History {
                 self.settle();
             }
         }
-        for id in self.cluster.agents.registered.keys().cloned().collect::<Vec<_>>() {
+        for id in self.cluster.agents.registered().keys().cloned().collect::<Vec<_>>() {
             if self.host_of(&id).is_none() {
                 self.cluster.agent_pings_timed_out(&id);
                 self.settle();
@@ -40,8 +40,8 @@ impl History {
     }
 
     pub(super) fn check_agreement(&mut self) {
-        assert!(self.cluster.agents.recovered.is_empty(), "some agents have not reregistered");
-        for (id, framework) in &self.cluster.frameworks.registered {
+        assert!(self.cluster.agents.recovered().is_empty(), "some agents have not reregistered");
+        for (id, framework) in self.cluster.frameworks.registered() {
             for task in framework.tasks.values().filter(|task| !task.state().is_terminal()) {
                 let there = self.hosts.values().any(|host| {
                     host.id.as_ref() == Some(&task.agent_id) && host.tasks.contains_key(&task.task_id)

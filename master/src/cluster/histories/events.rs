@@ -179,22 +179,23 @@ pub(super) fn event() -> impl Strategy<Value = Event> {
 
 impl History {
     fn framework(&self, n: u8) -> Option<FrameworkId> {
-        nth(self.cluster.frameworks.registered.keys().cloned(), n)
+        nth(self.cluster.frameworks.registered().keys().cloned(), n)
     }
 
     fn agent(&self, n: u8) -> Option<AgentId> {
-        nth(self.cluster.agents.registered.keys().cloned(), n)
+        nth(self.cluster.agents.registered().keys().cloned(), n)
     }
 
     /// Picks a registered, recovered or unreachable agent.
     fn any_agent(&self, n: u8) -> Option<AgentId> {
         let agents = &self.cluster.agents;
-        let all = agents.registered.keys().chain(agents.recovered.keys()).chain(agents.unreachable.keys());
+        let all =
+            agents.registered().keys().chain(agents.recovered().keys()).chain(agents.unreachable().keys());
         nth(all.cloned(), n)
     }
 
     fn task(&self, n: u8) -> Option<(FrameworkId, TaskId, AgentId)> {
-        let all = self.cluster.frameworks.registered.values().flat_map(|framework| {
+        let all = self.cluster.frameworks.registered().values().flat_map(|framework| {
             framework
                 .tasks
                 .values()
@@ -406,7 +407,7 @@ impl History {
     }
 
     fn answer(&mut self, which: u8, accept: bool) {
-        let outstanding = self.cluster.inverse_offers.iter();
+        let outstanding = self.cluster.offers.inverse().iter();
         let outstanding = outstanding.map(|(id, it)| (id.clone(), it.framework_id.clone()));
         let Some((id, framework_id)) = nth(outstanding, which) else { return };
         let (inverse_offer_ids, filters) = (vec![id], None);

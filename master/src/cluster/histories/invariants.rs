@@ -49,7 +49,7 @@ impl History {
         if self.writes.is_empty() {
             self.check_registry();
         }
-        for agent in self.cluster.agents.registered.values() {
+        for agent in self.cluster.agents.registered().values() {
             let deactivated = self.cluster.agents.admin_state(&agent.id).deactivated;
             assert_eq!(agent.active, agent.connected && !deactivated, "agent {}", agent.id);
         }
@@ -58,7 +58,7 @@ impl History {
     fn check_allocator(&mut self) {
         self.held.retain(|_, resources| !resources.is_empty());
         let mut out: BTreeMap<(FrameworkId, AgentId), Resources> = BTreeMap::new();
-        for (id, agent) in self.cluster.agents.registered.iter() {
+        for (id, agent) in self.cluster.agents.registered().iter() {
             for (framework_id, used) in &agent.used {
                 *out.entry((framework_id.clone(), id.clone())).or_default() += used;
             }
@@ -68,7 +68,7 @@ impl History {
                 &offer.resources;
         }
         assert_eq!(out, self.held, "the master and its allocator disagree");
-        let asked = self.cluster.inverse_offers.values();
+        let asked = self.cluster.offers.inverse().values();
         let asked: BTreeSet<_> = asked.map(|it| (it.framework_id.clone(), it.agent_id.clone())).collect();
         assert_eq!(asked, self.inverse_offers, "the master and its allocator disagree on inverse offers");
     }
@@ -108,8 +108,8 @@ impl History {
                         known.state
                     );
                 } else {
-                    let expected = agents.recovered.contains_key(&known.agent_id)
-                        || agents.reregistering.contains(&known.agent_id);
+                    let expected = agents.recovered().contains_key(&known.agent_id)
+                        || agents.reregistering().contains(&known.agent_id);
                     assert!(expected, "{id} reconciled {task_id} and got no answer");
                 }
             }
@@ -129,14 +129,14 @@ impl History {
 
     fn check_registry(&self) {
         let agents = &self.cluster.agents;
-        let known: BTreeSet<_> = agents.registered.keys().chain(agents.recovered.keys()).collect();
+        let known: BTreeSet<_> = agents.registered().keys().chain(agents.recovered().keys()).collect();
         let admitted: BTreeSet<_> = self.registry.admitted().map(|(id, _)| id).collect();
         assert_eq!(known, admitted, "registered and recovered agents are those of the registry");
-        assert!(agents.unreachable.keys().eq(self.registry.unreachable().map(|(id, _)| id)));
-        assert!(agents.gone.keys().eq(self.registry.gone().map(|(id, _)| id)));
+        assert!(agents.unreachable().keys().eq(self.registry.unreachable().map(|(id, _)| id)));
+        assert!(agents.gone().keys().eq(self.registry.gone().map(|(id, _)| id)));
         let admin_states: imbl::OrdMap<_, _> =
             self.registry.admin_states().map(|(id, admin_state)| (id.clone(), admin_state)).collect();
-        assert_eq!(agents.admin_states, admin_states, "drain and deactivation states");
+        assert_eq!(*agents.admin_states(), admin_states, "drain and deactivation states");
         let policy = self.registry.without_agents();
         assert_eq!(self.cluster.policy.schedule(), policy.schedule());
         assert_eq!(self.cluster.policy.weights(), policy.weights());
@@ -144,14 +144,14 @@ impl History {
         let down = self
             .cluster
             .agents
-            .registered
+            .registered()
             .values()
             .find(|agent| self.cluster.is_down(&agent.info, &agent.pid));
         assert!(down.is_none(), "the machine of {:?} is down", down.map(|agent| &agent.id));
-        for id in agents.registered.keys() {
+        for id in agents.registered().keys() {
             assert!(!agents.has_pending_write(id), "agent {id} waits for the registry, which writes nothing");
         }
-        for (id, agent) in agents.registered.iter() {
+        for (id, agent) in agents.registered().iter() {
             let draining = agents
                 .admin_state(id)
                 .drain

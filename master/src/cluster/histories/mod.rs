@@ -29,12 +29,12 @@ use super::tests::{
 };
 use super::{Cluster, ClusterConfig};
 use crate::cluster::Ids;
+use crate::cluster::counters::COUNTERS;
 use crate::cluster::effect::{
     AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent, OfferOptions, RequestId,
     Timeout,
 };
 use crate::cluster::frameworks::Subscription;
-use crate::metrics::COUNTERS;
 
 mod clients;
 mod end;
@@ -204,12 +204,12 @@ proptest! {
         history.heal();
         history.check_agreement();
         // Without frameworks all resources are free again.
-        for id in history.cluster.frameworks.registered.keys().cloned().collect::<Vec<_>>() {
+        for id in history.cluster.frameworks.registered().keys().cloned().collect::<Vec<_>>() {
             history.cluster.remove_framework(&id);
             history.settle();
         }
         prop_assert!(history.held.is_empty());
-        prop_assert!(history.cluster.agents.registered.values().all(|agent| agent.used.is_empty() && agent.tasks.is_empty()));
+        prop_assert!(history.cluster.agents.registered().values().all(|agent| agent.used.is_empty() && agent.tasks.is_empty()));
         prop_assert!(history.hosts.values().all(|host| host.running().count() == 0));
     }
 }

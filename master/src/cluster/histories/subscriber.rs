@@ -40,14 +40,14 @@ impl Subscriber {
 
     /// Compares the subscriber's view with the tables.
     pub(super) fn check(&self, cluster: &Cluster) {
-        assert!(cluster.agents.registered.keys().eq(&self.agents));
-        let frameworks = cluster.frameworks.registered.iter();
+        assert!(cluster.agents.registered().keys().eq(&self.agents));
+        let frameworks = cluster.frameworks.registered().iter();
         assert!(
             frameworks
                 .map(|(id, it)| (id, it.is_connected()))
                 .eq(self.frameworks.iter().map(|(id, it)| (id, *it)))
         );
-        for (id, framework) in &cluster.frameworks.registered {
+        for (id, framework) in cluster.frameworks.registered() {
             for task in framework.tasks.values() {
                 let told = self.tasks.get(&(id.clone(), task.task_id.clone()));
                 assert_eq!(told, Some(&task.state()), "task {} of {id}", task.task_id);

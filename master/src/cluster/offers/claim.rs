@@ -43,8 +43,10 @@ impl Cluster {
             let Some(agent) = self.agents.get(&agent_id.as_str().into()) else { continue };
             if !self.left_by_others(agent, queue).contains(&quantities(claimed)) {
                 let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));
-                let ids: Vec<_> =
-                    offers.filter(|it| it.framework_id() != queue).map(|it| it.id().clone()).collect();
+                let ids: Vec<_> = offers
+                    .filter(|it| it.framework_id() != queue && !self.outranks(&it.role, &request.claim_role))
+                    .map(|it| it.id().clone())
+                    .collect();
                 ids.iter().for_each(|id| self.rescind_offer(id));
             }
         }
@@ -74,7 +76,8 @@ impl Cluster {
         let agent = self.agents.get(agent_id)?;
         if *framework_id != claim.queue {
             let claimed = quantities(claim.request.claim.get(agent_id.as_str())?);
-            return Some(self.left_by_others(agent, &claim.queue) - &claimed);
+            let is_bound = !self.outranks(role, &claim.request.claim_role);
+            return is_bound.then(|| self.left_by_others(agent, &claim.queue) - &claimed);
         }
         let cap = quantities(claim.request.offer_caps.get(role)?.get(agent_id.as_str())?);
         let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));

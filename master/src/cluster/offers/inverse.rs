@@ -75,7 +75,7 @@ impl Cluster {
         status: Status,
         filters: Filters,
     ) {
-        if self.inverse_offers.get(id).is_none_or(|it| it.framework_id != *framework_id) {
+        if self.offers.inverse().get(id).is_none_or(|it| it.framework_id != *framework_id) {
             tracing::warn!(framework = %framework_id, inverse_offer = %quoted(id), "ignoring the answer to an unknown inverse offer");
             return;
         }

@@ -21,12 +21,15 @@ use crate::cluster::effect::AllocatorCall;
 
 /// An outstanding offer.
 #[derive(Debug, Clone)]
-pub(crate) struct OfferRecord {
+pub struct OfferRecord {
     id: OfferId,
     framework_id: FrameworkId,
     agent_id: AgentId,
+    /// What is offered.
     pub resources: Resources,
+    /// The role to which the resources are allocated.
     pub role: String,
+    /// When it was made, by the wall clock.
     pub made: Time,
     /// `made` by the monotonic clock.
     pub outstanding_since: Time,
@@ -42,15 +45,18 @@ impl OfferRecord {
         }
     }
 
-    pub(crate) fn id(&self) -> &OfferId {
+    /// Returns the offer's ID.
+    pub fn id(&self) -> &OfferId {
         &self.id
     }
 
-    pub(crate) fn framework_id(&self) -> &FrameworkId {
+    /// Returns the framework that holds the offer.
+    pub fn framework_id(&self) -> &FrameworkId {
         &self.framework_id
     }
 
-    pub(crate) fn agent_id(&self) -> &AgentId {
+    /// Returns the agent that has the resources.
+    pub fn agent_id(&self) -> &AgentId {
         &self.agent_id
     }
 

@@ -50,9 +50,7 @@ impl Cluster {
                 outstanding_since: self.now,
             });
         }
-        let is_waiting = self.unsent_offers.contains_key(framework_id);
-        self.unsent_offers.entry(framework_id.clone()).or_default().extend(made);
-        if !is_waiting {
+        if !self.offers.queue(framework_id, made) {
             self.send_offers(framework_id, 0);
         }
     }
@@ -60,10 +58,8 @@ impl Cluster {
     /// Sends a framework its next batch of offers. For backpressure, it waits while the framework is still
     /// working through a large backlog. `n_unanswered` is the backlog at the previous attempt.
     pub(crate) fn send_offers(&mut self, id: &FrameworkId, n_unanswered: usize) {
-        let (Some(mut unsent), Some(framework)) = (self.unsent_offers.remove(id), self.frameworks.get(id))
-        else {
-            return;
-        };
+        let mut unsent = self.offers.take_unsent(id);
+        let Some(framework) = self.frameworks.get(id).filter(|_| !unsent.is_empty()) else { return };
         let n_offers = framework.offers.len();
         let is_busy = (OFFERS_MAX..n_unanswered).contains(&n_offers.saturating_sub(unsent.len()));
         let n_sent = if is_busy { 0 } else { unsent.len().min(OFFERS_MAX) };
@@ -94,7 +90,7 @@ impl Cluster {
             let then =
                 Timeout::MoreOffers { id: id.clone(), n_unanswered: n_offers.saturating_sub(unsent.len()) };
             self.push(Effect::Delay { after: PAUSE, then });
-            self.unsent_offers.insert(id.clone(), unsent);
+            self.offers.queue(id, unsent);
         }
     }
 

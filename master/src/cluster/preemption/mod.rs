@@ -7,6 +7,7 @@ mod victims;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use libprocess::Time;
 use mesos_api::resources::{Quantities, Resources};
 use mesos_api::roles::top_level;
 use mesos_api::v1::task_status::Reason;
@@ -19,6 +20,41 @@ use crate::cluster::agents::Agent;
 /// Tasks of one framework.
 type Tasks = (FrameworkId, Vec<TaskId>);
 
+/// The roles that wait for a preemption, and the tasks that were preempted for them.
+#[derive(Debug, Default)]
+pub(crate) struct Preemptions {
+    /// When each starved role was first seen below its quota guarantee, or last triggered preemption.
+    starved_since: BTreeMap<String, Time>,
+    /// The names of the roles that each task was preempted for.
+    reasons: BTreeMap<(FrameworkId, TaskId), String>,
+}
+
+impl Preemptions {
+    /// Takes the roles that are starved now, and returns those that have been for at least `grace`.
+    fn due(&mut self, mut starved: Vec<String>, now: Time, grace: Duration) -> Vec<String> {
+        self.starved_since.retain(|role, _| starved.contains(role));
+        starved.retain(|role| {
+            let since = self.starved_since.entry(role.clone()).or_insert(now);
+            let is_due = now - *since >= grace;
+            if is_due {
+                // The search scans all tasks, so restart the grace period even if it finds too few victims.
+                *since = now;
+            }
+            is_due
+        });
+        starved
+    }
+
+    pub(super) fn forget(&mut self, task: &(FrameworkId, TaskId)) {
+        self.reasons.remove(task);
+    }
+
+    #[cfg(test)]
+    pub(super) fn has_victims(&self) -> bool {
+        !self.reasons.is_empty()
+    }
+}
+
 impl Cluster {
     /// Takes the roles whose guarantees the allocator cannot satisfy, and preempts tasks for the ones starved
     /// for at least `grace`.
@@ -26,16 +62,7 @@ impl Cluster {
         if self.is_restore_pending() {
             return;
         }
-        self.starved_since.retain(|role, _| starved.contains(role));
-        let mut due = Vec::new();
-        for role in starved {
-            let since = self.starved_since.entry(role.clone()).or_insert(self.now);
-            if self.now - *since >= grace {
-                // The search scans all tasks, so restart the grace period even if it finds too few victims.
-                *since = self.now;
-                due.push(role);
-            }
-        }
+        let due = self.preemptions.due(starved, self.now, grace);
         if !due.is_empty() {
             self.make_room(&due);
         }
@@ -52,8 +79,9 @@ impl Cluster {
         if lacking.is_empty() {
             return;
         }
-        let agents = self.agents.registered.values().filter(|agent| agent.active);
-        let candidates = agents.map(|agent| self.candidates(agent)).collect();
+        let agents = self.agents.registered().values().filter(|agent| agent.active);
+        let priorities = self.priorities();
+        let candidates = agents.map(|agent| self.candidates(agent, &priorities)).collect();
         let roles = roles.join(", ");
         for Candidate { tasks: (framework_id, task_ids), .. } in
             victims::choose(candidates, accounts, lacking)
@@ -61,7 +89,7 @@ impl Cluster {
             for task_id in task_ids {
                 tracing::info!(framework = %framework_id, task = %libprocess::quoted(&task_id), roles, "preempting a task");
                 self.count("master/tasks_preempted");
-                self.preempted.insert((framework_id.clone(), task_id.clone()), roles.clone());
+                self.preemptions.reasons.insert((framework_id.clone(), task_id.clone()), roles.clone());
                 self.send_kill(&framework_id, task_id, None);
             }
         }
@@ -87,7 +115,7 @@ impl Cluster {
             accounts.entry(role).or_default().guaranteed = quota.guarantees;
         }
         let mut unused = Quantities::new();
-        for agent in self.agents.registered.values() {
+        for agent in self.agents.registered().values() {
             let mut used = agent.total_used();
             let killed = agent.killed.iter().filter_map(|(framework_id, id)| self.task(framework_id, id));
             killed.filter(|task| task.holds_resources()).for_each(|task| used -= task.resources());
@@ -108,7 +136,7 @@ impl Cluster {
 
     /// Returns an agent's tasks that use no reserved resources. A task group is killed as a unit, and the
     /// master does not know a default executor's groups, so all of that executor's tasks form one candidate.
-    fn candidates(&self, agent: &Agent) -> Vec<Candidate<Tasks>> {
+    fn candidates(&self, agent: &Agent, priorities: &BTreeMap<String, i32>) -> Vec<Candidate<Tasks>> {
         let mut together: BTreeMap<(&FrameworkId, Option<&ExecutorId>, Option<&TaskId>), Vec<_>> =
             BTreeMap::new();
         for (framework_id, id) in agent.tasks.iter().filter(|key| !agent.killed.contains(*key)) {
@@ -133,6 +161,7 @@ impl Cluster {
             {
                 candidates.push(Candidate {
                     role: top_level(role).to_owned(),
+                    priority: victims::priority_of(role, priorities),
                     frees: unreserved_quantities(&used),
                     started: tasks
                         .iter()
@@ -148,7 +177,7 @@ impl Cluster {
     /// Adds the preemption reason to a task's status. The agent knows only that the task was killed.
     pub(crate) fn explain_preemption(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
         if matches!(status.state(), TaskState::TaskKilling | TaskState::TaskKilled)
-            && let Some(roles) = self.preempted.get(&(framework_id.clone(), status.task_id.clone()))
+            && let Some(roles) = self.preemptions.reasons.get(&(framework_id.clone(), status.task_id.clone()))
         {
             status.set_reason(Reason::ContainerPreempted);
             status.message = Some(format!("Preempted for the guarantee of role {roles}"));

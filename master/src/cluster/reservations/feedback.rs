@@ -18,9 +18,9 @@ use mesos_api::v1::{AgentId, FrameworkId, Operation, OperationId, OperationState
 
 use super::OperationError;
 use crate::cluster::agents::Agent;
+use crate::cluster::counters;
 use crate::cluster::effect::{AgentMessage, Connection, Effect, FrameworkEvent};
 use crate::cluster::{Cluster, OperatorError};
-use crate::metrics::counters;
 
 /// How long after an agent registers the master waits for an absent framework before acknowledging its
 /// operations itself.
@@ -89,7 +89,7 @@ impl Cluster {
             },
         };
         let pid = agent.pid.clone();
-        self.add_operation(agent_id, operation);
+        self.agents.add_operation(agent_id, operation);
         self.send(&pid, AgentMessage::Apply(Box::new(message)));
         Some(uuid.value)
     }
@@ -131,7 +131,7 @@ impl Cluster {
         let kind = operation.info.r#type();
         let registered = agent.connected_at;
         let latest = message.latest_status.unwrap_or_else(|| status.clone());
-        self.update_operation(&id, &uuid, latest, is_new.then(|| status.clone()));
+        self.agents.update_operation(&id, &uuid, latest, is_new.then(|| status.clone()));
         let is_acknowledged_by = |id: &FrameworkId| {
             self.frameworks.get(id).is_some()
                 || !self.frameworks.is_completed(id) && self.now < registered + ORPHAN_ADOPTION_DELAY
@@ -142,7 +142,7 @@ impl Cluster {
             _ => status.uuid.clone(),
         };
         if is_terminal(&status) && (status.uuid.is_none() || owed.is_some()) {
-            self.remove_operation(&id, &uuid);
+            self.agents.remove_operation(&id, &uuid);
         }
         self.confirm(&uuid, &status);
         if let Some(status_uuid) = owed {
@@ -154,7 +154,7 @@ impl Cluster {
         }
         if is_new && status.state() != OperationState::OperationFinished && is_terminal(&status) {
             tracing::warn!(agent = %id, message = status.message(), "an operation failed; reconciling with the agent");
-            self.record_failed_operation(&id);
+            self.agents.record_failed_operation(&id);
             self.send(from, AgentMessage::Disconnected);
         }
         // The freed resources may cover a shortfall. Reregistration recomputes the agent's total.
@@ -208,7 +208,7 @@ impl Cluster {
         for (agent_id, operation_uuid, status_uuid) in owed {
             let Some(agent) = self.agents.get(&agent_id) else { continue };
             let pid = agent.pid.clone();
-            self.remove_operation(&agent_id, &operation_uuid.value);
+            self.agents.remove_operation(&agent_id, &operation_uuid.value);
             self.send_acknowledgement(&pid, operation_uuid, status_uuid);
         }
     }
@@ -235,7 +235,7 @@ impl Cluster {
             .collect();
         let pid = agent.pid.clone();
         for operation in reported {
-            self.add_operation(id, operation);
+            self.agents.add_operation(id, operation);
         }
         if !operations.is_empty() {
             let message = ReconcileOperationsMessage { operations, framework_id: None };
@@ -290,7 +290,7 @@ impl Cluster {
             return tracing::warn!(framework = %framework_id, operation = %quoted(&acknowledge.operation_id), "ignoring the acknowledgement of an unknown operation");
         };
         if is_terminal(&operation.latest_status) {
-            self.remove_operation(&agent_id, &operation.uuid.value);
+            self.agents.remove_operation(&agent_id, &operation.uuid.value);
         }
         self.count("master/valid_operation_status_update_acknowledgements");
         self.send_acknowledgement(&pid, operation.uuid.clone(), Uuid { value: acknowledge.uuid });
@@ -327,11 +327,11 @@ impl Cluster {
                 self.send_operation_status(framework_id, status);
                 continue;
             }
-            let state = if agent_id.is_some_and(|id| self.agents.recovered.contains_key(id)) {
+            let state = if agent_id.is_some_and(|id| self.agents.recovered().contains_key(id)) {
                 OperationState::OperationRecovering
-            } else if agent_id.is_some_and(|id| self.agents.unreachable.contains_key(id)) {
+            } else if agent_id.is_some_and(|id| self.agents.unreachable().contains_key(id)) {
                 OperationState::OperationUnreachable
-            } else if agent_id.is_some_and(|id| self.agents.gone.contains_key(id)) {
+            } else if agent_id.is_some_and(|id| self.agents.gone().contains_key(id)) {
                 OperationState::OperationGoneByOperator
             } else {
                 OperationState::OperationUnknown

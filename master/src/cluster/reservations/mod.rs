@@ -178,7 +178,7 @@ impl Cluster {
         operation: Operation,
         conversion: Conversion,
     ) -> Option<Vec<u8>> {
-        self.convert_agent_resources(agent_id, conversion);
+        self.agents.convert_resources(agent_id, conversion);
         if self.agents.get(agent_id)?.capabilities.tracks_operations {
             return self.send_operation(agent_id, framework_id, operation);
         }

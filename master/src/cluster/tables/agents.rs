@@ -1,21 +1,18 @@
 //! Adds agents to the tables, removes them, and shuts them down.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use libprocess::{Time, Upid, quoted};
-use mesos_api::internal::{AgentCondition, LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
-use mesos_api::resources::{Conversion, Resources};
+use mesos_api::internal::{LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
+use mesos_api::resources::Resources;
 use mesos_api::v1::machine_info::Mode;
-use mesos_api::v1::{
-    AgentId, AgentInfo, ExecutorInfo, MachineInfo, Resource, TimeInfo, Unavailability, Uuid,
-};
-use mesos_registry::{AgentAdminState, Registry, RegistryOperation};
+use mesos_api::v1::{AgentId, AgentInfo, ExecutorInfo, MachineInfo, Unavailability};
+use mesos_registry::RegistryOperation;
 
-use super::ClusterChange;
 use super::resources::attach_executor;
+use super::{AgentTransition, ClusterChange};
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, Duplicate, LostAgent, machine_of, total};
+use crate::cluster::agents::{Agent, LostAgent, machine_of};
 use crate::cluster::capabilities::AgentCapabilities;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent};
 use crate::cluster::tasks::TaskRecord;
@@ -25,15 +22,6 @@ const REPLACED: &str = "a new agent registered at the same address";
 
 /// The shutdown message for an agent whose machine is taken down.
 const MACHINE_DOWN: &str = "Operator initiated 'Machine DOWN'";
-
-/// A change of an agent's state that takes effect when the registry has committed it.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum AgentTransition {
-    Remove,
-    MarkUnreachable,
-    MarkGone,
-    MarkDrained,
-}
 
 impl Cluster {
     /// Adds an agent with its executors and tasks. `agent` must already hold the task IDs and their resource
@@ -56,15 +44,15 @@ impl Cluster {
         self.push(Effect::Observe { agent_id: id.clone(), pid });
         let duplicates = self.add_tasks(&mut agent, tasks);
         for executor in executors {
-            let framework = executor.framework_id.as_ref().and_then(|id| self.frameworks.inner.get_mut(id));
+            let framework = executor.framework_id.as_ref().and_then(|id| self.frameworks.get_mut(id));
             if let Some(framework) = framework {
                 // Skip the totals here. The whole agent is added to them below.
                 attach_executor(framework, &mut agent, &mut Default::default(), executor);
             }
         }
         let used = agent.used.iter().map(|(id, used)| (id.clone(), used.clone())).collect();
-        self.agents.inner.insert(agent);
-        self.changed(|cluster| cluster.agents.registered.get(&id).cloned().map(ClusterChange::AgentAdded));
+        self.agents.insert(agent);
+        self.changed(|cluster| cluster.agents.registered().get(&id).cloned().map(ClusterChange::AgentAdded));
         let agent_id = id.clone();
         self.allocator(AllocatorCall::AddAgent { id, info, capabilities, total, used });
         if unavailability.is_some() {
@@ -87,7 +75,7 @@ impl Cluster {
         self.cancel_removal(id);
         self.allocator(AllocatorCall::RemoveAgent(id.clone()));
         self.push(Effect::StopObserving(id.clone()));
-        let agent = self.agents.inner.remove(id);
+        let agent = self.agents.remove(id);
         self.changed(|_| agent.map(change));
         tracing::info!(agent = %id, %pid, "agent removed");
     }
@@ -98,7 +86,7 @@ impl Cluster {
             return;
         }
         self.remember_if_it_has_volumes(id);
-        self.begin_transition(id, AgentTransition::Remove);
+        self.agents.begin_transition(id, AgentTransition::Remove);
         self.write_registry(
             RegistryOperation::RemoveAgent(id.clone()),
             Continuation::Removed { id: id.clone(), cause, counter },
@@ -129,7 +117,7 @@ impl Cluster {
     pub(crate) fn broadcast_agent_lost(&mut self, id: &AgentId) {
         let connected: Vec<_> = self
             .frameworks
-            .registered
+            .registered()
             .values()
             .filter(|it| it.is_connected())
             .map(|it| it.id.clone())
@@ -172,7 +160,7 @@ impl Cluster {
         agent_id: &AgentId,
         unavailability: Option<Unavailability>,
     ) -> bool {
-        let Some(agent) = self.agents.inner.get_mut(agent_id) else { return false };
+        let Some(agent) = self.agents.get_mut(agent_id) else { return false };
         if std::mem::replace(&mut agent.unavailability, unavailability) == unavailability {
             return true;
         }
@@ -182,163 +170,20 @@ impl Cluster {
         true
     }
 
-    /// Replaces the lists of recovered, unreachable, gone, draining and deactivated agents with the registry's.
-    pub(crate) fn load_agents(&mut self, registry: &Registry) {
-        let time = |time: &TimeInfo| Time::from_nanos(u64::try_from(time.nanoseconds).unwrap_or(0));
-        let agents = &mut self.agents.inner;
-        agents.recovered =
-            registry.admitted().map(|(id, info)| (id.clone(), Arc::new(info.clone()))).collect();
-        agents.unreachable = registry.unreachable().map(|(id, at)| (id.clone(), time(at))).collect();
-        agents.gone = registry.gone().map(|(id, at)| (id.clone(), time(at))).collect();
-        agents.admin_states =
-            registry.admin_states().map(|(id, admin_state)| (id.clone(), admin_state)).collect();
-    }
-
-    /// Stops waiting for an agent to reregister after a failover. Returns `None` if the agent was not expected.
-    pub(crate) fn take_recovered_agent(&mut self, id: &AgentId) -> Option<Arc<AgentInfo>> {
-        self.agents.inner.recovered.remove(id)
-    }
-
-    pub(crate) fn begin_registration(&mut self, pid: &Upid) {
-        self.agents.inner.registering.insert(pid.clone());
-    }
-
-    pub(crate) fn finish_registration(&mut self, pid: &Upid) {
-        self.agents.inner.registering.remove(pid);
-    }
-
-    /// `n_bytes` is the size of the agent's message, which admission control counts until the registry responds.
-    pub(crate) fn begin_reregistration(&mut self, id: AgentId, n_bytes: usize) {
-        self.agents.inner.reregistering.insert(id, n_bytes);
-    }
-
-    pub(crate) fn finish_reregistration(&mut self, id: &AgentId) {
-        self.agents.inner.reregistering.remove(id);
-    }
-
-    /// Records that the registry is writing `transition`.
-    pub(crate) fn begin_transition(&mut self, id: &AgentId, transition: AgentTransition) {
-        self.agents_in_mut(transition).insert(id.clone());
-    }
-
-    /// Records that the registry has committed or rejected `transition`.
-    pub(crate) fn finish_transition(&mut self, id: &AgentId, transition: AgentTransition) {
-        self.agents_in_mut(transition).remove(id);
-    }
-
-    fn agents_in_mut(&mut self, transition: AgentTransition) -> &mut BTreeSet<AgentId> {
-        let agents = &mut self.agents.inner;
-        match transition {
-            AgentTransition::Remove => &mut agents.removing,
-            AgentTransition::MarkUnreachable => &mut agents.marking_unreachable,
-            AgentTransition::MarkGone => &mut agents.marking_gone,
-            AgentTransition::MarkDrained => &mut agents.marking_drained,
-        }
-    }
-
     /// Lists an agent as unreachable since `at`.
     pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent) {
-        self.lost_at.insert(id.clone(), self.now);
-        let agents = &mut self.agents.inner;
-        // `drop_agent` has already done this for an agent that was registered.
-        if lost.last.is_none() {
-            agents.remember_removed(id);
-        }
-        agents.unreachable.insert(id.clone(), at);
-        agents.lost.insert(id.clone(), lost);
+        self.agents.record_unreachable(id, at, lost, self.now);
     }
 
     /// Lists an agent as gone since `at`, and no longer as recovered, unreachable, draining or deactivated.
     pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time) {
-        self.lost_at.insert(id.clone(), self.now);
-        let agents = &mut self.agents.inner;
-        agents.admin_states.remove(id);
-        agents.recovered.remove(id);
-        agents.forget_unreachable(id);
-        agents.gone.insert(id.clone(), at);
+        self.agents.record_gone(id, at, self.now);
     }
 
     /// Deletes the unreachable and gone agents that the registry has garbage-collected.
     pub(crate) fn prune_agents(&mut self, unreachable: &[AgentId], gone: &[AgentId]) {
-        for id in unreachable {
-            self.agents.inner.forget_unreachable(id);
-            self.agents.inner.admin_states.remove(id);
-            self.forget_unreachable_tasks(id);
-        }
-        for id in gone {
-            self.agents.inner.gone.remove(id);
-        }
-    }
-
-    /// Sets an agent's drain and deactivation state. The default value deletes the entry.
-    pub(crate) fn set_admin_state(&mut self, id: &AgentId, admin_state: AgentAdminState) {
-        if admin_state.any() {
-            self.agents.inner.admin_states.insert(id.clone(), admin_state);
-        } else {
-            self.agents.inner.admin_states.remove(id);
-        }
-    }
-
-    pub(crate) fn set_drain_sent(&mut self, id: &AgentId, at: Option<Time>) {
-        if let Some(agent) = self.agents.inner.get_mut(id) {
-            agent.drain_sent = at;
-        }
-    }
-
-    pub(crate) fn set_drain_held(&mut self, id: &AgentId, since: Option<Time>) {
-        if let Some(agent) = self.agents.inner.get_mut(id) {
-            agent.drain_held_since = since;
-        }
-    }
-
-    pub(crate) fn add_duplicate(&mut self, pid: &Upid, duplicate: Duplicate) {
-        self.agents.inner.duplicates.insert(pid.clone(), duplicate);
-    }
-
-    pub(crate) fn remove_duplicate(&mut self, pid: &Upid) {
-        self.agents.inner.duplicates.remove(pid);
-    }
-
-    /// Records which of the reservations and volumes that an agent has checkpointed exceed its resources.
-    pub(crate) fn record_shortfall(&mut self, id: &AgentId, checkpointed: &[Resource]) {
-        let Some(agent) = self.agents.get(id) else { return };
-        let shortfall = match checkpointed {
-            [] => Resources::new(),
-            _ => Resources::from_checked(checkpointed) - &total(&agent.info, checkpointed),
-        };
-        if !shortfall.is_empty() {
-            tracing::warn!(agent = %id, missing = %quoted(&shortfall), "the reservations of an agent no longer fit");
-        }
-        self.agents.inner.change(id, |agent| agent.shortfall = shortfall);
-    }
-
-    pub(crate) fn set_agent_address(&mut self, id: &AgentId, pid: Upid) {
-        self.agents.inner.set_address(id, pid);
-    }
-
-    pub(crate) fn set_agent_active(&mut self, id: &AgentId, active: bool) {
-        self.agents.inner.change(id, |agent| agent.active = active);
-    }
-
-    pub(crate) fn set_agent_unresponsive(&mut self, id: &AgentId, unresponsive: bool) {
-        self.agents.inner.change(id, |agent| agent.unresponsive = unresponsive);
-    }
-
-    pub(crate) fn set_agent_conditions(&mut self, id: &AgentId, conditions: Vec<AgentCondition>) {
-        self.agents.inner.change(id, |agent| agent.conditions = conditions);
-    }
-
-    pub(crate) fn set_full_disks(&mut self, id: &AgentId, full_disks: Vec<AgentCondition>) {
-        if self.agents.get(id).is_some_and(|agent| agent.full_disks != full_disks) {
-            self.agents.inner.change(id, |agent| agent.full_disks = full_disks);
-        }
-    }
-
-    /// Marks an agent as disconnected and inactive.
-    pub(crate) fn record_disconnection(&mut self, id: &AgentId) {
-        self.agents
-            .inner
-            .change(id, |agent| (agent.connected, agent.unresponsive, agent.active) = (false, false, false));
+        self.agents.prune(unreachable, gone);
+        unreachable.iter().for_each(|id| self.forget_unreachable_tasks(id));
     }
 
     /// Updates a registered agent from its reregistration message, and marks it as connected.
@@ -350,7 +195,7 @@ impl Cluster {
         total: Resources,
     ) {
         let (now, wall_time) = (self.now, self.wall_time);
-        self.agents.inner.change(id, |agent| {
+        self.agents.change(id, |agent| {
             if !agent.connected {
                 agent.connection += 1;
             }
@@ -365,31 +210,5 @@ impl Cluster {
             agent.has_failed_operation = false;
             agent.resource_version.clone_from(&message.resource_version_uuid);
         });
-    }
-
-    pub(crate) fn record_failed_operation(&mut self, id: &AgentId) {
-        self.agents.inner.change(id, |agent| agent.has_failed_operation = true);
-    }
-
-    /// Replaces an agent's total resources. A `version` of `None` keeps the current resource version.
-    pub(crate) fn set_agent_resources(&mut self, id: &AgentId, total: Resources, version: Option<Uuid>) {
-        self.agents.inner.change(id, |agent| {
-            agent.total = total;
-            agent.resource_version = version.or(agent.resource_version.take());
-        });
-    }
-
-    /// Applies a reservation or volume operation to an agent's total resources.
-    pub(crate) fn convert_agent_resources(&mut self, id: &AgentId, conversion: Conversion) {
-        self.agents.inner.change(id, |agent| {
-            agent.total -= &conversion.consumed.unallocated();
-            agent.total += &conversion.converted.unallocated();
-        });
-    }
-
-    /// Inserts an agent without recording any effect.
-    #[cfg(test)]
-    pub(crate) fn insert_agent(&mut self, agent: Agent) {
-        self.agents.inner.insert(agent);
     }
 }

@@ -13,7 +13,8 @@ use crate::cluster::tasks::TaskRecord;
 
 /// A change to the tables, with the data that subscribers receive.
 #[derive(Debug, Clone)]
-pub(crate) enum ClusterChange {
+#[allow(missing_docs, reason = "the names describe the variants")]
+pub enum ClusterChange {
     TaskAdded(Arc<TaskRecord>),
     /// The task's state or a check result changed.
     TaskUpdated {
@@ -88,6 +89,6 @@ impl Cluster {
         id: &FrameworkId,
         change: fn(Arc<Framework>) -> ClusterChange,
     ) {
-        self.changed(|cluster| cluster.frameworks.registered.get(id).cloned().map(change));
+        self.changed(|cluster| cluster.frameworks.registered().get(id).cloned().map(change));
     }
 }

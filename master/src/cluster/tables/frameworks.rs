@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use libprocess::{Time, Upid};
+use libprocess::Upid;
 use mesos_api::internal::UpdateFrameworkMessage;
 use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
@@ -21,9 +21,9 @@ impl Cluster {
     /// Returns the agents to notify when a framework is updated or removed.
     pub(crate) fn agents_to_notify(&self, id: &FrameworkId) -> Vec<Upid> {
         let Some(framework) =
-            self.frameworks.get(id).filter(|_| self.agents.registered.len() > BROADCAST_MAX)
+            self.frameworks.get(id).filter(|_| self.agents.registered().len() > BROADCAST_MAX)
         else {
-            return self.agents.registered.values().map(|agent| agent.pid.clone()).collect();
+            return self.agents.registered().values().map(|agent| agent.pid.clone()).collect();
         };
         let with_tasks = framework.tasks.values().map(|task| &task.agent_id);
         let agents: BTreeSet<_> =
@@ -38,7 +38,7 @@ impl Cluster {
             Framework::new(id.clone(), info, OfferOptions::default(), self.now, self.wall_time);
         framework.recovered = true;
         let info = Box::new((*framework.info).clone());
-        self.frameworks.inner.insert(framework);
+        self.frameworks.insert(framework);
         self.framework_changed(id, ClusterChange::FrameworkAdded);
         self.push(Effect::UpdateRoleMetrics(id.clone()));
         self.allocator(AllocatorCall::AddFramework {
@@ -65,7 +65,7 @@ impl Cluster {
             info: Box::new(info.clone()),
             options: options.clone(),
         });
-        let Some(framework) = self.frameworks.inner.get_mut(id) else { return false };
+        let Some(framework) = self.frameworks.get_mut(id) else { return false };
         let changed = *framework.info != info;
         framework.capabilities = FrameworkCapabilities::of(&info.capabilities);
         framework.info = Arc::new(info);
@@ -88,8 +88,8 @@ impl Cluster {
         if change != 0.0 {
             self.push(Effect::AddToGauge(id.clone(), "subscribed".into(), change));
         }
-        self.set_unresponsive_since(id, None);
-        self.frameworks.inner.connect(id, connection);
+        self.frameworks.set_unresponsive_since(id, None);
+        self.frameworks.connect(id, connection);
     }
 
     /// Sends a framework's info and driver PID to the agents that need them.
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_suppressed(&mut self, framework_id: &FrameworkId, roles: &[String], suppressed: bool) {
-        let Some(framework) = self.frameworks.inner.get_mut(framework_id) else { return };
+        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         let roles = if roles.is_empty() { framework.roles() } else { roles.to_vec() };
         let options = Arc::make_mut(&mut framework.options);
         options.suppressed_roles.retain(|role| !roles.contains(role));
@@ -121,25 +121,9 @@ impl Cluster {
         self.push(Effect::UpdateRoleMetrics(framework_id.clone()));
     }
 
-    /// Inserts a framework without recording any effect.
-    pub(crate) fn insert_framework(&mut self, framework: Framework) {
-        self.frameworks.inner.insert(framework);
-    }
-
-    /// Sets whether a framework receives offers. Returns the previous value, or false for an unknown framework.
-    pub(crate) fn set_framework_active(&mut self, id: &FrameworkId, active: bool) -> bool {
-        self.frameworks.inner.get_mut(id).is_some_and(|it| std::mem::replace(&mut it.active, active))
-    }
-
-    pub(crate) fn set_unresponsive_since(&mut self, id: &FrameworkId, since: Option<Time>) {
-        if let Some(framework) = self.frameworks.inner.get_mut(id) {
-            framework.unresponsive_since = since;
-        }
-    }
-
     /// Counts a subscription, which invalidates the failover timers of earlier subscriptions.
     pub(crate) fn record_subscription(&mut self, id: &FrameworkId) {
-        if let Some(framework) = self.frameworks.inner.get_mut(id) {
+        if let Some(framework) = self.frameworks.get_mut(id) {
             framework.subscription += 1;
             if framework.subscription > 1 || framework.recovered {
                 framework.reregistered = Some(self.wall_time);
@@ -151,14 +135,14 @@ impl Cluster {
 
     /// Records the current time as the framework's removal time.
     pub(crate) fn record_unregistration(&mut self, id: &FrameworkId) {
-        if let Some(framework) = self.frameworks.inner.get_mut(id) {
+        if let Some(framework) = self.frameworks.get_mut(id) {
             framework.unregistered = Some(self.wall_time);
         }
     }
 
     /// Moves a framework to the completed list, and drops the metrics of the frameworks that this evicts.
     pub(crate) fn complete_framework(&mut self, id: &FrameworkId) {
-        for evicted in self.frameworks.inner.complete(id, self.config.max_completed_frameworks) {
+        for evicted in self.frameworks.complete(id, self.config.max_completed_frameworks) {
             self.push(Effect::RemoveFrameworkMetrics(evicted));
         }
     }

@@ -1,13 +1,16 @@
 //! The primitives that modify the master's tables, and the effects shared by all events.
 //!
+//! A change within one table is a method of that table. The methods of [`Cluster`] here keep several tables consistent.
 //! Event handlers (`agents/`, `frameworks/`, `tasks/`, `offers/`, `calls/`, `policy`) call these functions.
 //! Nothing here calls an event handler.
 
+mod agent_table;
 mod agents;
 mod change;
+mod framework_table;
 mod frameworks;
+mod offer_table;
 mod offers;
-mod operations;
 mod resources;
 mod tasks;
 
@@ -17,13 +20,15 @@ use std::fmt::Display;
 use std::ops::Deref;
 use std::sync::Arc;
 
-pub(crate) use agents::AgentTransition;
-pub(crate) use change::ClusterChange;
+pub(crate) use agent_table::{AgentTransition, Agents};
+pub use change::ClusterChange;
+pub(crate) use framework_table::Frameworks;
 use libprocess::{Time, Upid, quoted};
 use mesos_api::internal::FrameworkErrorMessage;
 use mesos_api::v1::scheduler::call;
-use mesos_api::v1::{FrameworkId, MasterInfo};
+use mesos_api::v1::{FrameworkId, MasterInfo, TaskState};
 use mesos_registry::{Registry, RegistryOperation};
+pub(crate) use offer_table::OfferTable;
 
 use crate::cluster::agents::RemovalQueue;
 use crate::cluster::authentication::AuthenticatedPeers;
@@ -33,25 +38,25 @@ use crate::cluster::effect::{
 use crate::cluster::frameworks::Owners;
 use crate::cluster::{Cluster, ClusterConfig, Ids};
 
-/// A table of [`Cluster`]. The whole crate can read it through [`Deref`]; only this module can create or modify it.
-///
-/// It must not implement `DerefMut`, `Default` or `Clone`: each would let other modules modify or replace a table.
-#[derive(Debug)]
-pub(crate) struct Table<T> {
-    inner: T,
-}
+/// The number of tasks in each state.
+#[derive(Debug, Default)]
+pub(crate) struct TaskCounts(BTreeMap<TaskState, usize>);
 
-impl<T: Default> Table<T> {
-    fn empty() -> Self {
-        Table { inner: T::default() }
+impl Deref for TaskCounts {
+    type Target = BTreeMap<TaskState, usize>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
     }
 }
 
-impl<T> Deref for Table<T> {
-    type Target = T;
+impl TaskCounts {
+    fn add(&mut self, state: TaskState, n: usize) {
+        *self.0.entry(state).or_default() += n;
+    }
 
-    fn deref(&self) -> &T {
-        &self.inner
+    fn remove(&mut self, state: TaskState) {
+        self.0.entry(state).and_modify(|n| *n = n.saturating_sub(1));
     }
 }
 
@@ -63,12 +68,10 @@ impl Cluster {
             config,
             info,
             ids,
-            frameworks: Table::empty(),
+            frameworks: Frameworks::default(),
             owners: Owners::default(),
-            agents: Table::empty(),
-            offers: Table::empty(),
-            inverse_offers: Table::empty(),
-            unsent_offers: BTreeMap::new(),
+            agents: Agents::default(),
+            offers: OfferTable::default(),
             reconciling: BTreeMap::new(),
             last_resources: Arc::default(),
             admitted_at_recovery: 0,
@@ -77,16 +80,14 @@ impl Cluster {
             current_request: None,
             confirming: BTreeMap::new(),
             claim: None,
-            starved_since: BTreeMap::new(),
-            preempted: BTreeMap::new(),
+            preemptions: Default::default(),
             has_subscribers: false,
             has_event_history: false,
             fatal: None,
             now: Time::EPOCH,
             wall_time: Time::EPOCH,
             recovered_at: Time::EPOCH,
-            lost_at: BTreeMap::new(),
-            n_tasks: Table::empty(),
+            n_tasks: TaskCounts::default(),
             effects: Vec::new(),
         }
     }

@@ -13,11 +13,11 @@ use crate::cluster::offers::{InverseOfferRecord, OfferRecord};
 impl Cluster {
     /// Removes an offer. The caller decides what happens to its resources.
     pub(crate) fn take_offer(&mut self, id: &OfferId) -> Option<Arc<OfferRecord>> {
-        let offer = self.offers.inner.remove(id)?;
-        if let Some(framework) = self.frameworks.inner.get_mut(offer.framework_id()) {
+        let offer = self.offers.take(id)?;
+        if let Some(framework) = self.frameworks.get_mut(offer.framework_id()) {
             framework.offers.remove(id);
         }
-        if let Some(agent) = self.agents.inner.get_mut(offer.agent_id()) {
+        if let Some(agent) = self.agents.get_mut(offer.agent_id()) {
             agent.offers.remove(id);
         }
         Some(offer)
@@ -94,7 +94,7 @@ impl Cluster {
 
     /// Removes an inverse offer and notifies the framework. The allocator may issue a new one.
     pub(crate) fn rescind_inverse_offer(&mut self, id: &OfferId) {
-        let Some(offer) = self.inverse_offers.get(id).cloned() else { return };
+        let Some(offer) = self.offers.inverse().get(id).cloned() else { return };
         let message = RescindInverseOfferMessage { inverse_offer_id: id.clone() };
         self.send_to_framework(&offer.framework_id, FrameworkEvent::RescindInverse(message));
         self.discard_inverse_offer(id);
@@ -111,12 +111,12 @@ impl Cluster {
         status: Option<InverseOfferStatus>,
         filters: Option<Filters>,
     ) {
-        let Some(offer) = self.inverse_offers.inner.remove(id) else { return };
+        let Some(offer) = self.offers.take_inverse(id) else { return };
         let InverseOfferRecord { framework_id, agent_id, .. } = Arc::unwrap_or_clone(offer);
-        if let Some(framework) = self.frameworks.inner.get_mut(&framework_id) {
+        if let Some(framework) = self.frameworks.get_mut(&framework_id) {
             framework.inverse_offers.remove(id);
         }
-        if let Some(agent) = self.agents.inner.get_mut(&agent_id) {
+        if let Some(agent) = self.agents.get_mut(&agent_id) {
             agent.inverse_offers.remove(id);
         }
         self.allocator(AllocatorCall::UpdateInverseOffer { framework_id, agent_id, status, filters });
@@ -124,25 +124,25 @@ impl Cluster {
 
     /// Adds an offer, and lists it with its framework and its agent.
     pub(crate) fn add_offer(&mut self, offer: OfferRecord) {
-        if let Some(framework) = self.frameworks.inner.get_mut(offer.framework_id()) {
+        if let Some(framework) = self.frameworks.get_mut(offer.framework_id()) {
             framework.offers.insert(offer.id().clone());
             framework.offered = Some(offer.made);
             framework.waiting_since = self.now;
         }
-        if let Some(agent) = self.agents.inner.get_mut(offer.agent_id()) {
+        if let Some(agent) = self.agents.get_mut(offer.agent_id()) {
             agent.offers.insert(offer.id().clone());
         }
-        self.offers.inner.insert(offer.id().clone(), Arc::new(offer));
+        self.offers.add(offer);
     }
 
     /// Adds an inverse offer, and lists it with its framework and its agent.
     pub(crate) fn add_inverse_offer(&mut self, id: OfferId, offer: InverseOfferRecord) {
-        if let Some(framework) = self.frameworks.inner.get_mut(&offer.framework_id) {
+        if let Some(framework) = self.frameworks.get_mut(&offer.framework_id) {
             framework.inverse_offers.insert(id.clone());
         }
-        if let Some(agent) = self.agents.inner.get_mut(&offer.agent_id) {
+        if let Some(agent) = self.agents.get_mut(&offer.agent_id) {
             agent.inverse_offers.insert(id.clone());
         }
-        self.inverse_offers.inner.insert(id, Arc::new(offer));
+        self.offers.add_inverse(id, offer);
     }
 }

@@ -18,7 +18,7 @@ impl Cluster {
         executor: ExecutorInfo,
     ) {
         if let (Some(framework), Some((agent, sums))) =
-            (self.frameworks.inner.get_mut(framework_id), self.agents.inner.with_sums(agent_id))
+            (self.frameworks.get_mut(framework_id), self.agents.with_sums(agent_id))
         {
             attach_executor(framework, agent, sums, executor);
         }
@@ -30,7 +30,7 @@ impl Cluster {
         agent_id: &AgentId,
         executor_id: &mesos_api::v1::ExecutorId,
     ) -> bool {
-        if let Some(agent) = self.agents.inner.get_mut(agent_id)
+        if let Some(agent) = self.agents.get_mut(agent_id)
             && let Some(executors) = agent.executors.get_mut(framework_id)
         {
             executors.remove(executor_id);
@@ -38,7 +38,7 @@ impl Cluster {
                 agent.executors.remove(framework_id);
             }
         }
-        let Some(framework) = self.frameworks.inner.get_mut(framework_id) else { return false };
+        let Some(framework) = self.frameworks.get_mut(framework_id) else { return false };
         let Some(executor) = framework.executors.remove(&(agent_id.clone(), executor_id.clone())) else {
             return false;
         };
@@ -72,7 +72,7 @@ impl Cluster {
         if resources.is_empty() {
             return;
         }
-        if let Some(framework) = self.frameworks.inner.get_mut(framework_id)
+        if let Some(framework) = self.frameworks.get_mut(framework_id)
             && let Some(used) = framework.used.get_mut(agent_id)
         {
             *used -= resources;
@@ -80,7 +80,7 @@ impl Cluster {
                 framework.used.remove(agent_id);
             }
         }
-        if let Some((agent, sums)) = self.agents.inner.with_sums(agent_id) {
+        if let Some((agent, sums)) = self.agents.with_sums(agent_id) {
             sums.change_used(agent, framework_id, |used| *used -= resources);
         }
         self.allocator(AllocatorCall::Recover {

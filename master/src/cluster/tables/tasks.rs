@@ -1,7 +1,6 @@
 //! Adds, updates, terminates and removes tasks, and counts them by state.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesos_api::internal::{KillTaskMessage, StatusUpdate, StatusUpdateMessage};
@@ -20,7 +19,7 @@ impl Cluster {
     pub(crate) fn add_task(&mut self, mut task: TaskRecord) {
         let (framework_id, state) = (task.framework_id.clone(), task.state());
         if let (Some(framework), Some((agent, sums))) =
-            (self.frameworks.inner.get_mut(&framework_id), self.agents.inner.with_sums(&task.agent_id))
+            (self.frameworks.get_mut(&framework_id), self.agents.with_sums(&task.agent_id))
         {
             if task.holds_resources() {
                 charge(framework, agent, sums, task.resources());
@@ -50,7 +49,7 @@ impl Cluster {
         let mut duplicates = Vec::new();
         for tasks in tasks.chunk_by(|one, next| one.framework_id == next.framework_id) {
             let Some(framework_id) = tasks.first().map(|task| &task.framework_id) else { continue };
-            let Some(framework) = self.frameworks.inner.get_mut(framework_id) else {
+            let Some(framework) = self.frameworks.get_mut(framework_id) else {
                 drop_tasks(agent, framework_id, tasks, Resources::new());
                 continue;
             };
@@ -102,11 +101,8 @@ impl Cluster {
         task_id: &TaskId,
         update: &StatusUpdate,
     ) -> Transition {
-        let Some(task) = self
-            .frameworks
-            .inner
-            .get_mut(framework_id)
-            .and_then(|framework| framework.tasks.get_mut(task_id))
+        let Some(task) =
+            self.frameworks.get_mut(framework_id).and_then(|framework| framework.tasks.get_mut(task_id))
         else {
             return Transition::default();
         };
@@ -154,7 +150,7 @@ impl Cluster {
         kill_policy: Option<KillPolicy>,
     ) {
         let agent_id = self.task(framework_id, &task_id).map(|task| task.agent_id.clone());
-        let Some(agent) = agent_id.and_then(|id| self.agents.inner.get_mut(&id)) else { return };
+        let Some(agent) = agent_id.and_then(|id| self.agents.get_mut(&id)) else { return };
         // Remember the kill and resend it on reregistration, because the message below may be lost.
         agent.killed.insert((framework_id.clone(), task_id.clone()));
         if agent.connected {
@@ -176,14 +172,14 @@ impl Cluster {
         framework_id: &FrameworkId,
         task_id: &TaskId,
     ) -> Option<Arc<TaskRecord>> {
-        let task = self.frameworks.inner.get_mut(framework_id)?.tasks.remove(task_id)?;
+        let task = self.frameworks.get_mut(framework_id)?.tasks.remove(task_id)?;
         self.count_state_change(framework_id, Some(task.state()), None);
         if task.holds_resources() {
             self.release(framework_id, &task.agent_id, task.resources());
         }
         let key = (framework_id.clone(), task_id.clone());
-        self.preempted.remove(&key);
-        if let Some(agent) = self.agents.inner.get_mut(&task.agent_id) {
+        self.preemptions.forget(&key);
+        if let Some(agent) = self.agents.get_mut(&task.agent_id) {
             agent.tasks.remove(&key);
             agent.killed.remove(&key);
         }
@@ -243,17 +239,8 @@ impl Cluster {
 
     /// Forgets the unreachable tasks of an agent.
     pub(crate) fn forget_unreachable_tasks(&mut self, id: &AgentId) {
-        for (framework_id, task_id) in self.take_unreachable_task_ids(id) {
-            self.take_unreachable_task(id, &framework_id, &task_id);
-        }
-    }
-
-    pub(crate) fn forget_unreachable_task(&mut self, agent_id: &AgentId, id: &FrameworkId, task_id: &TaskId) {
-        if let Some(tasks) = self.agents.inner.unreachable_tasks.get_mut(agent_id) {
-            tasks.remove(&(id.clone(), task_id.clone()));
-            if tasks.is_empty() {
-                self.agents.inner.unreachable_tasks.remove(agent_id);
-            }
+        for (framework_id, task_id) in self.agents.take_unreachable_task_ids(id) {
+            self.frameworks.take_unreachable_task(id, &framework_id, &task_id);
         }
     }
 
@@ -264,7 +251,7 @@ impl Cluster {
         } else {
             self.push(Effect::AddToGauge(id.clone(), active(state), n as f64));
         }
-        *self.n_tasks.inner.entry(state).or_default() += n;
+        self.n_tasks.add(state, n);
     }
 
     /// Updates the metrics for a state transition. `entered` is `None` if the task was removed.
@@ -281,7 +268,7 @@ impl Cluster {
             if !state.is_terminal() {
                 self.push(Effect::AddToGauge(id.clone(), active(state), -1.0));
             }
-            self.n_tasks.inner.entry(state).and_modify(|n| *n = n.saturating_sub(1));
+            self.n_tasks.remove(state);
         }
         if let Some(state) = entered {
             self.count_new_tasks(id, state, 1);
@@ -325,7 +312,7 @@ impl Cluster {
     /// Inserts a task that completed under an earlier leader by its time, so that the old tasks of the agent that
     /// reregisters last do not evict the recent tasks of other agents.
     pub(crate) fn import_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
-        let Some(framework) = self.frameworks.inner.get_mut(framework_id) else { return };
+        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
         let tasks = &mut framework.completed_tasks;
         let time = |task: &TaskRecord| task.brief().since.unwrap_or_default();
         let (Ok(at) | Err(at)) = tasks.binary_search_by(|it| time(it).total_cmp(&time(&task)));
@@ -337,47 +324,17 @@ impl Cluster {
 
     /// Appends a task to the completed tasks of a framework, evicting the oldest beyond the configured limit.
     pub(crate) fn add_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
-        if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {
+        if let Some(framework) = self.frameworks.get_mut(framework_id) {
             framework.complete(task, self.config.max_completed_tasks);
-        }
-    }
-
-    pub(crate) fn remove_completed_tasks(
-        &mut self,
-        framework_id: &FrameworkId,
-        task_ids: &BTreeSet<&TaskId>,
-    ) {
-        if let Some(framework) = self.frameworks.inner.get_mut(framework_id) {
-            let is_kept = |task: &&Arc<TaskRecord>| !task_ids.contains(&task.task_id);
-            if !framework.completed_tasks.iter().all(|task| is_kept(&task)) {
-                framework.completed_tasks =
-                    framework.completed_tasks.iter().filter(is_kept).cloned().collect();
-            }
         }
     }
 
     /// Lists a detached task as unreachable, with both its framework and its agent.
     pub(crate) fn add_unreachable_task(&mut self, task: Arc<TaskRecord>) {
-        let on_agent = self.agents.inner.unreachable_tasks.entry(task.agent_id.clone()).or_default();
-        on_agent.insert((task.framework_id.clone(), task.task_id.clone()));
-        if let Some(framework) = self.frameworks.inner.get_mut(&task.framework_id) {
+        self.agents.add_unreachable_task(&task);
+        if let Some(framework) = self.frameworks.get_mut(&task.framework_id) {
             framework.unreachable_tasks.insert(task, self.config.max_unreachable_tasks);
         }
-    }
-
-    /// Removes an unreachable task from its framework, if the task ran on `agent_id`.
-    pub(crate) fn take_unreachable_task(
-        &mut self,
-        agent_id: &AgentId,
-        framework_id: &FrameworkId,
-        task_id: &TaskId,
-    ) -> Option<Arc<TaskRecord>> {
-        self.frameworks.inner.get_mut(framework_id)?.unreachable_tasks.remove_on(task_id, agent_id)
-    }
-
-    /// Removes an agent's index of unreachable tasks. The frameworks keep the task records.
-    pub(crate) fn take_unreachable_task_ids(&mut self, id: &AgentId) -> BTreeSet<(FrameworkId, TaskId)> {
-        self.agents.inner.unreachable_tasks.remove(id).unwrap_or_default()
     }
 }
 

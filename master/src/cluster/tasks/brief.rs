@@ -7,8 +7,10 @@ use prost::Message;
 /// Maximum length of a status message in a list, in characters.
 const MESSAGE_MAX: usize = 200;
 
+/// What lists show of a task.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct TaskSummary {
+pub struct TaskSummary {
+    /// The name that its framework gave it.
     pub name: Box<str>,
     /// When the task entered its current state, in seconds since the Unix epoch.
     pub since: Option<f64>,
@@ -16,6 +18,7 @@ pub(crate) struct TaskSummary {
     pub started: Option<f64>,
     /// A human-readable reason for a terminal or unreachable state.
     pub reason: Box<str>,
+    /// The result of its last health check, if any.
     pub healthy: Option<bool>,
     /// The task's own user. `None` means that it runs as the framework's user.
     pub user: Option<Box<str>>,

@@ -7,10 +7,12 @@ mod listed;
 mod record;
 mod update;
 
+pub use brief::TaskSummary;
 pub(crate) use listed::TaskDecoder;
 use mesos_api::internal::StatusUpdate;
 use mesos_api::v1::{AgentId, ExecutorId, FrameworkId, TaskId, TaskState, TaskStatus};
-pub(crate) use record::{TaskRecord, Transition};
+pub use record::TaskRecord;
+pub(crate) use record::Transition;
 
 /// Returns an update's status, with missing fields filled in from the enclosing message.
 pub(crate) fn complete_status(update: StatusUpdate) -> TaskStatus {

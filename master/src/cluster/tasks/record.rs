@@ -22,9 +22,12 @@ const UPDATE_FIELDS_BYTES: usize = 24;
 /// Only the fields that the master uses are stored decoded. The rest of the [`Task`] stays encoded, which
 /// takes a tenth of the memory, and is decoded on demand.
 #[derive(Debug)]
-pub(crate) struct TaskRecord {
+pub struct TaskRecord {
+    /// Unique within its framework.
     pub task_id: TaskId,
+    /// Its framework.
     pub framework_id: FrameworkId,
+    /// The agent that runs it.
     pub agent_id: AgentId,
     /// `None` for a command task.
     pub executor_id: Option<ExecutorId>,
@@ -152,7 +155,8 @@ impl TaskRecord {
         if self.resources == *last { self.resources = last.clone() } else { *last = self.resources.clone() }
     }
 
-    pub(crate) fn to_task(&self) -> Task {
+    /// Decodes the whole task.
+    pub fn to_task(&self) -> Task {
         Task {
             task_id: self.task_id.clone(),
             framework_id: self.framework_id.clone(),
@@ -191,22 +195,23 @@ impl TaskRecord {
     }
 
     /// Returns the cached summary for list views.
-    pub(crate) fn brief(&self) -> &TaskSummary {
+    pub fn brief(&self) -> &TaskSummary {
         self.brief.get_or_init(|| Box::new(TaskSummary::read(&self.rest, self.state)))
     }
 
     /// Returns the latest state known to the agent.
-    pub(crate) fn state(&self) -> TaskState {
+    pub fn state(&self) -> TaskState {
         self.state
     }
 
     /// Returns the task's resources. They are in use only while [`holds_resources`](Self::holds_resources) is
     /// true.
-    pub(crate) fn resources(&self) -> &Resources {
+    pub fn resources(&self) -> &Resources {
         &self.resources
     }
 
-    pub(crate) fn holds_resources(&self) -> bool {
+    /// Returns whether the task is neither terminal nor unreachable.
+    pub fn holds_resources(&self) -> bool {
         holds_resources(self.state)
     }
 

@@ -40,3 +40,17 @@ fn the_queue_can_cap_its_own_offers() {
     world.cluster.set_claim(&id("0000").into(), CapacityRequest { offer_caps, ..Default::default() });
     assert_eq!(world.offer("S0", "cpus:3;mem:960").offer("S0", "cpus:2;mem:832").offered_cpus(), [1.0]);
 }
+
+#[test]
+fn a_claim_binds_only_roles_without_a_higher_priority() {
+    for (priority, offered) in [(-1, vec![3.0]), (0, vec![]), (1, vec![])] {
+        let mut world = ClusterFixture::running(framework());
+        world.cluster.operate(1, OperatorRequest::UpdatePriorities([("jobs".to_owned(), priority)].into()));
+        world.settle();
+        let request =
+            CapacityRequest { claim: on_agent(4.0), claim_role: "jobs/big".to_owned(), ..Default::default() };
+        world.cluster.set_claim(&"queue".into(), request.clone());
+        world.offer("S0", "cpus:3;mem:960").cluster.set_claim(&"queue".into(), request);
+        assert_eq!(world.offered_cpus(), offered);
+    }
+}

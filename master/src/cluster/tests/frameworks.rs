@@ -44,7 +44,7 @@ fn a_framework_that_does_not_resubscribe_is_removed() {
     assert!(world.cluster.frameworks.get(&framework_id).is_some(), "an old timer has no effect");
     world.cluster.failover_timed_out(&framework_id, subscription);
     world.settle();
-    let completed = &world.cluster.frameworks.completed[0];
+    let completed = &world.cluster.frameworks.completed()[0];
     assert_eq!(completed.completed_tasks[0].state(), TaskState::TaskKilled);
     world.stream(FrameworkInfo { id: Some(framework_id), ..framework() });
     world.expect(expect![[r#"
@@ -182,11 +182,11 @@ fn a_subscription_waits_until_its_owner_is_stored() {
     subscribe(&mut world, 3, of_principal("leaves", None));
     subscribe(&mut world, 4, of_principal("carol", None));
     world.cluster.stream_closed(&Uuid::from_u128(3));
-    assert!(world.cluster.frameworks.registered.is_empty());
+    assert!(world.cluster.frameworks.registered().is_empty());
     world.settle();
     let owners: Vec<_> = world.registry.owners().map(|it| (tail(&it.id.value), it.principal())).collect();
     assert_eq!(owners, [("0000", "bob"), ("0002", "carol")]);
-    assert_eq!(world.cluster.frameworks.registered.len(), 2);
+    assert_eq!(world.cluster.frameworks.registered().len(), 2);
 }
 
 #[test]

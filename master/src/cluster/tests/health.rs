@@ -17,7 +17,7 @@ fn agent(world: &ClusterFixture) -> &Agent {
 fn report(world: &mut ClusterFixture, n: u16, conditions: Vec<AgentCondition>) -> &Agent {
     world.cluster.agent_health(
         &pid(n),
-        AgentHealthMessage { agent_id: id("S0").into(), conditions, full_disks: Vec::new() },
+        AgentHealthMessage { agent_id: id("S0").into(), conditions, ..Default::default() },
     );
     world.settle();
     agent(world)

@@ -146,7 +146,7 @@ fn a_copy_with_volumes_is_refused_even_without_the_agent_id() {
     let mut world = ClusterFixture::with_s0();
     world.cluster.register_agent(&new_address(), registration_with_volume("copy", last_registration()));
     world.settle();
-    assert_eq!((world.registry.admitted().len(), world.cluster.agents.duplicates.len()), (1, 1));
+    assert_eq!((world.registry.admitted().len(), world.cluster.agents.duplicates().len()), (1, 1));
 }
 
 #[test]
@@ -173,9 +173,9 @@ fn a_copy_of_an_agent_is_refused_even_while_the_agent_restarts() {
     world.reregister_renamed(&new_address());
     world.cluster.agent_exited(&pid(1));
     world.reregister_renamed(&new_address());
-    assert_eq!((&world.s0().pid, world.cluster.agents.duplicates.len()), (&pid(1), 1));
+    assert_eq!((&world.s0().pid, world.cluster.agents.duplicates().len()), (&pid(1), 1));
     world.cluster.agent_exited(&new_address());
-    assert!(world.cluster.agents.duplicates.is_empty());
+    assert!(world.cluster.agents.duplicates().is_empty());
 }
 
 #[test]
@@ -212,7 +212,7 @@ fn a_known_copy_is_refused_while_the_original_is_down() {
         world.cluster.reregister_agent(&new_address(), message);
         world.settle();
         assert_eq!(
-            (world.cluster.agents.at(&new_address()), world.cluster.agents.duplicates.len()),
+            (world.cluster.agents.at(&new_address()), world.cluster.agents.duplicates().len()),
             (None, 1)
         );
         world.come_back(1, reregistration("S0", vec![]));
@@ -259,7 +259,7 @@ fn a_superseded_copy_is_refused_after_a_failover_with_or_without_its_id() {
     };
     world.cluster.register_agent(&pid(2), cleaned);
     world.settle();
-    assert_eq!((world.cluster.agents.registered.len(), world.cluster.agents.duplicates.len()), (0, 2));
+    assert_eq!((world.cluster.agents.registered().len(), world.cluster.agents.duplicates().len()), (0, 2));
     world.cluster.reregister_agent(&new_address(), claim(moved));
     world.settle();
     assert_eq!(world.s0().pid, new_address());

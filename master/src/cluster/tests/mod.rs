@@ -81,6 +81,7 @@ pub(super) fn cluster_config() -> ClusterConfig {
         recovery_agent_removal_limit: 1.0,
         agent_removal_limit: None,
         weights: Vec::new(),
+        has_priorities: true,
         regex: RegexLimits::default(),
     }
 }
@@ -183,6 +184,9 @@ impl ClusterFixture {
                     Effect::Allocator(AllocatorCall::UpdateQuota { role, quota }) => {
                         let Quota { guarantees, limits } = quota;
                         self.log.push_str(&format!("  quota of {role}: {guarantees} to {limits}\n"));
+                    }
+                    Effect::Allocator(AllocatorCall::UpdatePriorities(priorities)) => {
+                        self.log.push_str(&format!("  priorities {priorities:?}\n"));
                     }
                     Effect::Allocator(AllocatorCall::UpdateWeights(weights)) => {
                         let one = |it: &WeightInfo| format!("{}={}", it.role(), it.weight);

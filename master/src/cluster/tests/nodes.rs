@@ -50,7 +50,7 @@ fn a_certificate_registers_one_agent_until_it_is_revoked() {
     directory.nodes.entry("agent:a".to_owned()).or_default().revoked = true;
     world.cluster.remove_revoked_agents(&directory);
     world.settle();
-    assert_eq!(world.cluster.agents.registered.keys().collect::<Vec<_>>(), [&other]);
+    assert_eq!(world.cluster.agents.registered().keys().collect::<Vec<_>>(), [&other]);
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn another_node_can_neither_become_nor_displace_an_absent_agent() {
         assert!(!reregisters(&mut world, &node("agent:thief", 1), &victim));
         assert!(register(&mut world, &node("agent:thief", 2), Some(&victim)).is_some());
         let agents = &world.cluster.agents;
-        assert!(agents.get(&victim).is_some() || agents.recovered.contains_key(&victim));
+        assert!(agents.get(&victim).is_some() || agents.recovered().contains_key(&victim));
         assert!(reregisters(&mut world, &node("agent:victim", 1), &victim));
     }
 }

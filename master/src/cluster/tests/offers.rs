@@ -145,7 +145,7 @@ fn outdated_inverse_offers_are_rescinded() {
         false,
     );
     world.ask(8).plan(None);
-    assert!(world.cluster.inverse_offers.is_empty());
+    assert!(world.cluster.offers.inverse().is_empty());
     assert!(!world.cluster.set_unavailability(&id("S9").into(), None));
     world.plan(Some(9)).ask(9);
     world.log.push_str("agent gone\n");

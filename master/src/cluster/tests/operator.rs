@@ -17,7 +17,7 @@ fn operator_requests_survive_a_failover() {
     let mut world = old.failover();
     world.reregister(1, vec![reported(TaskState::TaskRunning)]);
     world.come_back(2, reregistration("S1", vec![])).come_back(3, reregistration("S2", vec![]));
-    let active: Vec<_> = world.cluster.agents.registered.values().map(|agent| agent.active).collect();
+    let active: Vec<_> = world.cluster.agents.registered().values().map(|agent| agent.active).collect();
     assert_eq!(active, [false, false]);
     assert_eq!(world.cluster.policy.weights(), world.registry.weights());
     // A deactivated agent stays deactivated when it reconnects.
@@ -157,7 +157,7 @@ fn an_agent_that_registers_while_its_machine_goes_down_is_shut_down() {
         .change_policy(RegistryOperation::StartMaintenance(Machines { ids: vec![machine] }))
         .unwrap();
     world.agent(1, "cpus:1");
-    assert_eq!((world.cluster.agents.registered.len(), world.registry.admitted().count()), (0, 0));
+    assert_eq!((world.cluster.agents.registered().len(), world.registry.admitted().count()), (0, 0));
     world.expect(expect![[r#"
         agent at 1
           unavailable from Some(7)

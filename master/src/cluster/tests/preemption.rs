@@ -30,7 +30,7 @@ fn after_the_grace_offers_are_rescinded_and_just_enough_is_killed_once() {
         world.starved(at, &["web"]);
     }
     world.status(1, "t2", TaskState::TaskKilled).acknowledge("t2", TaskState::TaskKilled);
-    assert!(world.cluster.preempted.is_empty());
+    assert!(!world.cluster.preemptions.has_victims());
     assert_eq!(world.count("tasks_preempted"), 1);
     world.expect(expect![[r#"
         at 200 s: ["web"]

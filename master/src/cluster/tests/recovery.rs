@@ -90,7 +90,7 @@ fn too_many_missing_agents_are_awaited_for_ten_minutes_and_then_fatal() {
         world.cluster.recovery_timed_out();
         world.settle();
     }
-    assert_eq!((&world.cluster.fatal, world.cluster.agents.recovered.len()), (&None, 1));
+    assert_eq!((&world.cluster.fatal, world.cluster.agents.recovered().len()), (&None, 1));
     world.cluster.recovery_timed_out();
     assert!(world.cluster.fatal.as_deref().is_some_and(|it| it.contains("1 of the 1 agents")));
 }
@@ -125,9 +125,9 @@ fn an_agent_that_restarted_without_its_id_during_a_failover_is_replaced() {
     world.stream(known());
     world.log.clear();
     world.agent(2, "cpus:4;mem:1024");
-    assert_eq!(world.cluster.agents.recovered.len(), 1, "another port");
+    assert_eq!(world.cluster.agents.recovered().len(), 1, "another port");
     world.agent(1, "cpus:4;mem:1024");
-    assert!(world.cluster.agents.recovered.is_empty());
+    assert!(world.cluster.agents.recovered().is_empty());
     assert_eq!(world.registry.unreachable().count(), 1);
     world.expect(expect![[r#"
         agent at 2
@@ -408,7 +408,7 @@ fn old_unreachable_agents_are_forgotten_with_their_tasks() {
     assert_eq!(world.registry.unreachable().count(), 1);
     world.cluster.at(Time::from_secs_f64(1_101.0)).collect_registry_garbage();
     world.settle();
-    assert_eq!((world.registry.unreachable().count(), world.cluster.agents.unreachable.len()), (0, 0));
+    assert_eq!((world.registry.unreachable().count(), world.cluster.agents.unreachable().len()), (0, 0));
     assert!(world.cluster.frameworks.get(&id("0000").into()).unwrap().unreachable_tasks.is_empty());
     world.log.clear();
     world.reconcile(&[("t1", Some("S0"))]);
@@ -425,7 +425,7 @@ fn a_wrong_date_neither_hastens_nor_prevents_pruning() {
         world.cluster.mark_unreachable(&id("S0").into(), "test");
         world.settle();
         if is_inherited {
-            world.cluster.lost_at.clear();
+            world.cluster.agents.forget_lost_at();
             world.cluster.recovered_at = world.cluster.now;
         }
         for (now, wall_time, n_left) in [(200.0, 1e9, 1), (1_101.0, 0.0, 0)] {
@@ -458,7 +458,7 @@ fn the_oldest_of_too_many_lost_agents_are_forgotten() {
     let left: Vec<_> =
         world.registry.unreachable().chain(world.registry.gone()).map(|(id, _)| tail(&id.value)).collect();
     assert_eq!(left, ["S0", "S3"]);
-    assert!(world.cluster.agents.gone.keys().eq(world.registry.gone().map(|(id, _)| id)));
+    assert!(world.cluster.agents.gone().keys().eq(world.registry.gone().map(|(id, _)| id)));
 }
 
 #[test]

@@ -41,7 +41,8 @@ impl ClusterFixture {
     fn check(&self, counts: [usize; 3], lost: &[&str]) {
         let count = |what: &str| self.count(&format!("slave_unreachable_{what}"));
         assert_eq!([count("scheduled"), count("completed"), count("canceled")], counts);
-        let unreachable: Vec<_> = self.cluster.agents.unreachable.keys().map(|id| tail(&id.value)).collect();
+        let unreachable: Vec<_> =
+            self.cluster.agents.unreachable().keys().map(|id| tail(&id.value)).collect();
         assert_eq!(unreachable, lost);
     }
 }

@@ -379,7 +379,7 @@ fn a_volume_is_authorized_by_its_recorded_creator() {
     };
     let agent_id = id("S0").into();
     for (recorded, allowed) in [("services", false), ("dba", true)] {
-        world.cluster.set_agent_resources(&agent_id, Resources::from_checked(&[volume(recorded)]), None);
+        world.cluster.agents.set_resources(&agent_id, Resources::from_checked(&[volume(recorded)]), None);
         let framework = world.cluster.frameworks.get(&id("0000").into()).unwrap();
         // Each request claims that the framework created the volume.
         let task = TaskInfo { resources: vec![volume("dba")], ..command("t", "cpus:1") };

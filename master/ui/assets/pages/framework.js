@@ -36,10 +36,10 @@ function Why({ id, name, row }) {
       <ol class="rows help">${why.help.map(({ what, effect, role }) => html`<li><p><b>${what}</b><br /><span class="muted">${effect}</span></p>${role && html`<${Remedy} role=${role} />`}</li>`)}</ol></section>`}
     <div class="two">
       ${why.turns.length > 0 && html`<section><h2>Allocation order</h2><div class="scroll"><table>
-        <thead><tr><td class="n"></td><th scope="col">Role</th><th scope="col" class="n">Share</th><th scope="col" class="n">Weight</th><th scope="col" class="n">Share / weight</th></tr></thead>
-        <tbody>${why.turns.map(({ role, share, weight, weighted }, n) => html`<tr aria-selected=${role === why.role?.split('/')[0] ? 'true' : undefined}>
+        <thead><tr><td class="n"></td><th scope="col">Role</th><th scope="col" class="n">Priority</th><th scope="col" class="n">Share</th><th scope="col" class="n">Weight</th><th scope="col" class="n">Share / weight</th></tr></thead>
+        <tbody>${why.turns.map(({ role, priority, share, weight, weighted }, n) => html`<tr aria-selected=${role === why.role?.split('/')[0] ? 'true' : undefined}>
           <td class="n muted">${n + 1}</td><th scope="row"><a href=${address('roles', { filter: `name:${role}` })}>${role}</a></th>
-          <td class="n">${(share * 100).toFixed(1)} %</td><td class="n">${number(weight)}</td><td class="n">${(weighted * 100).toFixed(1)} %</td></tr>`)}</tbody>
+          <td class="n">${number(priority)}</td><td class="n">${(share * 100).toFixed(1)} %</td><td class="n">${number(weight)}</td><td class="n">${(weighted * 100).toFixed(1)} %</td></tr>`)}</tbody>
       </table></div></section>`}
       <div class="stack">
         <section><h2>Check a specific agent</h2>

@@ -20,6 +20,7 @@ const amounts = of => Object.entries(of ?? {}).map(([name, amount]) => `${name}:
 const columns = total => [
   { title: 'Role', sort: 'name', cell: row => html`<a href=${address('tasks', { filter: `role:${row.name}` })} style=${{ paddingLeft: `${row.name.split('/').length - 1}em` }}>${row.name}</a>` },
   { title: 'Frameworks', sort: '-frameworks', class: 'n wide', cell: row => number(row.frameworks) },
+  { title: 'Priority', sort: '-priority', class: 'n', cell: row => number(row.priority) },
   { title: 'Weight', sort: '-weight', class: 'n', cell: row => number(row.weight) },
   { title: 'Share', sort: '-share', class: 'n', cell: row => percent(row.share) },
   held('cpus', 'CPUs', 1, total), held('mem', 'Mem, GB', 1000, total),

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 use mesos_client::HttpClient;
 use tempfile::TempDir;
 
-use crate::{Cluster, Daemon, Flags, Machine, Network, Person, Role, mesos, output_of, shared_dir};
+use crate::{Cluster, Daemon, Flags, Machine, Network, Person, Role, output_of, shared_dir};
 
 /// Describes a [`Cluster`]. By default, it is one machine on the loopback interface that has run `mesos init`.
 #[must_use]
@@ -22,6 +22,7 @@ pub struct ClusterBuilder {
     agent_flags: Flags,
     env: Vec<(String, String)>,
     dir: Option<TempDir>,
+    program: Option<std::path::PathBuf>,
 }
 
 impl ClusterBuilder {
@@ -36,6 +37,7 @@ impl ClusterBuilder {
             agent_flags: Flags::default(),
             env: Vec::new(),
             dir: None,
+            program: None,
         }
     }
 
@@ -88,6 +90,11 @@ impl ClusterBuilder {
         ClusterBuilder { dir: Some(dir), ..self }
     }
 
+    /// Runs the daemons from a custom `mesos` binary.
+    pub fn program(self, program: std::path::PathBuf) -> Self {
+        ClusterBuilder { program: Some(program), ..self }
+    }
+
     /// Returns the cluster with no machine booted and no daemon started.
     pub fn build(self) -> Cluster {
         let dir = self.dir.unwrap_or_else(shared_dir);
@@ -113,6 +120,7 @@ impl ClusterBuilder {
             machine.master_flags.extend(&self.master_flags);
             machine.agent_flags.extend(&self.agent_flags);
             machine.env.clone_from(&self.env);
+            machine.program.clone_from(&self.program);
             machines.push(machine);
         }
         Cluster {
@@ -158,7 +166,8 @@ fn init_and_join(cluster: &mut Cluster) {
         if has_master {
             cluster.masters[n] = detached(machine, Role::Master);
         }
-        let mut command = if n == 0 { admin.command() } else { mesos() };
+        let binary = machine.program.clone().unwrap_or_else(crate::binary);
+        let mut command = if n == 0 { admin.program(&binary) } else { crate::program(&binary) };
         match (n, has_master) {
             (0, _) => command.arg("init"),
             (_, true) => command.args(["join", &admin.ok(&["nodes", "token", "--role=master"]), "--master"]),

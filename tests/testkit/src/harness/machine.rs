@@ -72,6 +72,8 @@ pub struct Machine {
     pub services_port: u16,
     /// Has the work directories `master` and `agent`, like the `--dir` of `mesos init`.
     pub dir: PathBuf,
+    /// The binary of its daemons, if it is not `mesos`.
+    pub program: Option<PathBuf>,
     /// Flags for the master, beyond those that follow from the other fields.
     pub master_flags: Flags,
     /// Flags for the agent. By default, it has 4 CPUs and 2 GB of memory.
@@ -119,6 +121,7 @@ impl Machine {
             master_flags: Flags::default(),
             agent_flags,
             env: Vec::new(),
+            program: None,
             mem_mb: 4096,
             namespaces: None,
         }
@@ -147,7 +150,7 @@ impl Machine {
     /// Returns the command for a daemon: as `mesos init` or `mesos join` have configured it, or else with flags and without
     /// authentication. `masters` is the value of `--master`. A single master needs none.
     pub fn daemon_command(&self, role: Role, masters: &str) -> Command {
-        let mut command = mesos();
+        let mut command = self.program.as_deref().map_or_else(mesos, super::commands::program);
         command.arg(role.name());
         if let Ok(settings) = fs::read_to_string(self.dir.join(format!("{}.init.env", role.name()))) {
             let settings = settings.lines().filter_map(|line| line.strip_suffix('\'')?.split_once("='"));

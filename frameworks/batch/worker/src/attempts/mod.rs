@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use mesos_api::Timestamp;
+use mesos_api::v1::TaskState;
 use mesos_batch_api::protocol::{
     Attempt, Endpoint, Launch, Outcome, Report, RunningAttempt, Termination, ToWorker,
 };
@@ -110,6 +111,21 @@ pub struct Attempts {
     /// Signals for attempts that have not started, by sequence number.
     early_signals: BTreeMap<u64, Vec<Action>>,
     is_closed: bool,
+    /// How the worker's task ends, if an attempt has not completed. A failure counts more than a stop.
+    setback: Option<(TaskState, String)>,
+}
+
+fn setback(outcome: &Outcome) -> Option<(TaskState, String)> {
+    let why = match (outcome.state, &outcome.exit) {
+        (State::Completed, _) => return None,
+        (State::Failed, _) if !outcome.message.is_empty() => format!("the job failed: {}", outcome.message),
+        (State::Failed, Exit { code, signal: 0 }) => format!("the job exited with status {code}"),
+        (State::Failed, Exit { signal, .. }) => format!("the job was killed by signal {signal}"),
+        (State::OutOfMemory, _) => "the job ran out of memory".to_owned(),
+        (State::Timeout, _) => "the job reached its time limit".to_owned(),
+        _ => return Some((TaskState::TaskKilled, "the job was stopped".to_owned())),
+    };
+    Some((TaskState::TaskFailed, why))
 }
 
 impl Attempts {
@@ -341,6 +357,16 @@ impl Attempts {
             },
             ..measured
         });
+        if let Some(setback) = self.unreported.last().filter(|_| !self.is_follower).and_then(setback)
+            && (setback.0 == TaskState::TaskFailed || self.setback.is_none())
+        {
+            self.setback = Some(setback);
+        }
+    }
+
+    /// Returns how the worker's task ends when the queue dismisses it, for hooks and for the list of tasks.
+    pub(crate) fn task_status(&self) -> (TaskState, String) {
+        self.setback.clone().unwrap_or((TaskState::TaskFinished, String::new()))
     }
 
     /// Returns whether the current attempt is ending with a success.

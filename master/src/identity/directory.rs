@@ -1,0 +1,103 @@
+//! Edits the directory, one edit at a time, so that each is validated against the result of the previous one.
+
+use libprocess::http::{Response, StatusCode};
+use libprocess::{Context, Future, Process, Promise};
+use mesos_auth::directory::{Directory, SharedDirectory};
+use mesos_registry::RegistryOperation;
+
+use super::Identity;
+use crate::LocalMaster;
+
+/// The maximum number of edits that wait for the registry.
+const QUEUE_MAX: usize = 4096;
+
+/// Why an edit of the directory was not confirmed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EditError<E> {
+    /// The edit itself failed, and nothing was changed.
+    #[error(transparent)]
+    Rejected(E),
+    #[error(
+        "this cluster was not created by `mesos init`, so it stores no accounts, teams, nodes or secrets"
+    )]
+    NotManaged,
+    #[error("the master is overloaded or has lost leadership; the change may not have been stored")]
+    Unavailable,
+}
+
+impl<E: std::error::Error> EditError<E> {
+    /// The HTTP response. `status` classifies a rejection.
+    pub(crate) fn response(&self, status: impl FnOnce(&E) -> StatusCode) -> Response {
+        let status = match self {
+            EditError::Rejected(error) => status(error),
+            EditError::NotManaged => StatusCode::CONFLICT,
+            EditError::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Response::text(status, self.to_string())
+    }
+}
+
+/// The only writer of the directory.
+pub(super) struct Writer {
+    master: LocalMaster,
+    directory: SharedDirectory,
+}
+
+impl Process for Writer {}
+
+impl Writer {
+    pub(super) fn new(master: LocalMaster, directory: SharedDirectory) -> Writer {
+        Writer { master, directory }
+    }
+
+    fn edit<T: Send + 'static, E: Send + 'static>(
+        &mut self,
+        edit: impl FnOnce(&mut Directory) -> Result<T, E> + Send + 'static,
+        ctx: &mut Context<Self>,
+    ) -> Future<Result<T, EditError<E>>> {
+        ctx.pause_mailbox();
+        // Only a leader is sure to have the latest directory, which matters for an edit that changes nothing.
+        ctx.and_then(self.master.snapshot(), |this, cluster, ctx| {
+            if cluster.is_err() {
+                return Future::ready(Err(EditError::Unavailable));
+            }
+            let old = this.directory.get();
+            let mut new = Directory::clone(&old);
+            let value = match edit(&mut new) {
+                Ok(value) => value,
+                Err(error) => return Future::ready(Err(EditError::Rejected(error))),
+            };
+            new.count_demotions(&old);
+            let Some(patch) = old.diff(&new) else { return Future::ready(Ok(value)) };
+            let operation = RegistryOperation::PatchDirectory(Box::new(patch)).into();
+            let applied =
+                this.master.registrar(move |registrar, ctx| registrar.apply(operation, ctx)).flatten();
+            ctx.map(applied, |_, applied, _| match applied {
+                Ok(Ok(())) => Ok(value),
+                _ => Err(EditError::Unavailable),
+            })
+        })
+    }
+}
+
+impl Identity {
+    /// Runs `edit` on a copy of the latest directory and replicates the result. The future resolves once a quorum
+    /// has fsynced the change, and this master's `SharedDirectory` shows it.
+    pub(super) fn edit_directory<T: Send + 'static, E: Send + 'static>(
+        &mut self,
+        ctx: &mut Context<Self>,
+        edit: impl FnOnce(&mut Directory) -> Result<T, E> + Send + 'static,
+    ) -> Future<Result<T, EditError<E>>> {
+        let Some(writer) = &self.writer else { return Future::ready(Err(EditError::NotManaged)) };
+        if self.n_edits >= QUEUE_MAX {
+            return Future::ready(Err(EditError::Unavailable));
+        }
+        self.n_edits += 1;
+        let (promise, result) = Promise::new();
+        ctx.then(writer.dispatch(|writer, ctx| writer.edit(edit, ctx)).flatten(), |this, edited, _| {
+            this.n_edits -= 1;
+            promise.set(edited.unwrap_or(Err(EditError::Unavailable)));
+        });
+        result
+    }
+}

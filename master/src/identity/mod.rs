@@ -1,0 +1,112 @@
+//! The identity actor: serves and changes the directory of a managed cluster, which has its accounts, teams, nodes and secrets.
+
+mod accounts;
+mod certificates;
+mod directory;
+mod login;
+mod nodes;
+mod passwords;
+mod rotation;
+mod secrets;
+mod teams;
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use libprocess::{Context, Future, Pid, Process, Upid};
+use mesos_auth::AuthPolicy;
+use mesos_auth::directory::Directory;
+use mesos_auth::keyring::Keyring;
+
+use self::directory::Writer;
+use self::passwords::PasswordQueue;
+use crate::LocalMaster;
+use crate::endpoints::{self, Serve};
+
+/// The pause between two rounds of upkeep, and so between two batches of secrets during a rotation.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(crate) struct Identity {
+    master: LocalMaster,
+    security: AuthPolicy,
+    /// `None` if the cluster is not managed.
+    writer: Option<Pid<Writer>>,
+    n_edits: usize,
+    passwords: PasswordQueue,
+    /// The nodes whose certificate requests are being processed.
+    certificate_requests: BTreeSet<String>,
+}
+
+impl Process for Identity {
+    const AUTHORIZES_REQUESTS: bool = true;
+
+    fn initialize(&mut self, ctx: &mut Context<Self>) {
+        let master = &self.master;
+        ctx.serve(endpoints::LOGIN, Self::login);
+        ctx.serve(endpoints::ACCOUNTS, master.on_leader(Self::accounts));
+        ctx.serve(endpoints::TOKENS, master.on_leader(Self::tokens));
+        ctx.serve(endpoints::TEAMS, master.on_leader(Self::teams));
+        ctx.serve(endpoints::DEFAULT_TEAM, master.on_leader(Self::default_team));
+        ctx.serve(endpoints::SECRETS, master.on_leader(Self::secrets));
+        ctx.serve(endpoints::NODES, master.on_leader(Self::nodes));
+        ctx.serve(endpoints::REMOVE_NODE, master.on_leader(Self::remove_node));
+        ctx.serve(endpoints::JOIN_TOKENS, master.on_leader(Self::join_tokens));
+        ctx.serve(endpoints::REVOKE_JOIN_TOKEN, master.on_leader(Self::revoke_join_token));
+        ctx.serve(endpoints::ROTATION, master.on_leader(Self::rotation));
+        ctx.serve(endpoints::CERTIFICATE, master.on_leader(Self::issue_certificate));
+        ctx.serve(endpoints::AUTHORITY, Self::authority);
+        ctx.serve(endpoints::KEYS, Self::send_keys);
+
+        if let Some(managed) = &self.security.managed {
+            let writer = Writer::new(master.clone(), managed.directory.clone());
+            self.writer = ctx.spawn_child("directory", writer).ok();
+            self.keep_up(ctx);
+        }
+    }
+
+    fn exited(&mut self, writer: &Upid, ctx: &mut Context<Self>) {
+        ctx.fail(format!("{writer} has exited"));
+    }
+}
+
+impl Identity {
+    pub(crate) fn new(master: LocalMaster, security: AuthPolicy) -> Identity {
+        let (passwords, certificate_requests) = (PasswordQueue::new(), BTreeSet::new());
+        Identity { master, security, writer: None, n_edits: 0, passwords, certificate_requests }
+    }
+
+    /// Returns `None` if the cluster is not managed.
+    fn keyring(&self) -> Option<Keyring> {
+        self.security.managed.as_ref()?.keyring().cloned()
+    }
+
+    /// On the leader, makes the edits that nobody asks for. The next round repeats one that has failed.
+    fn keep_up(&mut self, ctx: &mut Context<Self>) {
+        ctx.then(self.master.snapshot(), |this, cluster, ctx| {
+            let mut edits = Vec::new();
+            if let (Ok(Ok(cluster)), Some(managed)) = (cluster, &this.security.managed) {
+                let directory = managed.directory.get();
+                edits.extend(this.delete_expired_tokens(&directory, ctx));
+                edits.extend(this.list_unlisted_nodes(&cluster, &directory, ctx));
+                edits.extend(this.reencrypt_secrets(&directory, ctx));
+            }
+            ctx.then(Future::all(edits), |_, _, ctx| drop(ctx.delay(UPKEEP_INTERVAL, Self::keep_up)));
+        });
+    }
+
+    /// Deleting the record also closes the token's streams and links.
+    fn delete_expired_tokens(
+        &mut self,
+        directory: &Directory,
+        ctx: &mut Context<Self>,
+    ) -> Option<Future<()>> {
+        let now = ctx.wall_time().as_secs_f64() as u64;
+        directory.tokens.values().find(|token| token.expires_at <= now)?;
+        let edited = self.edit_directory(ctx, move |directory| {
+            directory.tokens.retain(|_, token| token.expires_at > now);
+            Ok::<_, Infallible>(())
+        });
+        Some(edited.map(drop))
+    }
+}

@@ -1,0 +1,42 @@
+//! Finds frameworks that hold offers without accepting or declining them.
+
+use mesos_api::v1::AgentId;
+
+use super::ViewSnapshot;
+use crate::Framework;
+
+/// Seconds after which an outstanding offer counts as unanswered.
+const UNANSWERED_SECS: f64 = 10.0;
+
+/// The unanswered offers of one framework.
+pub(super) struct UnansweredOffers<'a> {
+    pub(super) framework: &'a Framework,
+    pub(super) count: usize,
+    /// When the oldest offer was made, in Unix seconds.
+    pub(super) since: f64,
+}
+
+/// Returns the unanswered offers on `agent`, or on all agents, by framework.
+pub(super) fn unanswered_offers<'a>(
+    seen: &'a ViewSnapshot,
+    agent: Option<&AgentId>,
+) -> Vec<UnansweredOffers<'a>> {
+    let frameworks = seen.snapshot.frameworks.values();
+    frameworks
+        .filter_map(|framework| {
+            let times: Vec<f64> = framework
+                .offers
+                .iter()
+                .filter_map(|id| seen.snapshot.offers.get(id))
+                .filter(|offer| agent.is_none_or(|agent| offer.agent_id() == agent))
+                .map(|offer| seen.unix_secs(offer.outstanding_since))
+                .filter(|made| seen.now - made > UNANSWERED_SECS)
+                .collect();
+            Some(UnansweredOffers {
+                framework,
+                count: times.len(),
+                since: times.into_iter().reduce(f64::min)?,
+            })
+        })
+        .collect()
+}
