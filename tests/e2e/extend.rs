@@ -6,8 +6,8 @@ use std::process::Stdio;
 
 use mesos_testkit::framework::Framework;
 use mesos_testkit::{
-    Cluster, Daemon, Role, SOON, agent_command, eventually, free_port, get_json, master_command, post,
-    program,
+    Cluster, Daemon, Person, Role, SOON, agent_command, capture, eventually, free_port, get_json,
+    master_command, post, program,
 };
 use serde_json::json;
 
@@ -120,12 +120,16 @@ fn a_controller_a_hook_and_a_policy_work_on_a_secure_cluster_through_a_failover(
     assert_eq!(cluster.request(cluster.machines[3].agent_port, "GET", "/sensor", None, "").0, 401);
     eventually(SOON, "the sensor is asked", || cluster.get(&relayed) == 45);
 
-    let rejected = member.run(&["submit", "--", "./xmrig"]);
+    let project = tempfile::tempdir().expect("a directory");
+    let submit = |person: &Person, args: &[&str]| {
+        capture(person.command().current_dir(&project).arg("submit").args(args))
+    };
+    let rejected = submit(&member, &["--", "./xmrig"]);
     assert!(
         rejected.code != Some(0) && rejected.stderr.contains("mining is not allowed here"),
         "{rejected:?}"
     );
-    assert_eq!(member.run(&["submit", "--", "exit 42"]).code, Some(42));
+    assert_eq!(submit(&member, &["--", "exit 42"]).code, Some(42));
     eventually(SOON, "the hook learns of the failure", || {
         let logs =
             cluster.machines[..3].iter().filter_map(|it| fs::read_to_string(it.log(Role::Master)).ok());
@@ -136,14 +140,13 @@ fn a_controller_a_hook_and_a_policy_work_on_a_secure_cluster_through_a_failover(
     cluster.add_team("oncall");
     let olga = cluster.add_person("olga", "oncall", "member");
     // The policy is asked only about roles that have work.
-    olga.ok(&["submit", "--detach", "--name=pager", "--", "sleep 1000"]);
+    assert_eq!(submit(&olga, &["--detach", "--hold", "--", "true"]).code, Some(0));
     assert_ne!(member.run(&["roles", "priority", "web=7", "--yes"]).code, Some(0));
     admin.ok(&["roles", "priority", "web=7", "--yes"]);
     let priority = |cluster: &Cluster, role: &str| {
         cluster.get(&format!("/views/roles?filter=name:{role}"))["rows"][0]["priority"].as_f64()
     };
     eventually(SOON, "the policy ranks the role", || priority(&cluster, "oncall") == Some(1000.0));
-    olga.ok(&["jobs", "cancel", "pager"]);
 
     set_temperature("broken");
     eventually(SOON, "the failures are a problem", || {
