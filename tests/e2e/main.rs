@@ -21,7 +21,6 @@ mod raft_spoofing;
 mod recovery;
 mod secure;
 mod services;
-mod spoofing;
 mod stalls;
 mod task_io;
 mod volumes;

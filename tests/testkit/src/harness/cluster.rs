@@ -15,6 +15,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::builder::detached;
+use super::commands::with_deadline;
 use crate::{
     CapturedOutput, ClusterBuilder, Daemon, Machine, Network, Person, Role, SHORT_AGENT_TIMEOUT, SOON,
     TestImage, after, capture, eventually, eventually_is, eventually_some, get_json, mesos, output_of,
@@ -274,7 +275,9 @@ impl Drop for Cluster {
         // An agent that a test has killed leaves its tasks, and the firewall rule for its port.
         for machine in managed {
             let work_dir = format!("--work_dir={}", machine.dir.join("agent").display());
-            let _ = mesos().args(["agent", "--master=127.0.0.1:1", "--recover=cleanup", &work_dir]).output();
+            let _ = with_deadline(&mut mesos())
+                .args(["agent", "--master=127.0.0.1:1", "--recover=cleanup", &work_dir])
+                .output();
         }
         for pid in processes_in(self.dir.path()) {
             let _ = kill(Pid::from_raw(pid.cast_signed()), Signal::SIGKILL);

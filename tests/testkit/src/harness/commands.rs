@@ -1,6 +1,7 @@
 //! Runs the `mesos` binary and other programs, and polls the state of daemons.
 
 use std::net::{SocketAddr, TcpListener};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -8,6 +9,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use crate::{SOON, eventually_is, eventually_ok};
+
+/// A command that hangs fails its test, which prints the logs of its cluster.
+const COMMAND_TIMEOUT_SECS: u32 = 300;
 
 /// The `mesos` binary.
 pub fn mesos() -> Command {
@@ -63,10 +67,22 @@ impl CapturedOutput {
     }
 }
 
-/// Runs `command` until it exits, and captures its output.
+/// Makes SIGALRM kill `command` after [`COMMAND_TIMEOUT_SECS`]. The alarm survives exec, and children do not inherit it.
+pub(super) fn with_deadline(command: &mut Command) -> &mut Command {
+    let set_alarm = || {
+        nix::unistd::alarm::set(COMMAND_TIMEOUT_SECS);
+        Ok(())
+    };
+    // SAFETY: alarm(2) is async-signal-safe.
+    unsafe { command.pre_exec(set_alarm) }
+}
+
+/// Runs `command` until it exits, and captures its output. Panics if that takes over five minutes.
 #[track_caller]
 pub fn capture(command: &mut Command) -> CapturedOutput {
-    let output = command.output().expect("the command starts");
+    let output = with_deadline(command).output().expect("the command starts");
+    let has_timed_out = output.status.signal() == Some(nix::libc::SIGALRM);
+    assert!(!has_timed_out, "{command:?} has not exited: {}", String::from_utf8_lossy(&output.stderr));
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     CapturedOutput { code: output.status.code(), stdout: text(&output.stdout), stderr: text(&output.stderr) }
 }
