@@ -157,6 +157,9 @@ struct AddFlags {
     /// Set no password, for a program that uses `mesos accounts token`.
     #[arg(long = "tokens_only", default_value_t = false, action = ArgAction::Set, conflicts_with = "password_file")]
     tokens_only: bool,
+    /// Allow the name of a removed account. The new account then owns its stored state, jobs and files.
+    #[arg(long = "reuse_name", default_value_t = false, action = ArgAction::Set)]
+    reuse_name: bool,
     #[command(flatten)]
     change: ChangeFlags,
 }
@@ -228,7 +231,7 @@ pub(crate) fn run(AccountsFlags { command, form, cluster }: AccountsFlags) -> an
 }
 
 fn add(
-    AddFlags { name, admin, teams, level, password_file, tokens_only, change }: AddFlags,
+    AddFlags { name, admin, teams, level, password_file, tokens_only, reuse_name, change }: AddFlags,
 ) -> anyhow::Result<()> {
     check_name(&name).map_err(|error| CommandError::Usage(error.to_string()))?;
     let client = change.client()?;
@@ -240,7 +243,7 @@ fn add(
     client.request(
         "POST",
         &path_of(&name),
-        &NewAccount { admin, teams, password: given.or(generated.clone()) },
+        &NewAccount { admin, teams, password: given.or(generated.clone()), reuse_name },
     )?;
     outln!("added the account {name}");
     if let Some(password) = generated {

@@ -209,7 +209,11 @@ pub(crate) fn bootstrap_admin(http: &HttpClient, masters: &Masters, ca_pem: &str
 pub(crate) fn admin_token(http: &HttpClient, masters: &Masters) -> anyhow::Result<String> {
     let client = Client::with_http(masters, http.clone())?;
     if !client.get_json::<Vec<AccountRow>>("/accounts")?.iter().any(|account| account.name == "admin") {
-        client.request("POST", "/accounts/admin", &NewAccount { admin: true, ..NewAccount::default() })?;
+        client.request(
+            "POST",
+            "/accounts/admin",
+            &NewAccount { admin: true, reuse_name: true, ..NewAccount::default() },
+        )?;
     }
     let issued =
         client.request("POST", "/accounts/admin/tokens", &NewToken { lifetime_secs: ADMIN_TOKEN_SECS })?;

@@ -143,7 +143,7 @@ impl Identity {
         name: String,
         ctx: &mut Context<Self>,
     ) -> Result<Answer, Response> {
-        let NewAccount { admin, teams, password } =
+        let NewAccount { admin, teams, password, reuse_name } =
             call.body(r#"{"admin":false,"teams":{"eng":"member"},"password":"…"}"#)?;
         if self.security.accounts.secret_of(&name).is_some() {
             return Err(refusal(AccountError::Exists(name)));
@@ -152,6 +152,9 @@ impl Identity {
         let work = move || password.as_deref().map(hash).transpose();
         Ok(self.with_password_work(client, ctx, work, move |this, password_hash, ctx| {
             this.edit_accounts(caller, ctx, move |directory| {
+                if reuse_name {
+                    directory.removed_accounts.remove(&name);
+                }
                 directory.add_account(
                     &name,
                     AccountRecord { admin, password_hash, ..Default::default() },
@@ -256,7 +259,7 @@ fn status_of(error: &AccountError) -> StatusCode {
     match error {
         InvalidName(_) | Reserved(_) | InvalidLifetime | InvalidPassword => StatusCode::BAD_REQUEST,
         NoAccount(_) | NoTeam(_) | NoToken => StatusCode::NOT_FOUND,
-        Exists(_) | LastAdmin(_) | TooManyAccounts | TooManyTokens => StatusCode::CONFLICT,
+        Exists(_) | Removed(_) | LastAdmin(_) | TooManyAccounts | TooManyTokens => StatusCode::CONFLICT,
         // Not 401, which would open a browser's own login prompt.
         WrongCredentials | NotMember(_) | NoDefaultTeam(_) => StatusCode::FORBIDDEN,
     }

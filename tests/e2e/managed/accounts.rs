@@ -153,6 +153,11 @@ fn every_revocation_closes_streams_and_drivers() {
     });
     assert_eq!(credentials.iter().map(|it| api.status(it)).collect::<Vec<_>>(), [401, 401, 200, 401, 401]);
     streams.into_iter().for_each(assert_reset);
+
+    // A namesake would own the store of the removed account.
+    let refused = admin.run(&["accounts", "add", "removed"]);
+    assert!(refused.code != Some(0) && refused.stderr.contains("--reuse-name"), "{refused:?}");
+    admin.ok(&["accounts", "add", "removed", "--reuse-name"]);
 }
 
 #[test]

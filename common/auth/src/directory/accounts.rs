@@ -102,6 +102,8 @@ pub struct NewAccount {
     pub teams: BTreeMap<String, Level>,
     /// The password in plain text.
     pub password: Option<String>,
+    /// Allows the name of a removed account. The new account then owns all that the removed one did.
+    pub reuse_name: bool,
 }
 
 /// The body of `POST /accounts/NAME/password`.
@@ -181,6 +183,10 @@ pub enum AccountError {
     Reserved(String),
     #[error("the account `{0}` already exists")]
     Exists(String),
+    #[error(
+        "`{0}` is the name of a removed account, whose stored state, jobs and files the new one would own; choose another name, or pass --reuse-name if it is for the same person or program"
+    )]
+    Removed(String),
     #[error("there is no account `{}`; see `mesos accounts list`", quoted(.0))]
     NoAccount(String),
     #[error("there is no team `{}`; create it with `mesos teams add`", quoted(.0))]
@@ -235,7 +241,7 @@ impl Directory {
     ///
     /// # Errors
     ///
-    /// `InvalidName`, `Reserved`, `Exists`, `TooManyAccounts` or `NoTeam`.
+    /// `InvalidName`, `Reserved`, `Exists`, `Removed`, `TooManyAccounts` or `NoTeam`.
     pub fn add_account(
         &mut self,
         name: &str,
@@ -245,6 +251,9 @@ impl Directory {
         check_name(name)?;
         if self.accounts.contains_key(name) {
             return Err(AccountError::Exists(name.to_owned()));
+        }
+        if self.removed_accounts.contains_key(name) {
+            return Err(AccountError::Removed(name.to_owned()));
         }
         if self.accounts.len() >= ACCOUNTS_MAX {
             return Err(AccountError::TooManyAccounts);
@@ -302,7 +311,7 @@ impl Directory {
         if is_member { Ok(()) } else { Err(AccountError::NotMember(team.to_owned())) }
     }
 
-    /// Removes an account with its tokens and memberships.
+    /// Removes an account with its tokens and memberships, and retires its name.
     ///
     /// # Errors
     ///
@@ -312,6 +321,7 @@ impl Directory {
             return Err(AccountError::LastAdmin(name.to_owned()));
         }
         self.accounts.remove(name);
+        self.removed_accounts.insert(name.to_owned(), self.version);
         self.tokens.retain(|_, token| token.account != name);
         for team in self.teams.values_mut() {
             team.members.remove(name);
@@ -417,6 +427,8 @@ mod tests {
         directory.add_token("1", token(TokenKind::Api)).unwrap();
         directory.remove_account("alice").unwrap();
         assert_eq!((directory.tokens.len(), directory.level("alice", "eng")), (0, None));
+        let added = directory.add_account("alice", AccountRecord::default(), &BTreeMap::new());
+        assert_eq!(added, Err(AccountError::Removed("alice".to_owned())));
     }
 
     #[test]

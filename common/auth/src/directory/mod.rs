@@ -44,6 +44,9 @@ pub struct Directory {
     /// ones: a restored backup lists masters that were removed since.
     #[prost(uint32, tag = "9")]
     pub approved_generation: u32,
+    /// The names of removed accounts, with the last version that had them. Stored state, jobs and reservations belong to a name.
+    #[prost(btree_map = "string, uint64", tag = "10")]
+    pub removed_accounts: BTreeMap<String, u64>,
 }
 
 /// The difference between two consecutive versions of the directory.
@@ -79,6 +82,7 @@ impl Directory {
     pub fn diff(&self, new: &Directory) -> Option<Patch> {
         let (mut put, mut remove) = (Directory::default(), Directory::default());
         (put.accounts, remove.accounts) = diff(&self.accounts, &new.accounts);
+        (put.removed_accounts, remove.removed_accounts) = diff(&self.removed_accounts, &new.removed_accounts);
         (put.tokens, remove.tokens) = diff(&self.tokens, &new.tokens);
         (put.teams, remove.teams) = diff(&self.teams, &new.teams);
         (put.nodes, remove.nodes) = diff(&self.nodes, &new.nodes);
@@ -104,6 +108,7 @@ impl Directory {
         self.key_generation = self.key_generation.max(put.key_generation);
         self.approved_generation = self.approved_generation.max(put.approved_generation);
         patch(&mut self.accounts, &put.accounts, &remove.accounts);
+        patch(&mut self.removed_accounts, &put.removed_accounts, &remove.removed_accounts);
         patch(&mut self.tokens, &put.tokens, &remove.tokens);
         patch(&mut self.teams, &put.teams, &remove.teams);
         patch(&mut self.nodes, &put.nodes, &remove.nodes);
