@@ -74,8 +74,9 @@ impl ConnectOptions {
     }
 }
 
+/// Returns the file name by which the program was started, so that a symlink to a new version keeps its state.
 pub(crate) fn program_name() -> String {
-    let program = std::env::current_exe().unwrap_or_default();
+    let program = std::path::PathBuf::from(std::env::args_os().next().unwrap_or_default());
     program.file_name().map_or("actors".into(), |name| name.to_string_lossy().into_owned())
 }
 
