@@ -25,6 +25,7 @@ use libprocess::{Context, Promise, Time};
 use mesos_registry::Lease;
 
 use crate::actor::Master;
+use crate::cluster::ChangeFeed;
 use crate::cluster::Cluster;
 use crate::cluster::effect::Timeout;
 
@@ -204,8 +205,13 @@ impl Master {
 
     fn handle<R>(&mut self, ctx: &mut Context<Self>, event: impl FnOnce(&mut Cluster) -> R) -> R {
         self.version += 1;
-        self.cluster.has_event_history = !self.subscriptions.is_empty();
-        self.cluster.has_subscribers = self.subscribed.n > 0 || tracing::enabled!(tracing::Level::DEBUG);
+        self.cluster.change_feed = if self.subscribed.n > 0 || tracing::enabled!(tracing::Level::DEBUG) {
+            ChangeFeed::All
+        } else if self.subscriptions.is_empty() {
+            ChangeFeed::Off
+        } else {
+            ChangeFeed::WithoutRecoveredTasks
+        };
         let result = event(self.cluster.set_clocks(ctx.now(), ctx.wall_time()));
         let mut effects = std::mem::take(&mut self.effects);
         loop {

@@ -359,7 +359,7 @@ impl Master {
         match leader {
             _ if self.serves() => {
                 let n_agents = self.cluster.agents.registered().len();
-                let n_tasks = self.cluster.n_tasks(TaskState::TaskRunning);
+                let n_tasks = self.cluster.frameworks.n_tasks(TaskState::TaskRunning);
                 format!("leads the cluster (agents: {n_agents}, running tasks: {n_tasks})")
             }
             Some(leader) if !self.leads => format!("standby for {}:{}", leader.hostname(), leader.port),

@@ -171,7 +171,7 @@ impl Master {
             info: cluster.info.clone(),
             started: self.start_time,
             elected: self.elected,
-            leading_since: self.elected.map(|_| cluster.recovered_at),
+            leading_since: self.elected.map(|_| cluster.recovery.at()),
             trusted_networks: self.setup.trusted_networks.clone(),
             cluster_name: self.setup.cluster_name.clone(),
             flags: self.setup.flags.clone(),
@@ -194,7 +194,7 @@ impl Master {
             masters: self.leadership.as_ref().map(|it| it.masters.clone()).unwrap_or_default(),
             faults: self.faults.clone(),
             lineage_conflicts: self.leadership.iter().flat_map(|it| it.conflicts.clone()).collect(),
-            tasks: cluster.tasks_by_state().clone(),
+            tasks: cluster.frameworks.tasks_by_state().clone(),
             n_failed: self.counted("master/tasks_failed"),
         }
     }

@@ -153,7 +153,7 @@ impl Cluster {
     /// Starts a request. The reply is an [`Effect::Answer`], either immediately or after the change is
     /// committed.
     pub(crate) fn operate(&mut self, request_id: RequestId, request: OperatorRequest) {
-        self.current_request = Some(request_id);
+        self.requests.begin(request_id);
         let begun = match request {
             OperatorRequest::Drain(..) | OperatorRequest::StartMaintenance(_)
                 if self.is_restore_pending() =>
@@ -198,8 +198,8 @@ impl Cluster {
                 self.change_policy(RegistryOperation::StopMaintenance(Machines { ids }))
             }
         };
-        // `write_registry` and `convert_free` take `current_request` and reply later. Otherwise reply now.
-        if let Some(request_id) = self.current_request.take() {
+        // `write_registry` and `convert_free` take the request and reply later. Otherwise reply now.
+        if let Some(request_id) = self.requests.take_current() {
             self.push(Effect::Answer(request_id, begun));
         }
     }

@@ -5,7 +5,7 @@ use mesos_registry::{ByAge, InvalidRegistry, RegistryOperation, Weights};
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{AllocatorCall, Continuation, Effect, Timeout};
-use crate::cluster::frameworks::Owners;
+use crate::cluster::tables::{Owners, Recovery};
 
 impl Cluster {
     /// Recovers agents, framework owners, quotas, weights and maintenance state.
@@ -18,20 +18,19 @@ impl Cluster {
         self.agents.load(registry);
         self.ids.skip_agents(registry.admitted().chain(registry.removed()).map(|(id, _)| id));
         self.ids.skip_agents(registry.unreachable().chain(registry.gone()).map(|(id, _)| id));
-        self.recovered_at = self.now;
         self.owners = Owners::recover(registry);
         self.policy = registry.without_agents();
-        self.admitted_at_recovery = self.agents.recovered().len();
+        let n_agents = self.agents.recovered().len();
+        self.recovery = Recovery::new(self.now, n_agents);
         tracing::info!(
-            admitted = self.admitted_at_recovery,
+            admitted = n_agents,
             unreachable = self.agents.unreachable().len(),
             gone = self.agents.gone().len(),
             "recovered the registry"
         );
-        if self.admitted_at_recovery > 0 {
+        if n_agents > 0 {
             self.push(Effect::Delay { after: self.config.recovery_timeout, then: Timeout::Recovery });
         }
-        let n_agents = self.admitted_at_recovery;
         self.allocator(AllocatorCall::RecoverQuotas { n_agents, quotas });
         if let Some(priorities) = Some(self.priorities()).filter(|it| !it.is_empty()) {
             self.allocator(AllocatorCall::UpdatePriorities(priorities));
@@ -51,7 +50,7 @@ impl Cluster {
     fn exceeds_max_age(&self, id: &AgentId, marked: libprocess::Time) -> bool {
         /// How long a new leader ignores the dates in the registry, since its own or its predecessor's may be wrong.
         const GRACE_PERIOD: std::time::Duration = std::time::Duration::from_secs(24 * 60 * 60);
-        let age = match (self.agents.lost_at(id), self.now - self.recovered_at) {
+        let age = match (self.agents.lost_at(id), self.now - self.recovery.at()) {
             (Some(at), _) => self.now - at,
             (None, leading) if leading < GRACE_PERIOD => leading,
             (None, leading) => leading.max(self.wall_time - marked),

@@ -34,10 +34,10 @@ pub(crate) fn install(ctx: &mut Context<Master>) {
     gauge("frameworks_active", |it| frameworks(it, |framework| framework.active));
     gauge("frameworks_inactive", |it| frameworks(it, |framework| !framework.active));
     gauge("outstanding_offers", |it| it.offers.len() as f64);
-    gauge("tasks_staging", |it| it.n_tasks(TaskState::TaskStaging) as f64);
-    gauge("tasks_starting", |it| it.n_tasks(TaskState::TaskStarting) as f64);
-    gauge("tasks_running", |it| it.n_tasks(TaskState::TaskRunning) as f64);
-    gauge("tasks_killing", |it| it.n_tasks(TaskState::TaskKilling) as f64);
+    gauge("tasks_staging", |it| it.frameworks.n_tasks(TaskState::TaskStaging) as f64);
+    gauge("tasks_starting", |it| it.frameworks.n_tasks(TaskState::TaskStarting) as f64);
+    gauge("tasks_running", |it| it.frameworks.n_tasks(TaskState::TaskRunning) as f64);
+    gauge("tasks_killing", |it| it.frameworks.n_tasks(TaskState::TaskKilling) as f64);
     gauge("tasks_unreachable", |it| {
         it.frameworks.registered().values().map(|it| it.unreachable_tasks.len() as f64).sum()
     });

@@ -163,7 +163,7 @@ impl Cluster {
     /// Removes an agent after the registry has marked it gone.
     pub(crate) fn agent_gone(&mut self, id: &AgentId, at: libprocess::Time) {
         self.cancel_removal(id);
-        self.record_gone(id, at);
+        self.agents.record_gone(id, at, self.now);
         self.forget_removed(id);
         let running = self.agents.get(id).map(|agent| (agent.pid.clone(), agent.tasks.clone()));
         if let Some((pid, tasks)) = running {
@@ -206,7 +206,7 @@ impl Cluster {
         self.task_changed(&task, &update);
         self.count_terminal_state(state);
         self.count_reason(state, Some(mesos_api::v1::task_status::Source::Master), Some(reason));
-        self.add_completed_task(framework_id, task);
+        self.frameworks.add_completed_task(framework_id, task, self.config.max_completed_tasks);
         self.forward(update);
     }
 }

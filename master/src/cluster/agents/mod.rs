@@ -33,7 +33,6 @@ pub(crate) use register::total;
 pub(crate) use reregistration::Reregistration;
 pub use sums::AgentTotals;
 pub(crate) use sums::sum;
-pub(crate) use unreachable::RemovalQueue;
 
 use crate::cluster::capabilities::AgentCapabilities;
 

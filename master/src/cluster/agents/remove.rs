@@ -91,7 +91,7 @@ impl Cluster {
         self.count("master/slave_removals/reason_unhealthy");
         if let Some(info) = self.agents.take_recovered(id) {
             self.count("master/recovery_slave_removals");
-            self.record_unreachable(id, at, LostAgent { info, last: None });
+            self.agents.record_unreachable(id, at, LostAgent { info, last: None }, self.now);
             return self.broadcast_agent_lost(id);
         }
         let Some(agent) = self.agents.registered().get(id).cloned() else { return };
@@ -118,7 +118,12 @@ impl Cluster {
         }
         self.lose_operations(id, OperationState::OperationUnreachable);
         self.drop_agent(id, &pid, ClusterChange::AgentLost);
-        self.record_unreachable(id, at, LostAgent { info: agent.info.clone(), last: Some(agent) });
+        self.agents.record_unreachable(
+            id,
+            at,
+            LostAgent { info: agent.info.clone(), last: Some(agent) },
+            self.now,
+        );
         self.broadcast_agent_lost(id);
     }
 

@@ -247,7 +247,11 @@ impl Cluster {
                 && task.agent_id == *id
                 && task.state().is_terminal()
             {
-                self.import_completed_task(framework_id, Arc::new(TaskRecord::from(task)));
+                self.frameworks.import_completed_task(
+                    framework_id,
+                    Arc::new(TaskRecord::from(task)),
+                    self.config.max_completed_tasks,
+                );
             }
         }
     }
@@ -308,7 +312,14 @@ impl Cluster {
         if self.agents.get(&id).is_none() {
             return;
         }
-        self.record_reregistration(&id, &message, info.clone(), total.clone());
+        self.agents.record_reregistration(
+            &id,
+            &message,
+            info.clone(),
+            total.clone(),
+            self.now,
+            self.wall_time,
+        );
         self.agents.record_shortfall(&id, &message.checkpointed_resources);
         let unavailability = self.machine_of_agent(&info, &pid).and_then(|machine| machine.unavailability);
         self.set_unavailability(&id, unavailability);

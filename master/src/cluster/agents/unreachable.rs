@@ -3,54 +3,11 @@
 //! The limit covers agents that miss pings and agents that do not reregister in time. An agent that recovers
 //! while it is queued stays registered.
 
-use std::time::Duration;
-
-use libprocess::Limiter;
 use mesos_api::v1::{AgentId, AgentInfo};
-use mesos_registry::ByAge;
 
 use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
-
-/// How long after a failover `--recovery_agent_removal_limit` may be exceeded before the master exits. After a
-/// power failure, agents can boot minutes later than the masters.
-const REMOVAL_LIMIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-const REMOVAL_LIMIT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// Why an agent is marked unreachable.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Cause {
-    /// The agent missed too many pings.
-    Unhealthy,
-    /// The agent did not reregister after connection number `connection` broke.
-    Disconnected { connection: u64 },
-    /// The agent was recovered from the registry at failover and did not reregister.
-    Missing,
-    /// The agent was recovered from the registry, but a new agent registered from its host and port.
-    Replaced,
-}
-
-/// The rate-limited queue of agents to mark unreachable.
-#[derive(Debug, Default)]
-pub(crate) struct RemovalQueue {
-    limiter: Option<Limiter>,
-    waiting: ByAge<Cause>,
-    /// The next permit is reserved. [`Timeout::Removal`] fires when it becomes usable.
-    permit_due: bool,
-}
-
-impl RemovalQueue {
-    /// `limit` is a number of agents per duration. `None` means unlimited.
-    pub(crate) fn new(limit: Option<(u32, Duration)>) -> Self {
-        let limiter = limit.map(|(agents, per)| Limiter::new(agents, per));
-        RemovalQueue { limiter, ..RemovalQueue::default() }
-    }
-
-    /// Dequeues an agent. Returns true if it was queued.
-    pub(crate) fn cancel(&mut self, id: &AgentId) -> bool {
-        self.waiting.remove(id).is_some()
-    }
-}
+use crate::cluster::tables::{MissingAgents, RemovalCause as Cause};
 
 impl Cluster {
     /// Handles an agent that missed too many pings.
@@ -61,7 +18,7 @@ impl Cluster {
     /// Handles an agent that responds to pings again.
     pub(crate) fn agent_answered(&mut self, id: &AgentId) {
         // A pong is not enough for a disconnected agent, which must reregister.
-        if self.removals.waiting.get(id) == Some(&Cause::Unhealthy) {
+        if self.removals.cause_of(id) == Some(Cause::Unhealthy) {
             self.cancel_removal(id);
         }
     }
@@ -75,27 +32,10 @@ impl Cluster {
     /// are missing, the fault more likely lies with this master, so it keeps waiting, and finally exits.
     pub(crate) fn recovery_timed_out(&mut self) {
         let missing: Vec<AgentId> = self.agents.recovered().keys().cloned().collect();
-        if missing.is_empty() {
-            return;
-        }
-        let share = missing.len() as f64 / self.admitted_at_recovery.max(1) as f64;
-        let limit = self.config.recovery_agent_removal_limit;
-        if share > limit {
-            if self.config.recovery_timeout + self.recovery_extension < REMOVAL_LIMIT_TIMEOUT {
-                self.recovery_extension += REMOVAL_LIMIT_CHECK_INTERVAL;
-                return self
-                    .push(Effect::Delay { after: REMOVAL_LIMIT_CHECK_INTERVAL, then: Timeout::Recovery });
-            }
-            self.fatal = Some(format!(
-                "{} of the {} agents in the registry did not reregister; --recovery_agent_removal_limit allows {:.0}%",
-                missing.len(),
-                self.admitted_at_recovery,
-                limit * 100.0
-            ));
-            return;
-        }
-        for id in missing {
-            self.schedule_removal(&id, Cause::Missing);
+        match self.recovery.decide(missing.len(), &self.config) {
+            MissingAgents::Remove => missing.iter().for_each(|id| self.schedule_removal(id, Cause::Missing)),
+            MissingAgents::Wait(after) => self.push(Effect::Delay { after, then: Timeout::Recovery }),
+            MissingAgents::Exit(why) => self.fatal = Some(why),
         }
     }
 
@@ -115,7 +55,6 @@ impl Cluster {
 
     /// Uses the reserved permit, which is now due.
     pub(crate) fn removal_permitted(&mut self) {
-        self.removals.permit_due = false;
         self.use_permit();
         self.take_permits();
     }
@@ -124,28 +63,18 @@ impl Cluster {
         if self.agents.has_pending_write(id) || !self.still_applies(id, cause) {
             return;
         }
-        if let Some(earlier) = self.removals.waiting.get_mut(id) {
-            // Upgrade the cause, so that a pong no longer cancels the removal.
-            if *earlier == Cause::Unhealthy {
-                *earlier = cause;
-            }
-            return;
+        if self.removals.push(id, cause) {
+            self.count("master/slave_shutdowns_scheduled");
+            self.count("master/slave_unreachable_scheduled");
+            self.take_permits();
         }
-        self.count("master/slave_shutdowns_scheduled");
-        self.count("master/slave_unreachable_scheduled");
-        self.removals.waiting.insert(id.clone(), cause);
-        self.take_permits();
     }
 
     fn take_permits(&mut self) {
-        while !self.removals.permit_due && !self.removals.waiting.is_empty() {
-            let now = self.now;
-            let limiter = self.removals.limiter.as_mut();
-            let after = limiter.map_or(Duration::ZERO, |limiter| limiter.reserve(now));
+        while let Some(after) = self.removals.reserve_permit(self.now) {
             if after.is_zero() {
                 self.use_permit();
             } else {
-                self.removals.permit_due = true;
                 self.push(Effect::Delay { after, then: Timeout::Removal });
             }
         }
@@ -153,7 +82,7 @@ impl Cluster {
 
     /// Marks unreachable the first queued agent whose cause still applies.
     fn use_permit(&mut self) {
-        while let Some((id, cause)) = self.removals.waiting.pop() {
+        while let Some((id, cause)) = self.removals.pop() {
             let text = match cause {
                 Cause::Unhealthy => "health check timed out",
                 Cause::Disconnected { .. } => "the agent did not reregister in time",

@@ -19,7 +19,6 @@ use mesos_api::v1::FrameworkId;
 use mesos_api::v1::scheduler::Call;
 use mesos_api::v1::scheduler::call::Type;
 use mesos_auth::audit::Outcome;
-pub(super) use reconcile::Reconciliation;
 pub(crate) use update_framework::UpdateRefused;
 
 use crate::cluster::Cluster;

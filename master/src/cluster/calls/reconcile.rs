@@ -9,18 +9,8 @@ use crate::cluster::Cluster;
 use crate::cluster::effect::{Effect, Timeout};
 use crate::cluster::tasks::{MasterStatus, TaskRecord};
 
-/// Batch size for implicit reconciliation, and the pause between batches. A million updates at once would
-/// block the master for seconds and overflow the connection's buffer.
-const STATES_MAX: usize = 2_000;
+/// The pause between the batches of an implicit reconciliation.
 const PAUSE: Duration = Duration::from_millis(20);
-
-/// The progress of a framework's implicit reconciliation.
-#[derive(Debug, Default)]
-pub(crate) struct Reconciliation {
-    next: TaskId,
-    /// The framework requested another reconciliation while this one was running.
-    repeats: bool,
-}
 
 impl Cluster {
     /// Reconciles `tasks` (explicit reconciliation), or all tasks if the list is empty (implicit
@@ -28,9 +18,10 @@ impl Cluster {
     pub(crate) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[(TaskId, Option<AgentId>)]) {
         self.count("master/messages_reconcile_tasks");
         if tasks.is_empty() {
-            match self.reconciling.get_mut(framework_id) {
-                Some(reconciliation) => reconciliation.repeats = true,
-                None => self.send_states(framework_id),
+            if self.reconciliations.is_running(framework_id) {
+                self.reconciliations.repeat(framework_id);
+            } else {
+                self.send_states(framework_id);
             }
         }
         for (task_id, agent_id) in tasks {
@@ -40,13 +31,11 @@ impl Cluster {
 
     /// Sends the next batch of an implicit reconciliation.
     pub(crate) fn send_states(&mut self, id: &FrameworkId) {
-        let Reconciliation { next, repeats } = self.reconciling.remove(id).unwrap_or_default();
-        let Some(all) = self.frameworks.get(id).map(|framework| framework.tasks.clone()) else { return };
-        let mut tasks = all.range(next..);
-        tasks.by_ref().take(STATES_MAX).for_each(|(_, task)| self.send_latest_state(id, task));
-        let rest = tasks.next().map(|(next, _)| Reconciliation { next: next.clone(), repeats });
-        if let Some(rest) = rest.or(repeats.then(Reconciliation::default)) {
-            self.reconciling.insert(id.clone(), rest);
+        let Some(framework) = self.frameworks.get(id) else { return self.reconciliations.cancel(id) };
+        for task in self.reconciliations.next_batch(id, &framework.tasks) {
+            self.send_latest_state(id, &task);
+        }
+        if self.reconciliations.is_running(id) {
             self.push(Effect::Delay { after: PAUSE, then: Timeout::MoreStates(id.clone()) });
         }
     }

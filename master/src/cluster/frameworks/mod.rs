@@ -12,7 +12,6 @@ use mesos_allocator::FrameworkOptions;
 use mesos_allocator::constraints::{Constraints, RegexLimits};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentId, ExecutorId, ExecutorInfo, FrameworkId, FrameworkInfo, OfferId, TaskId};
-pub(crate) use owners::Owners;
 pub(crate) use subscribe::Subscription;
 
 use crate::cluster::agents::sum;
@@ -201,14 +200,6 @@ impl Framework {
 
     pub(crate) fn total_used(&self) -> Resources {
         sum(self.used.values())
-    }
-
-    /// Records a completed task, evicting the oldest tasks beyond `bound`.
-    pub(crate) fn complete(&mut self, task: Arc<TaskRecord>, bound: usize) {
-        self.completed_tasks.push_back(task);
-        while self.completed_tasks.len() > bound {
-            self.completed_tasks.pop_front();
-        }
     }
 }
 

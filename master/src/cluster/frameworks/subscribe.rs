@@ -261,7 +261,7 @@ impl Cluster {
         }
         self.count_call(id, mesos_api::v1::scheduler::call::Type::Subscribe);
         self.set_connection(id, Some(connection));
-        self.record_subscription(id);
+        self.frameworks.record_subscription(id, self.now, self.wall_time);
     }
 
     /// Handles a broken link to a driver.
@@ -382,7 +382,7 @@ impl Cluster {
         for agent_id in draining {
             self.check_drained(&agent_id);
         }
-        self.record_unregistration(id);
+        self.frameworks.record_unregistration(id, self.wall_time);
         self.set_connection(id, None);
         self.framework_changed(id, ClusterChange::FrameworkRemoved);
         self.remove_owner(id);
@@ -420,7 +420,7 @@ impl Cluster {
             }
             self.agents.forget_unreachable_task(&task.agent_id, id, &task.task_id);
             self.frameworks.take_unreachable_task(&task.agent_id, id, &task.task_id);
-            self.add_completed_task(id, task);
+            self.frameworks.add_completed_task(id, task, self.config.max_completed_tasks);
         }
     }
 }

@@ -86,7 +86,7 @@ fn pid(host: u8) -> Upid {
 fn new_master(n_failovers: u32, config: &ClusterConfig) -> Cluster {
     let info = mesos_api::v1::MasterInfo { id: format!("m{n_failovers}"), ..Default::default() };
     let mut cluster = Cluster::new(info, Ids::new(Uuid::from_u128(u128::from(n_failovers))), config.clone());
-    cluster.has_subscribers = true;
+    cluster.change_feed = crate::cluster::ChangeFeed::All;
     cluster
 }
 

@@ -4,10 +4,7 @@
 //! 2011, section 4.6). A claim leaves the rest of each agent to the others, so a service that fits beside the job can
 //! always be replaced there. The allocator sees the withheld part of an allocation as a declined offer.
 
-use std::time::Duration;
-
 use imbl::OrdSet;
-use libprocess::Time;
 use mesos_allocator::AgentAllocation;
 use mesos_api::resources::{Quantities, Resources};
 use mesos_api::v1::{AgentId, FrameworkId};
@@ -18,27 +15,9 @@ use crate::cluster::agents::Agent;
 use crate::cluster::capacity::usable;
 use crate::cluster::effect::AllocatorCall;
 
-/// The queue renews its claim every second.
-const LIFETIME: Duration = Duration::from_secs(3);
-
-/// The queue's latest request.
-#[derive(Debug)]
-pub(crate) struct Claim {
-    queue: FrameworkId,
-    request: CapacityRequest,
-    expires_at: Time,
-    /// The claimed agents of which another framework was offered less than its allocation.
-    contested: OrdSet<AgentId>,
-}
-
 impl Cluster {
     /// Replaces the claim, and rescinds the offers that conflict with it.
     pub(crate) fn set_claim(&mut self, queue: &FrameworkId, request: CapacityRequest) {
-        let contested = self
-            .contested_agents()
-            .into_iter()
-            .filter(|id| request.claim.contains_key(id.as_str()))
-            .collect();
         for (agent_id, claimed) in &request.claim {
             let Some(agent) = self.agents.get(&agent_id.as_str().into()) else { continue };
             if !self.left_by_others(agent, queue).contains(&quantities(claimed)) {
@@ -50,17 +29,12 @@ impl Cluster {
                 ids.iter().for_each(|id| self.rescind_offer(id));
             }
         }
-        self.claim =
-            Some(Claim { queue: queue.clone(), request, expires_at: self.now + LIFETIME, contested });
+        self.claim.renew(queue.clone(), request, self.now);
     }
 
     /// Returns the agents on which the claim keeps another framework waiting.
     pub(crate) fn contested_agents(&self) -> OrdSet<AgentId> {
-        self.claim
-            .as_ref()
-            .filter(|it| self.now < it.expires_at)
-            .map(|it| it.contested.clone())
-            .unwrap_or_default()
+        self.claim.contested(self.now)
     }
 
     /// Returns what frameworks other than the queue neither use nor have on offer.
@@ -72,14 +46,14 @@ impl Cluster {
 
     /// Returns the most that the framework may be offered in addition, or `None` if the claim sets no bound.
     fn allowance(&self, framework_id: &FrameworkId, agent_id: &AgentId, role: &str) -> Option<Quantities> {
-        let claim = self.claim.as_ref().filter(|it| self.now < it.expires_at)?;
+        let (queue, request) = self.claim.get(self.now)?;
         let agent = self.agents.get(agent_id)?;
-        if *framework_id != claim.queue {
-            let claimed = quantities(claim.request.claim.get(agent_id.as_str())?);
-            let is_bound = !self.outranks(role, &claim.request.claim_role);
-            return is_bound.then(|| self.left_by_others(agent, &claim.queue) - &claimed);
+        if framework_id != queue {
+            let claimed = quantities(request.claim.get(agent_id.as_str())?);
+            let is_bound = !self.outranks(role, &request.claim_role);
+            return is_bound.then(|| self.left_by_others(agent, queue) - &claimed);
         }
-        let cap = quantities(claim.request.offer_caps.get(role)?.get(agent_id.as_str())?);
+        let cap = quantities(request.offer_caps.get(role)?.get(agent_id.as_str())?);
         let offers = agent.offers.iter().filter_map(|id| self.offers.get(id));
         let own = offers.filter(|it| it.framework_id() == framework_id && it.role == role);
         Some(own.fold(cap, |left, it| left - &usable(&it.resources)))
@@ -97,9 +71,7 @@ impl Cluster {
             return Some(allocation);
         };
         let kept = trim(resources, allowance);
-        if let Some(claim) = self.claim.as_mut().filter(|it| it.queue != *framework_id) {
-            claim.contested.insert(agent_id.clone());
-        }
+        self.claim.record_withheld(framework_id, agent_id);
         self.recover_offered(framework_id, agent_id, resources.clone() - &kept, None);
         self.allocator(AllocatorCall::PassOn {
             framework_id: framework_id.clone(),

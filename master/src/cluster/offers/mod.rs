@@ -6,7 +6,6 @@ mod offer;
 
 use std::sync::Arc;
 
-pub(crate) use claim::Claim;
 use imbl::OrdMap;
 pub(crate) use inverse::{InverseOfferRecord, InverseOffers};
 use libprocess::Time;

@@ -7,7 +7,6 @@ mod victims;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use libprocess::Time;
 use mesos_api::resources::{Quantities, Resources};
 use mesos_api::roles::top_level;
 use mesos_api::v1::task_status::Reason;
@@ -19,41 +18,6 @@ use crate::cluster::agents::Agent;
 
 /// Tasks of one framework.
 type Tasks = (FrameworkId, Vec<TaskId>);
-
-/// The roles that wait for a preemption, and the tasks that were preempted for them.
-#[derive(Debug, Default)]
-pub(crate) struct Preemptions {
-    /// When each starved role was first seen below its quota guarantee, or last triggered preemption.
-    starved_since: BTreeMap<String, Time>,
-    /// The names of the roles that each task was preempted for.
-    reasons: BTreeMap<(FrameworkId, TaskId), String>,
-}
-
-impl Preemptions {
-    /// Takes the roles that are starved now, and returns those that have been for at least `grace`.
-    fn due(&mut self, mut starved: Vec<String>, now: Time, grace: Duration) -> Vec<String> {
-        self.starved_since.retain(|role, _| starved.contains(role));
-        starved.retain(|role| {
-            let since = self.starved_since.entry(role.clone()).or_insert(now);
-            let is_due = now - *since >= grace;
-            if is_due {
-                // The search scans all tasks, so restart the grace period even if it finds too few victims.
-                *since = now;
-            }
-            is_due
-        });
-        starved
-    }
-
-    pub(super) fn forget(&mut self, task: &(FrameworkId, TaskId)) {
-        self.reasons.remove(task);
-    }
-
-    #[cfg(test)]
-    pub(super) fn has_victims(&self) -> bool {
-        !self.reasons.is_empty()
-    }
-}
 
 impl Cluster {
     /// Takes the roles whose guarantees the allocator cannot satisfy, and preempts tasks for the ones starved
@@ -89,7 +53,7 @@ impl Cluster {
             for task_id in task_ids {
                 tracing::info!(framework = %framework_id, task = %libprocess::quoted(&task_id), roles, "preempting a task");
                 self.count("master/tasks_preempted");
-                self.preemptions.reasons.insert((framework_id.clone(), task_id.clone()), roles.clone());
+                self.preemptions.record((framework_id.clone(), task_id.clone()), roles.clone());
                 self.send_kill(&framework_id, task_id, None);
             }
         }
@@ -177,7 +141,7 @@ impl Cluster {
     /// Adds the preemption reason to a task's status. The agent knows only that the task was killed.
     pub(crate) fn explain_preemption(&self, framework_id: &FrameworkId, status: &mut TaskStatus) {
         if matches!(status.state(), TaskState::TaskKilling | TaskState::TaskKilled)
-            && let Some(roles) = self.preemptions.reasons.get(&(framework_id.clone(), status.task_id.clone()))
+            && let Some(roles) = self.preemptions.reason(&(framework_id.clone(), status.task_id.clone()))
         {
             status.set_reason(Reason::ContainerPreempted);
             status.message = Some(format!("Preempted for the guarantee of role {roles}"));

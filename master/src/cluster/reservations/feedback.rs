@@ -99,7 +99,7 @@ impl Cluster {
         if !is_terminal(status) {
             return;
         }
-        let Some((request_id, agent)) = self.confirming.remove(operation) else { return };
+        let Some((request_id, agent)) = self.requests.take_unconfirmed(operation) else { return };
         let outcome = match status.state() {
             OperationState::OperationFinished => Ok(()),
             _ => Err(OperatorError::Failed { agent: agent.to_string(), why: status.message().to_owned() }),
@@ -108,7 +108,7 @@ impl Cluster {
     }
 
     pub(crate) fn confirmation_timed_out(&mut self, operation: &[u8]) {
-        if let Some((request_id, agent)) = self.confirming.remove(operation) {
+        if let Some((request_id, agent)) = self.requests.take_unconfirmed(operation) {
             self.push(Effect::Answer(request_id, Err(OperatorError::Unconfirmed(agent.to_string()))));
         }
     }

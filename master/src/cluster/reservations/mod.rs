@@ -101,7 +101,7 @@ impl Cluster {
         }
         let conversion = conversion(&operation, agent, Requester::Operator)
             .map_err(|error| OperatorError::Refused(error.to_string()))?;
-        let (agent_id, request_id) = (agent_id.clone(), self.current_request);
+        let (agent_id, request_id) = (agent_id.clone(), self.requests.current());
         self.convert_unused(OperatorConversion {
             agent_id,
             operation,
@@ -136,7 +136,7 @@ impl Cluster {
             self.rescind_offer_for(offer.id(), Some(filters));
         }
         // The request is answered when the conversion completes.
-        self.current_request = None;
+        self.requests.take_current();
         self.push(Effect::Convert(Box::new(change)));
         Ok(())
     }
@@ -148,7 +148,7 @@ impl Cluster {
             Ok(()) => {
                 let sent = self.change_total(&change.agent_id, None, change.operation, change.conversion);
                 if let (Some(request_id), Some(operation)) = (request_id, sent) {
-                    self.confirming.insert(operation.clone(), (request_id, change.agent_id));
+                    self.requests.await_confirmation(operation.clone(), request_id, change.agent_id);
                     let then = Timeout::Confirmation(operation);
                     return self.push(Effect::Delay { after: CONFIRMATION_TIMEOUT, then });
                 }

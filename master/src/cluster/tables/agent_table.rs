@@ -6,15 +6,17 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use indexmap::IndexSet;
 use libprocess::{Time, Upid, quoted};
-use mesos_api::internal::AgentCondition;
+use mesos_api::internal::{AgentCondition, ReregisterSlaveMessage};
 use mesos_api::resources::{Conversion, Resources};
 use mesos_api::v1::{
-    AgentId, AgentInfo, ExecutorId, FrameworkId, Operation, OperationStatus, Resource, TaskId, TimeInfo, Uuid,
+    AgentId, AgentInfo, ExecutorId, ExecutorInfo, FrameworkId, OfferId, Operation, OperationStatus, Resource,
+    TaskId, TimeInfo, Unavailability, Uuid,
 };
 use mesos_registry::{AgentAdminState, ByAge, Registry};
 
 use crate::cluster::InvariantViolation;
 use crate::cluster::agents::{Agent, AgentMap, AgentTotals, Duplicate, LostAgent, Reregistering, total};
+use crate::cluster::capabilities::AgentCapabilities;
 use crate::cluster::tasks::TaskRecord;
 
 /// Maximum number of removed agent IDs to remember.
@@ -125,17 +127,17 @@ impl Agents {
 
     /// Copy-on-write: readers that hold the agent keep the old version. Do not use for changes that affect
     /// [`AgentTotals`].
-    pub(super) fn get_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
+    fn get_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
         self.registered.get_mut(id)
     }
 
     /// Returns the agent and the cluster totals, for updating used resources in both.
-    pub(super) fn with_sums(&mut self, id: &AgentId) -> Option<(&mut Agent, &mut AgentTotals)> {
+    fn with_sums(&mut self, id: &AgentId) -> Option<(&mut Agent, &mut AgentTotals)> {
         Some((self.registered.get_mut(id)?, &mut self.sums))
     }
 
     /// Modifies an agent's resources or its connected or active state, and keeps the cluster totals in sync.
-    pub(super) fn change<R>(&mut self, id: &AgentId, change: impl FnOnce(&mut Agent) -> R) -> Option<R> {
+    fn change<R>(&mut self, id: &AgentId, change: impl FnOnce(&mut Agent) -> R) -> Option<R> {
         let (agent, sums) = self.with_sums(id)?;
         sums.count(agent, -1);
         let result = change(agent);
@@ -346,6 +348,128 @@ impl Agents {
         self.change(id, |agent| agent.missing_features = missing);
     }
 
+    /// Sets or clears an agent's maintenance window. Returns whether it has changed, or `None` for an unknown agent.
+    pub(super) fn set_unavailability(
+        &mut self,
+        id: &AgentId,
+        window: Option<Unavailability>,
+    ) -> Option<bool> {
+        Some(std::mem::replace(&mut self.get_mut(id)?.unavailability, window) != window)
+    }
+
+    pub(super) fn add_offer(&mut self, id: &AgentId, offer_id: &OfferId) {
+        if let Some(agent) = self.get_mut(id) {
+            agent.offers.insert(offer_id.clone());
+        }
+    }
+
+    pub(super) fn remove_offer(&mut self, id: &AgentId, offer_id: &OfferId) {
+        if let Some(agent) = self.get_mut(id) {
+            agent.offers.remove(offer_id);
+        }
+    }
+
+    pub(super) fn add_inverse_offer(&mut self, id: &AgentId, offer_id: &OfferId) {
+        if let Some(agent) = self.get_mut(id) {
+            agent.inverse_offers.insert(offer_id.clone());
+        }
+    }
+
+    pub(super) fn remove_inverse_offer(&mut self, id: &AgentId, offer_id: &OfferId) {
+        if let Some(agent) = self.get_mut(id) {
+            agent.inverse_offers.remove(offer_id);
+        }
+    }
+
+    pub(super) fn add_task(&mut self, task: &TaskRecord) {
+        let Some((agent, sums)) = self.with_sums(&task.agent_id) else { return };
+        agent.tasks.insert((task.framework_id.clone(), task.task_id.clone()));
+        if task.holds_resources() {
+            sums.change_used(agent, &task.framework_id, |used| *used += task.resources());
+        }
+    }
+
+    /// Remembers a kill, to resend it when the agent reregisters. Returns the agent's address if it is connected.
+    pub(super) fn record_kill(&mut self, id: &AgentId, task: (FrameworkId, TaskId)) -> Option<Upid> {
+        let agent = self.get_mut(id)?;
+        agent.killed.insert(task);
+        agent.connected.then(|| agent.pid.clone())
+    }
+
+    pub(super) fn remove_task(&mut self, id: &AgentId, task: &(FrameworkId, TaskId)) {
+        if let Some(agent) = self.get_mut(id) {
+            agent.tasks.remove(task);
+            agent.killed.remove(task);
+        }
+    }
+
+    /// Adds an executor that uses `resources`.
+    pub(super) fn add_executor(
+        &mut self,
+        id: &AgentId,
+        framework_id: &FrameworkId,
+        executor: Arc<ExecutorInfo>,
+        resources: &Resources,
+    ) {
+        let Some((agent, sums)) = self.with_sums(id) else { return };
+        agent
+            .executors
+            .entry(framework_id.clone())
+            .or_default()
+            .insert(executor.executor_id.clone(), executor);
+        sums.change_used(agent, framework_id, |used| *used += resources);
+    }
+
+    pub(super) fn remove_executor(
+        &mut self,
+        id: &AgentId,
+        framework_id: &FrameworkId,
+        executor_id: &ExecutorId,
+    ) {
+        if let Some(agent) = self.get_mut(id)
+            && let Some(executors) = agent.executors.get_mut(framework_id)
+        {
+            executors.remove(executor_id);
+            if executors.is_empty() {
+                agent.executors.remove(framework_id);
+            }
+        }
+    }
+
+    /// Records that a task or an executor no longer uses `resources`.
+    pub(super) fn release(&mut self, id: &AgentId, framework_id: &FrameworkId, resources: &Resources) {
+        if let Some((agent, sums)) = self.with_sums(id) {
+            sums.change_used(agent, framework_id, |used| *used -= resources);
+        }
+    }
+
+    /// Updates a registered agent from its reregistration message, and marks it as connected.
+    pub(crate) fn record_reregistration(
+        &mut self,
+        id: &AgentId,
+        message: &ReregisterSlaveMessage,
+        info: Arc<AgentInfo>,
+        total: Resources,
+        now: Time,
+        wall_time: Time,
+    ) {
+        self.change(id, |agent| {
+            if !agent.connected {
+                agent.connection += 1;
+            }
+            agent.connected = true;
+            agent.reregistered = Some(wall_time);
+            agent.connected_at = now;
+            agent.version = message.version.clone().unwrap_or_default();
+            agent.capabilities = AgentCapabilities::of(&message.agent_capabilities);
+            agent.capability_list.clone_from(&message.agent_capabilities);
+            agent.info = info;
+            agent.total = total;
+            agent.has_failed_operation = false;
+            agent.resource_version.clone_from(&message.resource_version_uuid);
+        });
+    }
+
     /// Marks an agent as disconnected and inactive.
     pub(crate) fn record_disconnection(&mut self, id: &AgentId) {
         self.change(id, |agent| (agent.connected, agent.unresponsive, agent.active) = (false, false, false));
@@ -414,7 +538,7 @@ impl Agents {
     }
 
     /// Lists an agent as unreachable since `at`.
-    pub(super) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent, now: Time) {
+    pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent, now: Time) {
         self.lost_at.insert(id.clone(), now);
         // `remove` has already done this for an agent that was registered.
         if lost.last.is_none() {
@@ -425,7 +549,7 @@ impl Agents {
     }
 
     /// Lists an agent as gone since `at`, and no longer as recovered, unreachable, draining or deactivated.
-    pub(super) fn record_gone(&mut self, id: &AgentId, at: Time, now: Time) {
+    pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time, now: Time) {
         self.admin_states.remove(id);
         self.recovered.remove(id);
         self.forget_unreachable(id);

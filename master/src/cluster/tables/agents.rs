@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
-use libprocess::{Time, Upid, quoted};
-use mesos_api::internal::{LostSlaveMessage, ReregisterSlaveMessage, ShutdownMessage};
-use mesos_api::resources::Resources;
+use libprocess::{Upid, quoted};
+use mesos_api::internal::{LostSlaveMessage, ShutdownMessage};
 use mesos_api::v1::machine_info::Mode;
 use mesos_api::v1::{AgentId, AgentInfo, ExecutorInfo, MachineInfo, Unavailability};
 use mesos_registry::RegistryOperation;
 
-use super::resources::attach_executor;
 use super::{AgentTransition, ClusterChange};
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, LostAgent, machine_of};
-use crate::cluster::capabilities::AgentCapabilities;
+use crate::cluster::agents::{Agent, machine_of};
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Continuation, Effect, FrameworkEvent};
 use crate::cluster::tasks::TaskRecord;
 
@@ -43,15 +40,14 @@ impl Cluster {
         self.push(Effect::Link(pid.clone()));
         self.push(Effect::Observe { agent_id: id.clone(), pid });
         let duplicates = self.add_tasks(&mut agent, tasks);
+        self.agents.insert(agent);
         for executor in executors {
-            let framework = executor.framework_id.as_ref().and_then(|id| self.frameworks.get_mut(id));
-            if let Some(framework) = framework {
-                // Skip the totals here. The whole agent is added to them below.
-                attach_executor(framework, &mut agent, &mut Default::default(), executor);
+            if let Some(framework_id) = executor.framework_id.clone() {
+                self.add_executor(&framework_id, &id, executor);
             }
         }
-        let used = agent.used.iter().map(|(id, used)| (id.clone(), used.clone())).collect();
-        self.agents.insert(agent);
+        let used = self.agents.get(&id).into_iter().flat_map(|agent| &agent.used);
+        let used = used.map(|(id, used)| (id.clone(), used.clone())).collect();
         self.changed(|cluster| cluster.agents.registered().get(&id).cloned().map(ClusterChange::AgentAdded));
         let agent_id = id.clone();
         self.allocator(AllocatorCall::AddAgent { id, info, capabilities, total, used });
@@ -160,55 +156,20 @@ impl Cluster {
         agent_id: &AgentId,
         unavailability: Option<Unavailability>,
     ) -> bool {
-        let Some(agent) = self.agents.get_mut(agent_id) else { return false };
-        if std::mem::replace(&mut agent.unavailability, unavailability) == unavailability {
-            return true;
+        let Some(has_changed) = self.agents.set_unavailability(agent_id, unavailability) else {
+            return false;
+        };
+        if has_changed {
+            self.rescind_offers_of_agent(agent_id);
+            let agent_id = agent_id.clone();
+            self.allocator(AllocatorCall::UpdateUnavailability { agent_id, unavailability });
         }
-        self.rescind_offers_of_agent(agent_id);
-        let agent_id = agent_id.clone();
-        self.allocator(AllocatorCall::UpdateUnavailability { agent_id, unavailability });
         true
-    }
-
-    /// Lists an agent as unreachable since `at`.
-    pub(crate) fn record_unreachable(&mut self, id: &AgentId, at: Time, lost: LostAgent) {
-        self.agents.record_unreachable(id, at, lost, self.now);
-    }
-
-    /// Lists an agent as gone since `at`, and no longer as recovered, unreachable, draining or deactivated.
-    pub(crate) fn record_gone(&mut self, id: &AgentId, at: Time) {
-        self.agents.record_gone(id, at, self.now);
     }
 
     /// Deletes the unreachable and gone agents that the registry has garbage-collected.
     pub(crate) fn prune_agents(&mut self, unreachable: &[AgentId], gone: &[AgentId]) {
         self.agents.prune(unreachable, gone);
         unreachable.iter().for_each(|id| self.forget_unreachable_tasks(id));
-    }
-
-    /// Updates a registered agent from its reregistration message, and marks it as connected.
-    pub(crate) fn record_reregistration(
-        &mut self,
-        id: &AgentId,
-        message: &ReregisterSlaveMessage,
-        info: Arc<AgentInfo>,
-        total: Resources,
-    ) {
-        let (now, wall_time) = (self.now, self.wall_time);
-        self.agents.change(id, |agent| {
-            if !agent.connected {
-                agent.connection += 1;
-            }
-            agent.connected = true;
-            agent.reregistered = Some(wall_time);
-            agent.connected_at = now;
-            agent.version = message.version.clone().unwrap_or_default();
-            agent.capabilities = AgentCapabilities::of(&message.agent_capabilities);
-            agent.capability_list.clone_from(&message.agent_capabilities);
-            agent.info = info;
-            agent.total = total;
-            agent.has_failed_operation = false;
-            agent.resource_version.clone_from(&message.resource_version_uuid);
-        });
     }
 }

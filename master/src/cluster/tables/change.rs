@@ -57,10 +57,19 @@ impl fmt::Display for ClusterChange {
     }
 }
 
+/// Which [`ClusterChange`]s are recorded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChangeFeed {
+    Off,
+    /// Omits the tasks of reregistering agents: a failover brings a million of them, and their states have not changed.
+    WithoutRecoveredTasks,
+    All,
+}
+
 impl Cluster {
     /// Reports a change to subscribers and to the event history. `change` is called only if either exists.
     pub(super) fn changed(&mut self, change: impl FnOnce(&Cluster) -> Option<ClusterChange>) {
-        if (self.has_subscribers || self.has_event_history)
+        if self.change_feed != ChangeFeed::Off
             && let Some(change) = change(self)
         {
             self.push(Effect::Changed(Box::new(change)));

@@ -9,7 +9,6 @@ use mesos_api::v1::{FrameworkId, FrameworkInfo};
 
 use super::ClusterChange;
 use crate::cluster::Cluster;
-use crate::cluster::capabilities::FrameworkCapabilities;
 use crate::cluster::effect::{AgentMessage, AllocatorCall, Connection, Effect, OfferOptions};
 use crate::cluster::frameworks::Framework;
 
@@ -65,11 +64,8 @@ impl Cluster {
             info: Box::new(info.clone()),
             options: options.clone(),
         });
-        let Some(framework) = self.frameworks.get_mut(id) else { return false };
-        let changed = *framework.info != info;
-        framework.capabilities = FrameworkCapabilities::of(&info.capabilities);
-        framework.info = Arc::new(info);
-        framework.options = Arc::new(options);
+        let changed = self.frameworks.set_info(id, info, options);
+        let Some(framework) = self.frameworks.get(id) else { return false };
         let roles = framework.roles();
         let offers = framework.offers.clone();
         self.push(Effect::UpdateRoleMetrics(id.clone()));
@@ -111,32 +107,8 @@ impl Cluster {
     }
 
     pub(crate) fn set_suppressed(&mut self, framework_id: &FrameworkId, roles: &[String], suppressed: bool) {
-        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
-        let roles = if roles.is_empty() { framework.roles() } else { roles.to_vec() };
-        let options = Arc::make_mut(&mut framework.options);
-        options.suppressed_roles.retain(|role| !roles.contains(role));
-        if suppressed {
-            options.suppressed_roles.extend(roles);
-        }
-        self.push(Effect::UpdateRoleMetrics(framework_id.clone()));
-    }
-
-    /// Counts a subscription, which invalidates the failover timers of earlier subscriptions.
-    pub(crate) fn record_subscription(&mut self, id: &FrameworkId) {
-        if let Some(framework) = self.frameworks.get_mut(id) {
-            framework.subscription += 1;
-            if framework.subscription > 1 || framework.recovered {
-                framework.reregistered = Some(self.wall_time);
-                framework.waiting_since = self.now;
-            }
-            framework.recovered = false;
-        }
-    }
-
-    /// Records the current time as the framework's removal time.
-    pub(crate) fn record_unregistration(&mut self, id: &FrameworkId) {
-        if let Some(framework) = self.frameworks.get_mut(id) {
-            framework.unregistered = Some(self.wall_time);
+        if self.frameworks.set_suppressed(framework_id, roles, suppressed) {
+            self.push(Effect::UpdateRoleMetrics(framework_id.clone()));
         }
     }
 

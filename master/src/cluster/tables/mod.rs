@@ -1,64 +1,52 @@
-//! The primitives that modify the master's tables, and the effects shared by all events.
+//! The master's tables, and the primitives that change several of them together.
 //!
-//! A change within one table is a method of that table. The methods of [`Cluster`] here keep several tables consistent.
-//! Event handlers (`agents/`, `frameworks/`, `tasks/`, `offers/`, `calls/`, `policy`) call these functions.
-//! Nothing here calls an event handler.
+//! Each table is a type whose fields only its own file can reach, and which keeps its own invariants. The methods of [`Cluster`]
+//! here pass one change to each table that it concerns, and record its effects. Event handlers (`agents/`, `frameworks/`,
+//! `tasks/`, `offers/`, `calls/`, `policy`) call them. Nothing here calls an event handler.
 
 mod agent_table;
 mod agents;
 mod change;
+mod claim;
 mod framework_table;
 mod frameworks;
 mod offer_table;
 mod offers;
+mod operator_requests;
+mod owners;
+mod preemptions;
+mod reconciliations;
+mod recovery;
+mod removal_queue;
 mod resources;
 mod tasks;
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::ops::Deref;
-use std::sync::Arc;
 
 pub(crate) use agent_table::{AgentTransition, Agents};
+pub(crate) use change::ChangeFeed;
 pub use change::ClusterChange;
+pub(crate) use claim::Claim;
 pub(crate) use framework_table::Frameworks;
 use libprocess::{Time, Upid, quoted};
 use mesos_api::internal::FrameworkErrorMessage;
 use mesos_api::v1::scheduler::call;
-use mesos_api::v1::{FrameworkId, MasterInfo, TaskState};
+use mesos_api::v1::{FrameworkId, MasterInfo};
 use mesos_registry::{Registry, RegistryOperation};
 pub(crate) use offer_table::OfferTable;
+pub(crate) use operator_requests::OperatorRequests;
+pub(crate) use owners::Owners;
+pub(crate) use preemptions::Preemptions;
+pub(crate) use reconciliations::Reconciliations;
+pub(crate) use recovery::{MissingAgents, Recovery};
+pub(crate) use removal_queue::{RemovalCause, RemovalQueue};
 
-use crate::cluster::agents::RemovalQueue;
 use crate::cluster::authentication::AuthenticatedPeers;
 use crate::cluster::effect::{
     AgentMessage, AllocatorCall, Connection, Continuation, Effect, FrameworkEvent, FrameworkMetric,
 };
-use crate::cluster::frameworks::Owners;
 use crate::cluster::{Cluster, ClusterConfig, Ids};
-
-/// The number of tasks in each state.
-#[derive(Debug, Default)]
-pub(crate) struct TaskCounts(BTreeMap<TaskState, usize>);
-
-impl Deref for TaskCounts {
-    type Target = BTreeMap<TaskState, usize>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.0
-    }
-}
-
-impl TaskCounts {
-    fn add(&mut self, state: TaskState, n: usize) {
-        *self.0.entry(state).or_default() += n;
-    }
-
-    fn remove(&mut self, state: TaskState) {
-        self.0.entry(state).and_modify(|n| *n = n.saturating_sub(1));
-    }
-}
 
 impl Cluster {
     pub(crate) fn new(info: MasterInfo, ids: Ids, config: ClusterConfig) -> Self {
@@ -72,22 +60,16 @@ impl Cluster {
             owners: Owners::default(),
             agents: Agents::default(),
             offers: OfferTable::default(),
-            reconciling: BTreeMap::new(),
-            last_resources: Arc::default(),
-            admitted_at_recovery: 0,
-            recovery_extension: std::time::Duration::ZERO,
+            claim: Claim::default(),
+            reconciliations: Reconciliations::default(),
+            recovery: Recovery::default(),
             authenticated: AuthenticatedPeers::default(),
-            current_request: None,
-            confirming: BTreeMap::new(),
-            claim: None,
-            preemptions: Default::default(),
-            has_subscribers: false,
-            has_event_history: false,
+            requests: OperatorRequests::default(),
+            preemptions: Preemptions::default(),
+            change_feed: ChangeFeed::Off,
             fatal: None,
             now: Time::EPOCH,
             wall_time: Time::EPOCH,
-            recovered_at: Time::EPOCH,
-            n_tasks: TaskCounts::default(),
             effects: Vec::new(),
         }
     }
@@ -103,7 +85,7 @@ impl Cluster {
     /// Writes an operation to the registry, then runs `then`. The current operator request, if any, is
     /// answered after the write.
     pub(crate) fn write_registry(&mut self, operation: RegistryOperation, then: Continuation) {
-        let request_id = self.current_request.take();
+        let request_id = self.requests.take_current();
         self.push(Effect::Registry { operation: operation.into(), then, request_id });
     }
 

@@ -14,12 +14,8 @@ impl Cluster {
     /// Removes an offer. The caller decides what happens to its resources.
     pub(crate) fn take_offer(&mut self, id: &OfferId) -> Option<Arc<OfferRecord>> {
         let offer = self.offers.take(id)?;
-        if let Some(framework) = self.frameworks.get_mut(offer.framework_id()) {
-            framework.offers.remove(id);
-        }
-        if let Some(agent) = self.agents.get_mut(offer.agent_id()) {
-            agent.offers.remove(id);
-        }
+        self.frameworks.remove_offer(&offer);
+        self.agents.remove_offer(offer.agent_id(), id);
         Some(offer)
     }
 
@@ -113,36 +109,22 @@ impl Cluster {
     ) {
         let Some(offer) = self.offers.take_inverse(id) else { return };
         let InverseOfferRecord { framework_id, agent_id, .. } = Arc::unwrap_or_clone(offer);
-        if let Some(framework) = self.frameworks.get_mut(&framework_id) {
-            framework.inverse_offers.remove(id);
-        }
-        if let Some(agent) = self.agents.get_mut(&agent_id) {
-            agent.inverse_offers.remove(id);
-        }
+        self.frameworks.remove_inverse_offer(&framework_id, id);
+        self.agents.remove_inverse_offer(&agent_id, id);
         self.allocator(AllocatorCall::UpdateInverseOffer { framework_id, agent_id, status, filters });
     }
 
     /// Adds an offer, and lists it with its framework and its agent.
     pub(crate) fn add_offer(&mut self, offer: OfferRecord) {
-        if let Some(framework) = self.frameworks.get_mut(offer.framework_id()) {
-            framework.offers.insert(offer.id().clone());
-            framework.offered = Some(offer.made);
-            framework.waiting_since = self.now;
-        }
-        if let Some(agent) = self.agents.get_mut(offer.agent_id()) {
-            agent.offers.insert(offer.id().clone());
-        }
+        self.frameworks.add_offer(&offer, self.now);
+        self.agents.add_offer(offer.agent_id(), offer.id());
         self.offers.add(offer);
     }
 
     /// Adds an inverse offer, and lists it with its framework and its agent.
     pub(crate) fn add_inverse_offer(&mut self, id: OfferId, offer: InverseOfferRecord) {
-        if let Some(framework) = self.frameworks.get_mut(&offer.framework_id) {
-            framework.inverse_offers.insert(id.clone());
-        }
-        if let Some(agent) = self.agents.get_mut(&offer.agent_id) {
-            agent.inverse_offers.insert(id.clone());
-        }
+        self.frameworks.add_inverse_offer(&offer.framework_id, &id);
+        self.agents.add_inverse_offer(&offer.agent_id, &id);
         self.offers.add_inverse(id, offer);
     }
 }

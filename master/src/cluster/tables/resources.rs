@@ -6,9 +6,7 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentId, ExecutorInfo, Filters, FrameworkId};
 
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, AgentTotals};
 use crate::cluster::effect::AllocatorCall;
-use crate::cluster::frameworks::Framework;
 
 impl Cluster {
     pub(crate) fn add_executor(
@@ -17,10 +15,12 @@ impl Cluster {
         agent_id: &AgentId,
         executor: ExecutorInfo,
     ) {
-        if let (Some(framework), Some((agent, sums))) =
-            (self.frameworks.get_mut(framework_id), self.agents.with_sums(agent_id))
+        let resources = Resources::from_checked(&executor.resources);
+        let executor = Arc::new(executor);
+        if self.agents.get(agent_id).is_some()
+            && self.frameworks.add_executor(framework_id, agent_id, &executor, &resources)
         {
-            attach_executor(framework, agent, sums, executor);
+            self.agents.add_executor(agent_id, framework_id, executor, &resources);
         }
     }
 
@@ -30,19 +30,11 @@ impl Cluster {
         agent_id: &AgentId,
         executor_id: &mesos_api::v1::ExecutorId,
     ) -> bool {
-        if let Some(agent) = self.agents.get_mut(agent_id)
-            && let Some(executors) = agent.executors.get_mut(framework_id)
-        {
-            executors.remove(executor_id);
-            if executors.is_empty() {
-                agent.executors.remove(framework_id);
-            }
-        }
-        let Some(framework) = self.frameworks.get_mut(framework_id) else { return false };
-        let Some(executor) = framework.executors.remove(&(agent_id.clone(), executor_id.clone())) else {
+        self.agents.remove_executor(agent_id, framework_id, executor_id);
+        let Some(resources) = self.frameworks.remove_executor(framework_id, agent_id, executor_id) else {
             return false;
         };
-        self.release(framework_id, agent_id, &Resources::from_checked(&executor.resources));
+        self.release(framework_id, agent_id, &resources);
         true
     }
 
@@ -67,22 +59,12 @@ impl Cluster {
         });
     }
 
-    /// Releases resources that a framework used on an agent, and returns them to the allocator.
-    pub(crate) fn release(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, resources: &Resources) {
+    /// Frees resources that the table of frameworks no longer charges, on their agent and in the allocator.
+    pub(super) fn release(&mut self, framework_id: &FrameworkId, agent_id: &AgentId, resources: &Resources) {
         if resources.is_empty() {
             return;
         }
-        if let Some(framework) = self.frameworks.get_mut(framework_id)
-            && let Some(used) = framework.used.get_mut(agent_id)
-        {
-            *used -= resources;
-            if used.is_empty() {
-                framework.used.remove(agent_id);
-            }
-        }
-        if let Some((agent, sums)) = self.agents.with_sums(agent_id) {
-            sums.change_used(agent, framework_id, |used| *used -= resources);
-        }
+        self.agents.release(agent_id, framework_id, resources);
         self.allocator(AllocatorCall::Recover {
             framework_id: framework_id.clone(),
             agent_id: agent_id.clone(),
@@ -91,32 +73,4 @@ impl Cluster {
             allocated: true,
         });
     }
-}
-
-pub(crate) fn attach_executor(
-    framework: &mut Framework,
-    agent: &mut Agent,
-    sums: &mut AgentTotals,
-    executor: ExecutorInfo,
-) {
-    let resources = Resources::from_checked(&executor.resources);
-    let executor_id = executor.executor_id.clone();
-    let executor = Arc::new(executor);
-    framework.executors.insert((agent.id.clone(), executor_id.clone()), executor.clone());
-    agent.executors.entry(framework.id.clone()).or_default().insert(executor_id, executor);
-    charge(framework, agent, sums, &resources);
-}
-
-/// Counts resources of an agent as used by a framework, until [`Cluster::release`].
-pub(crate) fn charge(
-    framework: &mut Framework,
-    agent: &mut Agent,
-    sums: &mut AgentTotals,
-    resources: &Resources,
-) {
-    if resources.is_empty() {
-        return;
-    }
-    *framework.used.entry(agent.id.clone()).or_default() += resources;
-    sums.change_used(agent, &framework.id, |used| *used += resources);
 }

@@ -8,36 +8,25 @@ use mesos_api::resources::Resources;
 use mesos_api::v1::task_status::{Reason, Source};
 use mesos_api::v1::{AgentId, FrameworkId, KillPolicy, TaskId, TaskState, TaskStatus};
 
-use super::ClusterChange;
-use super::resources::charge;
+use super::{ChangeFeed, ClusterChange};
 use crate::cluster::Cluster;
-use crate::cluster::agents::{Agent, sum};
+use crate::cluster::agents::Agent;
 use crate::cluster::effect::{AgentMessage, Effect, FrameworkEvent, FrameworkMetric};
 use crate::cluster::tasks::{MasterStatus, TaskRecord, Transition, complete_status};
 
 impl Cluster {
     pub(crate) fn add_task(&mut self, mut task: TaskRecord) {
-        let (framework_id, state) = (task.framework_id.clone(), task.state());
-        if let (Some(framework), Some((agent, sums))) =
-            (self.frameworks.get_mut(&framework_id), self.agents.with_sums(&task.agent_id))
-        {
-            if task.holds_resources() {
-                charge(framework, agent, sums, task.resources());
-            }
-            // Clone the existing IDs, so that all copies share one allocation.
-            (task.framework_id, task.agent_id) = (framework.id.clone(), agent.id.clone());
-            task.share_resources(&mut self.last_resources);
-            agent.tasks.insert((framework.id.clone(), task.task_id.clone()));
-            let task = Arc::new(task);
-            framework.tasks.insert(task.task_id.clone(), task.clone());
-            self.count_new_tasks(&framework_id, state, 1);
-            self.changed(|_| Some(ClusterChange::TaskAdded(task)));
-        }
+        let Some(agent) = self.agents.get(&task.agent_id) else { return };
+        // Clone the existing ID, so that all copies share one allocation.
+        task.agent_id = agent.id.clone();
+        let Some(task) = self.frameworks.add_task(task) else { return };
+        self.agents.add_task(&task);
+        self.count_new_tasks(&task.framework_id, task.state(), 1);
+        self.changed(|_| Some(ClusterChange::TaskAdded(task)));
     }
 
     /// Adds the tasks of a reregistering agent, which must be sorted by framework. `agent` must already hold
-    /// their IDs and resource usage. Each framework is looked up and charged only once, because this is the
-    /// hot path after a failover.
+    /// their IDs and resource usage.
     ///
     /// Tasks of unknown frameworks and tasks with duplicate IDs are removed from `agent`. The duplicates are
     /// returned.
@@ -49,47 +38,23 @@ impl Cluster {
         let mut duplicates = Vec::new();
         for tasks in tasks.chunk_by(|one, next| one.framework_id == next.framework_id) {
             let Some(framework_id) = tasks.first().map(|task| &task.framework_id) else { continue };
-            let Some(framework) = self.frameworks.get_mut(framework_id) else {
+            let mut used = agent.used.get(framework_id).cloned().unwrap_or_default();
+            let Some(added) = self.frameworks.add_tasks(framework_id, &agent.id, tasks, &mut used) else {
                 drop_tasks(agent, framework_id, tasks, Resources::new());
                 continue;
             };
-            let mut by_state: Vec<(TaskState, usize)> = Vec::new();
-            let n_before = duplicates.len();
-            for task in tasks {
-                if let Some(other) = framework.tasks.insert(task.task_id.clone(), task.clone()) {
-                    framework.tasks.insert(other.task_id.clone(), other);
-                    duplicates.push(task.clone());
-                    continue;
-                }
-                match by_state.iter_mut().find(|(state, _)| *state == task.state()) {
-                    Some((_, n)) => *n += 1,
-                    None => by_state.push((task.state(), 1)),
-                }
+            if !added.duplicates.is_empty() {
+                drop_tasks(agent, framework_id, &added.duplicates, used);
             }
-            let dropped = &duplicates[n_before..];
-            if !dropped.is_empty() {
-                // Recompute the sum. If two tasks use the same range, subtracting one task would remove the
-                // range from both.
-                let kept = tasks.iter().filter(|task| !dropped.iter().any(|it| Arc::ptr_eq(it, task)));
-                let used = sum(kept.filter(|task| task.holds_resources()).map(|task| task.resources()));
-                drop_tasks(agent, framework_id, dropped, used);
+            for (state, n) in &added.by_state {
+                self.count_new_tasks(framework_id, *state, *n);
             }
-            if let Some(used) = agent.used.get(framework_id).cloned()
-                && let Some(before) = framework.used.insert(agent.id.clone(), used)
-                && let Some(used) = framework.used.get_mut(&agent.id)
-            {
-                *used += &before;
-            }
-            for (state, n) in by_state {
-                self.count_new_tasks(framework_id, state, n);
-            }
-            if self.has_subscribers {
-                for task in
-                    tasks.iter().filter(|task| !duplicates[n_before..].iter().any(|it| Arc::ptr_eq(it, task)))
-                {
+            if self.change_feed == ChangeFeed::All {
+                for task in tasks.iter().filter(|task| added.has(task)) {
                     self.changed(|_| Some(ClusterChange::TaskAdded(task.clone())));
                 }
             }
+            duplicates.extend(added.duplicates);
         }
         duplicates
     }
@@ -101,14 +66,10 @@ impl Cluster {
         task_id: &TaskId,
         update: &StatusUpdate,
     ) -> Transition {
-        let Some(task) =
-            self.frameworks.get_mut(framework_id).and_then(|framework| framework.tasks.get_mut(task_id))
+        let Some((task, before, transition)) = self.frameworks.update_task(framework_id, task_id, update)
         else {
             return Transition::default();
         };
-        let before = task.state();
-        let transition = TaskRecord::update(task, update);
-        let task = task.clone();
         self.count_state_change(framework_id, Some(before), Some(task.state()));
         if transition.changed && task.state().is_terminal() {
             self.run_task_end_hooks(&task);
@@ -149,12 +110,10 @@ impl Cluster {
         task_id: TaskId,
         kill_policy: Option<KillPolicy>,
     ) {
-        let agent_id = self.task(framework_id, &task_id).map(|task| task.agent_id.clone());
-        let Some(agent) = agent_id.and_then(|id| self.agents.get_mut(&id)) else { return };
-        // Remember the kill and resend it on reregistration, because the message below may be lost.
-        agent.killed.insert((framework_id.clone(), task_id.clone()));
-        if agent.connected {
-            let pid = agent.pid.clone();
+        let Some(agent_id) = self.task(framework_id, &task_id).map(|task| task.agent_id.clone()) else {
+            return;
+        };
+        if let Some(pid) = self.agents.record_kill(&agent_id, (framework_id.clone(), task_id.clone())) {
             let framework_id = framework_id.clone();
             self.send(&pid, AgentMessage::KillTask(KillTaskMessage { framework_id, task_id, kill_policy }));
         }
@@ -163,7 +122,7 @@ impl Cluster {
     /// Moves a task to the completed tasks of its framework.
     pub(crate) fn remove_task(&mut self, framework_id: &FrameworkId, task_id: &TaskId) {
         let Some(task) = self.detach_task(framework_id, task_id) else { return };
-        self.add_completed_task(framework_id, task);
+        self.frameworks.add_completed_task(framework_id, task, self.config.max_completed_tasks);
     }
 
     /// Removes a task from its agent and its framework.
@@ -172,17 +131,14 @@ impl Cluster {
         framework_id: &FrameworkId,
         task_id: &TaskId,
     ) -> Option<Arc<TaskRecord>> {
-        let task = self.frameworks.get_mut(framework_id)?.tasks.remove(task_id)?;
+        let task = self.frameworks.remove_task(framework_id, task_id)?;
         self.count_state_change(framework_id, Some(task.state()), None);
         if task.holds_resources() {
             self.release(framework_id, &task.agent_id, task.resources());
         }
         let key = (framework_id.clone(), task_id.clone());
         self.preemptions.forget(&key);
-        if let Some(agent) = self.agents.get_mut(&task.agent_id) {
-            agent.tasks.remove(&key);
-            agent.killed.remove(&key);
-        }
+        self.agents.remove_task(&task.agent_id, &key);
         Some(task)
     }
 
@@ -245,30 +201,21 @@ impl Cluster {
     }
 
     /// Adds `n` tasks in `state` to the metrics.
-    pub(crate) fn count_new_tasks(&mut self, id: &FrameworkId, state: TaskState, n: usize) {
+    fn count_new_tasks(&mut self, id: &FrameworkId, state: TaskState, n: usize) {
         if state.is_terminal() {
             self.count_of(id, FrameworkMetric::of_kind("tasks/terminal/", state.as_str_name()), n);
         } else {
             self.push(Effect::AddToGauge(id.clone(), active(state), n as f64));
         }
-        self.n_tasks.add(state, n);
     }
 
     /// Updates the metrics for a state transition. `entered` is `None` if the task was removed.
-    pub(crate) fn count_state_change(
-        &mut self,
-        id: &FrameworkId,
-        left: Option<TaskState>,
-        entered: Option<TaskState>,
-    ) {
+    fn count_state_change(&mut self, id: &FrameworkId, left: Option<TaskState>, entered: Option<TaskState>) {
         if left == entered {
             return;
         }
-        if let Some(state) = left {
-            if !state.is_terminal() {
-                self.push(Effect::AddToGauge(id.clone(), active(state), -1.0));
-            }
-            self.n_tasks.remove(state);
+        if let Some(state) = left.filter(|state| !state.is_terminal()) {
+            self.push(Effect::AddToGauge(id.clone(), active(state), -1.0));
         }
         if let Some(state) = entered {
             self.count_new_tasks(id, state, 1);
@@ -309,32 +256,10 @@ impl Cluster {
         }
     }
 
-    /// Inserts a task that completed under an earlier leader by its time, so that the old tasks of the agent that
-    /// reregisters last do not evict the recent tasks of other agents.
-    pub(crate) fn import_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
-        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
-        let tasks = &mut framework.completed_tasks;
-        let time = |task: &TaskRecord| task.brief().since.unwrap_or_default();
-        let (Ok(at) | Err(at)) = tasks.binary_search_by(|it| time(it).total_cmp(&time(&task)));
-        tasks.insert(at, task);
-        if tasks.len() > self.config.max_completed_tasks {
-            tasks.pop_front();
-        }
-    }
-
-    /// Appends a task to the completed tasks of a framework, evicting the oldest beyond the configured limit.
-    pub(crate) fn add_completed_task(&mut self, framework_id: &FrameworkId, task: Arc<TaskRecord>) {
-        if let Some(framework) = self.frameworks.get_mut(framework_id) {
-            framework.complete(task, self.config.max_completed_tasks);
-        }
-    }
-
     /// Lists a detached task as unreachable, with both its framework and its agent.
     pub(crate) fn add_unreachable_task(&mut self, task: Arc<TaskRecord>) {
         self.agents.add_unreachable_task(&task);
-        if let Some(framework) = self.frameworks.get_mut(&task.framework_id) {
-            framework.unreachable_tasks.insert(task, self.config.max_unreachable_tasks);
-        }
+        self.frameworks.add_unreachable_task(task, self.config.max_unreachable_tasks);
     }
 }
 

@@ -146,7 +146,7 @@ fn messages_about_other_agents_are_ignored() {
         -> agent acknowledge t1
     "#]]);
     assert_eq!(world.count("invalid_status_updates"), 4);
-    assert_eq!(world.cluster.n_tasks(TaskState::TaskRunning), 1);
+    assert_eq!(world.cluster.frameworks.n_tasks(TaskState::TaskRunning), 1);
 }
 
 #[test]

@@ -426,7 +426,7 @@ fn a_wrong_date_neither_hastens_nor_prevents_pruning() {
         world.settle();
         if is_inherited {
             world.cluster.agents.forget_lost_at();
-            world.cluster.recovered_at = world.cluster.now;
+            world.cluster.recovery = crate::cluster::tables::Recovery::new(world.cluster.now, 0);
         }
         for (now, wall_time, n_left) in [(200.0, 1e9, 1), (1_101.0, 0.0, 0)] {
             world
