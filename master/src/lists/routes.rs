@@ -73,7 +73,7 @@ impl Lists {
             let client = request.principal.clone();
             let told = match (cluster, &this.viewer) {
                 (Ok(_), Some(_)) if !this.security.permits_realm(Realm::ReadOnly, client.as_ref()) => {
-                    json!({ "stranger": true })
+                    json!({ "unauthenticated": true })
                 }
                 (Ok(_), Some(viewer)) => {
                     let permissions = this.security.permissions(client);

@@ -45,7 +45,7 @@ function connect() {
     // A standby master reports the leader, if there is one.
     if ('leader' in message) return message.leader && redirectTo(message.leader)
     if (host !== location.host) return redirectTo(host)
-    if (message.stranger) return setState({ needsLogin: true })
+    if (message.unauthenticated) return setState({ needsLogin: true })
     if (message.id === undefined) return setState({ error: message.error })
     retry = RETRY_MIN
     nextHost = 0

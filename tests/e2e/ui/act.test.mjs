@@ -215,8 +215,8 @@ test('reservations, volumes, quotas, weights and maintenance are changed, and er
 
   await page.evaluate(() => { location.hash = '#/roles' })
   await page.getByRole('button', { name: 'Set up a role…' }).click()
-  await fill('Role weight and quota', { 'Role name': 'web', Weight: '3', Guaranteed: 'cpus:4', Limit: 'cpus:8' }, 'Set up a role')
-  const web = page.getByRole('row', { name: /web.*3.*cpus:4.*cpus:8/ })
+  await fill('Role weight and quota', { 'Role name': 'web', Priority: '7', Weight: '3', Guaranteed: 'cpus:4', Limit: 'cpus:8' }, 'Set up a role')
+  const web = page.getByRole('row', { name: /web.*7.*3.*cpus:4.*cpus:8/ })
   await web.getByRole('button', { name: 'Change…' }).click()
   await dialog(page, 'Role web').getByText('No framework has this role now.').waitFor()
   await dialog(page, 'Role web').getByLabel('Guaranteed').fill('cpus:4000')

@@ -18,11 +18,16 @@ export function noResponse() {
 }
 
 /** Calls the operator API. Throws the master's error message. */
-export async function call(type, part) {
-  const response = await fetch('/api/v1', {
-    method: 'POST',
+export function call(type, part) {
+  return send('POST', '/api/v1', { type, ...part && { [type.toLowerCase()]: part } })
+}
+
+/** Sends JSON to the master. Throws its error message. */
+export async function send(method, path, body) {
+  const response = await fetch(path, {
+    method,
     headers: { 'Content-Type': 'application/json', Accept: 'application/json' },
-    body: JSON.stringify({ type, ...part && { [type.toLowerCase()]: part } }),
+    body: JSON.stringify(body),
   }).catch(noResponse)
   const text = await response.text()
   if (!response.ok) throw new Error(messageOf(response, text))
