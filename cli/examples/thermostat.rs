@@ -1,4 +1,5 @@
-//! A custom `mesos` binary with a controller that drains overheating agents, an admission hook, and an allocation policy.
+//! A custom `mesos` binary with a controller that drains overheating agents, an admission hook, an isolator and an allocation
+//! policy.
 //!
 //! ```console
 //! $ echo 45000 > /tmp/temperature
@@ -9,13 +10,16 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesos::agent::{ContainerConfig, IsolatorError, Preparation};
 use mesos::api::hooks::JOB_COMMAND_LABEL;
 use mesos::api::store::{Query, Store, Transaction};
-use mesos::api::v1::{AgentInfo, DrainConfig, FrameworkInfo, Task, TaskInfo, TaskState};
+use mesos::api::v1::{
+    AgentInfo, ContainerId, DrainConfig, FrameworkInfo, Task, TaskInfo, TaskState, TaskStatus,
+};
 use mesos::libprocess::http::{Method, Response, RouteOptions, StatusCode};
 use mesos::libprocess::{Context, Future, Message, Peer, Process, Upid};
 use mesos::master::{ClusterEvent, LeaderRequest, LocalMaster, OperatorRequest};
-use mesos::{Access, Claimant, Hook, Mesos, Policy, Rank, StrictPriority};
+use mesos::{Access, Claimant, Hook, Isolator, Mesos, Policy, Rank, StrictPriority};
 use serde::{Deserialize, Serialize};
 
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -170,6 +174,28 @@ impl Hook for HouseRules {
     }
 }
 
+/// Records in each agent's log what has run there, and how it has ended.
+struct Logbook;
+
+impl Isolator for Logbook {
+    fn name(&self) -> &'static str {
+        "example/logbook"
+    }
+
+    fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
+        if let Some((framework, tasks)) = config.launched_for.as_deref() {
+            for (_, program) in tasks.iter().filter_map(|task| mesos::batch_job(task, framework)) {
+                tracing::info!(container = %config.id, command = ?program.command, "a job starts");
+            }
+        }
+        Ok(Preparation::default())
+    }
+
+    fn task_ended(&self, container: &ContainerId, status: &TaskStatus) {
+        tracing::info!(%container, state = ?status.state(), why = status.message(), "a task has ended");
+    }
+}
+
 /// Like the default policy, except that the role `oncall` is always first.
 struct OncallFirst;
 
@@ -185,6 +211,7 @@ fn main() -> ExitCode {
         .beside_agent("sensor", |_| Sensor::default())
         .beside_master("thermostat", |master| Thermostat::new(master.local()))
         .hook(HouseRules)
+        .isolator(Logbook)
         .policy(OncallFirst)
         .run()
 }

@@ -171,6 +171,9 @@ pub struct ContainerConfig {
     pub id: ContainerId,
     /// The command to execute.
     pub command: CommandInfo,
+    /// The framework and the tasks for which an executor's container is launched, for custom isolators. `None` for other
+    /// containers, and for a recovered one.
+    pub launched_for: Option<Arc<(mesos_api::v1::FrameworkInfo, Vec<mesos_api::v1::TaskInfo>)>>,
     /// The requirements beyond a sandbox, such as an image.
     pub container: Option<ContainerInfo>,
     /// The environment of the command. A session also inherits its parent container's.

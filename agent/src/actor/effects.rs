@@ -38,6 +38,14 @@ impl Agent {
                         None => Future::ready(()),
                     });
                 }
+                Effect::TaskEnded { container_id, status } => {
+                    journal::wait(self, move |agent, ctx| {
+                        let isolators = agent.flags.own_isolators.clone();
+                        ctx.blocking(move || {
+                            isolators.ask(|it| it.task_ended(&container_id, &status)).for_each(drop)
+                        })
+                    });
+                }
                 other => {
                     let write_failed = write_failed.clone();
                     let tasks = delivered_by(&other);
@@ -67,7 +75,11 @@ impl Agent {
         let Some(helpers) = &self.helpers else { return };
         match effect {
             // `perform` handles these.
-            Effect::Write(_) | Effect::Record(_) | Effect::UnscheduleGc { .. } | Effect::Resize { .. } => {}
+            Effect::Write(_)
+            | Effect::Record(_)
+            | Effect::UnscheduleGc { .. }
+            | Effect::Resize { .. }
+            | Effect::TaskEnded { .. } => {}
             Effect::Launch(config) => {
                 let report = ctx.defer(|agent, report: Report, ctx| agent.container_report(report, ctx));
                 helpers.containerizer.launch(*config, report);

@@ -227,6 +227,8 @@ impl Workload {
         let token = self.settings.key.as_ref().map(|key| {
             key.of_executor(framework_id.as_str(), info.executor_id.as_str(), &container_id.value)
         });
+        let has_custom_isolators = !self.settings.flags.own_isolators.is_empty();
+        let launched_for = has_custom_isolators.then(|| (framework.info.clone(), first.to_vec()).into());
         let added = self.settings.flags.hooks.environment(info, &framework.info);
         let environment = environment::of_executor(
             environment::Agent {
@@ -302,6 +304,7 @@ impl Workload {
         Some(ContainerConfig {
             id: container_id,
             command,
+            launched_for,
             container: info.container.clone(),
             environment,
             sandbox,

@@ -1,9 +1,13 @@
 //! Tells `mesos status` which extensions of a daemon keep failing.
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use libprocess::{Context, NodeRef, Process};
+use mesos_agent::{Estimate, Estimator, Observation};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// An extension keeps failing if it has failed `FAILURES_MIN` times within this many intervals.
@@ -51,6 +55,21 @@ impl Counted {
     }
 }
 
+/// Counts the panics of an estimator, and offers nothing after one.
+pub(super) struct GuardedEstimator<E> {
+    pub(super) inner: E,
+    pub(super) n_panics: Arc<AtomicU64>,
+}
+
+impl<E: Estimator> Estimator for GuardedEstimator<E> {
+    fn estimate(&mut self, seen: &Observation) -> Estimate {
+        catch_unwind(AssertUnwindSafe(|| self.inner.estimate(seen))).unwrap_or_else(|_| {
+            self.n_panics.fetch_add(1, Ordering::Relaxed);
+            Estimate { resources: Default::default(), why: "the estimator has panicked".to_owned() }
+        })
+    }
+}
+
 pub(super) struct Watcher {
     pub(super) node: NodeRef,
     pub(super) counted: Vec<Counted>,
@@ -90,6 +109,20 @@ mod tests {
             (0..1000).filter(|_| counted.check().is_some()).count()
         };
         assert_eq!([2, 3].map(n_checks_failing), [0, N_INTERVALS]);
+    }
+
+    #[test]
+    fn an_estimator_that_panics_offers_nothing_and_is_counted() {
+        struct Panicking;
+        impl Estimator for Panicking {
+            fn estimate(&mut self, _: &Observation) -> Estimate {
+                panic!("on purpose")
+            }
+        }
+        let mut estimator = GuardedEstimator { inner: Panicking, n_panics: Arc::default() };
+        let seen = Observation { now: 0.0, containers: Vec::new(), system_load: Default::default() };
+        assert!(estimator.estimate(&seen).resources.is_empty());
+        assert_eq!(estimator.n_panics.load(Ordering::Relaxed), 1);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use mesos_auth::flags::HttpFlags;
 use mesos_batch_api::protocol::Launch;
 use mesos_batch_api::{Job, Program};
 
-use self::failures::{Counted, Watcher};
+use self::failures::{Counted, GuardedEstimator, Watcher};
 use crate::output_file::write_durably;
 
 /// The `mesos` command, extensible with custom components. See the [guide](crate).
@@ -30,6 +30,7 @@ pub struct Mesos {
     policy: Option<SharedPolicy>,
     isolators: Extensions<dyn Isolator>,
     estimators: Extensions<MakeEstimator>,
+    n_estimator_panics: Arc<AtomicU64>,
     beside_masters: Vec<SpawnActor<mesos_master::Handle>>,
     beside_agents: Vec<SpawnActor<mesos_agent::Handle>>,
 }
@@ -102,7 +103,9 @@ impl Mesos {
         mut self,
         make: impl Fn() -> E + Send + Sync + 'static,
     ) -> Mesos {
-        self.estimators.add(Arc::new(move || Box::new(make()) as Box<dyn Estimator>));
+        let n_panics = self.n_estimator_panics.clone();
+        let guarded = move || GuardedEstimator { inner: make(), n_panics: n_panics.clone() };
+        self.estimators.add(Arc::new(move || Box::new(guarded()) as Box<dyn Estimator>));
         self
     }
 
@@ -205,7 +208,13 @@ impl Mesos {
         let mut counted: Vec<_> =
             self.beside_agents.iter().map(|start| start(node, &agent)).collect::<Result<_, _>>()?;
         if !self.isolators.is_empty() {
-            counted.push(Counted::new("an isolator".to_owned(), mesos_agent::n_isolator_panics));
+            let isolators = self.isolators.clone();
+            let n_panics = move || mesos_agent::n_isolator_panics() + isolators.n_panics();
+            counted.push(Counted::new("an isolator".to_owned(), n_panics));
+        }
+        if !self.estimators.is_empty() {
+            let n_panics = self.n_estimator_panics.clone();
+            counted.push(Counted::new("the estimator".to_owned(), move || n_panics.load(Ordering::Relaxed)));
         }
         let handle = agent.clone();
         self.watch_failures(node, counted, move |failing| {

@@ -9,8 +9,6 @@ use crate::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Label, Task, TaskInfo};
 pub const JOB_ID_LABEL: &str = "mesos.job.id";
 /// Likewise for the job's command as `mesos jobs` shows it, which the submitter may word freely. `mesos::batch_job` has the exact one.
 pub const JOB_COMMAND_LABEL: &str = "mesos.job.command";
-/// The variable in the command of a job's container that holds the same, for isolators.
-pub const JOB_COMMAND_VARIABLE: &str = "MESOS_JOB_COMMAND";
 
 /// Callbacks that masters and agents invoke at fixed points. Every method defaults to a no-op.
 ///

@@ -8,11 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use libprocess::{Context, Future, Id, Peer, Pid, Process, Promise, RestartPolicy, SpawnError, Upid, quoted};
+use libprocess::{
+    Context, Future, Id, Message, Peer, Pid, Process, Promise, RestartPolicy, SpawnError, Upid, quoted,
+};
 use mesos_api::internal::{ClockReadingMessage, ReadClockMessage};
 use mesos_api::v1::MasterInfo;
 use mesos_detector::{Leader, LeaderIs, LineageRefused, WatchLeader};
 use mesos_registry::{Leadership, Lease, Registrar, RegistryFailure};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::announcer::{Announcement, Announcer};
@@ -34,6 +37,11 @@ const LEASE_CHECK: Duration = Duration::from_millis(50);
 
 /// How often the admitted agents are counted.
 const COUNT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Asks another master's contender for the name and the problem of each extension that keeps failing there.
+#[derive(Serialize, Deserialize, Message)]
+#[message(name = "mesos.ListFailingExtensions", reply = Vec<(String, String)>)]
+pub struct ListFailingExtensions;
 
 /// The `contender` actor. Spawns and supervises this node's registrar and master.
 pub struct Contender {
@@ -431,6 +439,7 @@ impl Process for Contender {
             let time = ctx.wall_time().as_secs_f64();
             ctx.reply(ClockReadingMessage { nonce: message.nonce, time });
         });
+        ctx.install_ask(|this, ListFailingExtensions, _| Fault::extensions(&this.faults));
         ctx.pull_gauge("contender/watchers", |this| this.watchers.len() as f64);
         ctx.pull_gauge("contender/leads", |this| f64::from(u8::from(this.leads())));
         self.start(ctx);

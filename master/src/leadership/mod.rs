@@ -6,6 +6,6 @@ mod local;
 mod own_address;
 mod template;
 
-pub use contender::Contender;
+pub use contender::{Contender, ListFailingExtensions};
 pub use local::{LeaderRequest, LocalMaster};
 pub(crate) use template::MasterTemplate;

@@ -54,6 +54,7 @@ struct ViewSnapshot {
     /// The monotonic clock at `now`.
     monotonic: libprocess::Time,
     clocks: Arc<skew::ClockOffsets>,
+    standby_extensions: FailingExtensions,
     roles: Arc<RoleTree>,
     masters: Vec<MemberStatus>,
     /// The key-value store of each principal. Not filtered by the client's permissions.
@@ -63,7 +64,19 @@ struct ViewSnapshot {
     events: Arc<Events>,
 }
 
+/// The name and the problem of each extension that keeps failing, by master.
+type FailingExtensions = imbl::OrdMap<String, Vec<(String, String)>>;
+
 impl ViewSnapshot {
+    /// Returns the `host:port` and the contender of each standby that the leader has heard from lately.
+    fn standbys(&self) -> impl Iterator<Item = (&str, libprocess::Upid)> {
+        const SILENT_MS: u64 = 2000;
+        self.masters.iter().filter_map(|member| {
+            let address = member.address.filter(|_| member.heard_ms_ago.is_some_and(|ms| ms < SILENT_MS))?;
+            Some((member.host_port.as_str(), libprocess::Upid::new(mesos_detector::CONTENDER, address)))
+        })
+    }
+
     /// Converts a past reading of the monotonic clock to Unix seconds.
     fn unix_secs(&self, at: libprocess::Time) -> f64 {
         // Rounded, or the jitter between reading the two clocks would make every row look changed.

@@ -556,18 +556,19 @@ fn failing_audit_log(seen: &ViewSnapshot) -> Option<Problem> {
 
 fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     let snapshot = &seen.snapshot;
-    let on_master = snapshot.faults.iter().filter_map(|(fault, why)| {
-        let Fault::Extension(name) = fault else { return None };
-        Some(Problem {
-            key: format!("extension {name}"),
-            what: format!("An extension keeps failing on master {}", snapshot.info.hostname()),
-            detail: format!("{name} {why}"),
-            link: "#/masters".to_owned(),
-            see: "Masters",
-            command: "mesos masters".to_owned(),
-            ..Problem::new(Kind::ExtensionFailing)
-        })
-    });
+    let own = (snapshot.info.hostname().to_owned(), Fault::extensions(&snapshot.faults));
+    let on_master =
+        std::iter::once(own).chain(seen.standby_extensions.clone()).flat_map(|(master, failing)| {
+            failing.into_iter().map(move |(name, why)| Problem {
+                key: format!("extension {name} {master}"),
+                what: format!("An extension keeps failing on master {master}"),
+                detail: format!("{name} {why}"),
+                link: "#/masters".to_owned(),
+                see: "Masters",
+                command: "mesos masters".to_owned(),
+                ..Problem::new(Kind::ExtensionFailing)
+            })
+        });
     let agents = snapshot.agents().take_while(|_| snapshot.sums.n_with_failing_extensions > 0);
     on_master.chain(agents.filter(|agent| agent.connected && !agent.failing_extensions.is_empty()).map(
         |agent| Problem {

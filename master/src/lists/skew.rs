@@ -7,7 +7,6 @@ use std::sync::Arc;
 use libprocess::{Context, Time, Upid};
 use mesos_api::internal::{ClockReadingMessage, ReadClockMessage};
 use mesos_api::v1::AgentId;
-use mesos_detector::CONTENDER;
 
 use super::{ViewSnapshot, viewer::Viewer};
 
@@ -18,8 +17,6 @@ const SKEW_MAX_SECS: f64 = 2.0;
 const AGENTS_PER_ROUND: usize = 1000;
 /// Outliers that are probed out of turn, so that they stay in the report.
 const OUTLIERS_PER_ROUND: usize = 100;
-/// Milliseconds of silence after which a standby is not probed.
-const SILENT_MS: u64 = 2000;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Daemon {
@@ -81,10 +78,7 @@ impl SkewMonitor {
             .chain(outliers.take(OUTLIERS_PER_ROUND))
             .filter_map(|id| all.get(&id).filter(|agent| agent.connected && !agent.unresponsive))
             .map(|agent| (Daemon::Agent(agent.id.clone()), agent.pid.clone()));
-        let standbys = seen.masters.iter().filter_map(|member| {
-            let address = member.address.filter(|_| member.heard_ms_ago.is_some_and(|ms| ms < SILENT_MS))?;
-            Some((Daemon::Standby(member.host_port.clone()), Upid::new(CONTENDER, address)))
-        });
+        let standbys = seen.standbys().map(|(name, pid)| (Daemon::Standby(name.to_owned()), pid));
         agents.chain(standbys).collect()
     }
 
@@ -132,7 +126,7 @@ mod tests {
 
     #[test]
     fn slow_stale_and_invalid_readings_are_discarded() {
-        let pid = Upid::new(CONTENDER, std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
+        let pid = Upid::new(mesos_detector::CONTENDER, std::net::SocketAddr::from(([127, 0, 0, 1], 1)));
         let offset = |nonce, time, round_trip| {
             let mut monitor =
                 SkewMonitor { unanswered: [(pid.clone(), peer(0))].into(), ..SkewMonitor::default() };

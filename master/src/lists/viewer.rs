@@ -16,8 +16,8 @@ use super::problems::{self, ProblemStartTimes};
 use super::skew::SkewMonitor;
 use super::tabs::{RenderBatch, Sink, TICK, Tabs};
 use super::why::Subject;
-use super::{ViewQuery, ViewSnapshot, document};
-use crate::{Change, LeaderRequest, LocalMaster, Snapshot};
+use super::{FailingExtensions, ViewQuery, ViewSnapshot, document};
+use crate::{Change, LeaderRequest, ListFailingExtensions, LocalMaster, Snapshot};
 
 pub(super) struct Viewer {
     master: LocalMaster,
@@ -26,6 +26,7 @@ pub(super) struct Viewer {
     events: Arc<Events>,
     tabs: Tabs,
     skew: SkewMonitor,
+    standby_extensions: FailingExtensions,
     /// Cached snapshots for clients with restricted permissions.
     pub(super) limited: FilteredSnapshots,
 }
@@ -46,6 +47,7 @@ impl Viewer {
             events: Arc::new(Events::new(hostname, now)),
             tabs: Tabs::default(),
             skew: SkewMonitor::default(),
+            standby_extensions: FailingExtensions::new(),
             limited: FilteredSnapshots::default(),
         }
     }
@@ -97,6 +99,7 @@ impl Viewer {
         let (history, since, events) = (self.history.clone(), self.since.clone(), self.events.clone());
         let (snapshot, now) = (Arc::new(snapshot), ctx.wall_time().as_secs_f64());
         let (monotonic, clocks) = (ctx.now(), self.skew.offsets.clone());
+        let standby_extensions = self.standby_extensions.clone();
         let (promise, seen) = Promise::new();
         roles.settled(move |roles| {
             masters.settled(move |masters| {
@@ -109,6 +112,7 @@ impl Viewer {
                         now,
                         monotonic,
                         clocks,
+                        standby_extensions,
                         roles,
                         masters,
                         stores,
@@ -173,6 +177,7 @@ impl Viewer {
             ctx.then(seen, |viewer, seen, ctx| {
                 let Ok(seen) = seen else { return };
                 viewer.skew.probe(&seen, ctx);
+                Self::poll_standbys(&seen, ctx);
                 let now = seen.monotonic;
                 let sampled = ctx.blocking(move || (Point::of(&seen), problems::keys(&seen)));
                 ctx.then(sampled, move |viewer, sampled, _| {
@@ -181,6 +186,20 @@ impl Viewer {
                     Arc::make_mut(&mut viewer.since).update(keys, now);
                 });
             });
+        });
+    }
+
+    /// A standby that does not answer is left out. It is a problem of its own.
+    fn poll_standbys(seen: &ViewSnapshot, ctx: &mut Context<Self>) {
+        let answers = seen.standbys().map(|(name, pid)| {
+            let name = name.to_owned();
+            ctx.ask(&pid, ListFailingExtensions, history::INTERVAL)
+                .outcome()
+                .map(|failing| Some((name, failing.ok()?)))
+        });
+        let answers = Future::all(Vec::from_iter(answers));
+        ctx.then(answers, |viewer, answers, _| {
+            viewer.standby_extensions = answers.unwrap_or_default().into_iter().flatten().collect();
         });
     }
 

@@ -34,6 +34,19 @@ pub enum Fault {
     Extension(String),
 }
 
+impl Fault {
+    /// Returns the name and the problem of each extension among `faults`.
+    pub fn extensions<'a>(
+        faults: impl IntoIterator<Item = (&'a Fault, &'a String)>,
+    ) -> Vec<(String, String)> {
+        let extensions = faults.into_iter().filter_map(|(fault, why)| match fault {
+            Fault::Extension(name) => Some((name.clone(), why.clone())),
+            Fault::Backups | Fault::Announcement => None,
+        });
+        extensions.collect()
+    }
+}
+
 /// The state of the cluster at one moment. It is cheap to take, to clone and to keep, and any thread may read it.
 #[derive(Clone)]
 pub struct Snapshot {

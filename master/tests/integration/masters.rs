@@ -11,7 +11,7 @@ use mesos_api::internal::*;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{AgentId, AgentInfo, FrameworkInfo};
 use mesos_detector::{Detector, HostPort, Leader, LeaderIs, WatchLeader};
-use mesos_master::{Bounds, Contender, Flags, Master, MemoryDisk, Storage};
+use mesos_master::{Bounds, Contender, Fault, Flags, LocalMaster, Master, MemoryDisk, Storage};
 use uuid::Uuid;
 
 const N_MASTERS: usize = 3;
@@ -263,6 +263,21 @@ fn text(response: &Response) -> &str {
 
 fn location(response: &Response) -> &str {
     response.headers.get("Location").map_or("", |value| value.to_str().unwrap())
+}
+
+#[test]
+fn the_leader_lists_an_extension_that_fails_on_a_standby() {
+    let mut world = SimulatedMasterGroup::new(0, 0);
+    let leader = world.leader();
+    let standby = (leader + 1) % N_MASTERS;
+    let problem = format!("An extension keeps failing on master {}", address(standby));
+    for why in [Some("has failed".to_owned()), None] {
+        LocalMaster::new(world.contenders[standby].clone()).report(Fault::Extension("x".into()), why.clone());
+        world.until("the list follows", |world| {
+            let problems = world.get(leader, "/views/problems");
+            problems.is_some_and(|it| text(&it).contains(&problem) == why.is_some())
+        });
+    }
 }
 
 #[test]

@@ -76,6 +76,7 @@ impl Fixture {
             images: ImageSettings::in_directory(directory.path()),
         };
         let config = ContainerConfig {
+            launched_for: None,
             id: "c".into(),
             command: CommandInfo { value: Some("true".into()), ..Default::default() },
             container: None,

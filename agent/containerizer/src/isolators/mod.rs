@@ -37,7 +37,7 @@ use std::time::Duration;
 use libprocess::Future;
 use libprocess::metrics::Metrics;
 use mesos_api::v1::task_status::Reason;
-use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
+use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics, TaskStatus};
 use mesos_checkpoint::Layout;
 
 use self::disk::{DiskIsolator, DiskMeter};
@@ -149,6 +149,10 @@ pub trait Isolator: Send + Sync + 'static {
     ) -> Result<(), IsolatorError> {
         Ok(())
     }
+
+    /// Tells a custom isolator how a task of an executor's container has ended. The agent waits for it, so it must
+    /// not take long. It is not serialized with the other methods, and comes after `cleanup` if the container ended before its task.
+    fn task_ended(&self, _container: &ContainerId, _status: &TaskStatus) {}
 
     /// Returns the container's processes that are not descendants of its first process. Only Docker
     /// containers have any.

@@ -179,6 +179,7 @@ impl Agent {
         let outlives_agent = self.workload.executor_of(id.root()).is_none_or(|executor| executor.checkpoint);
         let user = named_user(command.user.as_deref()).filter(|_| self.flags.switch_user);
         Ok(Some(ContainerConfig {
+            launched_for: None,
             user: user.or_else(|| self.root_user(&id)),
             trusts_image_users: self.workload.executor_of(id.root()).is_some_and(|it| it.trusts_image_users),
             account: None,

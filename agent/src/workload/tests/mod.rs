@@ -170,6 +170,7 @@ fn shown(effect: &Effect) -> String {
         Effect::Launch(config) => format!("launch {} {}", config.id, config.environment["MESOS_EXECUTOR_ID"]),
         Effect::Recover(config) => format!("recover {}", config.id),
         Effect::Reconnect { to } => format!("reconnect {to}"),
+        Effect::TaskEnded { container_id, .. } => format!("task ended in {container_id}"),
         Effect::Resize { container_id, .. } => format!("resize {container_id}"),
         Effect::Destroy { container_id } => format!("destroy {container_id}"),
         Effect::ExecutorNotification(tell) | Effect::AcknowledgeIgnored(tell) => {

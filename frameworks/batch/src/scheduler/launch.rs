@@ -1,10 +1,9 @@
 //! Describes a worker as a Mesos task.
 
 use mesos_api::built_in::BATCH_WORKER_COMMAND;
-use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_COMMAND_VARIABLE, JOB_ID_LABEL};
+use mesos_api::hooks::{JOB_COMMAND_LABEL, JOB_ID_LABEL};
 use mesos_api::json;
 use mesos_api::resources::Resources;
-use mesos_api::v1::environment::Variable;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, Image, Label, Labels, Offer, TaskInfo,
@@ -24,18 +23,11 @@ pub(super) fn worker(launch: &Launch, share: &Offer) -> TaskInfo {
     let of_executor = Resources::parse(EXECUTOR_RESOURCES, "*").ok().and_then(|it| remainder.take(&it));
     let label = |key: &str, value: String| Label { key: key.to_owned(), value: Some(value) };
     let labels = vec![label(JOB_ID_LABEL, job.id.to_string()), label(JOB_COMMAND_LABEL, job.command.clone())];
-    let mut command = command(&launch.program, &job.owner.user);
-    let variable = Variable {
-        name: JOB_COMMAND_VARIABLE.to_owned(),
-        value: Some(job.command.clone()),
-        ..Variable::default()
-    };
-    command.environment.get_or_insert_default().variables.push(variable);
     let executor = ExecutorInfo {
         labels: Some(Labels { labels: labels.clone() }),
         executor_id: id.into(),
         name: Some(job.spec.name.clone()),
-        command: Some(command),
+        command: Some(command(&launch.program, &job.owner.user)),
         container: container(&launch.program),
         resources: of_executor.unwrap_or_default().to_messages(),
         ..ExecutorInfo::default()

@@ -55,6 +55,7 @@ fn gpus(n: f64) -> Vec<Resource> {
 
 fn config(id: &str, n: f64) -> ContainerConfig {
     ContainerConfig {
+        launched_for: None,
         id: id.into(),
         command: Default::default(),
         container: None,
