@@ -57,6 +57,7 @@ fn main() {
         simulated::a_stop_reports_a_failure_of_its_last_message,
         simulated::a_late_link_from_another_node_learns_of_a_stall,
         simulated::constraints_decide_the_placement,
+        simulated::a_stop_between_two_instances_reports_the_failure_of_the_first,
         simulated::messages_wait_until_an_agent_has_room,
     ];
     libtest_mimic::run(&Arguments::from_args(), trials).exit();

@@ -72,6 +72,23 @@ pub(crate) fn an_actor_is_replaced_only_after_a_long_stall() {
     });
 }
 
+pub(crate) fn a_stop_between_two_instances_reports_the_failure_of_the_first() {
+    sim::check(0..5, |sim| {
+        let [program, node] = [1, 2].map(|n| sim.node(([10, 0, 0, n], 5051).into()));
+        let (cluster, agents) = Cluster::simulated(program::types(), sim, program).unwrap();
+        agents.add(sim, node, AGENT).unwrap();
+        let counter = cluster.spawn("counter", Counter(0), RESOURCES).unwrap();
+        sim.wait_for(counter.ready()).unwrap().unwrap();
+        // No other agent can run the next instance.
+        sim.crash(node);
+        sim.run_for(5 * MINUTE);
+        let stopped = sim.wait_for(counter.stop()).unwrap();
+        let has_failed =
+            matches!(stopped, Err(ActorError::StopFailed { error: StopError::Failed { .. }, .. }));
+        assert!(has_failed, "{stopped:?}");
+    });
+}
+
 pub(crate) fn messages_wait_until_an_agent_has_room() {
     sim::check(0..5, |sim| {
         let (cluster, _) = start(sim);

@@ -306,7 +306,7 @@ impl ActorRef {
     }
 
     /// [Stops](libprocess::Context::stop) the actor after its queued messages and their work. An actor that is still waiting to start, and has no
-    /// messages, never starts. Resolves like [`exited`](Self::exited).
+    /// messages, never starts. If it is waiting because it has failed, the stop reports that failure. Resolves like [`exited`](Self::exited).
     ///
     /// `Ok` means that the last instance has finished them, or had terminated itself. Earlier instances may have lost messages, so use
     /// `ask` to know that a message was handled.

@@ -60,6 +60,8 @@ pub(crate) struct Proxy {
     /// Identifies the current instance. Events of earlier instances are ignored.
     task_id: String,
     state: State,
+    /// How the last instance that ran has ended.
+    last_exit: ExitReason,
     is_exit_reported: bool,
     is_unresponsive: bool,
     outbox: Outbox,
@@ -142,6 +144,7 @@ impl Proxy {
             unreachable_timeout: options.unreachable_timeout,
             task_id: String::new(),
             state: State::Launching,
+            last_exit: ExitReason::Terminated,
             is_exit_reported: false,
             is_unresponsive: false,
             outbox: Outbox::default(),
@@ -379,6 +382,7 @@ impl Proxy {
             ctx.unlink(host);
             ctx.report_exit(&reason);
             self.clear_outbox(ctx);
+            self.last_exit = reason.clone();
         }
         tracing::warn!(actor = self.start.name, ?delay, "restarting an actor that {reason}");
         self.launcher.kill(self.task_id.clone());
@@ -398,7 +402,11 @@ impl Proxy {
 
     pub(crate) fn stop(&mut self, ctx: &mut Context<Self>) {
         if matches!(self.state, State::Launching) && self.outbox.is_empty() {
-            return self.finish(&ExitReason::Terminated, ctx);
+            if self.last_exit.is_normal() {
+                return self.finish(&ExitReason::Terminated, ctx);
+            }
+            let (process, reason) = (self.start.name.clone(), self.last_exit.clone());
+            return self.stop_failed(StopError::Failed { process, reason }, ctx);
         }
         if self.stop_deadline.is_none() {
             self.stop_deadline = Some(ctx.now() + self.stop_timeout);
