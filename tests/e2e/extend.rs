@@ -136,9 +136,11 @@ fn a_controller_a_hook_and_a_policy_work_on_a_secure_cluster_through_a_failover(
         let parts = ["a job has failed", "exit 42", "exited with status 42"];
         logs.collect::<String>().lines().any(|line| parts.iter().all(|part| line.contains(part)))
     });
-    let logbook = fs::read_to_string(cluster.machines[3].log(Role::Agent)).expect("a log");
     for parts in [["a job starts", "exit 42"], ["a task has ended", "exited with status 42"]] {
-        assert!(logbook.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{logbook}");
+        eventually(SOON, "the isolator learns of the job", || {
+            let log = fs::read_to_string(cluster.machines[3].log(Role::Agent)).expect("a log");
+            log.lines().any(|line| parts.iter().all(|part| line.contains(part)))
+        });
     }
 
     cluster.add_team("oncall");

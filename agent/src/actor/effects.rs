@@ -38,14 +38,6 @@ impl Agent {
                         None => Future::ready(()),
                     });
                 }
-                Effect::TaskEnded { container_id, status } => {
-                    journal::wait(self, move |agent, ctx| {
-                        let isolators = agent.flags.own_isolators.clone();
-                        ctx.blocking(move || {
-                            isolators.ask(|it| it.task_ended(&container_id, &status)).for_each(drop)
-                        })
-                    });
-                }
                 other => {
                     let write_failed = write_failed.clone();
                     let tasks = delivered_by(&other);
@@ -75,11 +67,7 @@ impl Agent {
         let Some(helpers) = &self.helpers else { return };
         match effect {
             // `perform` handles these.
-            Effect::Write(_)
-            | Effect::Record(_)
-            | Effect::UnscheduleGc { .. }
-            | Effect::Resize { .. }
-            | Effect::TaskEnded { .. } => {}
+            Effect::Write(_) | Effect::Record(_) | Effect::UnscheduleGc { .. } | Effect::Resize { .. } => {}
             Effect::Launch(config) => {
                 let report = ctx.defer(|agent, report: Report, ctx| agent.container_report(report, ctx));
                 helpers.containerizer.launch(*config, report);
@@ -91,6 +79,12 @@ impl Agent {
             }
             Effect::Reconnect { to } => {
                 ctx.send(&to, ReconnectExecutorMessage { slave_id: self.workload.agent_id() });
+            }
+            Effect::TaskEnded { container_id, status } => {
+                let isolators = self.flags.own_isolators.clone();
+                drop(ctx.blocking(move || {
+                    isolators.ask(|it| it.task_ended(&container_id, &status)).for_each(drop)
+                }));
             }
             Effect::Destroy { container_id } => helpers.containerizer.destroy(&container_id),
             Effect::ExecutorNotification(tell) => self.notify_executor(*tell, ctx),

@@ -146,7 +146,7 @@ pub(crate) enum Effect {
         /// The container's resource limits.
         limits: ResourceLimits,
     },
-    /// Tell the custom isolators how a task has ended. Later effects wait, so that the container is still there.
+    /// Tell the custom isolators how a task has ended.
     TaskEnded { container_id: ContainerId, status: Box<mesos_api::v1::TaskStatus> },
     /// Destroy a container. Its termination is reported as usual.
     Destroy { container_id: ContainerId },

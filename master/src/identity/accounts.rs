@@ -153,7 +153,7 @@ impl Identity {
         Ok(self.with_password_work(client, ctx, work, move |this, password_hash, ctx| {
             this.edit_accounts(caller, ctx, move |directory| {
                 if reuse_name {
-                    directory.removed_accounts.remove(&name);
+                    directory.release_name(&name);
                 }
                 directory.add_account(
                     &name,

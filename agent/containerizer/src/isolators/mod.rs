@@ -150,8 +150,8 @@ pub trait Isolator: Send + Sync + 'static {
         Ok(())
     }
 
-    /// Tells a custom isolator how a task of an executor's container has ended. The agent waits for it, so it must
-    /// not take long. It is not serialized with the other methods, and comes after `cleanup` if the container ended before its task.
+    /// Tells a custom isolator how a task has ended, whether or not it has prepared the container of the task's executor.
+    /// Nothing waits for this call, so it may come before, during or after `cleanup`. A panic does not affect the task.
     fn task_ended(&self, _container: &ContainerId, _status: &TaskStatus) {}
 
     /// Returns the container's processes that are not descendants of its first process. Only Docker

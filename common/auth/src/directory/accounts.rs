@@ -276,6 +276,11 @@ impl Directory {
         Ok(())
     }
 
+    /// Lets the next account of this name own all that a removed one did.
+    pub fn release_name(&mut self, name: &str) {
+        self.removed_accounts.remove(name);
+    }
+
     /// Returns the team that gets the work of `account` if a command names none. `None` is outside teams.
     ///
     /// It never follows from the account's memberships, because the admin of any team can add to those.

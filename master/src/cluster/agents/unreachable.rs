@@ -82,6 +82,7 @@ impl Cluster {
 
     /// Marks unreachable the first queued agent whose cause still applies.
     fn use_permit(&mut self) {
+        self.removals.spend_permit();
         while let Some((id, cause)) = self.removals.pop() {
             let text = match cause {
                 Cause::Unhealthy => "health check timed out",

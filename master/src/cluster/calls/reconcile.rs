@@ -17,12 +17,8 @@ impl Cluster {
     /// reconciliation).
     pub(crate) fn reconcile(&mut self, framework_id: &FrameworkId, tasks: &[(TaskId, Option<AgentId>)]) {
         self.count("master/messages_reconcile_tasks");
-        if tasks.is_empty() {
-            if self.reconciliations.is_running(framework_id) {
-                self.reconciliations.repeat(framework_id);
-            } else {
-                self.send_states(framework_id);
-            }
+        if tasks.is_empty() && !self.reconciliations.repeat(framework_id) {
+            self.send_states(framework_id);
         }
         for (task_id, agent_id) in tasks {
             self.reconcile_task(framework_id, task_id, agent_id.as_ref());

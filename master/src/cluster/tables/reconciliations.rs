@@ -27,11 +27,9 @@ impl Reconciliations {
         self.0.contains_key(id)
     }
 
-    /// Makes a running reconciliation start over when it ends.
-    pub(crate) fn repeat(&mut self, id: &FrameworkId) {
-        if let Some(progress) = self.0.get_mut(id) {
-            progress.repeats = true;
-        }
+    /// Makes a running reconciliation start over when it ends. Returns false if none is running.
+    pub(crate) fn repeat(&mut self, id: &FrameworkId) -> bool {
+        self.0.get_mut(id).map(|progress| progress.repeats = true).is_some()
     }
 
     /// Returns the next batch of a framework's `tasks`. Starts a reconciliation unless one is running.

@@ -65,9 +65,13 @@ impl RemovalQueue {
         Some(self.limiter.as_mut().map_or(Duration::ZERO, |limiter| limiter.reserve(now)))
     }
 
-    /// Uses up the reserved permit, and dequeues the oldest agent.
-    pub(crate) fn pop(&mut self) -> Option<(AgentId, RemovalCause)> {
+    /// Uses up the reserved permit, so that the next one can be reserved.
+    pub(crate) fn spend_permit(&mut self) {
         self.has_reserved_permit = false;
+    }
+
+    /// Dequeues the oldest agent.
+    pub(crate) fn pop(&mut self) -> Option<(AgentId, RemovalCause)> {
         self.waiting.pop()
     }
 }

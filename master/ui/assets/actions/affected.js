@@ -1,4 +1,4 @@
-// Previews the effects of changing a role's weight or quota.
+// Previews the effects of changing a role's priority, weight or quota.
 
 import { useView } from '../live.js'
 import { address, html } from '../parts.js'
@@ -8,9 +8,11 @@ const ROWS = 1000
 
 const parent = name => name.slice(0, Math.max(0, name.lastIndexOf('/')))
 
-/** The role's fair share among its active sibling roles, in proportion to their weights. */
-function fairShare(roles, name, weight) {
-  const beside = roles.filter(role => role.name !== name && parent(role.name) === parent(name) && role.frameworks > 0)
+const activeSiblings = (roles, name) => roles.filter(role => role.name !== name && parent(role.name) === parent(name) && role.frameworks > 0)
+
+/** The role's fair share among its active sibling roles of the same priority, in proportion to their weights. */
+function fairShare(roles, name, priority, weight) {
+  const beside = activeSiblings(roles, name).filter(role => role.priority === priority)
   const others = beside.reduce((sum, role) => sum + role.weight, 0)
   return { beside: beside.map(role => role.name), part: weight / (weight + others) }
 }
@@ -19,12 +21,16 @@ function fairShare(roles, name, weight) {
  * Describes the change's effects in sentences. `roles` are rows of the roles view; `resources` are the cluster totals from the summary.
  * `guarantee` and `limit` map resource names to amounts. Unchanged settings are undefined.
  */
-export function effects({ name, weight, guarantee, limit }, roles, resources) {
+export function effects({ name, priority, weight, guarantee, limit }, roles, resources) {
   const row = roles.find(role => role.name === name)
   const sentences = []
+  const ahead = activeSiblings(roles, name).filter(role => role.priority > priority).map(role => role.name)
+  const behind = activeSiblings(roles, name).filter(role => role.priority < priority).map(role => role.name)
+  if (ahead.length > 0) sentences.push(`The role is offered only what is declined by ${listed(ahead)}.`)
+  if (behind.length > 0) sentences.push(`The role is offered resources before ${listed(behind)}.`)
   if (weight > 0 && row && weight !== row.weight) {
-    const { beside, part } = fairShare(roles, name, weight)
-    if (beside.length > 0) sentences.push(`The role's fair share relative to ${listed(beside)} becomes ${percent(part)} instead of ${percent(fairShare(roles, name, row.weight).part)}.`)
+    const { beside, part } = fairShare(roles, name, priority ?? row.priority, weight)
+    if (beside.length > 0) sentences.push(`The role's fair share relative to ${listed(beside)} becomes ${percent(part)} instead of ${percent(fairShare(roles, name, priority ?? row.priority, row.weight).part)}.`)
   }
   for (const [resource, most] of Object.entries(limit ?? {})) {
     const held = row?.consumed[resource] ?? 0

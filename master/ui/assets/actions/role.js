@@ -23,17 +23,17 @@ export function RoleChange({ row, button }) {
   const changeOf = values => {
     const read = text => { try { return Object.fromEntries(parse(text).map(({ name, scalar }) => [name, scalar.value])) } catch { return {} } }
     const changes = isNew(values)
-    return { name: values.role, ...changes.weight && { weight: Number(values.weight) }, ...changes.quota && { guarantee: read(values.guarantee), limit: read(values.limit) } }
+    return { name: values.role, ...changes.priority && { priority: Number(values.priority) }, ...changes.weight && { weight: Number(values.weight) }, ...changes.quota && { guarantee: read(values.guarantee), limit: read(values.limit) } }
   }
   const run = async values => {
     const changes = isNew(values)
     if (!changes.priority && !changes.weight && !changes.quota) throw new Error('No changes.')
     if (changes.priority && !/^-?\d+$/.test(values.priority.trim())) throw new Error('A priority is a whole number, such as 10.')
+    if (changes.priority) await send('PUT', '/priorities', { [values.role]: Number(values.priority) })
     if (changes.quota) {
       const config = { role: values.role, guarantees: amounts(values.guarantee), limits: amounts(values.limit) }
       await call('UPDATE_QUOTA', { force: values.force, quota_configs: [config] })
     }
-    if (changes.priority) await send('PUT', '/priorities', { [values.role]: Number(values.priority) })
     if (changes.weight) await call('UPDATE_WEIGHTS', { weight_infos: [{ role: values.role, weight: Number(values.weight) }] })
     return `Role ${values.role} updated.`
   }
