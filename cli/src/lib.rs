@@ -41,6 +41,7 @@ mod task_io;
 mod tenancy;
 mod terminal;
 mod vacate;
+mod watchdog;
 
 pub use extend::{Mesos, batch_job};
 pub use libprocess;

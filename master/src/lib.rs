@@ -24,7 +24,7 @@ mod views;
 
 pub use actor::admission::Bounds;
 pub use actor::subscriptions::{Change, ClusterEvent};
-pub use actor::{Master, PROCESS_ID};
+pub use actor::{ALLOCATOR_ID, Master, PROCESS_ID};
 pub use cluster::agents::{Agent, AgentMap, AgentTotals, Duplicate, LostAgent};
 pub use cluster::effect::OfferOptions;
 pub use cluster::frameworks::{BoundedTasks, Framework};

@@ -54,7 +54,9 @@ enum RolesCommand {
 enum InvalidAssignment {
     #[error("expected a role and a number, such as eng=2")]
     NoSeparator,
-    #[error("`{0}` is not a number in range; a priority is a whole number of at most 9 digits")]
+    #[error(
+        "`{0}` is not a number in range; a priority is a whole number between -2147483648 and 2147483647"
+    )]
     NotANumber(String),
 }
 

@@ -73,7 +73,8 @@ pub(crate) enum StopReason {
     Failed(String),
 }
 
-pub(crate) const ALLOCATOR_ID: &str = "allocator";
+/// The ID of a leading master's allocator.
+pub const ALLOCATOR_ID: &str = "allocator";
 
 /// Maximum number of concurrent agent and driver authentication sessions.
 const MAX_AUTHENTICATING: usize = 10_000;

@@ -56,6 +56,8 @@ struct ViewSnapshot {
     clocks: Arc<skew::ClockOffsets>,
     standby_extensions: FailingExtensions,
     roles: Arc<RoleTree>,
+    /// Not filtered by the client's permissions.
+    all_roles: Arc<RoleTree>,
     masters: Vec<MemberStatus>,
     /// The key-value store of each principal. Not filtered by the client's permissions.
     stores: Vec<Entries>,

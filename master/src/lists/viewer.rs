@@ -113,6 +113,7 @@ impl Viewer {
                         monotonic,
                         clocks,
                         standby_extensions,
+                        all_roles: roles.clone(),
                         roles,
                         masters,
                         stores,

@@ -281,6 +281,18 @@ fn the_leader_lists_an_extension_that_fails_on_a_standby() {
 }
 
 #[test]
+fn an_actor_beside_the_master_has_the_same_limit_on_transactions_as_a_client() {
+    use mesos_api::store::{CHANGE_MAX, StoreError, Transaction};
+    let mut world = SimulatedMasterGroup::new(0, 0);
+    let leader = world.leader();
+    let store = LocalMaster::new(world.contenders[leader].clone()).store("extension");
+    let set = [("a".to_owned(), "x".repeat(CHANGE_MAX))].into();
+    let changed =
+        world.sim.wait(store.change(Transaction { set, ..Transaction::default() }), Duration::from_secs(60));
+    assert!(matches!(changed, Ok(Err(StoreError::Refused(_)))), "{changed:?}");
+}
+
+#[test]
 fn the_next_leader_has_the_registry_and_the_old_one_becomes_standby() {
     for seed in 0..5 {
         let mut world = SimulatedMasterGroup::new(seed, 4);

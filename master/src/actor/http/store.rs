@@ -5,7 +5,7 @@ use std::time::Duration;
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future, Time, quoted};
 use mesos_api::store::{
-    List, NAME_MAX, Query, Size, StoreError, Transaction, TransactionResponse, Version, WAIT_MAX,
+    CHANGE_MAX, List, NAME_MAX, Query, Size, StoreError, Transaction, TransactionResponse, Version, WAIT_MAX,
 };
 use mesos_auth::Action;
 use mesos_auth::gate::forbidden;
@@ -116,6 +116,13 @@ impl Master {
         }
         if let Some(name) = change.set.keys().find(|name| name.is_empty() || name.len() > NAME_MAX) {
             let why = format!("the name '{}' of an entry must be 1 to {NAME_MAX} bytes long", quoted(name));
+            return Future::ready(Err(StoreError::Refused(why)));
+        }
+        // The route limits its body, but an actor beside the master does not come through it.
+        let names = change.expected.keys().chain(&change.delete).chain(change.set.keys());
+        let n_bytes: usize = names.chain(change.set.values()).map(String::len).sum();
+        if n_bytes > CHANGE_MAX {
+            let why = format!("the transaction has {n_bytes} bytes, and the limit is {CHANGE_MAX}");
             return Future::ready(Err(StoreError::Refused(why)));
         }
         // Version 0 is reserved for an absent entry.

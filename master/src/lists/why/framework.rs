@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesos_allocator::explain::{
-    Cycles, Explanation, Group, Kind, Reason as Detail, RoleExplanation, Standing,
+    Cycles, Explanation, Group, Kind, Reason as Detail, RoleExplanation, RoleTree, Standing,
 };
 use mesos_api::v1::{AgentId, FrameworkId};
 use mesos_auth::Action;
@@ -37,7 +37,7 @@ pub(super) fn answer(id: &FrameworkId, explanation: &Explanation, seen: &ViewSna
         n_agents: groups.iter().map(|group| group.count).sum(),
         reasons: groups.iter().map(|group| reason(name, group, seen)).collect(),
         help: role.map(|role| help(name, role, framework, seen)).unwrap_or_default(),
-        turns: drf_order(seen),
+        turns: drf_order(&seen.roles),
     }
 }
 
@@ -72,7 +72,9 @@ fn headline(name: &str, explanation: &Explanation, role: Option<&RoleExplanation
         return match free.count - others_first.min(free.count) {
             0 => (
                 false,
-                format!("{name}{in_role} is waiting for {agents}: other frameworks come first in DRF order."),
+                format!(
+                    "{name}{in_role} is waiting for {agents}: other frameworks come first, by priority or in DRF order."
+                ),
             ),
             _ => (true, format!("{name}{in_role} will be offered {agents} in the next cycle.")),
         };
@@ -313,14 +315,13 @@ fn help(
             }
             Kind::NothingLeft => {
                 if let Some(first) = first_by_priority(&role.role, seen) {
-                    let effect = format!(
-                        "Role {} has that priority, and is offered free resources first.",
-                        first.role
-                    );
+                    let is_visible = seen.roles.roles.iter().any(|it| it.name == first.role);
+                    let who =
+                        if is_visible { format!("Role {}", first.role) } else { "Another role".to_owned() };
                     add_for(
                         None,
                         format!("A priority of {} for role {}", first.priority, top(&role.role)),
-                        effect,
+                        format!("{who} has that priority, and is offered free resources first."),
                     );
                 }
                 if let Some(weight) = weight_to_be_first(&role.role, seen) {
@@ -352,8 +353,8 @@ fn top(role: &str) -> &str {
 }
 
 /// The top-level roles with active frameworks, by descending priority, and then in DRF order (lowest weighted share first).
-fn drf_order(seen: &ViewSnapshot) -> Vec<RoleShare> {
-    let all = &seen.roles.roles;
+fn drf_order(roles: &RoleTree) -> Vec<RoleShare> {
+    let all = &roles.roles;
     let takes_turns = |name: &str| {
         let below = format!("{name}/");
         all.iter().any(|it| (it.name == name || it.name.starts_with(&below)) && it.frameworks.active > 0)
@@ -374,9 +375,9 @@ fn drf_order(seen: &ViewSnapshot) -> Vec<RoleShare> {
     turns
 }
 
-/// The first role in the order, if it has a higher priority than `role`.
+/// The first role in the order, if it has a higher priority than `role`. The client may not be allowed to view it.
 fn first_by_priority(role: &str, seen: &ViewSnapshot) -> Option<RoleShare> {
-    let turns = drf_order(seen);
+    let turns = drf_order(&seen.all_roles);
     let own = turns.iter().find(|turn| turn.role == top(role))?.priority;
     turns.into_iter().next().filter(|first| first.priority > own)
 }
@@ -384,7 +385,7 @@ fn first_by_priority(role: &str, seen: &ViewSnapshot) -> Option<RoleShare> {
 /// The weight that would put the role first in DRF order. `None` if it is already first or no practical
 /// weight would do.
 fn weight_to_be_first(role: &str, seen: &ViewSnapshot) -> Option<f64> {
-    let turns = drf_order(seen);
+    let turns = drf_order(&seen.roles);
     let own = turns.iter().find(|turn| turn.role == top(role))?;
     let first = turns
         .first()
