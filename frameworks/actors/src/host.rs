@@ -19,6 +19,8 @@ use crate::types::{ActorTypes, Instance};
 pub(crate) const RELINK_DELAY: Duration = Duration::from_millis(200);
 /// How long the answer to a [`Poll`] waits for a busy actor.
 const POLL_WAIT: Duration = Duration::from_secs(1);
+/// How long the report of an exit waits for HTTP responses. The actor may have given the promise of one to another thread.
+const RESPONSE_WAIT: Duration = Duration::from_secs(1);
 
 /// Proxy to host: spawn the actor. Idempotent.
 #[derive(Clone, Serialize, Deserialize, Message)]
@@ -86,6 +88,8 @@ pub(crate) struct Host {
     /// While a stop is running, its result decides how the actor has exited.
     is_stopping: bool,
     exited_during_stop: Option<ExitReason>,
+    /// Set when the actor has exited, until that is reported.
+    ending: Option<Ending>,
     exit: Option<Promise<Ending>>,
 }
 
@@ -135,6 +139,7 @@ impl Host {
             requests: BTreeMap::new(),
             is_stopping: false,
             exited_during_stop: None,
+            ending: None,
             exit: Some(exit),
         };
         let host = node.spawn(task_id, host)?;
@@ -175,6 +180,9 @@ impl Host {
             ctx.then(reply, move |host, reply, ctx| {
                 host.requests.remove(&from);
                 reply.into_iter().for_each(|reply| ctx.send(&from, reply));
+                if host.requests.is_empty() {
+                    host.report_ending(ctx);
+                }
             });
         }
     }
@@ -218,7 +226,19 @@ impl Host {
         });
     }
 
+    /// The actor's last HTTP responses go through this host, and must precede the news of its exit.
     fn finish(&mut self, ending: Ending, ctx: &mut Context<Self>) {
+        self.ending.get_or_insert(ending);
+        if self.requests.is_empty() {
+            self.report_ending(ctx);
+        } else {
+            ctx.delay(RESPONSE_WAIT, Self::report_ending);
+        }
+    }
+
+    /// Does nothing while the actor runs.
+    fn report_ending(&mut self, ctx: &mut Context<Self>) {
+        let Some(ending) = self.ending.take() else { return };
         ctx.send(&self.proxy, ActorExited(ending.clone()));
         if let Some(exit) = self.exit.take() {
             exit.set(ending);

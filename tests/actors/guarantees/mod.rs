@@ -14,7 +14,7 @@ use probe::{Append, CAPACITY, Echo, Observer, Request, WORK, WhoAsks};
 /// The least time that blocking work takes.
 const BLOCKING: Duration = Duration::from_millis(500);
 
-const ALL: [fn(&mut Mode); 15] = [
+const ALL: [fn(&mut Mode); 16] = [
     messages_arrive_in_order_once_and_unchanged,
     a_handler_sees_who_asks,
     a_reply_can_come_later_and_a_dropped_promise_fails_the_ask,
@@ -27,6 +27,7 @@ const ALL: [fn(&mut Mode); 15] = [
     a_stop_reports_what_it_has_dropped,
     the_first_publish_reaches_a_member,
     routes_are_served,
+    a_stop_lets_an_http_request_get_its_response,
     a_sender_cannot_be_forged,
     silence_is_not_an_exit,
     a_flood_is_refused,
@@ -214,6 +215,14 @@ fn routes_are_served(mode: &mut Mode) {
     assert!(matches!(&response.body, Body::Bytes(body) if body == r#"["a/b", "c d"] x=%26"#), "{response:?}");
     assert_eq!(mode.wait(probe.get("/other")).unwrap().status, 404);
     mode.finish(probe);
+}
+
+fn a_stop_lets_an_http_request_get_its_response(mode: &mut Mode) {
+    let probe = mode.spawn();
+    let response = probe.get("/slow");
+    mode.eventually(|mode| (mode.call(&probe, Request::Read) == Ok(vec![1])).then_some(()));
+    mode.finish(probe);
+    assert_eq!(mode.wait(response).unwrap().status, 200);
 }
 
 fn a_sender_cannot_be_forged(mode: &mut Mode) {

@@ -78,6 +78,10 @@ impl Process for Probe {
         ctx.route("/echo", |_, request, _| {
             Response::ok().body(format!("{:?} {}", request.rest, request.query_string))
         });
+        ctx.route("/slow", |probe, _, ctx| {
+            probe.log.push(1);
+            ctx.sleep(4 * WORK).map(|()| Response::ok())
+        });
         // A stop must wait for neither of these.
         drop(ctx.spawn_task(std::future::pending::<()>()));
         self.tick(ctx);
