@@ -38,9 +38,9 @@ pub(crate) fn start(node: Node, ids: [&'static str; 2]) -> std::io::Result<()> {
                 if watch.is_blocked(running.map(|(_, time)| time))
                     && let Some((handler, _)) = running
                 {
-                    tracing::error!(
-                        "exiting, because the actor `{id}` has been blocked in `{handler}` for {CHECKS_MAX} s; a hook, an authorizer or a policy must not block"
-                    );
+                    crate::logging::finish(&format!(
+                        "mesos: the actor `{id}` has been blocked in `{handler}` for {CHECKS_MAX} s; a hook or a policy must not block\n"
+                    ));
                     std::process::exit(1);
                 }
             }

@@ -58,6 +58,22 @@ fn custom_policies_replace_the_built_in_ones() {
 }
 
 #[test]
+fn a_custom_authenticator_cannot_name_the_principals_of_the_cluster_itself() {
+    let cluster = Cluster::builder().program(example("own_rules")).start();
+    for args in [&["accounts", "add", "eve"][..], &["accounts", "remove", "eve", "--yes"]] {
+        cluster.admin().ok(args);
+    }
+    let is_signed_in = |name: &str| {
+        let address = cluster.machines[0].address(Role::Master).into();
+        let mut connection = cluster.client(None).connect(&address, SOON).expect("the master listens");
+        let response = connection.request("GET", "/state", &[("X-User", name), ("Connection", "close")], b"");
+        response.and_then(|it| it.into_text()).expect("a response").status != 401
+    };
+    let names = ["alice", "services", "jobs", "master:1", "extension/thermostat", "eve"];
+    assert_eq!(names.map(is_signed_in), [true, false, false, false, false, false]);
+}
+
+#[test]
 fn a_program_adds_hooks_and_a_process_to_the_command() {
     let example = example("tasks_per_user");
     let (dir, port) = (tempfile::tempdir().expect("a directory"), free_port());

@@ -230,7 +230,23 @@ impl AuthPolicy {
 
     fn by_custom_authenticator(&self, request: &RequestInfo<'_>) -> Option<Principal> {
         let name = self.own.ask(|own| own.identify(request)).flatten().flatten().next()?;
+        if !self.is_name_for_outsiders(&name) {
+            tracing::warn!(name = %libprocess::quoted(&name), "ignoring a custom authenticator's principal: no account may have this name");
+            return None;
+        }
         Some(Principal { name: Some(name), ..Principal::default() })
+    }
+
+    /// An outside system may let its users choose their names, so it must not name a built-in scheduler, a node, the store of an
+    /// actor, or a removed account.
+    fn is_name_for_outsiders(&self, name: &str) -> bool {
+        match &self.managed {
+            Some(managed) => {
+                crate::directory::accounts::check_name(name).is_ok()
+                    && !managed.directory.get().removed_accounts.contains_key(name)
+            }
+            None => !crate::directory::teams::SCHEDULERS.contains(&name),
+        }
     }
 
     /// Authenticates by client certificate, unless the request has an `Authorization` header. The certificate

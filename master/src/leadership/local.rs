@@ -89,7 +89,8 @@ impl LocalMaster {
         Arc::new(LocalStore { master: self.clone(), owner: owner.into() })
     }
 
-    /// Sets or clears the description of a problem in `mesos status`. The leading master's problems are shown.
+    /// Sets or clears the description of a problem in `mesos status`.
+    /// Of a standby's problems, only those of extensions are shown.
     pub fn report(&self, fault: Fault, why: Option<String>) {
         self.0.call(|contender, _| contender.set_fault(fault, why));
     }

@@ -149,6 +149,21 @@ fn another_agent_helps_if_others_hold_everything() {
 }
 
 #[test]
+fn a_higher_priority_is_named_at_the_level_where_the_roles_part() {
+    let cluster = WhyFixture::start();
+    cluster.operate(OperatorRequest::UpdatePriorities([("eng/high".to_owned(), 10)].into()));
+    let mut first = cluster.subscribe("first", "eng/high");
+    first.wait(event::Type::Offers);
+    let _second = cluster.subscribe("second", "eng/low");
+    let why = cluster.why("second", "second, in role eng/low, will be offered nothing in the next cycle");
+    assert_eq!(helps(&why)[0], "A priority of 10 for role eng/low");
+    assert_eq!(
+        why["help"][0]["effect"],
+        "Role eng/high has that priority, and is offered free resources first."
+    );
+}
+
+#[test]
 fn a_demand_that_no_agent_can_meet_is_explained() {
     let cluster = WhyFixture::start();
     for (demand, answer) in [

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mesos_allocator::explain::{
     Cycles, Explanation, Group, Kind, Reason as Detail, RoleExplanation, RoleTree, Standing,
 };
+use mesos_api::roles::{ancestors, is_below, lineage};
 use mesos_api::v1::{AgentId, FrameworkId};
 use mesos_auth::Action;
 
@@ -314,16 +315,6 @@ fn help(
                 );
             }
             Kind::NothingLeft => {
-                if let Some(first) = first_by_priority(&role.role, seen) {
-                    let is_visible = seen.roles.roles.iter().any(|it| it.name == first.role);
-                    let who =
-                        if is_visible { format!("Role {}", first.role) } else { "Another role".to_owned() };
-                    add_for(
-                        None,
-                        format!("A priority of {} for role {}", first.priority, top(&role.role)),
-                        format!("{who} has that priority, and is offered free resources first."),
-                    );
-                }
                 if let Some(weight) = weight_to_be_first(&role.role, seen) {
                     let effect = "The role is then first in DRF order when resources become free.".to_owned();
                     let role = top(&role.role);
@@ -337,6 +328,12 @@ fn help(
             }
             _ => {}
         }
+    }
+    // A role may also have declined the little that a higher priority has left.
+    if count(role, Kind::NothingLeft) + count(role, Kind::Refused) > 0
+        && let Some(suggestion) = help_with_priority(&role.role, seen)
+    {
+        help.insert(0, suggestion);
     }
     if framework.is_some_and(|it| it.offers.is_empty())
         && help.is_empty()
@@ -354,12 +351,7 @@ fn top(role: &str) -> &str {
 
 /// The top-level roles with active frameworks, by descending priority, and then in DRF order (lowest weighted share first).
 fn drf_order(roles: &RoleTree) -> Vec<RoleShare> {
-    let all = &roles.roles;
-    let takes_turns = |name: &str| {
-        let below = format!("{name}/");
-        all.iter().any(|it| (it.name == name || it.name.starts_with(&below)) && it.frameworks.active > 0)
-    };
-    let top = all.iter().filter(|it| !it.name.contains('/') && takes_turns(&it.name));
+    let top = roles.roles.iter().filter(|it| !it.name.contains('/') && is_active(&it.name, roles));
     let mut turns: Vec<_> = top
         .map(|it| RoleShare {
             role: it.name.clone(),
@@ -375,11 +367,30 @@ fn drf_order(roles: &RoleTree) -> Vec<RoleShare> {
     turns
 }
 
-/// The first role in the order, if it has a higher priority than `role`. The client may not be allowed to view it.
-fn first_by_priority(role: &str, seen: &ViewSnapshot) -> Option<RoleShare> {
-    let turns = drf_order(&seen.all_roles);
-    let own = turns.iter().find(|turn| turn.role == top(role))?.priority;
-    turns.into_iter().next().filter(|first| first.priority > own)
+/// Returns whether the role or a descendant has an active framework.
+fn is_active(role: &str, roles: &RoleTree) -> bool {
+    roles.roles.iter().any(|it| (it.name == role || is_below(&it.name, role)) && it.frameworks.active > 0)
+}
+
+/// Finds the first level of the role's path at which a sibling has a higher priority. The client may not be allowed to view that sibling.
+fn help_with_priority(role: &str, seen: &ViewSnapshot) -> Option<Suggestion> {
+    let all = &seen.all_roles;
+    lineage(role).find_map(|own| {
+        let priority = all.roles.iter().find(|it| it.name == own)?.priority;
+        let siblings = all.roles.iter().filter(|it| ancestors(&it.name).next() == ancestors(own).next());
+        let ahead = siblings.filter(|it| it.priority > priority && is_active(&it.name, all));
+        let first = ahead.max_by_key(|it| it.priority)?;
+        let who = if sees_role(&first.name, seen) {
+            format!("Role {}", first.name)
+        } else {
+            "Another role".to_owned()
+        };
+        Some(Suggestion {
+            what: format!("A priority of {} for role {own}", first.priority),
+            effect: format!("{who} has that priority, and is offered free resources first."),
+            role: None,
+        })
+    })
 }
 
 /// The weight that would put the role first in DRF order. `None` if it is already first or no practical
