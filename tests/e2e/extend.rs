@@ -63,14 +63,15 @@ fn a_custom_authenticator_cannot_name_the_principals_of_the_cluster_itself() {
     for args in [&["accounts", "add", "eve"][..], &["accounts", "remove", "eve", "--yes"]] {
         cluster.admin().ok(args);
     }
-    let is_signed_in = |name: &str| {
-        let address = cluster.machines[0].address(Role::Master).into();
-        let mut connection = cluster.client(None).connect(&address, SOON).expect("the master listens");
+    let is_signed_in = |role: Role, name: &str| {
+        let address = cluster.machines[0].address(role).into();
+        let mut connection = cluster.client(None).connect(&address, SOON).expect("the daemon listens");
         let response = connection.request("GET", "/state", &[("X-User", name), ("Connection", "close")], b"");
         response.and_then(|it| it.into_text()).expect("a response").status != 401
     };
     let names = ["alice", "services", "jobs", "master:1", "extension/thermostat", "eve"];
-    assert_eq!(names.map(is_signed_in), [true, false, false, false, false, false]);
+    assert_eq!(names.map(|name| is_signed_in(Role::Master, name)), [true, false, false, false, false, false]);
+    assert_eq!(names.map(|name| is_signed_in(Role::Agent, name)), [false; 6]);
 }
 
 #[test]

@@ -71,8 +71,8 @@ impl Mesos {
         self
     }
 
-    /// Adds an HTTP authenticator to masters and agents. It runs before the built-in credential and token
-    /// checks.
+    /// Adds an HTTP authenticator to masters, and to agents unless the cluster is from `mesos init`. It runs before the built-in
+    /// credential and token checks.
     pub fn authenticator(mut self, authenticator: impl Authenticator) -> Mesos {
         self.authenticators.add(Arc::new(authenticator));
         self
@@ -201,6 +201,10 @@ impl Mesos {
         flags.own_isolators = self.isolators.clone();
         flags.own_estimators = self.estimators.clone();
         self.add_security(&mut flags.security.http);
+        if flags.security.http.managed.is_some() {
+            // Such an agent accepts no accounts, because only the masters know which have been removed.
+            flags.security.http.own_authenticators = Extensions::NONE;
+        }
         let work_dir = flags.work_dir.clone();
         self.check_gatekeepers(&work_dir)?;
         let agent = mesos_agent::start(node, flags)?;
