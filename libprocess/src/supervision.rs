@@ -8,7 +8,7 @@ use crate::backoff::Backoff;
 use crate::context::Context;
 use crate::event::Event;
 use crate::exit::ExitReason;
-use crate::node::{NodeInner, SpawnError};
+use crate::node::{NodeInner, SpawnError, StopError};
 use crate::process::Process;
 use crate::time::Time;
 use crate::upid::{Id, Parent, Pid, Upid};
@@ -81,7 +81,8 @@ impl Supervised {
         &self.process
     }
 
-    /// The supervisor. [Stop](Context::stop) it to stop the process for good. It exits when the process will not be restarted.
+    /// The supervisor. [Stop](Context::stop) it to stop the process for good. During the backoff after a failure, the stop reports
+    /// that failure. The supervisor exits when the process will not be restarted.
     pub fn supervisor(&self) -> &Upid {
         &self.supervisor
     }
@@ -176,7 +177,7 @@ impl NodeInner {
         let respawn: Respawn =
             Box::new(move |node, supervisor, id| Ok(spawn(node, supervisor, id, create())?.upid().clone()));
         let parent = owner.as_ref().map(|owner| Parent { upid: owner.upid.clone(), is_notified: false });
-        let supervisor = Supervisor { owner, respawn, history: RestartHistory::new(policy) };
+        let supervisor = Supervisor { owner, respawn, history: RestartHistory::new(policy), failure: None };
         let supervisor = self.spawn_child(parent, Id::prefix("__supervisor__"), supervisor)?.upid().clone();
         let spawned = spawn_first(self, &supervisor, id, first);
         let spawned = spawned.inspect_err(|_| supervisor.terminate())?;
@@ -189,6 +190,8 @@ struct Supervisor {
     owner: Option<Owner>,
     respawn: Respawn,
     history: RestartHistory,
+    /// Set while a process that has failed waits for its restart.
+    failure: Option<StopError>,
 }
 
 impl Supervisor {
@@ -201,13 +204,15 @@ impl Supervisor {
             return self.give_up(why, ctx);
         };
         tracing::warn!(process = %child, ?delay, "restarting a process that {reason}");
+        self.failure = (!reason.is_normal())
+            .then(|| StopError::Failed { process: child.id().to_owned(), reason: reason.clone() });
         ctx.delay(delay, move |supervisor, ctx| supervisor.restart(child, ctx));
     }
 
     fn restart(&mut self, child: Upid, ctx: &mut Context<Self>) {
         let respawn = || (self.respawn)(ctx.node(), ctx.upid(), child.id().into());
         match crate::panic::catch_panic(respawn) {
-            Ok(Ok(_)) => {}
+            Ok(Ok(_)) => self.failure = None,
             Ok(Err(SpawnError::ShuttingDown)) => ctx.terminate_self(),
             Ok(Err(error)) => self.give_up(format!("could not restart {child}: {error}"), ctx),
             Err(panic) => self.restart_later(child, &panic.into(), ctx),
@@ -223,6 +228,10 @@ impl Supervisor {
 }
 
 impl Process for Supervisor {
+    fn finalize(&mut self, ctx: &mut Context<Self>) {
+        self.failure.iter().for_each(|failure| ctx.upid().report_to_stops(failure));
+    }
+
     fn exited(&mut self, child: &Upid, ctx: &mut Context<Self>) {
         let reason = ctx.exit_reason().cloned().unwrap_or(ExitReason::Unknown);
         if self.history.wants_restart(&reason) {

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::Duration;
 
 use libprocess::{
-    Backoff, Context, ExitReason, FutureError, Id, Message, Node, Process, RestartPolicy, Upid,
+    Backoff, Context, ExitReason, FutureError, Id, Message, Node, Process, RestartPolicy, StopError, Upid,
 };
 use mesos_testkit::eventually_is;
 use serde::{Deserialize, Serialize};
@@ -118,6 +118,23 @@ fn a_supervised_process_is_restarted_under_its_name() {
     there.terminate(worker.supervisor());
     there.wait(worker.supervisor()).wait(SOON).unwrap();
     assert_eq!(there.find("worker"), None);
+}
+
+#[test]
+fn a_stop_reports_a_failure_until_the_restart() {
+    let failed = StopError::Failed { process: "worker".into(), reason: ExitReason::Failed("no disk".into()) };
+    for (waited, expected) in [(SECOND / 2, Err(FutureError::Stop(failed))), (2 * SECOND, Ok(()))] {
+        let (mut sim, [a]) = simulation();
+        let policy = RestartPolicy { backoff: Backoff::new(SECOND, SOON), ..Default::default() };
+        let parent = sim.spawn(a, "parent", Idle).unwrap();
+        let stopped = parent.dispatch(move |_, ctx| {
+            let worker = ctx.supervise("worker", policy, Worker::factory().0).unwrap();
+            ctx.send(&worker, Exit::Fail);
+            let slept = ctx.sleep(waited);
+            ctx.and_then(slept, move |_, (), ctx| ctx.stop(worker.supervisor(), SECOND))
+        });
+        assert_eq!(sim.wait(stopped.flatten(), SOON), expected);
+    }
 }
 
 #[test]
