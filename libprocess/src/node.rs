@@ -97,6 +97,7 @@ pub(crate) struct NodeInner {
 struct HttpState {
     routes: RwLock<BTreeMap<Box<str>, BTreeMap<String, http::Route>>>,
     serving: Mutex<Vec<http::ServerHandle>>,
+    clients: Arc<http::Clients>,
     guard: OnceLock<http::Guard>,
     response_filter: OnceLock<http::ResponseFilter>,
     observer: OnceLock<http::Observer>,
@@ -306,6 +307,10 @@ impl NodeInner {
 impl NodeInner {
     pub(crate) fn add_server(&self, serving: http::ServerHandle) {
         self.http.serving.lock().push(serving);
+    }
+
+    pub(crate) fn http_clients(&self) -> &Arc<http::Clients> {
+        &self.http.clients
     }
 
     pub(crate) fn set_guard(&self, guard: http::Guard) {

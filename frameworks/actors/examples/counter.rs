@@ -148,7 +148,6 @@ pub(crate) fn register(types: ActorTypes) -> ActorTypes {
 pub(crate) fn start(cluster: &Cluster, listen: &str) -> Result<(Address, Vec<ActorRef>), Box<dyn Error>> {
     let spawn = |n| cluster.spawn(&format!("shard-{n}"), Shard::default(), "cpus:0.25;mem:64");
     let shards: Vec<ActorRef> = (0..N_SHARDS).map(spawn).collect::<Result<_, _>>()?;
-    // The front is the newest actor, so a shutdown lets it answer its open requests first.
     cluster.node().spawn("counters", Front { shards: shards.clone() })?;
     Ok((cluster.serve_http(listen)?, shards))
 }

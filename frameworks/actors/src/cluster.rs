@@ -186,7 +186,8 @@ impl Cluster {
         let Phase::Running(actors) = &mut *self.phase.lock() else {
             return Err(libprocess::SpawnError::ShuttingDown.into());
         };
-        let actor = ActorRef { proxy: self.node.spawn(name, proxy)?, result };
+        let actor =
+            ActorRef { proxy: self.node.spawn(name, proxy)?, result, stop_timeout: options.stop_timeout };
         let mut has_failure = false;
         actors.retain(|actor| match actor.result.get() {
             Some(result) => result.is_err() && !std::mem::replace(&mut has_failure, true),
@@ -196,13 +197,15 @@ impl Cluster {
         Ok(actor)
     }
 
-    /// [Stops](ActorRef::stop) the placed and the local actors one by one, the newest first, and then removes the
-    /// framework. If no master leads, the framework is removed after its failover timeout. Every call gets the same result.
+    /// [Lets open HTTP requests finish](Node::drain_http), [stops](ActorRef::stop) the placed
+    /// and the local actors one by one, the newest first, and then removes the framework.
+    /// If no master leads, the framework is removed after its failover timeout. Every call gets the same result.
     ///
-    /// An actor refuses messages once its stop has begun, so spawn a receiver before its senders. A local actor gets 10 s, and must
+    /// An actor refuses messages once its stop has begun, so spawn a receiver before its senders. Requests get the longest
+    /// `stop_timeout` of any actor, and at least 10 s. A local actor gets 10 s, and must
     /// not wait for this future, because its own stop would wait for that.
     ///
-    /// The result is an error if an actor does not stop cleanly, if a message finds its receiver already stopped, or if any actor had failed for good before.
+    /// The result is an error if a request or an actor does not finish cleanly, if a message finds its receiver already stopped, or if any actor had failed for good before.
     /// `Ok` does not prove that every message between actors has arrived: an overflow or a crash loses messages at any time.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
         let (promise, future) = Promise::new();
@@ -224,7 +227,11 @@ impl Cluster {
         let (launcher, node, phase) = (self.launcher.clone(), self.node.clone(), self.phase.clone());
         // The library's own processes are older than the hub, and are needed until the end.
         let spawned = node.roots().into_iter().rev().take_while(|upid| upid.id() != GroupSync::ID);
-        let (mut stopped, n_dropped_before) = (Future::ready(Ok(())), node.n_dropped_messages());
+        let n_dropped_before = node.n_dropped_messages();
+        let timeout = actors.iter().map(|actor| actor.stop_timeout).fold(LOCAL_STOP_TIMEOUT, Duration::max);
+        let served = self.real_node.as_ref().map(|node| node.drain_http(timeout));
+        let mut stopped =
+            served.unwrap_or(Future::ready(())).outcome().map(|it| it.map_err(ActorError::Node));
         for upid in spawned {
             let (placed, node) = (actors.iter().rfind(|actor| *actor.upid() == upid).cloned(), node.clone());
             stopped = after(stopped, move || match placed {
@@ -284,6 +291,7 @@ impl fmt::Debug for Cluster {
 pub struct ActorRef {
     proxy: Pid<Proxy>,
     result: Arc<FinalResult>,
+    stop_timeout: Duration,
 }
 
 impl ActorRef {

@@ -92,7 +92,7 @@ pub enum ActorError {
         "{0} messages were dropped during the shutdown; spawn a receiver before its senders, so that it is stopped after them"
     )]
     MessagesDropped(usize),
-    #[error("the program's node did not shut down: {0}")]
+    #[error("the program's node did not shut down cleanly: {0}")]
     Node(FutureError),
     #[error("the actor has finished or was stopped")]
     Stopped,

@@ -2,7 +2,7 @@
 
 mod socket;
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::net::{IpAddr, Ipv4Addr};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::task::Waker;
 pub(super) use socket::Connection;
 
 use super::connection_limit::ConnectionPermit;
+use super::drain::{Client, Clients};
 use super::framing::Framing;
 use super::guard::AdmittedRequest;
 use super::request_body::BodyMemory;
@@ -64,10 +65,7 @@ impl Ticker {
     /// Starts a graceful shutdown: closes idle connections now, and the others after their current response.
     pub(crate) fn close_idle(&self) {
         let connections: Vec<_> = self.connections.borrow().iter().filter_map(Weak::upgrade).collect();
-        for connection in connections {
-            connection.closing.set(true);
-            connection.wake();
-        }
+        connections.iter().for_each(|connection| connection.close_when_idle());
     }
 }
 
@@ -109,6 +107,7 @@ pub(crate) struct State {
     aborted: Cell<bool>,
     /// Whether the connection must close once it is idle.
     closing: Cell<bool>,
+    client: OnceCell<Client>,
     /// Unhandled messages in Apache's wire protocol. Other requests are handled one at a time.
     pub(crate) unhandled: Arc<Unhandled>,
     waker: RefCell<Option<Waker>>,
@@ -145,6 +144,7 @@ impl State {
             stream: RefCell::new(None),
             aborted: Cell::new(false),
             closing: Cell::new(false),
+            client: OnceCell::new(),
             unhandled: Unhandled::of(crate::Origin::of(socket.tcp())),
             waker: RefCell::new(None),
             permit,
@@ -159,6 +159,24 @@ impl State {
         let is_open = !self.is_read() || self.stream.borrow().is_some();
         is_open
             && self.admitted.borrow().as_ref().is_some_and(|it| it.is_revoked(self.certificate.as_deref()))
+    }
+
+    /// Counts this connection among `clients`. Returns false if they are being drained.
+    pub(super) fn join(&self, clients: &Arc<Clients>) -> bool {
+        self.is_client() || clients.admit().is_some_and(|client| self.client.set(client).is_ok())
+    }
+
+    pub(super) fn is_client(&self) -> bool {
+        self.client.get().is_some()
+    }
+
+    pub(super) fn close_when_idle(&self) {
+        self.closing.set(true);
+        self.wake();
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.closing.get()
     }
 
     fn wake(&self) {
@@ -246,7 +264,7 @@ impl State {
         self.wake();
     }
 
-    /// Aborts the connection because its streaming body was cut off.
+    /// Aborts the connection, so that the client does not take its response for complete.
     pub(crate) fn abort(&self) {
         self.aborted.set(true);
         self.wake();

@@ -177,6 +177,10 @@ async fn answer_with_body(
         state.unhandled.wait_for_inspection().await;
         return Ok(response);
     }
+    if !state.join(node.http_clients()) {
+        let refusal = Response::text(StatusCode::SERVICE_UNAVAILABLE, "This node is shutting down.");
+        return Err(refusal.header("Connection", "close"));
+    }
     node.requests_released().await;
     let target = find(&node, raw).await.and_then(|target| match port {
         Port::Routes if Id::from(target.upid.id()).checked().is_err() => {

@@ -3,6 +3,7 @@
 mod connection;
 mod connection_limit;
 mod dispatch;
+mod drain;
 mod encoding;
 mod framing;
 mod guard;
@@ -23,6 +24,7 @@ mod web_socket;
 pub use actix_web::http::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use actix_web::http::{Method, StatusCode};
 pub(crate) use dispatch::answer_in_memory;
+pub(crate) use drain::Clients;
 pub use guard::{FilterResponse, Guard, RequestInfo, ResponseFilter};
 pub use incoming::IncomingBody;
 pub use observer::{ObservedRequest, Observer};

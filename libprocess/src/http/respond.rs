@@ -61,6 +61,7 @@ fn default_text(status: StatusCode) -> Option<&'static str> {
 pub(crate) async fn respond(state: &Rc<State>, response: Response, form: ResponseForm) -> HttpResponse {
     let Response { status, mut headers, body } = response;
     let close = !form.keep_alive
+        || state.is_closing()
         || headers
             .get(header::CONNECTION)
             .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));

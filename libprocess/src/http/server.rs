@@ -246,12 +246,15 @@ async fn serve_on_arbiter(
                     }
                 }
                 Ok((stream, first)) => {
+                    let clients = node.http_clients().clone();
                     drop(node);
                     let evicted = permit.evicted();
-                    let served =
-                        http.call((Connection::new(stream, first, trust, ticker, permit), Some(peer)));
+                    let connection = Connection::new(stream, first, trust, ticker, permit);
+                    let state = connection.state().clone();
                     let served = tokio::select! {
-                        served = served => served,
+                        biased;
+                        never = clients.follow(&state) => never,
+                        served = http.call((connection, Some(peer))) => served,
                         () = evicted => return,
                         () = shutdown_grace(stopping) => return,
                     };

@@ -69,6 +69,17 @@ impl Node {
         Ok(bound)
     }
 
+    /// Answers new HTTP requests with 503 from now on, on all ports, and waits until the open ones have been received and their responses
+    /// written. A stream is open until its writer ends it. Messages are not affected.
+    ///
+    /// # Errors
+    ///
+    /// After `timeout`, the remaining connections are reset, and the future fails with [`HttpCutOff`](crate::StopError::HttpCutOff).
+    #[cfg(feature = "http")]
+    pub fn drain_http(&self, timeout: Duration) -> Future<()> {
+        self.inner.drain_http(timeout)
+    }
+
     /// Returns this node's advertised address.
     pub fn address(&self) -> Address {
         self.inner.address()
@@ -251,7 +262,8 @@ impl Node {
     }
 
     /// [Stops](crate::Context::stop) all processes, the newest first, and then [shuts the node down](Self::shutdown). A process can
-    /// therefore use those that were spawned before it until it has finished.
+    /// therefore use those that were spawned before it until it has finished. Before that, open HTTP requests get up to half of `timeout`
+    /// to finish, as with `drain_http`.
     ///
     /// # Errors
     ///

@@ -42,6 +42,9 @@ pub enum StopError {
     /// A handler or blocking work has not returned by the deadline. It may still be running.
     #[error("a handler or its blocking work has not returned")]
     Stuck,
+    /// This many HTTP requests were still being received or answered at the deadline of a shutdown.
+    #[error("{0} HTTP requests had not finished in time, and were cut off")]
+    HttpCutOff(usize),
 }
 
 impl StopError {
@@ -116,9 +119,29 @@ impl NodeInner {
     pub(crate) fn shutdown_gracefully(self: &Arc<Self>, timeout: Duration) -> Future<()> {
         self.draining.store(true, Ordering::Release);
         let (node, (promise, future)) = (self.clone(), Promise::new());
-        self.stop_all(self.roots(), timeout)
-            .settled(move |stopped| node.shutdown().settled(|closed| promise.settle(stopped.and(closed))));
+        let began = self.environment.now();
+        self.drain_http(timeout / 2).settled(move |drained| {
+            let left = timeout.saturating_sub(node.environment.now().saturating_since(began));
+            node.stop_all(node.roots(), left).settled(move |stopped| {
+                node.shutdown().settled(|closed| promise.settle(stopped.and(drained).and(closed)));
+            });
+        });
         future
+    }
+
+    /// See [`Node::drain_http`](super::Node::drain_http).
+    #[cfg(feature = "http")]
+    pub(crate) fn drain_http(&self, timeout: Duration) -> Future<()> {
+        let check = |n_cut_off| match n_cut_off {
+            0 => Future::ready(()),
+            n => Future::failed(FutureError::Stop(StopError::HttpCutOff(n))),
+        };
+        self.http_clients().drain(|| self.sleep(timeout)).map(check).flatten()
+    }
+
+    #[cfg(not(feature = "http"))]
+    fn drain_http(&self, _: Duration) -> Future<()> {
+        Future::ready(())
     }
 
     pub(crate) fn roots(&self) -> Vec<Upid> {

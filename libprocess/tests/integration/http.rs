@@ -2,6 +2,7 @@
 
 mod bodies;
 mod built_in;
+mod shutdown;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};

@@ -63,9 +63,6 @@ impl Connection {
         if self.state.stream.borrow().as_ref().is_some_and(Watch::is_cut_off) {
             return Err(self.abort("the client does not read the response"));
         }
-        if self.state.closing.get() && !self.state.serving.get() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the node has shut down"));
-        }
         Ok(())
     }
 
@@ -108,7 +105,8 @@ impl AsyncRead for Connection {
             }
             framing = Framing::START;
         }
-        if this.state.socket_ended() {
+        // After an EOF, unlike after an error, the HTTP library still writes the rest of the last response.
+        if this.state.socket_ended() || this.state.is_closing() && !this.state.serving.get() {
             return Poll::Ready(Ok(()));
         }
         let start = buf.filled().len();

@@ -1,0 +1,94 @@
+//! Lets a node's HTTP clients finish before its processes stop.
+//!
+//! A connection is a client from its first request for a route. Links and messages in Apache's wire protocol are no clients,
+//! because processes need them until they have stopped.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::connection::State;
+use crate::future::{Future, Promise};
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    #[default]
+    Serving,
+    /// New clients are refused, and the others are closed after their current response.
+    Draining,
+    CutOff,
+}
+
+/// The clients of one node, on all its ports.
+#[derive(Default)]
+pub(crate) struct Clients {
+    phase: watch::Sender<Phase>,
+    count: Mutex<Count>,
+}
+
+#[derive(Default)]
+struct Count {
+    n_open: usize,
+    /// Set when none is open.
+    waiting: Vec<Promise<()>>,
+}
+
+/// Counts one client until it is dropped.
+pub(super) struct Client(Arc<Clients>);
+
+impl Clients {
+    /// Returns `None` once the drain has begun.
+    pub(super) fn admit(self: &Arc<Self>) -> Option<Client> {
+        let mut count = self.count.lock();
+        (*self.phase.borrow() == Phase::Serving).then(|| {
+            count.n_open += 1;
+            Client(self.clone())
+        })
+    }
+
+    /// Closes all clients after their current response, or at `deadline`. Resolves to the number of those that were cut off.
+    pub(crate) fn drain(self: &Arc<Self>, deadline: impl FnOnce() -> Future<()>) -> Future<usize> {
+        self.enter(Phase::Draining);
+        let mut count = self.count.lock();
+        if count.n_open == 0 {
+            return Future::ready(0);
+        }
+        let (clients, (promise, closed)) = (self.clone(), Promise::new());
+        count.waiting.push(promise);
+        drop(count);
+        Future::select([closed, deadline()]).map(move |_| {
+            let n_left = clients.count.lock().n_open;
+            clients.enter(Phase::CutOff);
+            n_left
+        })
+    }
+
+    fn enter(&self, next: Phase) {
+        self.phase.send_modify(|phase| *phase = next.max(*phase));
+    }
+
+    /// Applies the drain to a connection. Never returns.
+    pub(super) async fn follow<T>(&self, connection: &State) -> T {
+        let mut phase = self.phase.subscribe();
+        // Cannot fail, because `self` owns the sender.
+        let _ = phase.wait_for(|phase| *phase >= Phase::Draining).await;
+        if connection.is_client() {
+            connection.close_when_idle();
+            let _ = phase.wait_for(|phase| *phase == Phase::CutOff).await;
+            // A stream would otherwise end with its process, and look complete.
+            connection.abort();
+        }
+        std::future::pending().await
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        let mut count = self.0.count.lock();
+        count.n_open -= 1;
+        let waiting = if count.n_open == 0 { std::mem::take(&mut count.waiting) } else { Vec::new() };
+        drop(count);
+        waiting.into_iter().for_each(|promise| promise.set(()));
+    }
+}
