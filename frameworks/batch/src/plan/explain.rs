@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use mesos_api::Timestamp;
-use mesos_api::roles::top_level;
+use mesos_api::roles::{ancestors, lineage, top_level};
 use mesos_batch_api::{JobId, JobSpec, Reason, hostlist};
 
 use super::account::{AccountId, Class};
@@ -26,6 +26,9 @@ pub struct Explanation {
     pub expected_start: Option<Timestamp>,
 }
 
+/// By parent role, the highest priority of a child. `None` is the parent of the top-level roles.
+type TopPriorities<'a> = BTreeMap<Option<&'a str>, i32>;
+
 /// What the explanations of many jobs share. Computed at most once for each pass.
 #[derive(Debug, Default)]
 pub(super) struct Summary {
@@ -33,6 +36,8 @@ pub(super) struct Summary {
     in_front: Vec<JobId>,
     /// The number of waiting jobs in accounts with a higher priority.
     n_ahead: BTreeMap<AccountId, usize>,
+    /// For each account behind jobs of a role with a higher priority, a text that says so.
+    outranked: BTreeMap<AccountId, String>,
     /// By the key of the class.
     obstacles: BTreeMap<AccountId, BTreeMap<String, (Reason, String)>>,
 }
@@ -48,7 +53,9 @@ impl Planner {
         let (reason, message) = match (booking, obstacle, bookings.first()) {
             (None, Some(obstacle), _) => obstacle.clone(),
             (.., Some(first)) if first.ticket.job == id => (Reason::Resources, self.describe_booking(first)),
-            _ => (Reason::Priority, String::new()),
+            _ => {
+                (Reason::Priority, summary.outranked.get(&demand.class.account).cloned().unwrap_or_default())
+            }
         };
         let expected_start = booking.filter(|it| it.is_predictable).map(|it| it.start.max(now));
         Some(Explanation { reason, message, position: self.position(demand, summary), expected_start })
@@ -73,9 +80,22 @@ impl Planner {
         accounts.sort_by_cached_key(|(id, it)| (shares.rank(self, id, now), it.waiting.front().copied()));
         let in_front = self.jobs_in_front().filter(|job| self.demands.contains_key(job)).collect();
         let (mut summary, mut n_ahead) = (Summary { in_front, ..Summary::default() }, 0);
+        let mut ahead = TopPriorities::new();
         for (id, account) in accounts {
             summary.n_ahead.insert(id.clone(), n_ahead);
             n_ahead += account.waiting.len();
+            summary.outranked.extend(self.describe_priority(&id.role, &ahead).map(|why| (id.clone(), why)));
+            // Only a job with a booking holds up others.
+            if self
+                .outlook
+                .bookings
+                .iter()
+                .any(|it| self.demands.get(&it.ticket.job).is_some_and(|it| it.class.account == *id))
+            {
+                for (_, parent, priority) in self.priorities(&id.role) {
+                    ahead.entry(parent).and_modify(|top| *top = priority.max(*top)).or_insert(priority);
+                }
+            }
         }
         for (class, obstacle) in &self.outlook.obstacles {
             let described = match obstacle {
@@ -85,6 +105,20 @@ impl Planner {
             summary.obstacles.entry(class.account.clone()).or_default().insert(class.key.clone(), described);
         }
         summary
+    }
+
+    /// Returns each level of a role's path, with its parent and its priority.
+    fn priorities<'a>(&self, role: &'a str) -> impl Iterator<Item = (&'a str, Option<&'a str>, i32)> {
+        lineage(role)
+            .map(|level| (level, ancestors(level).next(), self.roles.get(level).map_or(0, |it| it.priority)))
+    }
+
+    /// Does not name the other role, which the job's owner may not be allowed to view.
+    fn describe_priority<'a>(&self, role: &'a str, ahead: &TopPriorities<'a>) -> Option<String> {
+        self.priorities(role).find_map(|(level, parent, own)| {
+            let top = ahead.get(&parent).filter(|top| **top > own)?;
+            Some(format!("role {level} has priority {own}, and jobs of a role with priority {top} go first"))
+        })
     }
 
     /// Returns a warning if quotas would keep a job waiting even if it were the only job.
@@ -138,10 +172,8 @@ impl Planner {
                 "nodes that it needs are down, draining, or due for maintenance within its time limit",
             )
         } else if !fits(&|it| is_available(it) && !self.offers.is_withheld(it.id(), role, now)) {
-            (
-                Reason::Resources,
-                "nodes that it needs are free, but the master does not allocate them to its role",
-            )
+            let why = "nodes that it needs are free, but the master does not allocate them to its role";
+            return (Reason::Resources, format!("{why}; see `mesos why 'role:{role}'`"));
         } else {
             (
                 Reason::Resources,

@@ -175,6 +175,18 @@ fn usage_orders_users_survives_a_failover_and_decays() {
 }
 
 #[test]
+fn a_job_behind_a_higher_priority_is_told_so() {
+    let mut it = Fixture::new(&[SMALL]);
+    it.model.capacity.roles.entry("a".into()).or_default().priority = 5;
+    for role in ["a", "a", "a", "b"] {
+        it.add(json!({"role": role, "tasks": 2}));
+    }
+    assert_eq!(it.run(), [1]);
+    let messages = [3, 4].map(|id| it.planner.explain(id, it.now).unwrap().message);
+    assert_eq!(messages, ["", "role b has priority 0, and jobs of a role with priority 5 go first"]);
+}
+
+#[test]
 fn roles_share_by_weight_within_their_limits() {
     let mut it = Fixture::new(&["cpus:10;mem:9999"]);
     it.model.capacity.roles.entry("b".into()).or_default().weight = Some(2.0);

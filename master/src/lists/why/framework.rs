@@ -330,10 +330,8 @@ fn help(
         }
     }
     // A role may also have declined the little that a higher priority has left.
-    if count(role, Kind::NothingLeft) + count(role, Kind::Refused) > 0
-        && let Some(suggestion) = help_with_priority(&role.role, seen)
-    {
-        help.insert(0, suggestion);
+    if count(role, Kind::NothingLeft) + count(role, Kind::Refused) > 0 {
+        help.splice(..0, help_with_priority(&role.role, seen));
     }
     if framework.is_some_and(|it| it.offers.is_empty())
         && help.is_empty()
@@ -372,10 +370,10 @@ fn is_active(role: &str, roles: &RoleTree) -> bool {
     roles.roles.iter().any(|it| (it.name == role || is_below(&it.name, role)) && it.frameworks.active > 0)
 }
 
-/// Finds the first level of the role's path at which a sibling has a higher priority. The client may not be allowed to view that sibling.
-fn help_with_priority(role: &str, seen: &ViewSnapshot) -> Option<Suggestion> {
+/// Finds each level of the role's path at which a sibling has a higher priority. The client may not be allowed to view that sibling.
+fn help_with_priority(role: &str, seen: &ViewSnapshot) -> impl Iterator<Item = Suggestion> {
     let all = &seen.all_roles;
-    lineage(role).find_map(|own| {
+    lineage(role).filter_map(move |own| {
         let priority = all.roles.iter().find(|it| it.name == own)?.priority;
         let siblings = all.roles.iter().filter(|it| ancestors(&it.name).next() == ancestors(own).next());
         let ahead = siblings.filter(|it| it.priority > priority && is_active(&it.name, all));
