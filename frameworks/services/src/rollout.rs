@@ -124,7 +124,7 @@ pub enum FailureOutcome {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = match self.reason {
-            FailureReason::CrashLoop => "its instances keep crashing",
+            FailureReason::CrashLoop => "its instances keep failing",
             FailureReason::Exited => "an instance exited",
             FailureReason::Deadline => "an instance did not become healthy before the deadline",
             FailureReason::Unplaced => "no agent had room for an instance before the deadline",

@@ -12,6 +12,16 @@ const STABLE_SECS: u64 = 5;
 /// A series of crashes that begins within this many seconds of a change is blamed on the change.
 const EARLY_SECS: u64 = 120;
 
+/// How a task has failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CrashKind {
+    Exited,
+    /// It was killed for failing its health check.
+    Unhealthy,
+    /// `TASK_ERROR`: it never started.
+    Rejected,
+}
+
 /// A series of crashes, described by the latest crash.
 #[derive(Debug, Clone)]
 pub(super) struct Crashes {
@@ -22,8 +32,7 @@ pub(super) struct Crashes {
     pub(super) host: String,
     /// The message of the status update, or the answer to the health check.
     pub(super) cause: String,
-    /// Whether the task was killed for failing its health check.
-    pub(super) was_unhealthy: bool,
+    pub(super) kind: CrashKind,
     /// When `count` last changed.
     at: Timestamp,
     uptime_secs: u64,
@@ -44,8 +53,14 @@ fn uptime_secs(instance: &Instance, now: Timestamp) -> u64 {
 }
 
 impl ManagedService {
-    /// Records a task that terminated with `message`. `None` means that it was killed for failing its health check.
-    pub(super) fn record_crash(&mut self, task_id: &str, message: Option<&str>, now: Timestamp) {
+    /// Records a task that terminated with `message`, which is `None` if it was unhealthy.
+    pub(super) fn record_crash(
+        &mut self,
+        task_id: &str,
+        kind: CrashKind,
+        message: Option<&str>,
+        now: Timestamp,
+    ) {
         let Some(instance) = self.instances.get(instance_of(task_id)).filter(|it| it.config == self.config)
         else {
             return;
@@ -65,7 +80,7 @@ impl ManagedService {
             task_id: task_id.to_owned(),
             host: instance.host.clone(),
             cause: message.or(check.map(|it| it.cause.as_str())).unwrap_or_default().to_owned(),
-            was_unhealthy: message.is_none(),
+            kind,
             at: series.map(|it| it.at).filter(|at| instance.staged_at < *at).unwrap_or(now),
             uptime_secs,
             config: self.config,
@@ -88,8 +103,8 @@ impl ManagedService {
     /// Marks the service as recovered once all wanted instances are healthy and have stayed up.
     pub(super) fn check_recovery(&mut self, now: Timestamp) {
         let Some(crashes) = self.crashes.as_mut().filter(|it| !it.has_recovered) else { return };
-        let needed =
-            STABLE_SECS + if crashes.is_loop() && !crashes.was_unhealthy { crashes.uptime_secs } else { 0 };
+        let needed = STABLE_SECS
+            + if crashes.is_loop() && crashes.kind != CrashKind::Unhealthy { crashes.uptime_secs } else { 0 };
         // A change that fails must still be able to name the crash.
         let is_changing = self.rollout.progress.is_some();
         let current =

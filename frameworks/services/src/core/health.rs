@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::crashes::CrashKind;
 use super::instance::instance_of;
 use super::{Services, Timestamp};
 use crate::definition::{App, PathId};
@@ -108,7 +109,7 @@ impl Services {
             let is_absent = self.instance(instance_id).is_some_and(|(_, it)| it.is_absent());
             if let Some(managed) = self.all.get_mut(&id).filter(|_| !is_absent) {
                 managed.record_failure(instance_id, now);
-                managed.record_crash(task_id, None, now);
+                managed.record_crash(task_id, CrashKind::Unhealthy, None, now);
             }
             self.kill(instance_id, now);
         }

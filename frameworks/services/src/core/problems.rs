@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesos_api::problems::{Condition, WorkloadProblem};
 
+use super::crashes::CrashKind;
 use super::{Instance, ManagedService, Mismatch, Phase, Services, Timestamp};
 use crate::definition::PathId;
 use crate::definition::extensions::volumes::DEFAULT_SIZE;
@@ -123,7 +124,9 @@ impl Diagnosis<'_> {
         }
         let crashes = self.managed.ongoing_crashes()?;
         let cause = format!("on {}: {}", crashes.host, crashes.cause);
-        let problem = if crashes.was_unhealthy {
+        let problem = if crashes.kind == CrashKind::Rejected {
+            self.problem(Condition::Crashing, "has its tasks rejected", &cause)
+        } else if crashes.kind == CrashKind::Unhealthy {
             self.problem(Condition::CheckFailing, "fails its health check", &format!("killed {cause}"))
         } else if crashes.is_loop() {
             let is_kept =
@@ -141,7 +144,7 @@ impl Diagnosis<'_> {
     }
 
     fn failing_check(&self) -> Option<WorkloadProblem> {
-        if self.managed.ongoing_crashes().is_some_and(|it| it.was_unhealthy) {
+        if self.managed.ongoing_crashes().is_some_and(|it| it.kind == CrashKind::Unhealthy) {
             return None;
         }
         let up = self.managed.instances.values().filter(|it| self.services.is_up(it));
@@ -333,7 +336,7 @@ impl Diagnosis<'_> {
         let fault = failure.fault.as_ref()?;
         let is_recent = self.now.0.abs_diff(at.0) / 1000 < LATE_ROLLBACK_SECS;
         let cause =
-            format!("version {} kept crashing, last on {}: {}", failure.version, fault.host, fault.message);
+            format!("version {} kept failing, last on {}: {}", failure.version, fault.host, fault.message);
         (is_recent && self.crashes().is_none()).then(|| WorkloadProblem {
             happened_at: Some(at.0 as f64 / 1000.0),
             task_id: Some(fault.task_id.clone()),

@@ -7,6 +7,7 @@ use mesos_api::v1::{TaskState, TaskStatus, task_status};
 use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
 use serde_json::{Value, json};
 
+use super::crashes::CrashKind;
 use super::instance::{Address, has_terminated, instance_of};
 use super::managed::TaskFailure;
 use super::{CheckFailure, Effect, Instance, Phase, Services, Timestamp};
@@ -287,7 +288,7 @@ impl Services {
             let task_id = status.task_id.as_str();
             match state {
                 TaskState::TaskKilled if status.healthy == Some(false) => {
-                    managed.record_crash(task_id, None, now)
+                    managed.record_crash(task_id, CrashKind::Unhealthy, None, now)
                 }
                 TaskState::TaskFailed
                 | TaskState::TaskError
@@ -295,7 +296,9 @@ impl Services {
                 | TaskState::TaskDropped => {
                     let message =
                         if status.message().is_empty() { state.as_str_name() } else { status.message() };
-                    managed.record_crash(task_id, Some(message), now);
+                    let kind =
+                        if state == TaskState::TaskError { CrashKind::Rejected } else { CrashKind::Exited };
+                    managed.record_crash(task_id, kind, Some(message), now);
                 }
                 // The task was lost with its agent, or killed on purpose.
                 _ => {}

@@ -77,7 +77,7 @@ function Why({ app, row, item, framework }) {
 
 const failureReasons = {
   exited: 'An instance exited, and its restart policy allows no restart.',
-  'crash-loop': 'New instances kept crashing.', deadline: 'An instance did not become healthy before the deadline.',
+  'crash-loop': 'New instances kept failing.', deadline: 'An instance did not become healthy before the deadline.',
   unplaced: 'No agent had room for an instance before the deadline.', 'earlier-step': 'An earlier step of the deployment failed.',
 }
 const failureOutcomes = {

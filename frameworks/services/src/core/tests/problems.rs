@@ -53,6 +53,14 @@ fn a_crash_loop_lasts_until_an_instance_outlives_its_predecessor() {
 }
 
 #[test]
+fn a_task_that_is_rejected_has_not_crashed() {
+    let mut world = deploy(json!({"id": "web", "cmd": "x"}));
+    let task = world.offer().remove(0);
+    world.send_status(&task, TaskState::TaskError);
+    assert_eq!(problem_after(&mut world, 0).unwrap().summary, "has its tasks rejected");
+}
+
+#[test]
 fn a_starting_task_may_refuse_connections_for_longer_than_it_may_answer_with_errors() {
     let mut world = deploy(json!({"id": "web", "cmd": "x", "healthChecks": [{"protocol": "HTTP"}]}));
     let task = start(&mut world);
