@@ -50,7 +50,6 @@ pub use mesos_containerizer::flags::{Backend, IsolationFlags, LauncherKind};
 pub use mesos_containerizer::images::ImageGcConfig;
 pub use mesos_containerizer::isolators::auto::{AUTO, ISOLATORS as AUTO_ISOLATORS, LeftOut};
 pub use mesos_containerizer::isolators::cni::{AddressPool, is_on_bridge};
-pub use mesos_containerizer::isolators::n_isolator_panics;
 pub use mesos_containerizer::isolators::{
     IsolationError, Isolator, IsolatorError, Limitation, check_name as check_isolator,
 };

@@ -362,7 +362,10 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     let mut isolator_settings = flags.isolators();
     isolator_settings.cni.agent = Some(address);
     let isolators = isolators::named(&flags.isolation, &isolator_settings)?;
-    let isolators: Isolators = isolators.iter().chain(flags.own_isolators.iter()).cloned().collect();
+    let monitor = flags.own_isolators.monitor();
+    let custom =
+        flags.own_isolators.iter().map(|it| Arc::new(isolators::Monitored(it.clone(), monitor.clone())) as _);
+    let isolators: Isolators = isolators.iter().cloned().chain(custom).collect();
     let layout = Layout::new(&flags.work_dir);
     let fetcher = FetcherSettings {
         frameworks_home: flags.frameworks_home.clone(),
@@ -478,7 +481,13 @@ pub fn prepare(address: SocketAddr, flags: Flags, host: Host) -> Result<Prepared
         (&flags.oversubscription.resource_estimator, &flags.oversubscription.qos_controller);
     let named = resources::oversubscription::estimator(estimator).map_err(invalid("resource_estimator"))?;
     let oversubscription = Oversubscription {
-        estimator: flags.own_estimators.iter().last().map(|make| make()).or(named),
+        estimator: flags
+            .own_estimators
+            .iter()
+            .last()
+            .map(|make| make())
+            .or(named)
+            .map(|it| Arc::new(it.into())),
         controller: resources::oversubscription::controller(controller).map_err(invalid("qos_controller"))?,
         ..Oversubscription::default()
     };

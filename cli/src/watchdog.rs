@@ -1,14 +1,16 @@
-//! Ends a master that is blocked in a handler, such as a hook or an allocation policy.
+//! Ends a daemon whose own threads are blocked, for example in a hook or an allocation policy.
 //!
-//! Its Raft member runs on, so such a master would look healthy to its peers, could be elected, and would then serve nobody.
+//! Its other threads run on, so it could look healthy to its peers, be elected, and then serve nobody. It could not even report the fault.
 
 use std::time::Duration;
 
 use libprocess::{Node, Upid};
 
-const INTERVAL: Duration = Duration::from_secs(1);
-/// A handler is blocked if it is seen running in more checks than this.
-const CHECKS_MAX: u32 = 30;
+use crate::Mesos;
+
+pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
+/// A handler or a call of an extension is blocked once it has outlasted this many checks.
+pub(crate) const CHECKS_MAX: u32 = 30;
 
 /// Counts checks instead of time, so that a process that was stopped or suspended as a whole is not blocked.
 #[derive(Default)]
@@ -25,24 +27,37 @@ impl Watch {
     }
 }
 
-/// Starts a thread that exits the process if one of the actors with these IDs is blocked.
+/// Starts a thread that exits the process if an extension that must not block does, or one of the actors with these IDs.
 #[expect(clippy::disallowed_methods, reason = "an actor could share the blocked thread")]
-pub(crate) fn start(node: Node, ids: [&'static str; 2]) -> std::io::Result<()> {
-    let mut watches = ids.map(|id| (id, Watch::default()));
+pub(crate) fn start(mesos: &Mesos, node: Node, ids: &[&'static str]) -> std::io::Result<()> {
+    let mut extensions =
+        Vec::from_iter(mesos.on_shared_threads().map(|(name, it)| (name, it.age_in_checks())));
+    let mut actors = Vec::from_iter(ids.iter().map(|id| (*id, Watch::default())));
+    if extensions.is_empty() && actors.is_empty() {
+        return Ok(());
+    }
+    let mut find_blocked = move || {
+        // An extension is checked first and with a lower limit, because it also blocks the actor that has called it.
+        let extension =
+            extensions.iter_mut().find_map(|(name, age)| (age() >= CHECKS_MAX).then(|| name.to_string()));
+        extension.or_else(|| {
+            actors.iter_mut().find_map(|(id, watch)| {
+                let running = node.find(id).as_ref().and_then(Upid::running_handler);
+                let is_blocked = watch.is_blocked(running.map(|(_, time)| time));
+                running
+                    .filter(|_| is_blocked)
+                    .map(|(handler, _)| format!("the actor `{id}` (in `{handler}`)"))
+            })
+        })
+    };
     let run = move || {
         loop {
             std::thread::sleep(INTERVAL);
-            let processes = node.processes();
-            for (id, watch) in &mut watches {
-                let running = processes.iter().find(|it| it.id() == *id).and_then(Upid::running_handler);
-                if watch.is_blocked(running.map(|(_, time)| time))
-                    && let Some((handler, _)) = running
-                {
-                    crate::logging::finish(&format!(
-                        "mesos: the actor `{id}` has been blocked in `{handler}` for {CHECKS_MAX} s; a hook or a policy must not block\n"
-                    ));
-                    std::process::exit(1);
-                }
+            if let Some(blocked) = find_blocked() {
+                crate::logging::finish(&format!(
+                    "mesos: {blocked} has been blocked for {CHECKS_MAX} s; hooks, authenticators, authorizers and policies must not block\n"
+                ));
+                std::process::exit(1);
             }
         }
     };

@@ -377,21 +377,19 @@ impl Container {
 
     /// Continues recovery with the pid of the container's first process, or `None` if that process has
     /// exited.
-    fn recovered(
-        &mut self,
-        found: Result<Option<(u32, LaunchRecord)>, FutureError>,
-        ctx: &mut Context<Self>,
-    ) {
-        let Ok(Some((pid, record))) = found else { return self.finish(None, ctx) };
+    fn recovered(&mut self, found: Result<Option<Recovered>, FutureError>, ctx: &mut Context<Self>) {
+        let Ok(Some(Recovered { pid, record, networks, limits })) = found else {
+            return self.finish(None, ctx);
+        };
         Arc::make_mut(&mut self.config).account.clone_from(&record.account);
         self.record = Some(Arc::new(record));
         for waiter in self.record_waiters.drain(..) {
             waiter.set(self.record.clone());
         }
         self.state = State::Running;
-        self.send_report(ReportKind::Forked { pid, networks: self.isolation.networks() });
+        self.send_report(ReportKind::Forked { pid, networks });
         self.watch(pid, ctx);
-        Self::watch_limits(self.isolation.watch(), ctx);
+        Self::watch_limits(limits, ctx);
         for signal in std::mem::take(&mut self.pending_signals) {
             self.signal(signal, ctx);
         }
@@ -742,6 +740,14 @@ fn never_ran(message: String) -> Termination {
     }
 }
 
+/// A container whose first process has outlived the previous agent.
+struct Recovered {
+    pid: u32,
+    record: LaunchRecord,
+    networks: Vec<NetworkInfo>,
+    limits: Vec<Future<Limitation>>,
+}
+
 impl Process for Container {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
         if self.is_recovered {
@@ -755,7 +761,7 @@ impl Process for Container {
                 // The record is gone only if the process has just exited.
                 let record = LaunchRecord::recover(pid).unwrap_or_default();
                 isolation.resume(&ContainerConfig { account: record.account.clone(), ..(*config).clone() });
-                Some((pid, record))
+                Some(Recovered { pid, record, networks: isolation.networks(), limits: isolation.watch() })
             });
             return ctx.then(found, Self::recovered);
         }

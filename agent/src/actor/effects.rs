@@ -12,6 +12,7 @@ use mesos_api::v1::ContainerId;
 use mesos_checkpoint::journal;
 use mesos_containerizer::{Containerizer, Report, ReportKind};
 
+use super::detached::detached;
 use super::full_disk::WriteFailed;
 use super::hung_disk::delivered_by;
 use super::{Agent, metrics, to_executor};
@@ -82,9 +83,10 @@ impl Agent {
             }
             Effect::TaskEnded { container_id, status } => {
                 let isolators = self.flags.own_isolators.clone();
-                drop(ctx.blocking(move || {
-                    isolators.ask(|it| it.task_ended(&container_id, &status)).for_each(drop)
-                }));
+                let tell = move || isolators.ask(|it| it.task_ended(&container_id, &status)).for_each(drop);
+                // Until the update is on disk, a restarted agent may report another outcome.
+                let agent = ctx.pid();
+                self.after_updates(move || agent.call(|_, ctx| drop(detached(ctx, tell))), ctx);
             }
             Effect::Destroy { container_id } => helpers.containerizer.destroy(&container_id),
             Effect::ExecutorNotification(tell) => self.notify_executor(*tell, ctx),

@@ -1,5 +1,6 @@
 //! The agent actor: receives the agent's messages and executes the workload's effects.
 
+mod detached;
 mod effects;
 mod event_streams;
 mod executor_auth;

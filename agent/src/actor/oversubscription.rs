@@ -1,12 +1,14 @@
 //! Oversubscription: offers allocated but unused resources as revocable, and preempts the containers that use
 //! them under contention.
 
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use libprocess::{Context, Future};
 use mesos_api::internal::UpdateSlaveMessage;
 use mesos_api::resources::Resources;
 
+use super::detached::detached;
 use super::{Agent, AgentState};
 use crate::resources::oversubscription::{
     Controller, Estimate, Estimator, Observation, ObservedContainer, SystemLoad, revocable,
@@ -21,7 +23,7 @@ const INTERVALS_MIN: [Duration; 2] = [Duration::from_millis(100), Duration::from
 #[derive(Default)]
 pub(crate) struct Oversubscription {
     /// `None` if oversubscription is disabled.
-    pub(crate) estimator: Option<Box<dyn Estimator>>,
+    pub(crate) estimator: Option<Arc<Mutex<Box<dyn Estimator>>>>,
     pub(crate) controller: Option<Box<dyn Controller>>,
     /// The revocable total reported to the master: revocable resources in use plus the estimate.
     pub(crate) total: Resources,
@@ -74,9 +76,21 @@ impl Agent {
     }
 
     fn estimate(&mut self, seen: &Observation, ctx: &mut Context<Self>) {
-        let Some(estimator) = &mut self.oversubscription.estimator else { return };
-        let Estimate { resources, why } = estimator.estimate(seen);
-        let total = seen.revocable() + &revocable(&resources);
+        let Some(estimator) = self.oversubscription.estimator.clone() else { return };
+        let (monitor, in_use, seen) =
+            (self.flags.own_estimators.monitor().clone(), seen.revocable(), seen.clone());
+        let estimated = detached(ctx, move || {
+            monitor.call(|| estimator.lock().unwrap_or_else(PoisonError::into_inner).estimate(&seen))
+        });
+        ctx.then(estimated, move |agent, estimate, ctx| {
+            let nothing =
+                || Estimate { resources: Resources::new(), why: "the estimator has panicked".to_owned() };
+            let Estimate { resources, why } = estimate.ok().flatten().unwrap_or_else(nothing);
+            agent.offer_revocable(in_use + &revocable(&resources), why, ctx);
+        });
+    }
+
+    fn offer_revocable(&mut self, total: Resources, why: String, ctx: &mut Context<Self>) {
         if total != self.oversubscription.total {
             tracing::info!(resources = %total, why, "the revocable resources have changed");
             self.oversubscription.total = total;

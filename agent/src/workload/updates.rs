@@ -213,11 +213,14 @@ impl Workload {
         let path = ExecutorPath { agent: &agent_id, framework: &framework_id, executor: &executor_id };
         let file = executor.checkpoint.then(|| layout.task_updates(path, &executor.container_id, &task_id));
         update.latest_state = executor.task_state(&task_id).map(|state| state as i32);
-        if state.is_terminal() && !self.settings.flags.own_isolators.is_empty() {
-            let (container_id, status) = (executor.container_id.clone(), Box::new(update.status.clone()));
-            self.effects.push(Effect::TaskEnded { container_id, status });
-        }
+        let ended = (state.is_terminal() && !self.settings.flags.own_isolators.is_empty()).then(|| {
+            Effect::TaskEnded {
+                container_id: executor.container_id.clone(),
+                status: Box::new(update.status.clone()),
+            }
+        });
         self.effects.push(Effect::Store { update: Box::new(update), file, then });
+        self.effects.extend(ended);
         // A command executor exits with its task, so it needs no resize.
         if state.is_terminal() && !of_command_executor && executor.state != ExecutorState::Terminated {
             self.effects.push(executor.resize(self.settings.flags.cgroups_enable_cfs));

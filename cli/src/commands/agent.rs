@@ -114,6 +114,7 @@ pub(crate) fn run(flags: Box<AgentFlags>, mesos: &Mesos) -> anyhow::Result<ExitC
     if let (None, Ok(masters)) = (&tls, master.parse()) {
         crate::setup::diagnosis::watch_for_missing_keys(agent.clone(), masters)?;
     }
+    crate::watchdog::start(mesos, node.clone(), &[])?;
     let asked = agent.clone();
     notify::start(move || {
         asked.status_line().map(|state| match state {

@@ -131,7 +131,7 @@ pub(crate) fn run(flags: Box<MasterFlags>, mesos: &Mesos) -> anyhow::Result<Exit
     crate::name_services::warn_if_ignored();
     let version = mesos_http::VERSION;
     tracing::info!(version, address = %own_node.address(), id = master.info.id, masters, "master started");
-    crate::watchdog::start(own_node.clone(), [mesos_master::PROCESS_ID, mesos_master::ALLOCATOR_ID])?;
+    crate::watchdog::start(mesos, own_node.clone(), &[mesos_master::PROCESS_ID, mesos_master::ALLOCATOR_ID])?;
     let contender = master.contender.clone();
     notify::start(move || {
         contender.dispatch(|contender, _| contender.status_line()).flatten().map(notify::DaemonStatus::Ready)

@@ -1,20 +1,17 @@
 //! Tells `mesos status` which extensions of a daemon keep failing.
 
 use std::collections::VecDeque;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use libprocess::{Context, NodeRef, Process};
-use mesos_agent::{Estimate, Estimator, Observation};
+use mesos_api::parts::Monitor;
 
-const INTERVAL: Duration = Duration::from_secs(1);
+use crate::watchdog::{CHECKS_MAX, INTERVAL};
+
 /// An extension keeps failing if it has failed `FAILURES_MIN` times within this many intervals.
 const N_INTERVALS: usize = 300;
 const FAILURES_MIN: u64 = 3;
-/// An actor is stuck if it has not answered a probe for this many intervals.
-const UNANSWERED_MAX: u32 = 30;
 
 /// An extension, and its failures.
 pub(super) struct Counted {
@@ -22,20 +19,38 @@ pub(super) struct Counted {
     n_failures: Box<dyn Fn() -> u64 + Send>,
     /// The latest readings of `n_failures`, oldest first.
     readings: VecDeque<u64>,
-    /// The ID, if it is an actor.
-    actor: Option<String>,
-    /// For how many intervals its probe has waited.
-    n_unanswered: u32,
+    /// Called once in each interval. Returns for how many intervals the extension has not answered.
+    n_unanswered: Box<dyn FnMut() -> u32 + Send>,
 }
 
 impl Counted {
-    pub(super) fn new(name: String, n_failures: impl Fn() -> u64 + Send + 'static) -> Counted {
-        Counted { name, n_failures: Box::new(n_failures), readings: [0].into(), actor: None, n_unanswered: 0 }
+    fn new(
+        name: String,
+        n_failures: impl Fn() -> u64 + Send + 'static,
+        n_unanswered: impl FnMut() -> u32 + Send + 'static,
+    ) -> Counted {
+        Counted {
+            name,
+            n_failures: Box::new(n_failures),
+            readings: [0].into(),
+            n_unanswered: Box::new(n_unanswered),
+        }
     }
 
-    pub(super) fn actor(id: String, n_failures: impl Fn() -> u64 + Send + 'static) -> Counted {
-        let name = format!("the actor `{id}`");
-        Counted { actor: Some(id), ..Counted::new(name, n_failures) }
+    pub(super) fn calls(name: &str, monitor: &Monitor) -> Counted {
+        let (monitor, age) = (monitor.clone(), monitor.age_in_checks());
+        Counted::new(name.to_owned(), move || monitor.n_panics(), age)
+    }
+
+    pub(super) fn actor(node: NodeRef, id: String, n_failures: impl Fn() -> u64 + Send + 'static) -> Counted {
+        let (name, waited) = (format!("the actor `{id}`"), Arc::new(AtomicU32::new(0)));
+        Counted::new(name, n_failures, move || {
+            let (n_waited, waited) = (waited.fetch_add(1, Ordering::Relaxed), waited.clone());
+            if n_waited == 0 {
+                node.ping(&id).settled(move |_| waited.store(0, Ordering::Relaxed));
+            }
+            n_waited
+        })
     }
 
     /// Takes a reading, and describes the problem, if there is one.
@@ -44,10 +59,8 @@ impl Counted {
         self.readings.push_back(latest);
         let oldest =
             if self.readings.len() > N_INTERVALS { self.readings.pop_front()? } else { self.readings[0] };
-        if self.n_unanswered > UNANSWERED_MAX {
-            return Some(format!(
-                "has not responded for over {UNANSWERED_MAX} s; `mesos actors` shows its handler"
-            ));
+        if (self.n_unanswered)() >= CHECKS_MAX {
+            return Some(format!("has been blocked for over {CHECKS_MAX} s"));
         }
         let n = latest - oldest;
         (n >= FAILURES_MIN)
@@ -55,23 +68,7 @@ impl Counted {
     }
 }
 
-/// Counts the panics of an estimator, and offers nothing after one.
-pub(super) struct GuardedEstimator<E> {
-    pub(super) inner: E,
-    pub(super) n_panics: Arc<AtomicU64>,
-}
-
-impl<E: Estimator> Estimator for GuardedEstimator<E> {
-    fn estimate(&mut self, seen: &Observation) -> Estimate {
-        catch_unwind(AssertUnwindSafe(|| self.inner.estimate(seen))).unwrap_or_else(|_| {
-            self.n_panics.fetch_add(1, Ordering::Relaxed);
-            Estimate { resources: Default::default(), why: "the estimator has panicked".to_owned() }
-        })
-    }
-}
-
 pub(super) struct Watcher {
-    pub(super) node: NodeRef,
     pub(super) counted: Vec<Counted>,
     /// Gets the name of each extension, and its problem.
     #[allow(clippy::type_complexity, reason = "an alias would be used once")]
@@ -86,13 +83,6 @@ impl Process for Watcher {
 
 impl Watcher {
     fn check(&mut self, ctx: &mut Context<Self>) {
-        for (nth, counted) in self.counted.iter_mut().enumerate() {
-            let Some(actor) = &counted.actor else { continue };
-            counted.n_unanswered += 1;
-            if counted.n_unanswered == 1 {
-                ctx.then(self.node.ping(actor), move |this, _, _| this.counted[nth].n_unanswered = 0);
-            }
-        }
         (self.report)(self.counted.iter_mut().map(|it| (it.name.clone(), it.check())).collect());
         ctx.delay(INTERVAL, Self::check);
     }
@@ -100,29 +90,25 @@ impl Watcher {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     #[test]
     fn three_failures_are_a_problem_for_five_minutes() {
         let n_checks_failing = |n_failures: u64| {
-            let mut counted = Counted::new(String::new(), move || n_failures);
+            let mut counted = Counted::new(String::new(), move || n_failures, || 0);
             (0..1000).filter(|_| counted.check().is_some()).count()
         };
         assert_eq!([2, 3].map(n_checks_failing), [0, N_INTERVALS]);
     }
 
     #[test]
-    fn an_estimator_that_panics_offers_nothing_and_is_counted() {
-        struct Panicking;
-        impl Estimator for Panicking {
-            fn estimate(&mut self, _: &Observation) -> Estimate {
-                panic!("on purpose")
-            }
-        }
-        let mut estimator = GuardedEstimator { inner: Panicking, n_panics: Arc::default() };
-        let seen = Observation { now: 0.0, containers: Vec::new(), system_load: Default::default() };
-        assert!(estimator.estimate(&seen).resources.is_empty());
-        assert_eq!(estimator.n_panics.load(Ordering::Relaxed), 1);
+    fn a_call_is_a_problem_from_its_thirtieth_check_until_it_returns() {
+        let monitor = Monitor::default();
+        let mut counted = Counted::calls("an isolator", &monitor);
+        assert_eq!(monitor.call(|| (1..100).find(|_| counted.check().is_some())), Some(Some(CHECKS_MAX)));
+        assert_eq!(counted.check(), None);
     }
 
     #[test]
@@ -142,9 +128,9 @@ mod tests {
         })
         .unwrap();
         let report = Box::new(move |all: Vec<(String, Option<String>)>| _ = report.send(all[0].1.is_some()));
-        let counted = vec![Counted::actor("blocks".to_owned(), || 0)];
-        let watcher = node.spawn("watcher", Watcher { node: node.reference(), counted, report }).unwrap();
-        (0..=UNANSWERED_MAX).for_each(|_| watcher.call(Watcher::check));
+        let counted = vec![Counted::actor(node.reference(), "blocks".to_owned(), || 0)];
+        let watcher = node.spawn("watcher", Watcher { counted, report }).unwrap();
+        (0..=CHECKS_MAX).for_each(|_| watcher.call(Watcher::check));
         while !reports.recv_timeout(soon).unwrap() {}
         drop(release);
         while reports.recv_timeout(soon).unwrap() {}

@@ -11,14 +11,14 @@ use libprocess::{Node, Process, RestartPolicy};
 use mesos_agent::{Estimator, Isolator, MakeEstimator};
 use mesos_allocator::{Policy, SharedPolicy};
 use mesos_api::hooks::{Hook, Hooks};
-use mesos_api::parts::Extensions;
+use mesos_api::parts::{Extensions, Monitor};
 use mesos_api::v1::{FrameworkInfo, TaskInfo};
 use mesos_auth::extend::{Authenticator, Authorizer};
 use mesos_auth::flags::HttpFlags;
 use mesos_batch_api::protocol::Launch;
 use mesos_batch_api::{Job, Program};
 
-use self::failures::{Counted, GuardedEstimator, Watcher};
+use self::failures::{Counted, Watcher};
 use crate::output_file::write_durably;
 
 /// The `mesos` command, extensible with custom components. See the [guide](crate).
@@ -30,7 +30,6 @@ pub struct Mesos {
     policy: Option<SharedPolicy>,
     isolators: Extensions<dyn Isolator>,
     estimators: Extensions<MakeEstimator>,
-    n_estimator_panics: Arc<AtomicU64>,
     beside_masters: Vec<SpawnActor<mesos_master::Handle>>,
     beside_agents: Vec<SpawnActor<mesos_agent::Handle>>,
 }
@@ -55,7 +54,9 @@ fn beside<Daemon: Clone + Send + 'static, P: Process>(
         // A handler that blocks must not stall the daemon's own actors.
         let started = node.supervise_dedicated(&format!("extension-{id}"), id.clone(), policy, create);
         started.map_err(|error| anyhow::anyhow!("could not spawn the custom actor `{id}`: {error}"))?;
-        Ok(Counted::actor(id.clone(), move || n_starts.load(Ordering::Relaxed).saturating_sub(1)))
+        Ok(Counted::actor(node.reference(), id.clone(), move || {
+            n_starts.load(Ordering::Relaxed).saturating_sub(1)
+        }))
     })
 }
 
@@ -103,9 +104,7 @@ impl Mesos {
         mut self,
         make: impl Fn() -> E + Send + Sync + 'static,
     ) -> Mesos {
-        let n_panics = self.n_estimator_panics.clone();
-        let guarded = move || GuardedEstimator { inner: make(), n_panics: n_panics.clone() };
-        self.estimators.add(Arc::new(move || Box::new(guarded()) as Box<dyn Estimator>));
+        self.estimators.add(Arc::new(move || Box::new(make()) as Box<dyn Estimator>));
         self
     }
 
@@ -201,25 +200,17 @@ impl Mesos {
         flags.own_isolators = self.isolators.clone();
         flags.own_estimators = self.estimators.clone();
         self.add_security(&mut flags.security.http);
-        if flags.security.http.managed.is_some() {
-            // Such an agent accepts no accounts, because only the masters know which have been removed.
-            flags.security.http.own_authenticators = Extensions::NONE;
-        }
         let work_dir = flags.work_dir.clone();
         self.check_gatekeepers(&work_dir)?;
         let agent = mesos_agent::start(node, flags)?;
         self.record_gatekeepers(&work_dir)?;
         let mut counted: Vec<_> =
             self.beside_agents.iter().map(|start| start(node, &agent)).collect::<Result<_, _>>()?;
-        if !self.isolators.is_empty() {
-            let isolators = self.isolators.clone();
-            let n_panics = move || mesos_agent::n_isolator_panics() + isolators.n_panics();
-            counted.push(Counted::new("an isolator".to_owned(), n_panics));
-        }
-        if !self.estimators.is_empty() {
-            let n_panics = self.n_estimator_panics.clone();
-            counted.push(Counted::new("the estimator".to_owned(), move || n_panics.load(Ordering::Relaxed)));
-        }
+        let with_own_threads = [
+            ("an isolator", self.isolators.is_empty(), self.isolators.monitor()),
+            ("the estimator", self.estimators.is_empty(), self.estimators.monitor()),
+        ];
+        counted.extend(present(with_own_threads).map(|(name, monitor)| Counted::calls(name, monitor)));
         let handle = agent.clone();
         self.watch_failures(node, counted, move |failing| {
             let failing = failing.into_iter().filter_map(|(name, why)| Some(format!("{name} {}", why?)));
@@ -235,19 +226,28 @@ impl Mesos {
         mut counted: Vec<Counted>,
         report: impl Fn(Vec<(String, Option<String>)>) + Send + 'static,
     ) -> anyhow::Result<()> {
-        let Mesos { hooks, authenticators, authorizers, .. } = self.clone();
-        if counted.is_empty() && hooks.is_empty() && authenticators.is_empty() && authorizers.is_empty() {
-            return Ok(());
+        counted.extend(self.on_shared_threads().map(|(name, monitor)| Counted::calls(name, monitor)));
+        if !counted.is_empty() {
+            node.spawn(libprocess::Id::prefix("extensions"), Watcher { counted, report: Box::new(report) })?;
         }
-        counted.push(Counted::new("a hook".to_owned(), move || hooks.n_panics()));
-        counted.push(Counted::new("an authenticator".to_owned(), move || authenticators.n_panics()));
-        counted.push(Counted::new("an authorizer".to_owned(), move || authorizers.n_panics()));
-        node.spawn(
-            libprocess::Id::prefix("extensions"),
-            Watcher { node: node.reference(), counted, report: Box::new(report) },
-        )?;
         Ok(())
     }
+
+    /// Returns the extensions that run on a daemon's own threads, and therefore must not block.
+    pub(crate) fn on_shared_threads(&self) -> impl Iterator<Item = (&'static str, &Monitor)> {
+        present([
+            ("a hook", self.hooks.is_empty(), self.hooks.monitor()),
+            ("an authenticator", self.authenticators.is_empty(), self.authenticators.monitor()),
+            ("an authorizer", self.authorizers.is_empty(), self.authorizers.monitor()),
+        ])
+    }
+}
+
+/// Takes kinds of extension, each with whether this binary lacks it.
+fn present<'a, const N: usize>(
+    kinds: [(&'static str, bool, &'a Monitor); N],
+) -> impl Iterator<Item = (&'static str, &'a Monitor)> {
+    kinds.into_iter().filter_map(|(name, is_absent, monitor)| (!is_absent).then_some((name, monitor)))
 }
 
 /// Returns the batch job that `task` runs, with its command and environment as submitted, or `None` for any other task.

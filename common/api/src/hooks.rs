@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::parts::Extensions;
+use crate::parts::{Extensions, Monitor};
 use crate::v1::{AgentInfo, ExecutorInfo, FrameworkInfo, Label, Task, TaskInfo};
 
 /// The label on the tasks and executors of a batch job that holds the job's ID. Trust it only if the framework's principal is `jobs`.
@@ -88,9 +88,9 @@ impl Hooks {
         self.0.is_empty()
     }
 
-    /// Returns how often a hook has panicked.
-    pub fn n_panics(&self) -> u64 {
-        self.0.n_panics()
+    /// Returns the monitor of the hooks' calls.
+    pub fn monitor(&self) -> &Monitor {
+        self.0.monitor()
     }
 
     /// Calls [`Hook::admit_task`].

@@ -179,7 +179,12 @@ impl HttpFlags {
         Ok(AuthPolicy {
             realms: daemon.realms,
             closed,
-            own: self.own_authenticators.clone(),
+            // A managed agent accepts no accounts, because only the masters know which have been removed.
+            own: if managed_agent.is_some() {
+                Extensions::default()
+            } else {
+                self.own_authenticators.clone()
+            },
             accounts: accounts.unwrap_or_default().with_tokens(self.managed.clone()),
             managed: self.managed.clone(),
             key,

@@ -24,6 +24,7 @@ impl Master {
             Ok(pid) => {
                 ctx.link(&pid);
                 self.allocator = Some(pid);
+                self.serve_health(ctx);
             }
             Err(error) => return self.fail(format!("the allocator cannot be started: {error}"), ctx),
         }

@@ -556,7 +556,8 @@ fn failing_audit_log(seen: &ViewSnapshot) -> Option<Problem> {
 
 fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
     let snapshot = &seen.snapshot;
-    let own = (snapshot.info.hostname().to_owned(), Fault::extensions(&snapshot.faults));
+    let own =
+        (format!("{}:{}", snapshot.info.hostname(), snapshot.info.port), Fault::extensions(&snapshot.faults));
     let on_master =
         std::iter::once(own).chain(seen.standby_extensions.clone()).flat_map(|(master, failing)| {
             failing.into_iter().map(move |(name, why)| Problem {
@@ -570,17 +571,17 @@ fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
             })
         });
     let agents = snapshot.agents().take_while(|_| snapshot.sums.n_with_failing_extensions > 0);
-    on_master.chain(agents.filter(|agent| agent.connected && !agent.failing_extensions.is_empty()).map(
-        |agent| Problem {
-            key: format!("extensions {}", agent.id),
+    on_master.chain(agents.filter(|agent| agent.connected).flat_map(|agent| {
+        agent.failing_extensions.iter().enumerate().map(move |(nth, failure)| Problem {
+            key: format!("extension {nth} {}", agent.id),
             what: format!("An extension keeps failing on agent {}", agent.info.hostname),
-            detail: agent.failing_extensions.join("; "),
+            detail: failure.clone(),
             link: format!("#/agents/{}", agent.id),
             see: "Agent",
             command: format!("mesos why {}", agent.id),
             ..Problem::new(Kind::ExtensionFailing)
-        },
-    ))
+        })
+    }))
 }
 
 fn unannounced_leader(seen: &ViewSnapshot) -> Option<Problem> {

@@ -1,7 +1,6 @@
 //! The isolators of one container.
 
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
@@ -12,13 +11,6 @@ use super::{Isolator, IsolatorError, Isolators, Limitation};
 use crate::launch::Preparation;
 use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits, Usage};
-
-static N_PANICS: std::sync::atomic::AtomicU64 = std::sync::atomic::AtomicU64::new(0);
-
-/// Returns how often an isolator of this program has panicked.
-pub fn n_isolator_panics() -> u64 {
-    N_PANICS.load(Ordering::Relaxed)
-}
 
 /// Serializes the isolator calls for one container, and suppresses them after cleanup. Every method may
 /// block.
@@ -42,19 +34,8 @@ impl Isolation {
 
     fn each(
         &self,
-        mut call: impl FnMut(&dyn Isolator) -> Result<(), IsolatorError>,
+        call: impl FnMut(&dyn Isolator) -> Result<(), IsolatorError>,
     ) -> Result<(), IsolatorError> {
-        // The task's status names a custom isolator that panics.
-        let call = |isolator: &dyn Isolator| {
-            catch_unwind(AssertUnwindSafe(|| call(isolator))).unwrap_or_else(|_| {
-                N_PANICS.fetch_add(1, Ordering::Relaxed);
-                Err(IsolatorError {
-                    isolator: isolator.name(),
-                    what: "handle the container".to_owned(),
-                    source: io::Error::other("it panicked; the agent's log has the message"),
-                })
-            })
-        };
         let is_cleaned_up = self.is_cleaned_up.lock().unwrap_or_else(PoisonError::into_inner);
         if *is_cleaned_up { Ok(()) } else { self.isolators.iter().map(AsRef::as_ref).try_for_each(call) }
     }
@@ -139,29 +120,5 @@ impl Isolation {
             }
         }
         failed
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-
-    #[test]
-    fn an_isolator_that_panics_is_named() {
-        struct Panicking;
-        impl Isolator for Panicking {
-            fn name(&self) -> &'static str {
-                "example/panicking"
-            }
-
-            fn prepare(&self, _: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-                panic!("on purpose")
-            }
-        }
-        let isolators = [Arc::new(Panicking) as Arc<dyn Isolator>].into_iter().collect();
-        let error = Isolation::new("c".into(), isolators).prepare(&ContainerConfig::default()).err().unwrap();
-        assert_eq!(error.isolator, "example/panicking");
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod gids;
 pub mod gpu;
 mod inherited;
 mod isolation;
+mod monitored;
 mod namespaces;
 pub mod needs;
 mod operator_files;
@@ -44,7 +45,7 @@ use self::disk::{DiskIsolator, DiskMeter};
 use self::docker_runtime::DockerRuntime;
 use self::filesystem_linux::FilesystemLinux;
 pub(super) use self::isolation::Isolation;
-pub use self::isolation::n_isolator_panics;
+pub use self::monitored::Monitored;
 pub use self::operator_files::ReadFileError;
 use self::posix_cpu::PosixCpu;
 use self::posix_mem::PosixMem;
@@ -82,7 +83,7 @@ pub struct Limitation {
 
 /// One isolation mechanism, modeled on Apache Mesos's `include/mesos/slave/isolator.hpp`.
 ///
-/// Methods may block, because they do not run on an actor's thread. Calls for one container are serialized:
+/// Methods other than `kill` and `set_metrics` may block, because they do not run on an actor's thread. Calls for one container are serialized:
 /// first `prepare`, `isolate` and `watch`, in this order; then `update`, `usage` and `status` any number of
 /// times; finally `cleanup`, even if an earlier method failed or was not called.
 pub trait Isolator: Send + Sync + 'static {

@@ -77,7 +77,8 @@ pub struct Estimate {
 
 /// Estimates the resources available for oversubscription. Corresponds to Apache Mesos's `ResourceEstimator`.
 pub trait Estimator: Send {
-    /// Called every `--oversubscribed_resources_interval`.
+    /// Called every `--oversubscribed_resources_interval`. It may block, and the last estimate holds meanwhile. After a panic,
+    /// nothing is offered until the next call.
     fn estimate(&mut self, seen: &Observation) -> Estimate;
 }
 

@@ -23,10 +23,10 @@ pub(crate) use reads::Reads;
 use crate::actor::Master;
 use crate::endpoints::{AUTHORIZED, HEALTH, VERSION};
 
-/// A handler of the master that has run for this long hangs, for example in a hook.
+/// A handler of the master or its allocator that has run for this long hangs, for example in a hook or a policy.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
 
-/// `/health`, given the master's running handler. Bypasses the master's queue, so that a busy master is not mistaken for a dead one.
+/// `/health`, given the handler that has run longest. Bypasses the master's queue, so that a busy master is not mistaken for a dead one.
 fn health(running: Option<(&str, Duration)>) -> Response {
     match running.filter(|(_, elapsed)| *elapsed >= HANGS_AFTER) {
         Some((handler, elapsed)) => Response::text(
@@ -40,15 +40,24 @@ fn health(running: Option<(&str, Duration)>) -> Response {
 impl Master {
     /// Adds the routes that answer while the master is busy.
     pub(super) fn serve_without_queue(&self, ctx: &mut Context<Self>) {
-        let (gate, master) = (self.setup.security.clone(), ctx.upid().clone());
+        let gate = self.setup.security.clone();
         ctx.route_shared(AUTHORIZED.path, AUTHORIZED.options(), move |request| {
             gate.permissions(request.principal.clone()).answer(&request).into()
         });
-        ctx.route_shared(HEALTH.path, HEALTH.options(), move |_| health(master.running_handler()).into());
+        self.serve_health(ctx);
         ctx.route_shared(VERSION.path, VERSION.options(), |request| {
             request.json(mesos_http::version_document()).into()
         });
         page::install(self.setup.webui_dir.clone(), ctx);
+    }
+
+    /// Adds or replaces `/health`. It covers the allocator once there is one.
+    pub(super) fn serve_health(&self, ctx: &mut Context<Self>) {
+        let actors = [Some(ctx.upid().clone()), self.allocator.as_ref().map(|it| it.upid().clone())];
+        ctx.route_shared(HEALTH.path, HEALTH.options(), move |_| {
+            let running = actors.iter().flatten().filter_map(|actor| actor.running_handler());
+            health(running.max_by_key(|(_, elapsed)| *elapsed)).into()
+        });
     }
 
     /// `/flags`: the flags that have a value, and which of them differ from their defaults.
