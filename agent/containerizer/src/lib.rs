@@ -41,6 +41,7 @@ use std::sync::Arc;
 
 use libprocess::{Deferred, Future, Upid};
 use mesos_api::process_options::ProcessOptions;
+use mesos_api::rates::Rates;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::value::Scalar;
 use mesos_api::v1::{
@@ -192,6 +193,8 @@ pub struct ContainerConfig {
     pub resources: Vec<Resource>,
     /// The limits up to which the container may exceed its requests.
     pub limits: ResourceLimits,
+    /// The limits on disk I/O and network bandwidth. They do not change while the container runs.
+    pub rates: Rates,
     /// The standard streams. `None` means no stdin, and output to `stdout` and `stderr` in the sandbox.
     pub stdio: Option<Stdio>,
     /// The container's image, once it has been pulled.

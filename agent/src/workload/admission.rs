@@ -1,6 +1,7 @@
 //! Admission checks for tasks sent to this agent.
 
 use mesos_api::internal::ResourceVersionUuid;
+use mesos_api::rates::Rate;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ExecutorInfo, FrameworkId, FrameworkInfo, Resource, TaskInfo, resource};
 use mesos_auth::admission::{Needs, TEAM_LABEL};
@@ -26,7 +27,8 @@ pub fn unenforced_limit(task: &TaskInfo, isolation: &str) -> Option<String> {
         let isolators = match resource {
             "cpus" => ["cgroups/cpu", "cgroups/all", "cgroups"],
             "mem" => ["cgroups/mem", "cgroups/all", "cgroups"],
-            _ => return false,
+            // The launch fails unless an isolator has set the rate.
+            _ => return resource.parse::<Rate>().is_ok(),
         };
         // The Docker engine enforces both limits itself.
         is_for_docker(task.container.as_ref())

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use mesos_api::internal::{ResourceVersionUuid, RunTaskGroupMessage};
+use mesos_api::rates::Rate;
 use mesos_api::secrets::{HideSecrets, unresolved};
 use mesos_api::shipping;
 use mesos_api::v1::framework_info::capability;
@@ -315,6 +316,7 @@ impl Workload {
                 first.iter().map(|task| (&task.resources, &task.limits)),
                 self.settings.flags.cgroups_enable_cfs,
             ),
+            rates: first.iter().flat_map(|task| Rate::all_in(&task.limits)).collect(),
             forked_pid,
             ..ContainerConfig::default()
         })

@@ -25,7 +25,7 @@ use crate::tenancy;
 Each instance has 1 CPU and 128 MB of memory, unless --cpus and --mem say otherwise.
 
 Waits until all instances are running. An instance is replaced if it or its agent fails. `mesos apps` shows and changes apps, and
-`mesos execute` runs a command once. Exits with 1 if the instances keep crashing or miss --deadline, with 6 if the app already exists,
+`mesos execute` runs a command once. Exits with 1 if the instances keep failing or miss --deadline, with 6 if the app already exists,
 and with 7 if it takes longer than --timeout.")]
 pub(crate) struct RunFlags {
     /// App name. A name such as /shop/web places the app in the group /shop. A name without a slash

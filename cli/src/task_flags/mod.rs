@@ -1,5 +1,6 @@
 //! The flags that `mesos run`, `execute` and `submit` have in common.
 
+mod rate;
 mod size;
 mod volume;
 
@@ -8,6 +9,7 @@ use std::collections::BTreeMap;
 use clap::{ArgAction, Args};
 use mesos_api::resources::Resources;
 use mesos_api::v1::{Volume, environment};
+pub(crate) use rate::RateFlags;
 use serde_json::{Map, Value};
 pub(crate) use volume::VolumeFlag;
 

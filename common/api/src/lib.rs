@@ -37,6 +37,7 @@ pub mod pattern;
 pub mod problems;
 pub mod process_options;
 pub mod pull_progress;
+pub mod rates;
 pub mod recordio;
 pub mod resources;
 pub mod roles;

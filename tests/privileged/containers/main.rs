@@ -15,6 +15,7 @@ mod many;
 mod oversubscription;
 mod process;
 mod pulls;
+mod rates;
 mod registries;
 mod restarts;
 mod rootless;

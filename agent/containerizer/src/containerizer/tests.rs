@@ -85,6 +85,7 @@ impl Fixture {
             user: None,
             resources: Vec::new(),
             limits: ResourceLimits::default(),
+            rates: Default::default(),
             stdio: None,
             trusts_image_users: false,
             account: None,

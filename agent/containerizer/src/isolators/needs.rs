@@ -30,7 +30,7 @@ const NEEDS: &[(&str, &str, &[Prerequisite])] = &[
         &[],
     ),
     ("cgroups/all", "all cgroups/* that the host supports", &[Root]),
-    ("cgroups/blkio", "reports block I/O", &[Root, Other("the blkio or io controller")]),
+    ("cgroups/blkio", "limits block I/O", &[Root, Other("the blkio or io controller")]),
     ("cgroups/cpu", "limits CPU time", &[Root, Other("the cpu controller")]),
     ("cgroups/cpuset", "a cgroup for CPU pinning", &[Root, Other("the cpuset controller")]),
     ("cgroups/devices", "restricts device access", &[Root, Other("the devices controller or BPF")]),

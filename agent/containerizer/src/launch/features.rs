@@ -1,5 +1,6 @@
 //! Rejects containers that request features which the enabled isolators do not provide.
 
+use mesos_api::rates::Rates;
 use mesos_api::v1::linux_info::IpcMode;
 use mesos_api::v1::volume::source;
 use mesos_api::v1::{
@@ -101,6 +102,19 @@ pub(super) fn refuse_unsupported(
     }
     let missing = missing_isolators(container, |feature, _| grants.contains(&feature));
     refusals(container).chain(missing).next().map_or(Ok(()), Err)
+}
+
+/// Rejects a container with a rate limit that no isolator has set.
+pub(super) fn refuse_unenforced(rates: &Rates, grants: &[IsolationFeature]) -> Result<(), SandboxError> {
+    rates.keys().try_for_each(|rate| match rate.is_network() {
+        true if !grants.contains(&IsolationFeature::NetworkRates) => {
+            Err(SandboxError::BandwidthWithoutBridge)
+        }
+        false if !grants.contains(&IsolationFeature::DiskRates) => {
+            Err(SandboxError::MissingIsolator("a limit on disk I/O", "cgroups/blkio"))
+        }
+        _ => Ok(()),
+    })
 }
 
 /// Returns an error for each requested feature that is not granted. `is_granted` also gets the feature's usual isolator.

@@ -193,6 +193,8 @@ pub enum IsolationFeature {
     Capabilities,
     /// A separate cgroup, from `cgroups/*`.
     Cgroups,
+    /// Limits on disk I/O, from `cgroups/blkio`.
+    DiskRates,
     /// An image, from `docker/runtime`.
     Image,
     /// A private IPC namespace or a size for `/dev/shm`, from `namespaces/ipc`.
@@ -201,6 +203,8 @@ pub enum IsolationFeature {
     Limits,
     /// Named networks, from `network/cni`.
     Network,
+    /// Limits on bandwidth, from `network/cni`.
+    NetworkRates,
     /// A private PID namespace, from `namespaces/pid`.
     Pids,
     /// A seccomp profile, from `linux/seccomp`.

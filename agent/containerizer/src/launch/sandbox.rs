@@ -36,6 +36,10 @@ pub(crate) enum SandboxError {
     Ineffective { field: &'static str, why: &'static str },
     #[error("{0} needs an agent with --containerizers=docker,mesos")]
     Containerizer(&'static str),
+    #[error(
+        "a limit on bandwidth needs `mesos-bridge` as the task's only network, and an agent that runs as root"
+    )]
+    BandwidthWithoutBridge,
     #[error("the parent container is not running")]
     ParentNotRunning,
     #[error("the launcher does not support {0} yet")]

@@ -15,6 +15,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::unistd::User;
 use rustix::net::{RecvFlags, recv};
 
+use super::features::refuse_unenforced;
 use super::features::refuse_unsupported;
 use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
 use super::plan::in_mount_order;
@@ -65,6 +66,8 @@ pub(crate) fn start(
 ) -> Result<(Launcher, LaunchRecord), SandboxError> {
     let program = preparation.program.or_else(|| Program::of(&config.command));
     let program = program.ok_or(SandboxError::NoProgram)?;
+    refuse_unenforced(&config.rates, &preparation.grants)
+        .map_err(|error| error.explained(&settings.left_out))?;
     if !preparation.runs_as_agent {
         if !settings.runs_processes {
             return Err(SandboxError::Containerizer("a container of the type MESOS"));

@@ -191,6 +191,7 @@ impl Agent {
             sandbox,
             resources: launch.resources,
             limits: launch.limits,
+            rates: Default::default(),
             stdio: None,
             image: None,
             volume_images: Vec::new(),

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use super::publish::{PublishFlag, publish, set_published};
 use super::{data, policy};
 use crate::error::CommandError;
-use crate::task_flags::TaskFlags;
+use crate::task_flags::{RateFlags, TaskFlags};
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct DefinitionFlags {
@@ -38,6 +38,8 @@ pub(crate) struct DefinitionFlags {
     instances: Option<u32>,
     #[command(flatten)]
     task: TaskFlags,
+    #[command(flatten)]
+    rates: RateFlags,
     /// Unix user to run as. Defaults to the team's user, or outside teams to the image's user.
     #[arg(long = "user")]
     user: Option<String>,
@@ -103,6 +105,9 @@ impl DefinitionFlags {
     pub(crate) fn apply(&self, app: &mut Map<String, Value>) -> anyhow::Result<()> {
         let has_image = self.image.is_some() || has_image(app);
         self.task.apply(app, has_image)?;
+        for (rate, limit) in self.rates.rates() {
+            object(object(app, "resourceLimits")?, "rates")?.insert(rate.to_string(), limit.into());
+        }
         app.extend(self.user.as_deref().map(|user| ("user".to_owned(), Value::from(user))));
         app.extend(self.instances.map(|n| ("instances".to_owned(), n.into())));
         object(app, "labels")?

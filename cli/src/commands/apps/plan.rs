@@ -283,11 +283,15 @@ fn described(app: &Value) -> String {
 fn details(app: &Value, extensions: &Extensions) -> String {
     let limit = |name: &str| app["resourceLimits"][name].as_f64();
     let limits = [limit("cpus").map(|it| format!("cpus {}", number(it))), limit("mem").map(megabytes)];
+    let rates = app["resourceLimits"]["rates"].as_object().into_iter().flatten();
     let restart =
         extensions.lifecycle.finish_within_seconds.map(|it| format!("unless it exits with 0 within {it} s"));
     let per_agent = data::persistent_volumes(app).filter(|_| extensions.lifecycle.global);
     let lists: [(&str, Vec<String>); 9] = [
-        ("limits", limits.into_iter().flatten().collect()),
+        (
+            "limits",
+            limits.into_iter().flatten().chain(rates.map(|(rate, n)| format!("{rate} {n}"))).collect(),
+        ),
         ("gpus", app["gpus"].as_f64().filter(|it| *it > 0.0).map(number).into_iter().collect()),
         ("restart", restart.into_iter().collect()),
         ("schedule", extensions.lifecycle.schedule.iter().map(|it| it.cron.clone()).collect()),

@@ -21,7 +21,7 @@ use crate::client::{Client, ClusterFlags};
 use crate::commands::why::{short_text, why};
 use crate::error::CommandError;
 use crate::framework::run_framework;
-use crate::task_flags::TaskFlags;
+use crate::task_flags::{RateFlags, TaskFlags};
 use crate::tenancy::TenancyFlags;
 use crate::{flags, http, logging};
 
@@ -52,6 +52,8 @@ pub(crate) struct ExecuteFlags {
     name: String,
     #[command(flatten)]
     common: Box<TaskFlags>,
+    #[command(flatten)]
+    rates: RateFlags,
     /// Shell command to run, instead of a command after `--`. With --no-shell, the path of the executable.
     #[arg(long = "command", value_name = "COMMAND", conflicts_with = "arguments")]
     command: Option<String>,
@@ -87,10 +89,10 @@ pub(crate) struct ExecuteFlags {
     #[arg(long = "tty", default_value_t = false, action = ArgAction::Set)]
     tty: bool,
     /// A complete `TaskInfo` as JSON. IDs are optional. Use file:///path to read it from a file.
-    #[arg(long = "task", value_name = "JSON", conflicts_with_all = ["command", "arguments", "task_group"])]
+    #[arg(long = "task", value_name = "JSON", conflicts_with_all = ["command", "arguments", "limits", "task_group"])]
     task: Option<String>,
     /// A `TaskGroupInfo` as JSON: {"tasks":[…]}. The tasks run together on one agent.
-    #[arg(long = "task_group", value_name = "JSON", conflicts_with_all = ["command", "arguments"])]
+    #[arg(long = "task_group", value_name = "JSON", conflicts_with_all = ["command", "arguments", "limits"])]
     task_group: Option<String>,
     /// Minimum level logged to stderr.
     #[arg(long = "logging_level", value_name = "LEVEL", default_value = "ERROR", value_parser = flags::LOG_LEVELS)]

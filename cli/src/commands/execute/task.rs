@@ -104,6 +104,7 @@ fn command(flags: &ExecuteFlags) -> Result<TaskInfo, CommandError> {
         resources: resources.to_messages(),
         command: Some(command),
         container: container(flags)?,
+        limits: flags.rates.rates().into_iter().map(|(rate, limit)| rate.to_limit(limit)).collect(),
         ..Default::default()
     })
 }

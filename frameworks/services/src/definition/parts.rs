@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use mesos_api::rates::Rates;
 pub use mesos_host::constraints::Constraint;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
@@ -232,6 +233,9 @@ pub struct ResourceLimits {
     pub(crate) cpus: Option<Limit>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) mem: Option<Limit>,
+    /// The limits on disk I/O and network bandwidth, which Marathon lacks.
+    #[serde(default, skip_serializing_if = "Rates::is_empty")]
+    pub(crate) rates: Rates,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]

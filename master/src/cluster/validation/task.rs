@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use libprocess::quoted;
 use mesos_api::ids::IdError;
+use mesos_api::rates::{Rate, RateError};
 use mesos_api::resources::{Name, ResourceError, Resources, Scalar, Value};
 use mesos_api::v1::{
     AgentId, CommandInfo, ContainerInfo, ExecutorId, ExecutorInfo, FrameworkId, Resource, TaskGroupInfo,
@@ -150,8 +151,16 @@ pub(crate) enum TaskError {
     ExecutorSharesCgroups,
     #[error("Agent {agent_id} is not capable of task resource limits")]
     LimitsNotSupported { agent_id: AgentId },
-    #[error("Setting a limit on '{}' is not supported; there are limits on 'cpus' and 'mem'", quoted(name))]
+    #[error(
+        "Setting a limit on '{}' is not supported; there are limits on 'cpus' and 'mem', and {}",
+        quoted(name),
+        RateError::Unknown
+    )]
     UnsupportedLimit { name: String },
+    #[error(transparent)]
+    Rate(#[from] RateError),
+    #[error("Only a command task outside the Docker Engine can have a limit of {0}")]
+    RateWithoutOwnContainer(Rate),
     #[error("When '{name}' has a limit, a request for it must be set too")]
     LimitWithoutRequest { name: String },
     #[error("The {name} limit must be greater than or equal to the {name} request")]
@@ -480,7 +489,14 @@ fn limits(task: &TaskInfo, agent: &Agent) -> Result<(), TaskError> {
             "cpus" => requests.cpus(),
             "mem" => requests.mem(),
             _ => {
-                return Err(TaskError::UnsupportedLimit { name: name.clone() });
+                let rate: Rate =
+                    name.parse().map_err(|_| TaskError::UnsupportedLimit { name: name.clone() })?;
+                rate.check(limit.value)?;
+                // The tasks of an executor share its cgroup and its network.
+                if task.executor.is_some() || task.container.as_ref().is_some_and(is_docker) {
+                    return Err(TaskError::RateWithoutOwnContainer(rate));
+                }
+                continue;
             }
         }
         .to_f64();

@@ -1,13 +1,53 @@
-//! `cgroups/blkio`: reports a container's block I/O statistics.
+//! `cgroups/blkio`: limits and counts a container's block I/O. See `io.max` in the kernel's
+//! `Documentation/admin-guide/cgroup-v2.rst`, and `cgroup-v1/blkio-controller.rst` there.
 
 use std::collections::BTreeMap;
+use std::path::Path;
+use std::{fs, io};
 
+use mesos_api::rates::{Rate, Rates};
 use mesos_api::v1::cgroup_info::blkio::{Operation, Statistics, Value, throttling};
 use mesos_api::v1::{ResourceStatistics, device};
 
 use super::{CgroupFiles, Controller};
 
+pub(super) const NAME: &str = "cgroups/blkio";
+
 pub(super) struct Blkio;
+
+/// Applies the disk rates among `rates` to the cgroup at `directory`. The kernel limits each disk separately.
+pub(super) fn throttle(directory: &Path, is_v2: bool, rates: &Rates) -> io::Result<()> {
+    for (rate, limit) in rates {
+        let (v1_name, v2_key) = match rate {
+            Rate::DiskReadBps => ("read_bps", "rbps"),
+            Rate::DiskWriteBps => ("write_bps", "wbps"),
+            Rate::DiskReadIops => ("read_iops", "riops"),
+            Rate::DiskWriteIops => ("write_iops", "wiops"),
+            Rate::NetRxBps | Rate::NetTxBps => continue,
+        };
+        // The kernel keeps only 32 bits of a number of operations.
+        let limit = if rate.is_iops() { u64::from(u32::MAX).min(*limit) } else { *limit };
+        for disk in disks()? {
+            if is_v2 {
+                fs::write(directory.join("io.max"), format!("{disk} {v2_key}={limit}"))?;
+            } else {
+                fs::write(
+                    directory.join(format!("blkio.throttle.{v1_name}_device")),
+                    format!("{disk} {limit}"),
+                )?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the machine's whole disks as `MAJOR:MINOR`, except the hidden paths of a multipath device.
+fn disks() -> io::Result<impl Iterator<Item = String>> {
+    Ok(fs::read_dir("/sys/block")?.flatten().filter_map(|disk| {
+        let read = |name| fs::read_to_string(disk.path().join(name)).ok().map(|text| text.trim().to_owned());
+        read("dev").filter(|_| read("hidden").as_deref() != Some("1"))
+    }))
+}
 
 #[derive(Clone, Copy)]
 enum Unit {
@@ -78,7 +118,7 @@ impl Devices {
 
 impl Controller for Blkio {
     fn name(&self) -> &'static str {
-        "cgroups/blkio"
+        NAME
     }
 
     fn needs(&self) -> [&'static [&'static str]; 2] {

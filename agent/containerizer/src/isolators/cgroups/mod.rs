@@ -350,7 +350,20 @@ impl Isolator for Cgroups {
         if config.id.parent.is_none() || !config.resources.is_empty() {
             self.limit(&config.id, &config.resources, config.limits, true)?;
         }
-        Ok(self.entry(config, &config.id))
+        let mut entry = self.entry(config, &config.id);
+        if self.controllers.iter().any(|it| it.name() == blkio::NAME)
+            && let Some(root) = self.roots.iter().find(|root| self.is_v2 || root.controller == "blkio")
+        {
+            blkio::throttle(&root.path.join(name_of(&config.id)), self.is_v2, &config.rates).map_err(
+                |source| IsolatorError {
+                    isolator: blkio::NAME,
+                    what: "limit the container's disk I/O".to_owned(),
+                    source,
+                },
+            )?;
+            entry.grants.push(IsolationFeature::DiskRates);
+        }
+        Ok(entry)
     }
 
     fn kill(&self, container: &ContainerId) {

@@ -358,7 +358,7 @@ impl Isolator for Cni {
     }
 
     fn prepare(&self, config: &ContainerConfig) -> Result<Preparation, IsolatorError> {
-        let grants = vec![IsolationFeature::Network];
+        let mut grants = vec![IsolationFeature::Network];
         let infos = config.container.iter().flat_map(|container| &container.network_infos);
         let mut labels = infos.clone().flat_map(|info| &info.labels).flat_map(|it| &it.labels);
         let member = labels.any(|it| it.key == NAMES_LABEL).then(|| self.services.admit(config));
@@ -393,6 +393,12 @@ impl Isolator for Cni {
             return Err(failed(what)(io::Error::other(NetworkError::PortNotAllocated(port))));
         }
         let (ns, joined) = self.join(config, &wanted).map_err(failed(what))?;
+        if let [Attachment { endpoint: Some(endpoint), interface, .. }] = &joined[..] {
+            endpoint
+                .limit(&config.rates, &ns, interface)
+                .map_err(failed("limit the container's bandwidth"))?;
+            grants.push(IsolationFeature::NetworkRates);
+        }
         let directory = self.directory(&config.id);
         let hostname = config.container.as_ref().and_then(|it| it.hostname.clone());
         let hostname = hostname.unwrap_or_else(|| config.id.value.clone());

@@ -64,6 +64,7 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         user: None,
         resources: gpus(n),
         limits: ResourceLimits::default(),
+        rates: Default::default(),
         stdio: None,
         trusts_image_users: false,
         account: None,

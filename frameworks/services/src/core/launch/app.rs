@@ -59,6 +59,7 @@ pub(in crate::core) fn task(
     let limits = limits.filter_map(|(name, limit)| {
         Some((name.to_owned(), value::Scalar { value: limit.as_ref()?.amount() }))
     });
+    let rates = app.resource_limits.iter().flat_map(|it| &it.rates);
     let info = TaskInfo {
         name: name(id),
         task_id: instance.task_id().into(),
@@ -71,7 +72,7 @@ pub(in crate::core) fn task(
         kill_policy: kill_policy(app.task_kill_grace_period_seconds.map(f64::from), has_image),
         labels: Some(labels(&app.labels)),
         discovery: Some(discovery(name(id), &app.networks, &ports)),
-        limits: limits.collect(),
+        limits: limits.chain(rates.map(|(rate, limit)| rate.to_limit(*limit))).collect(),
         ..TaskInfo::default()
     };
     if matches!(&*app.executor, "" | "//cmd") {

@@ -175,6 +175,11 @@ impl Validator {
 
     fn limits(&mut self, limits: Option<&ResourceLimits>, cpus: f64, mem: f64, path: &str) {
         let Some(limits) = limits else { return };
+        for (rate, limit) in &limits.rates {
+            if let Err(error) = rate.check(*limit as f64) {
+                self.reject_if(true, format!("{path}/resourceLimits/rates/{rate}"), error);
+            }
+        }
         for (name, limit, request) in [("cpus", &limits.cpus, cpus), ("mem", &limits.mem, mem)] {
             let path = format!("{path}/resourceLimits/{name}");
             match limit {

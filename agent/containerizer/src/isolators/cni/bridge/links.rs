@@ -27,6 +27,12 @@ const FRA_PRIORITY: u16 = 6;
 const FRA_IP_PROTO: u16 = 22;
 const FRA_DPORT_RANGE: u16 = 24;
 const FR_ACT_TO_TBL: u8 = 1;
+// From `linux/pkt_sched.h`.
+const TC_H_ROOT: u32 = u32::MAX;
+const TC_LINKLAYER_ETHERNET: u8 = 1;
+const TCA_TBF_PARMS: u16 = 1;
+const TCA_TBF_RATE64: u16 = 4;
+const TCA_TBF_BURST: u16 = 6;
 
 const INET: u8 = libc::AF_INET as u8;
 
@@ -191,6 +197,23 @@ impl Links {
         // No rule can precede priority 0, so the rule for the local table has to move.
         self.create(libc::RTM_NEWRULE, rule(2, 0, libc::RT_TABLE_LOCAL))?;
         self.0.request(libc::RTM_DELRULE, 0, rule(0, 0, libc::RT_TABLE_LOCAL), |_| {})
+    }
+
+    /// Limits what an interface sends to `rate` bytes per second, and drops what would wait for over 50 ms. See tc-tbf(8).
+    pub(super) fn limit_egress(&self, index: u32, rate: u64) -> io::Result<()> {
+        let saturated = |n: u64| u32::try_from(n).unwrap_or(u32::MAX).to_ne_bytes();
+        // The bucket must hold the largest packet, and what accrues between two timer ticks.
+        let burst = (rate / 100).max(64 << 10) + 1024;
+        // `tc_tbf_qopt`: the rate, no peak rate, the length of the queue, and two fields that `TCA_TBF_BURST` replaces.
+        let mut options = [[0; 4]; 9];
+        (options[0][1], options[2], options[6]) =
+            (TC_LINKLAYER_ETHERNET, saturated(rate), saturated(burst + rate / 20));
+        let options = Payload::default()
+            .with(TCA_TBF_PARMS, options.as_flattened())
+            .with(TCA_TBF_RATE64, rate.to_ne_bytes())
+            .with(TCA_TBF_BURST, saturated(burst));
+        let header = Payload::new([0, index, 0, TC_H_ROOT, 0].map(u32::to_ne_bytes).as_flattened());
+        self.create(libc::RTM_NEWQDISC, header.with(libc::TCA_KIND, "tbf\0").nest(libc::TCA_OPTIONS, options))
     }
 
     /// Returns the packets, bytes, errors and drops of an interface, each as `[received, sent]`.

@@ -28,6 +28,7 @@ use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use mesos_api::rates::{Rate, Rates};
 use mesos_api::v1::{ContainerId, NetworkInfo, ResourceStatistics};
 use serde::{Deserialize, Serialize};
 
@@ -154,6 +155,18 @@ pub(super) struct Endpoint {
 }
 
 impl Endpoint {
+    /// Applies the network rates among `rates`. A queue limits only what leaves an interface, so each end of the pair has one.
+    pub(super) fn limit(&self, rates: &Rates, ns: &Path, interface: &str) -> io::Result<()> {
+        if let Some(rate) = rates.get(&Rate::NetRxBps) {
+            Links::open()?.limit_egress(self.index, *rate)?;
+        }
+        let Some(rate) = rates.get(&Rate::NetTxBps) else { return Ok(()) };
+        namespace::enter(ns, || {
+            let links = Links::open()?;
+            links.limit_egress(links.set_up(interface)?, *rate)
+        })?
+    }
+
     /// Reads the container's traffic without entering its namespace: what the host receives, the container has sent.
     pub(super) fn usage(&self, usage: &mut ResourceStatistics) -> io::Result<()> {
         let [packets, bytes, errors, dropped] = Links::open()?.counters(self.index)?;
