@@ -45,11 +45,11 @@ impl Download {
         ctx.then(chunk, move |agent, chunk, ctx| match chunk.unwrap_or_default() {
             ProgramChunkMessage { not_found: Some(true), .. } => self.body.abort(),
             ProgramChunkMessage { data: None, .. } => self.retry(ctx),
+            ProgramChunkMessage { data: Some(data), .. } if data.is_empty() => self.body.finish(),
             ProgramChunkMessage { data: Some(data), .. } => {
                 self.read.offset += data.len() as u64;
                 self.backoff.reset();
-                // Dropping the body completes it.
-                if !data.is_empty() && self.body.write(data).is_ok() {
+                if self.body.write(data).is_ok() {
                     self.read_chunk(agent, ctx);
                 }
             }

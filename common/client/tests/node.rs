@@ -23,12 +23,13 @@ impl Server {
         let (response, writer) = Response::stream("text/plain");
         writer.write("one ").unwrap();
         writer.write("two").unwrap();
+        writer.finish();
         response
     }
 
     /// Stays open after the first line if the query has `follow`.
     fn lines(&mut self, request: Request, _: &mut Context<Self>) -> Response {
-        let (response, writer) = Response::stream("text/plain");
+        let (response, writer) = Response::event_stream("text/plain");
         writer.write("first\n").unwrap();
         self.stream = request.query.contains_key("follow").then_some(writer);
         response

@@ -388,7 +388,7 @@ fn media(path: &Path) -> &'static str {
 /// Streams the bytes `rest` of a file in chunks, with backpressure from the client.
 fn send(path: PathBuf, rest: Range<u64>, body: BodyWriter, ctx: &mut Context<Files>) {
     if rest.is_empty() {
-        return;
+        return body.finish();
     }
     if body.n_waiting() > BUFFERED_MAX {
         ctx.delay(PAUSE, move |_, ctx| send(path, rest, body, ctx));

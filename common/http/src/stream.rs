@@ -18,7 +18,7 @@ pub struct EventStream {
 impl EventStream {
     /// Creates a stream, and the response to return to the client.
     pub fn open(media: Media) -> (Response, EventStream) {
-        let (response, body) = Response::stream(media.name());
+        let (response, body) = Response::event_stream(media.name());
         (response, EventStream { body, media })
     }
 

@@ -278,7 +278,8 @@ impl State {
         self.stream.borrow_mut().take();
         let read_all = self.framing.get() == Framing::Done;
         self.discard.set((!read_all).then_some(MAX_DISCARDED));
-        self.read_by.set(if read_all && !last { NEVER } else { self.in_secs(HEAD_SECS) });
+        // The body may not be written yet. The write timeout covers that.
+        self.read_by.set(if read_all { NEVER } else { self.in_secs(HEAD_SECS) });
         if self.waiting.get() || self.closing.get() || self.socket_ended() {
             self.wake();
         }

@@ -122,7 +122,7 @@ impl Mount {
             promise.set(response(Body::Stream(reader)));
             let closed = writer.closed();
             tokio::select! {
-                () = copy(body, AbortOnDrop(Some(writer))) => {}
+                () = copy(body, writer) => {}
                 _ = closed => {}
             }
         } else if let Ok(bytes) = to_bytes(body).await {
@@ -149,19 +149,10 @@ impl Mount {
     }
 }
 
-/// Keeps a body that fails or panics from looking complete to the client.
-struct AbortOnDrop(Option<BodyWriter>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.take().into_iter().for_each(BodyWriter::abort);
-    }
-}
-
-async fn copy(body: BoxBody, mut to: AbortOnDrop) {
+async fn copy(body: BoxBody, writer: BodyWriter) {
     let mut body = pin!(body);
     while let Some(chunk) = poll_fn(|cx| body.as_mut().poll_next(cx)).await {
-        let (Some(writer), Ok(chunk)) = (&to.0, chunk) else { return };
+        let Ok(chunk) = chunk else { return writer.abort() };
         if writer.write(chunk).is_err() {
             return;
         }
@@ -169,5 +160,5 @@ async fn copy(body: BoxBody, mut to: AbortOnDrop) {
             tokio::time::sleep(SLOW_CLIENT_POLL).await;
         }
     }
-    drop(to.0.take());
+    writer.finish();
 }

@@ -42,9 +42,14 @@ struct Pipe {
     closed: Vec<Promise<()>>,
 }
 
-/// The writing half of a streaming response body. Dropping it completes the body.
+/// The writing half of a streaming response body. Only [`finish`](Self::finish) completes the body. Dropping the writer, as a process
+/// does when it exits, [aborts](Self::abort) it, unless it is an [event stream](super::Response::event_stream).
 #[derive(Debug)]
-pub struct BodyWriter(Arc<Mutex<Pipe>>);
+pub struct BodyWriter {
+    pipe: Arc<Mutex<Pipe>>,
+    /// Whether the body is complete if nothing more is written.
+    pub(super) may_end: bool,
+}
 
 /// The reading half of a streaming response body, polled by the connection.
 #[derive(Debug)]
@@ -105,7 +110,7 @@ impl BodyWriter {
             waker: None,
             closed: Vec::new(),
         }));
-        (BodyWriter(pipe.clone()), BodyReader(pipe))
+        (BodyWriter { pipe: pipe.clone(), may_end: false }, BodyReader(pipe))
     }
 
     /// Queues one chunk without blocking.
@@ -115,18 +120,18 @@ impl BodyWriter {
     /// `Closed` if the client has disconnected. `Full` if it was cut off for lagging more than 8 MiB behind
     /// or to free memory. After an error, every further write fails too.
     pub fn write(&self, chunk: impl Into<Bytes>) -> Result<(), WriteError> {
-        write(&self.0, chunk.into())
+        write(&self.pipe, chunk.into())
     }
 
     /// Returns the number of buffered bytes not yet sent to the client.
     pub fn n_waiting(&self) -> usize {
-        self.0.lock().waiting
+        self.pipe.lock().waiting
     }
 
     /// Returns a future that resolves when the client disconnects or is cut off.
     pub fn closed(&self) -> Future<()> {
         let (promise, future) = Promise::new();
-        let mut pipe = self.0.lock();
+        let mut pipe = self.pipe.lock();
         if pipe.reader_gone || pipe.cut_off {
             drop(pipe);
             promise.set(());
@@ -136,15 +141,20 @@ impl BodyWriter {
         future
     }
 
+    /// Completes the body.
+    pub fn finish(mut self) {
+        self.may_end = true;
+    }
+
     /// Aborts the connection, so that the client sees an incomplete body. Use this when the body cannot be
     /// completed.
     pub fn abort(self) {
-        cut_off(self.0.lock());
+        cut_off(self.pipe.lock());
     }
 
     /// Whether the client has disconnected or was cut off.
     pub fn is_closed(&self) -> bool {
-        let pipe = self.0.lock();
+        let pipe = self.pipe.lock();
         pipe.reader_gone || pipe.cut_off
     }
 }
@@ -189,7 +199,11 @@ fn wake(waker: Option<Waker>, closed: Vec<Promise<()>>) {
 
 impl Drop for BodyWriter {
     fn drop(&mut self) {
-        let mut pipe = self.0.lock();
+        let mut pipe = self.pipe.lock();
+        if !self.may_end && !pipe.reader_gone && !pipe.cut_off {
+            tracing::warn!("a response is cut off, because its writer was dropped without `finish`");
+            return cut_off(pipe);
+        }
         pipe.writer_gone = true;
         let (waker, _closed) = (pipe.waker.take(), std::mem::take(&mut pipe.closed));
         drop(pipe);

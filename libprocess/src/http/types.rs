@@ -140,11 +140,18 @@ impl Response {
     }
 
     /// Creates a `200 OK` response with a streaming body, and the writer for that body. The body is chunked, unless the
-    /// response gets a `Content-Length` header.
+    /// response gets a `Content-Length` header. End it with [`BodyWriter::finish`].
     pub fn stream(content_type: &str) -> (Response, BodyWriter) {
         let (writer, reader) = BodyWriter::new();
         let mut response = Response::ok().header("Content-Type", content_type);
         response.body = Body::Stream(reader);
+        (response, writer)
+    }
+
+    /// Like [`stream`](Self::stream), for a subscription that has no natural end. Dropping the writer ends the body without an error.
+    pub fn event_stream(content_type: &str) -> (Response, BodyWriter) {
+        let (response, mut writer) = Response::stream(content_type);
+        writer.may_end = true;
         (response, writer)
     }
 
@@ -222,7 +229,8 @@ pub struct RouteOptions {
     pub methods: Vec<Method>,
     /// For the route `/` only: whether it also serves subpaths that no other route of the process matches.
     pub catch_all: bool,
-    /// The authentication realm. A route without a realm is public.
+    /// The authentication realm. A route without a realm is public, and so is every route of a node without a
+    /// [guard](super::Guard).
     pub realm: Option<Realm>,
     /// Whether the handler authenticates clients itself. The route then serves every peer that may send
     /// messages to the node. See [`Senders`](crate::access::Senders).

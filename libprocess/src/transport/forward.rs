@@ -229,7 +229,7 @@ impl UpstreamBody {
                         return;
                     }
                 }
-                Ok(None) => return,
+                Ok(None) => return to.finish(),
                 Err(error) => {
                     tracing::debug!(%error, "the upstream response is incomplete");
                     return to.abort();

@@ -61,7 +61,7 @@ impl TestServer {
         future.into()
     }
     fn stream(&mut self, _: Request, ctx: &mut Context<Self>) -> Response {
-        let (response, writer) = Response::stream("application/json");
+        let (response, writer) = Response::event_stream("application/json");
         writer.write("first").unwrap();
         if let Some(left) = self.left.clone() {
             ctx.then(writer.closed(), move |_, closed, _| {
@@ -93,6 +93,11 @@ impl Process for TestServer {
         ctx.route("/later", Self::later);
         ctx.route("/forget", Self::forget);
         ctx.route("/stream", Self::stream);
+        ctx.route("/rows", |server: &mut TestServer, _, _: &mut Context<TestServer>| {
+            let (response, writer) = Response::stream("text/csv");
+            server.streams.push(writer);
+            response
+        });
         ctx.route("/panic", |_: &mut TestServer, _, _: &mut Context<TestServer>| -> Response {
             panic!("as asked")
         });

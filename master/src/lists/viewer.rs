@@ -210,7 +210,7 @@ impl Viewer {
 
     /// `GET /views/…?follow`: a line of JSON now, and after each change.
     fn follow(&mut self, wanted: ViewQuery, permissions: Permissions, ctx: &mut Context<Self>) -> Response {
-        let (response, body) = Response::stream("application/jsonl");
+        let (response, body) = Response::event_stream("application/jsonl");
         let id = self.tabs.next_id();
         ctx.then(body.closed(), move |viewer, _, _| viewer.tabs.close(id));
         self.tabs.open(id, Sink::Lines(body), permissions);

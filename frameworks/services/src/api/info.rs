@@ -75,7 +75,7 @@ impl Call<'_, '_> {
         if !self.request.header("Accept").is_some_and(|it| it.contains("text/event-stream")) {
             return ok(&self.marathon.directory.document(&self.permissions));
         }
-        let (response, writer) = Response::stream("text/event-stream");
+        let (response, writer) = Response::event_stream("text/event-stream");
         self.marathon.directory.listen(writer, self.permissions.clone());
         Ok(response.header("Cache-Control", "no-cache"))
     }
@@ -84,7 +84,7 @@ impl Call<'_, '_> {
         if !self.request.header("Accept").is_some_and(|it| it.contains("text/event-stream")) {
             return Err(ApiError::new(405, "events are sent as a stream: set `Accept: text/event-stream`"));
         }
-        let (response, writer) = Response::stream("text/event-stream");
+        let (response, writer) = Response::event_stream("text/event-stream");
         let kinds = self.request.query_string.split('&').filter_map(|pair| pair.strip_prefix("event_type="));
         let kinds = kinds.map(str::to_owned).collect();
         let address = self.request.peer.map(|peer| peer.to_string()).unwrap_or_default();

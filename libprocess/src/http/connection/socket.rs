@@ -8,9 +8,11 @@ use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Sleep;
 
 use super::{HEAD_SECS, NEVER, State, Ticker, WRITE_SECS};
 use crate::access::Denied;
@@ -18,9 +20,12 @@ use crate::http::connection_limit::ConnectionPermit;
 use crate::http::framing::Framing;
 use crate::http::response_stream::Watch;
 use crate::socket::Socket;
+use crate::tcp_options::has_unacknowledged;
 
 /// Maximum bytes of pipelined requests to buffer while a request is being served.
 const READ_AHEAD: usize = 16 << 10;
+/// The kernel has no event for a send buffer that has become empty.
+const LINGER_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A client's socket, read one request at a time.
 pub(crate) struct Connection {
@@ -29,6 +34,8 @@ pub(crate) struct Connection {
     /// Bytes of the next request that were already read.
     ahead: BytesMut,
     at_end: bool,
+    /// The pause before the next check whether the last response has arrived.
+    linger: Option<Pin<Box<Sleep>>>,
 }
 
 impl Connection {
@@ -41,7 +48,7 @@ impl Connection {
         permit: ConnectionPermit,
     ) -> Connection {
         let state = State::new(&stream, trust, ticker, permit);
-        Connection { stream, state, ahead, at_end: false }
+        Connection { stream, state, ahead, at_end: false, linger: None }
     }
 
     pub(crate) fn state(&self) -> &Rc<State> {
@@ -197,7 +204,23 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().stream).poll_shutdown(cx)
+        let this = self.get_mut();
+        if this.state.aborted.get() {
+            return Poll::Ready(Err(this.abort("the client took too long")));
+        }
+        // The client did not ask for this close. If it sent another request to the closed socket, the reset would discard what
+        // the kernel has not delivered. See RFC 9112, section 9.6.
+        while this.state.is_closing() && has_unacknowledged(this.stream.tcp()) {
+            ready!(
+                this.linger
+                    .get_or_insert_with(|| Box::pin(tokio::time::sleep(LINGER_INTERVAL)))
+                    .as_mut()
+                    .poll(cx)
+            );
+            this.linger = None;
+        }
+        let result = Pin::new(&mut this.stream).poll_shutdown(cx);
+        this.written(result)
     }
 }
 
@@ -315,6 +338,15 @@ mod tests {
         state.finish(false);
         wait();
         assert!(read(&mut connection).await.is_none());
+    }
+
+    #[actix_rt::test]
+    async fn a_long_last_response_does_not_time_out() {
+        let (_client, mut connection, ticker) = pair().await;
+        connection.state().begin(Framing::Done);
+        connection.state().finish(true);
+        (0..AN_HOUR).for_each(|_| ticker.tick());
+        connection.write_all(b"the rest").await.unwrap();
     }
 
     #[actix_rt::test]

@@ -36,3 +36,30 @@ fn a_stream_that_outlasts_the_drain_is_reset_and_reported() {
     let end = client.stream.read(&mut [0; 16]).map_err(|error| error.kind());
     assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));
 }
+
+#[test]
+fn a_response_in_the_send_buffer_survives_another_request() {
+    let (node, _) = node();
+    let mut client = Client::new(&node);
+    client.send("GET /long HTTP/1.1\r\nHost: x\r\n\r\n").head();
+    let mut idle = Client::new(&node);
+    assert_eq!(idle.get("/echo").status, 200);
+    let drained = node.drain_http(Duration::from_secs(3600));
+    assert!(idle.is_closed());
+    client.send("GET /echo HTTP/1.1\r\nHost: x\r\n\r\n");
+    assert!(client.exactly(LONG) == long());
+    assert_eq!(drained.wait(SOON), Ok(()));
+}
+
+#[test]
+fn a_body_is_complete_only_if_its_writer_finishes_it() {
+    let (node, server) = node();
+    let mut client = Client::new(&node);
+    client.send("GET /rows HTTP/1.1\r\nHost: x\r\n\r\n").head();
+    server.call(|server, _| server.streams.remove(0).finish());
+    assert_eq!(client.chunk(), b"");
+    client.send("GET /rows HTTP/1.1\r\nHost: x\r\n\r\n").head();
+    server.call(|_, ctx| ctx.fail("on purpose"));
+    let end = client.stream.read(&mut [0; 16]).map_err(|error| error.kind());
+    assert_eq!(end, Err(std::io::ErrorKind::ConnectionReset));
+}
