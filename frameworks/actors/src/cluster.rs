@@ -314,7 +314,8 @@ impl ActorRef {
     }
 
     /// [Stops](libprocess::Context::stop) the actor after its queued messages and their work. An actor that is still waiting to start, and has no
-    /// messages, never starts. If it is waiting because it has failed, the stop reports that failure. Resolves like [`exited`](Self::exited).
+    /// messages, never starts. If it is waiting because it has failed, the stop reports that failure. Resolves like [`exited`](Self::exited), at most 3 s after
+    /// the actor's `stop_timeout`.
     ///
     /// `Ok` means that the last instance has finished them, or had terminated itself. Earlier instances may have lost messages, so use
     /// `ask` to know that a message was handled.

@@ -1,7 +1,7 @@
 //! The graceful stop of a process and its descendants.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -63,11 +63,14 @@ impl StopError {
 
 /// What went wrong during one stop.
 #[derive(Default)]
-pub(crate) struct StopReport(Mutex<Option<StopError>>);
+pub(crate) struct StopReport {
+    error: Mutex<Option<StopError>>,
+    is_overdue: AtomicBool,
+}
 
 impl StopReport {
     fn add(&self, error: StopError) {
-        let mut report = self.0.lock();
+        let mut report = self.error.lock();
         *report = Some(match report.take() {
             Some(earlier) => earlier.and(error),
             None => error,
@@ -75,7 +78,7 @@ impl StopReport {
     }
 
     fn result(&self) -> Result<(), FutureError> {
-        self.0.lock().clone().map_or(Ok(()), |error| Err(FutureError::Stop(error)))
+        self.error.lock().clone().map_or(Ok(()), |error| Err(FutureError::Stop(error)))
     }
 }
 
@@ -89,6 +92,11 @@ impl Upid {
     pub(crate) fn is_being_stopped(&self) -> bool {
         self.rare().is_some_and(|rare| !rare.stops.lock().is_empty())
             || self.parent().is_some_and(Upid::is_being_stopped)
+    }
+
+    /// Returns whether a stop of this process has not reached its deadline.
+    pub(crate) fn has_time_to_stop(&self) -> bool {
+        self.stops().iter().any(|stop| !stop.is_overdue.load(Ordering::Relaxed))
     }
 
     pub(crate) fn report_to_stops(&self, error: &StopError) {
@@ -158,6 +166,7 @@ impl NodeInner {
 
         let (node, overdue, late) = (self.weak(), roots.clone(), report.clone());
         let terminated = self.sleep(timeout).map(move |()| {
+            late.is_overdue.store(true, Ordering::Relaxed);
             if overdue.iter().any(|root| !root.has_exited()) {
                 // The processes add their numbers when they exit.
                 late.add(StopError::Unfinished { n_queued: 0, n_started: 0 });

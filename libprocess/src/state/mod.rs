@@ -143,7 +143,7 @@ impl<P: Process> Context<P> {
     /// Replaces this process's stored state, and resolves once the new state is durable. The mailbox waits until then, so no
     /// message sees a change that a crash could undo. The state is encoded with the [`codec`], in at most [`MAX_BYTES`].
     ///
-    /// An unavailable store is retried. If the state cannot be saved, this process [fails](Self::fail) and the future is abandoned,
+    /// An unavailable store is retried, in `finalize` until the deadline of the [stop](Self::stop). If the state cannot be saved, this process [fails](Self::fail) and the future is abandoned,
     /// so that a supervisor restarts it from what is stored. That happens if the state is too large, was never [loaded](Self::load_state) or would
     /// not load as that type again, if the disk fails, or if a newer instance has loaded it.
     pub fn save_state(&mut self, state: &impl Serialize) -> Future<()> {

@@ -93,7 +93,7 @@ impl Claim {
         let may_retry = match error {
             StoreError::Conflict => true,
             // Otherwise the exit would never complete.
-            StoreError::Unavailable(_) => !self.process.has_exited(),
+            StoreError::Unavailable(_) => !self.process.has_exited() || self.process.has_time_to_stop(),
             StoreError::Failed(_) => false,
         };
         let node = self.process.node().filter(|_| may_retry);

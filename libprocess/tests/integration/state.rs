@@ -1,7 +1,7 @@
 //! Saved state: crashes, fencing, and stores that fail.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use libprocess::sim::{Seed, Simulation};
@@ -86,6 +86,44 @@ proptest! {
             sim.restart(node);
             acknowledged = replies.into_iter().filter_map(|reply| reply.wait(Duration::ZERO).ok()).max().unwrap_or(found);
         }
+    }
+}
+
+#[test]
+fn a_save_in_finalize_is_retried_until_the_deadline_of_the_stop() {
+    /// Is unavailable while the flag is set.
+    struct Stalling(Arc<dyn StateStore>, Arc<AtomicBool>);
+    impl StateStore for Stalling {
+        fn read(&self, key: &str) -> Future<Result<Option<Versioned>, StoreError>> {
+            self.0.read(key)
+        }
+
+        fn compare_and_set(
+            &self,
+            key: &str,
+            expected: Option<u64>,
+            value: Vec<u8>,
+        ) -> Future<Result<u64, StoreError>> {
+            match self.1.load(Ordering::Relaxed) {
+                true => Future::failed(FutureError::Abandoned),
+                false => self.0.compare_and_set(key, expected, value),
+            }
+        }
+    }
+    for (stall_secs, is_saved) in [(3, true), (20, false)] {
+        let mut sim = Simulation::new(Seed(1));
+        let (node, is_stalled) = (sim.node(([10, 0, 0, 1], 5050).into()), Arc::<AtomicBool>::default());
+        let reference = sim.reference(node).unwrap();
+        reference.set_state_store(Arc::new(Stalling(reference.state_store().unwrap(), is_stalled.clone())));
+        let log = sim.spawn(node, "log", Log { last_words: Some('!'), ..Log::default() }).unwrap();
+        assert_eq!(sim.ask(node, &log, Grow(0), SOON), Ok(0));
+        is_stalled.store(true, Ordering::Relaxed);
+        let stopped = reference.stop(&log, Duration::from_secs(10));
+        sim.run_for(Duration::from_secs(stall_secs));
+        is_stalled.store(false, Ordering::Relaxed);
+        assert_eq!(sim.wait(stopped, SOON).is_ok(), is_saved);
+        let log = sim.spawn(node, "log", Log::default()).unwrap();
+        assert_eq!(sim.ask(node, &log, Grow(0), SOON), Ok(usize::from(is_saved)));
     }
 }
 
