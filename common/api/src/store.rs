@@ -14,6 +14,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum size of a transaction, in bytes.
 pub const CHANGE_MAX: usize = 4 << 20;
+/// Maximum number of names in a transaction, in all its fields together. Raft sends no heartbeat while it applies one.
+pub const NAMES_MAX: usize = 20_000;
 /// Maximum length of an entry's name, in bytes.
 pub const NAME_MAX: usize = 512;
 /// Maximum duration of a long poll.

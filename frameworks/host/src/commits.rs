@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mesos_api::store::{CHANGE_MAX, List, Transaction, Version};
+use mesos_api::store::{CHANGE_MAX, List, NAMES_MAX, Transaction, Version};
 
 use super::usage::Usage;
 
@@ -23,6 +23,8 @@ pub type Entry = (String, Option<String>);
 const COMMIT_BYTES: usize = 1 << 20;
 /// Larger changes are staged. Escaping JSON inside JSON can double its size.
 const COMMIT_MAX: usize = CHANGE_MAX / 2 - (64 << 10);
+/// An entry counts as at least this large, so that a commit also stays below [`NAMES_MAX`].
+const ENTRY_BYTES_MIN: usize = CHANGE_MAX / 2 / NAMES_MAX + 1;
 
 /// Values by key. `None` deletes the key.
 type Entries = BTreeMap<String, Option<String>>;
@@ -40,7 +42,7 @@ pub(super) struct Commits {
 
 /// Returns the size of an entry, with 16 bytes allowed for its name prefix.
 fn size(key: &str, value: Option<&str>) -> usize {
-    16 + key.len() + value.map_or(0, str::len)
+    (16 + key.len() + value.map_or(0, str::len)).max(ENTRY_BYTES_MIN)
 }
 
 fn put(commit: &mut Transaction, name: String, value: Option<String>) {
@@ -197,6 +199,16 @@ mod tests {
         }
         seen.dedup();
         assert_eq!(seen, ["", "0a 1a 2a", "1b 2b 3b 4b 5b 6b 7b"]);
+    }
+
+    #[test]
+    fn no_commit_names_too_many_entries() {
+        for n_entries in [NAMES_MAX - 1000, 2 * NAMES_MAX] {
+            let (_, mut commits) = start(&List::default());
+            commits.add((0..n_entries).map(|n| (n.to_string(), None)));
+            let most = commits.take().iter().map(|commit| commit.set.len() + commit.delete.len()).max();
+            assert!((1..=NAMES_MAX).contains(&most.unwrap()), "{most:?}");
+        }
     }
 
     #[test]
