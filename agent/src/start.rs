@@ -1,6 +1,6 @@
 //! Creates and starts an agent from its flags.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io;
 use std::net::SocketAddr;
@@ -154,8 +154,8 @@ impl Handle {
         self.pid.upid()
     }
 
-    /// Sets the descriptions of the extensions that keep failing, which `mesos status` shows. The agent still gets tasks.
-    pub fn set_failing_extensions(&self, failing: Vec<String>) {
+    /// Sets the names and the problems of the extensions that keep failing, which `mesos status` shows. The agent still gets tasks.
+    pub fn set_failing_extensions(&self, failing: BTreeMap<String, String>) {
         self.pid.call(|agent, ctx| agent.set_failing_extensions(failing, ctx));
     }
 

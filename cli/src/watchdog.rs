@@ -11,6 +11,8 @@ use crate::Mesos;
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 /// A handler or a call of an extension is blocked once it has outlasted this many checks.
 pub(crate) const CHECKS_MAX: u32 = 30;
+/// A call that is seen in this many checks has run for a whole interval, which can cost a master its leadership.
+const CHECKS_SLOW: u32 = 2;
 
 /// Counts checks instead of time, so that a process that was stopped or suspended as a whole is not blocked.
 #[derive(Default)]
@@ -30,16 +32,22 @@ impl Watch {
 /// Starts a thread that exits the process if an extension that must not block does, or one of the actors with these IDs.
 #[expect(clippy::disallowed_methods, reason = "an actor could share the blocked thread")]
 pub(crate) fn start(mesos: &Mesos, node: Node, ids: &[&'static str]) -> std::io::Result<()> {
-    let mut extensions =
-        Vec::from_iter(mesos.on_shared_threads().map(|(name, it)| (name, it.age_in_checks())));
+    let extensions = mesos.on_shared_threads().map(|(name, it)| (name, it.clone(), it.age_in_checks()));
+    let mut extensions = Vec::from_iter(extensions);
     let mut actors = Vec::from_iter(ids.iter().map(|id| (*id, Watch::default())));
     if extensions.is_empty() && actors.is_empty() {
         return Ok(());
     }
     let mut find_blocked = move || {
         // An extension is checked first and with a lower limit, because it also blocks the actor that has called it.
-        let extension =
-            extensions.iter_mut().find_map(|(name, age)| (age() >= CHECKS_MAX).then(|| name.to_string()));
+        let extension = extensions.iter_mut().find_map(|(name, monitor, age)| {
+            let n_checks = age();
+            if n_checks == CHECKS_SLOW {
+                tracing::warn!("{name} has blocked the daemon for over a second, which counts as a failure");
+                monitor.count_failure();
+            }
+            (n_checks >= CHECKS_MAX).then(|| name.to_string())
+        });
         extension.or_else(|| {
             actors.iter_mut().find_map(|(id, watch)| {
                 let running = node.find(id).as_ref().and_then(Upid::running_handler);
@@ -55,7 +63,7 @@ pub(crate) fn start(mesos: &Mesos, node: Node, ids: &[&'static str]) -> std::io:
             std::thread::sleep(INTERVAL);
             if let Some(blocked) = find_blocked() {
                 crate::logging::finish(&format!(
-                    "mesos: {blocked} has been blocked for {CHECKS_MAX} s; hooks, authenticators, authorizers and policies must not block\n"
+                    "mesos: {blocked} has been blocked for {CHECKS_MAX} s; an extension must not block the daemon's threads\n"
                 ));
                 std::process::exit(1);
             }

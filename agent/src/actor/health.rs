@@ -1,6 +1,6 @@
 //! Runs the checks that [`Health`] asks for, and reports its conditions to the master.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -42,7 +42,11 @@ impl Agent {
         }
     }
 
-    pub(crate) fn set_failing_extensions(&mut self, failing: Vec<String>, ctx: &mut Context<Self>) {
+    pub(crate) fn set_failing_extensions(
+        &mut self,
+        failing: BTreeMap<String, String>,
+        ctx: &mut Context<Self>,
+    ) {
         if failing != self.failing_extensions {
             (self.failing_extensions, self.was_ever_unhealthy) = (failing, true);
             self.report_health(ctx);

@@ -169,7 +169,7 @@ pub struct Agent {
     /// Until this is set, the registration has told the master all there is to know about `health`.
     was_ever_unhealthy: bool,
     /// Describes each extension that keeps failing.
-    failing_extensions: Vec<String>,
+    failing_extensions: BTreeMap<String, String>,
     data_disks: crate::health::DataDisks,
     boot_id: String,
     failure: Arc<OnceLock<String>>,
@@ -242,7 +242,7 @@ impl Agent {
             checkpoints: Checkpoints::default(),
             health: Health::default(),
             was_ever_unhealthy: false,
-            failing_extensions: Vec::new(),
+            failing_extensions: Default::default(),
             data_disks: Default::default(),
             boot_id: setup.host.boot_id,
             failure: setup.failure,

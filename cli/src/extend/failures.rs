@@ -39,7 +39,7 @@ impl Counted {
 
     pub(super) fn calls(name: &str, monitor: &Monitor) -> Counted {
         let (monitor, age) = (monitor.clone(), monitor.age_in_checks());
-        Counted::new(name.to_owned(), move || monitor.n_panics(), age)
+        Counted::new(name.to_owned(), move || monitor.n_failures(), age)
     }
 
     pub(super) fn actor(node: NodeRef, id: String, n_failures: impl Fn() -> u64 + Send + 'static) -> Counted {

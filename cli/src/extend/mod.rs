@@ -30,6 +30,8 @@ pub struct Mesos {
     policy: Option<SharedPolicy>,
     isolators: Extensions<dyn Isolator>,
     estimators: Extensions<MakeEstimator>,
+    /// The calls that create custom actors. They run on the thread of the actor's supervisor.
+    constructors: Monitor,
     beside_masters: Vec<SpawnActor<mesos_master::Handle>>,
     beside_agents: Vec<SpawnActor<mesos_agent::Handle>>,
 }
@@ -39,6 +41,7 @@ type SpawnActor<Daemon> = Arc<dyn Fn(&Node, &Daemon) -> anyhow::Result<Counted> 
 
 fn beside<Daemon: Clone + Send + 'static, P: Process>(
     id: String,
+    constructors: Monitor,
     process: impl Fn(&Daemon) -> P + Send + Sync + 'static,
 ) -> SpawnActor<Daemon> {
     let process = Arc::new(process);
@@ -47,9 +50,11 @@ fn beside<Daemon: Clone + Send + 'static, P: Process>(
         // Without a limit, because any client may be able to make a route panic.
         let policy = RestartPolicy { max_restarts: usize::MAX, ..RestartPolicy::default() };
         let (process, daemon, starts) = (process.clone(), daemon.clone(), n_starts.clone());
+        let constructors = constructors.clone();
         let create = move || {
             starts.fetch_add(1, Ordering::Relaxed);
-            process(&daemon)
+            // The supervisor handles a panic.
+            constructors.time(|| process(&daemon))
         };
         // A handler that blocks must not stall the daemon's own actors.
         let started = node.supervise_dedicated(&format!("extension-{id}"), id.clone(), policy, create);
@@ -109,13 +114,13 @@ impl Mesos {
     }
 
     /// Spawns an actor with this ID on each master's node. Its HTTP routes are served under `/<id>`. If it panics or fails,
-    /// `process` creates a replacement.
+    /// `process` creates a replacement. `process` must not block; do slow work in `initialize`.
     pub fn beside_master<P: Process>(
         mut self,
         id: impl Into<String>,
         process: impl Fn(&mesos_master::Handle) -> P + Send + Sync + 'static,
     ) -> Mesos {
-        self.beside_masters.push(beside(id.into(), process));
+        self.beside_masters.push(beside(id.into(), self.constructors.clone(), process));
         self
     }
 
@@ -125,7 +130,7 @@ impl Mesos {
         id: impl Into<String>,
         process: impl Fn(&mesos_agent::Handle) -> P + Send + Sync + 'static,
     ) -> Mesos {
-        self.beside_agents.push(beside(id.into(), process));
+        self.beside_agents.push(beside(id.into(), self.constructors.clone(), process));
         self
     }
 
@@ -213,7 +218,7 @@ impl Mesos {
         counted.extend(present(with_own_threads).map(|(name, monitor)| Counted::calls(name, monitor)));
         let handle = agent.clone();
         self.watch_failures(node, counted, move |failing| {
-            let failing = failing.into_iter().filter_map(|(name, why)| Some(format!("{name} {}", why?)));
+            let failing = failing.into_iter().filter_map(|(name, why)| Some((name, why?)));
             handle.set_failing_extensions(failing.collect());
         })?;
         Ok(agent)
@@ -236,6 +241,11 @@ impl Mesos {
     /// Returns the extensions that run on a daemon's own threads, and therefore must not block.
     pub(crate) fn on_shared_threads(&self) -> impl Iterator<Item = (&'static str, &Monitor)> {
         present([
+            (
+                "the constructor of an actor",
+                self.beside_masters.is_empty() && self.beside_agents.is_empty(),
+                &self.constructors,
+            ),
             ("a hook", self.hooks.is_empty(), self.hooks.monitor()),
             ("an authenticator", self.authenticators.is_empty(), self.authenticators.monitor()),
             ("an authorizer", self.authorizers.is_empty(), self.authorizers.monitor()),
@@ -278,7 +288,7 @@ mod tests {
             let _ = created.send(());
             Failing
         };
-        beside("failing".to_owned(), create)(&node, &()).unwrap();
+        beside("failing".to_owned(), Monitor::default(), create)(&node, &()).unwrap();
         // More often than the default policy allows.
         (0..7).for_each(|_| creations.recv_timeout(Duration::from_secs(60)).unwrap());
         node.shutdown().wait(Duration::from_secs(60)).unwrap();
@@ -293,7 +303,8 @@ mod tests {
             }
         }
         let (node, (name, names)) = (Node::local().unwrap(), channel());
-        beside("slow".to_owned(), move |(): &()| Reporter(name.clone()))(&node, &()).unwrap();
+        beside("slow".to_owned(), Monitor::default(), move |(): &()| Reporter(name.clone()))(&node, &())
+            .unwrap();
         assert_eq!(names.recv_timeout(Duration::from_secs(60)).unwrap().as_deref(), Some("extension-slow"));
         node.shutdown().wait(Duration::from_secs(60)).unwrap();
     }

@@ -14,7 +14,7 @@ struct Calls {
     n_started: u64,
     /// The serial numbers of the calls that have not returned.
     running: BTreeSet<u64>,
-    n_panics: u64,
+    n_failures: u64,
 }
 
 impl Monitor {
@@ -22,24 +22,36 @@ impl Monitor {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs `call`. Returns `None` if it panics.
-    pub fn call<A>(&self, call: impl FnOnce() -> A) -> Option<A> {
-        let serial = {
+    /// Runs `call`, and knows meanwhile that it has not returned. A panic propagates.
+    pub fn time<A>(&self, call: impl FnOnce() -> A) -> A {
+        struct Running<'a>(&'a Monitor, u64);
+        impl Drop for Running<'_> {
+            fn drop(&mut self) {
+                self.0.calls().running.remove(&self.1);
+            }
+        }
+        let _running = {
             let Calls { n_started, running, .. } = &mut *self.calls();
             *n_started += 1;
             running.insert(*n_started);
-            *n_started
+            Running(self, *n_started)
         };
-        let answer = catch_unwind(AssertUnwindSafe(call)).ok();
-        let mut calls = self.calls();
-        calls.running.remove(&serial);
-        calls.n_panics += u64::from(answer.is_none());
-        answer
+        call()
     }
 
-    /// Returns how many calls have panicked.
-    pub fn n_panics(&self) -> u64 {
-        self.calls().n_panics
+    /// Like [`time`](Self::time), but a panic counts as a failure, and returns `None`.
+    pub fn call<A>(&self, call: impl FnOnce() -> A) -> Option<A> {
+        self.time(|| catch_unwind(AssertUnwindSafe(call))).inspect_err(|_| self.count_failure()).ok()
+    }
+
+    /// Counts a call that has failed, for example by taking too long.
+    pub fn count_failure(&self) {
+        self.calls().n_failures += 1;
+    }
+
+    /// Returns how many calls have failed.
+    pub fn n_failures(&self) -> u64 {
+        self.calls().n_failures
     }
 
     /// Returns a function to call at intervals. It returns in how many checks in a row it has seen the oldest running call.
@@ -131,6 +143,6 @@ mod tests {
         assert_eq!([monitor.call(&mut age), monitor.call(&mut age)], [Some(1); 2]);
         assert_eq!(monitor.call(|| [age(), age(), monitor.call(&mut age).unwrap()]), Some([1, 2, 3]));
         assert_eq!(monitor.call(|| panic!("on purpose")), None::<()>);
-        assert_eq!((age(), age(), monitor.n_panics()), (0, 0, 1));
+        assert_eq!((age(), age(), monitor.n_failures()), (0, 0, 1));
     }
 }

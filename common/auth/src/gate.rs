@@ -77,7 +77,10 @@ impl AuthPolicy {
         let Some(acls) = self.acls.clone().filter(|acls| acls.custom.is_some()) else { return };
         node.set_response_filter(Arc::new(move |request, client| {
             // Schedulers and executors get no views.
-            request.realm.filter(|realm| matches!(realm, Realm::ReadOnly | Realm::ReadWrite))?;
+            let is_built_in_view = matches!(request.realm, Some(Realm::ReadOnly | Realm::ReadWrite));
+            if !is_built_in_view && Access::of(request).is_none() {
+                return None;
+            }
             let permissions = Permissions::new(Some(acls.clone()), client.cloned());
             let before = permissions.view_panics();
             Some(Box::new(move |response| match permissions.view_panics() == before {

@@ -572,10 +572,10 @@ fn failing_extensions(seen: &ViewSnapshot) -> impl Iterator<Item = Problem> {
         });
     let agents = snapshot.agents().take_while(|_| snapshot.sums.n_with_failing_extensions > 0);
     on_master.chain(agents.filter(|agent| agent.connected).flat_map(|agent| {
-        agent.failing_extensions.iter().enumerate().map(move |(nth, failure)| Problem {
-            key: format!("extension {nth} {}", agent.id),
+        agent.failing_extensions.iter().map(move |(name, why)| Problem {
+            key: format!("extension {name} {}", agent.id),
             what: format!("An extension keeps failing on agent {}", agent.info.hostname),
-            detail: failure.clone(),
+            detail: format!("{name} {why}"),
             link: format!("#/agents/{}", agent.id),
             see: "Agent",
             command: format!("mesos why {}", agent.id),

@@ -190,7 +190,9 @@ fn a_list_fails_if_an_authorizer_panics_while_filtering_it() {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
+    use libprocess::http::RouteOptions;
     use mesos_auth::Action;
+    use mesos_auth::gate::Access;
 
     struct Faulty(AtomicBool);
     impl mesos_auth::extend::Authorizer for Faulty {
@@ -201,13 +203,23 @@ fn a_list_fails_if_an_authorizer_panics_while_filtering_it() {
     }
     let (node, authorizer, mut flags) = (node(), Arc::new(Faulty(AtomicBool::new(false))), in_memory());
     flags.security.http.own_authorizers.add(authorizer.clone());
-    let _master = mesos_master::start(&node, flags).unwrap();
+    struct Custom(mesos_master::LocalMaster);
+    impl libprocess::Process for Custom {
+        fn initialize(&mut self, ctx: &mut libprocess::Context<Self>) {
+            let list = self.0.on_leader(|_: &mut Custom, call: mesos_master::LeaderRequest, _: &mut _| {
+                call.request.json(call.permissions.allow(Action::ViewRole, Some("eng")).to_string())
+            });
+            ctx.route_with("/", RouteOptions::default().realm(Access::Accounts), list);
+        }
+    }
+    let master = mesos_master::start(&node, flags).unwrap();
+    node.spawn("custom", Custom(master.local())).unwrap();
     let put = || request(node.address(), "PUT", "/weights", &[], br#"[{"role":"eng","weight":2}]"#).status;
     eventually_is(TIMEOUT, "the master serves", 200, put);
 
     authorizer.0.store(true, Ordering::SeqCst);
     // The second request must not get the first one's rendering from the cache.
-    for path in ["/roles", "/roles", "/weights", "/views/roles", "/views/roles"] {
+    for path in ["/roles", "/roles", "/weights", "/views/roles", "/views/roles", "/custom"] {
         let response = get(node.address(), path);
         assert!(response.status == 500 && response.text().contains("authorizer panicked"), "{path}");
     }

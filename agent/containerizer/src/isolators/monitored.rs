@@ -161,7 +161,7 @@ mod tests {
         }
         let isolator = Monitored(Arc::new(Panicking), Monitor::default());
         let error = isolator.prepare(&ContainerConfig::default()).err().unwrap();
-        assert_eq!((error.isolator, isolator.1.n_panics()), ("example/panicking", 1));
+        assert_eq!((error.isolator, isolator.1.n_failures()), ("example/panicking", 1));
         let limitation = isolator.watch(&"c".into()).unwrap().wait(mesos_testkit::SOON).unwrap();
         assert!(limitation.message.contains("example/panicking"), "{limitation:?}");
     }

@@ -21,9 +21,10 @@ impl Cluster {
         if self.agent_of(&agent_id, from).is_some() {
             self.update_conditions(&agent_id, &conditions, &full_disks);
             let failing = failing_extensions.iter().take(CONDITIONS_MAX);
+            let cut = |text: &str| text.chars().take(MESSAGE_CHARS_MAX).collect();
             self.agents.set_failing_extensions(
                 &agent_id,
-                failing.map(|it| it.chars().take(MESSAGE_CHARS_MAX).collect()).collect(),
+                failing.map(|(name, why)| (cut(name), cut(why))).collect(),
             );
         }
     }

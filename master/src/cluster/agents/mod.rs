@@ -60,7 +60,7 @@ pub struct Agent {
     /// The data disks that the agent last reported as full.
     pub full_disks: Vec<AgentCondition>,
     /// Describes each extension that keeps failing there.
-    pub failing_extensions: Vec<String>,
+    pub failing_extensions: BTreeMap<String, String>,
     /// The isolation features that it lacks.
     pub(crate) missing_features: BTreeSet<mesos_discovery::Feature>,
     /// Whether its resources are offered: it is connected, responsive and healthy, and no operator deactivated it.

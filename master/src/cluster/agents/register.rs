@@ -193,7 +193,7 @@ impl Cluster {
             unresponsive: false,
             conditions: Vec::new(),
             full_disks: Vec::new(),
-            failing_extensions: Vec::new(),
+            failing_extensions: Default::default(),
             missing_features: Default::default(),
             active: true,
             connection: 1,

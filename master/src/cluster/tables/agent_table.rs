@@ -338,7 +338,7 @@ impl Agents {
         }
     }
 
-    pub(crate) fn set_failing_extensions(&mut self, id: &AgentId, failing: Vec<String>) {
+    pub(crate) fn set_failing_extensions(&mut self, id: &AgentId, failing: BTreeMap<String, String>) {
         if self.get(id).is_some_and(|agent| agent.failing_extensions != failing) {
             self.change(id, |agent| agent.failing_extensions = failing);
         }

@@ -26,7 +26,7 @@ fn agent(n: usize) -> Arc<Agent> {
         unresponsive: false,
         conditions: Vec::new(),
         full_disks: Vec::new(),
-        failing_extensions: Vec::new(),
+        failing_extensions: Default::default(),
         missing_features: Default::default(),
         active: true,
         connection: 1,
