@@ -74,13 +74,13 @@ fn set_millis(fd: RawFd, option: c_int, time: Duration) -> bool {
     set(fd, libc::IPPROTO_TCP, option, c_int::try_from(time.as_millis()).unwrap_or(c_int::MAX))
 }
 
-/// Returns whether the peer of a live connection has yet to acknowledge some of what was written. See `SIOCOUTQ` in tcp(7).
+/// Returns how many bytes the peer of a live connection has yet to acknowledge. A FIN counts as one. See `SIOCOUTQ` in tcp(7).
 #[cfg(feature = "http")]
-pub(crate) fn has_unacknowledged(stream: &TcpStream) -> bool {
+pub(crate) fn n_unacknowledged(stream: &TcpStream) -> c_int {
     let mut n_bytes: c_int = 0;
     // SAFETY: the kernel only writes one `int` to `n_bytes`, which lives until the call returns.
     let is_known = unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut n_bytes) == 0 };
-    is_known && n_bytes > 0 && stream.peer_addr().is_ok()
+    if is_known && n_bytes > 0 && stream.peer_addr().is_ok() { n_bytes } else { 0 }
 }
 
 /// Calls setsockopt(2). Returns false if the kernel rejects the option, which is not fatal.

@@ -172,6 +172,7 @@ impl State {
 
     pub(super) fn close_when_idle(&self) {
         self.closing.set(true);
+        self.stream.borrow().iter().for_each(Watch::end_if_endless);
         self.wake();
     }
 
@@ -260,6 +261,9 @@ impl State {
 
     /// Starts a streaming response.
     pub(crate) fn stream(&self, watch: Watch) {
+        if self.is_closing() {
+            watch.end_if_endless();
+        }
         *self.stream.borrow_mut() = Some(watch);
         self.wake();
     }

@@ -34,7 +34,9 @@ struct Pipe {
     chunks: VecDeque<Bytes>,
     waiting: usize,
     share: Share,
-    /// Whether the writer has finished.
+    /// Whether the body is complete if nothing more is written.
+    may_end: bool,
+    /// Whether the writer has been dropped.
     writer_gone: bool,
     reader_gone: bool,
     cut_off: bool,
@@ -45,11 +47,7 @@ struct Pipe {
 /// The writing half of a streaming response body. Only [`finish`](Self::finish) completes the body. Dropping the writer, as a process
 /// does when it exits, [aborts](Self::abort) it, unless it is an [event stream](super::Response::event_stream).
 #[derive(Debug)]
-pub struct BodyWriter {
-    pipe: Arc<Mutex<Pipe>>,
-    /// Whether the body is complete if nothing more is written.
-    pub(super) may_end: bool,
-}
+pub struct BodyWriter(Arc<Mutex<Pipe>>);
 
 /// The reading half of a streaming response body, polled by the connection.
 #[derive(Debug)]
@@ -104,13 +102,14 @@ impl BodyWriter {
             chunks: VecDeque::new(),
             waiting: 0,
             share: Share::of(&BODIES),
+            may_end: false,
             writer_gone: false,
             reader_gone: false,
             cut_off: false,
             waker: None,
             closed: Vec::new(),
         }));
-        (BodyWriter { pipe: pipe.clone(), may_end: false }, BodyReader(pipe))
+        (BodyWriter(pipe.clone()), BodyReader(pipe))
     }
 
     /// Queues one chunk without blocking.
@@ -120,18 +119,18 @@ impl BodyWriter {
     /// `Closed` if the client has disconnected. `Full` if it was cut off for lagging more than 8 MiB behind
     /// or to free memory. After an error, every further write fails too.
     pub fn write(&self, chunk: impl Into<Bytes>) -> Result<(), WriteError> {
-        write(&self.pipe, chunk.into())
+        write(&self.0, chunk.into())
     }
 
     /// Returns the number of buffered bytes not yet sent to the client.
     pub fn n_waiting(&self) -> usize {
-        self.pipe.lock().waiting
+        self.0.lock().waiting
     }
 
     /// Returns a future that resolves when the client disconnects or is cut off.
     pub fn closed(&self) -> Future<()> {
         let (promise, future) = Promise::new();
-        let mut pipe = self.pipe.lock();
+        let mut pipe = self.0.lock();
         if pipe.reader_gone || pipe.cut_off {
             drop(pipe);
             promise.set(());
@@ -142,19 +141,23 @@ impl BodyWriter {
     }
 
     /// Completes the body.
-    pub fn finish(mut self) {
-        self.may_end = true;
+    pub fn finish(self) {
+        self.allow_end();
+    }
+
+    pub(super) fn allow_end(&self) {
+        self.0.lock().may_end = true;
     }
 
     /// Aborts the connection, so that the client sees an incomplete body. Use this when the body cannot be
     /// completed.
     pub fn abort(self) {
-        cut_off(self.pipe.lock());
+        cut_off(self.0.lock());
     }
 
     /// Whether the client has disconnected or was cut off.
     pub fn is_closed(&self) -> bool {
-        let pipe = self.pipe.lock();
+        let pipe = self.0.lock();
         pipe.reader_gone || pipe.cut_off
     }
 }
@@ -199,8 +202,8 @@ fn wake(waker: Option<Waker>, closed: Vec<Promise<()>>) {
 
 impl Drop for BodyWriter {
     fn drop(&mut self) {
-        let mut pipe = self.pipe.lock();
-        if !self.may_end && !pipe.reader_gone && !pipe.cut_off {
+        let mut pipe = self.0.lock();
+        if !pipe.may_end && !pipe.reader_gone && !pipe.cut_off {
             tracing::warn!("a response is cut off, because its writer was dropped without `finish`");
             return cut_off(pipe);
         }
@@ -234,6 +237,13 @@ impl Watch {
         let (waker, closed) = (pipe.waker.take(), std::mem::take(&mut pipe.closed));
         drop(pipe);
         wake(waker, closed);
+    }
+
+    /// Ends an event stream or a WebSocket after what has been written. Other bodies go on.
+    pub(crate) fn end_if_endless(&self) {
+        if self.0.lock().may_end {
+            self.end(Bytes::new());
+        }
     }
 
     pub(crate) fn is_cut_off(&self) -> bool {

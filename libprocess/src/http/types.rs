@@ -148,10 +148,11 @@ impl Response {
         (response, writer)
     }
 
-    /// Like [`stream`](Self::stream), for a subscription that has no natural end. Dropping the writer ends the body without an error.
+    /// Like [`stream`](Self::stream), for a subscription that has no natural end. Dropping the writer ends the body without an error,
+    /// and so does a shutdown.
     pub fn event_stream(content_type: &str) -> (Response, BodyWriter) {
-        let (response, mut writer) = Response::stream(content_type);
-        writer.may_end = true;
+        let (response, writer) = Response::stream(content_type);
+        writer.allow_end();
         (response, writer)
     }
 

@@ -49,8 +49,8 @@ impl WebSocket {
             return Err(Response::text(StatusCode::UPGRADE_REQUIRED, why).header("Upgrade", "websocket"));
         };
         let accepted = hash_key(key.as_bytes());
-        let (mut writer, reader) = BodyWriter::new();
-        writer.may_end = true;
+        let (writer, reader) = BodyWriter::new();
+        writer.allow_end();
         let mut response = Response::new(StatusCode::SWITCHING_PROTOCOLS)
             .header("Upgrade", "websocket")
             .header("Sec-WebSocket-Accept", &String::from_utf8_lossy(&accepted));

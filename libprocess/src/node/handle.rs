@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// Answers new HTTP requests with 503 from now on, on all ports, and waits until the open ones have been received and their responses
-    /// written. A stream is open until its writer ends it. Messages are not affected.
+    /// written. A stream is open until its writer finishes it, but event streams and WebSockets are ended at once. Messages are not affected.
     ///
     /// # Errors
     ///

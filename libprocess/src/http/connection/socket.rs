@@ -12,20 +12,30 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::Sleep;
+use tokio::time::{Sleep, sleep};
 
 use super::{HEAD_SECS, NEVER, State, Ticker, WRITE_SECS};
 use crate::access::Denied;
+use crate::backoff::Backoff;
 use crate::http::connection_limit::ConnectionPermit;
 use crate::http::framing::Framing;
 use crate::http::response_stream::Watch;
 use crate::socket::Socket;
-use crate::tcp_options::has_unacknowledged;
+use crate::tcp_options::n_unacknowledged;
 
 /// Maximum bytes of pipelined requests to buffer while a request is being served.
 const READ_AHEAD: usize = 16 << 10;
-/// The kernel has no event for a send buffer that has become empty.
-const LINGER_INTERVAL: Duration = Duration::from_millis(10);
+/// The pauses between checks whether the last response has arrived. The kernel has no event for that.
+const LINGER_BACKOFF: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_secs(1));
+/// About a minute. Only a drain waits longer.
+const LINGER_CHECKS_MAX: u32 = 64;
+
+/// Keeps a socket open after its FIN, while a response is on its way. If the client sent anything to a closed socket, the reset
+/// would discard the rest. See RFC 9112, section 9.6.
+struct Linger {
+    pause: Pin<Box<Sleep>>,
+    n_checks: u32,
+}
 
 /// A client's socket, read one request at a time.
 pub(crate) struct Connection {
@@ -34,8 +44,7 @@ pub(crate) struct Connection {
     /// Bytes of the next request that were already read.
     ahead: BytesMut,
     at_end: bool,
-    /// The pause before the next check whether the last response has arrived.
-    linger: Option<Pin<Box<Sleep>>>,
+    linger: Option<Linger>,
 }
 
 impl Connection {
@@ -208,19 +217,23 @@ impl AsyncWrite for Connection {
         if this.state.aborted.get() {
             return Poll::Ready(Err(this.abort("the client took too long")));
         }
-        // The client did not ask for this close. If it sent another request to the closed socket, the reset would discard what
-        // the kernel has not delivered. See RFC 9112, section 9.6.
-        while this.state.is_closing() && has_unacknowledged(this.stream.tcp()) {
-            ready!(
-                this.linger
-                    .get_or_insert_with(|| Box::pin(tokio::time::sleep(LINGER_INTERVAL)))
-                    .as_mut()
-                    .poll(cx)
-            );
-            this.linger = None;
+        if this.linger.is_none() {
+            // Checked first, because an idle client that has vanished never acknowledges the `close_notify` of TLS.
+            let is_delivered = n_unacknowledged(this.stream.tcp()) == 0;
+            let result = Pin::new(&mut this.stream).poll_shutdown(cx);
+            ready!(this.written(result))?;
+            this.linger = (!is_delivered)
+                .then(|| Linger { pause: Box::pin(sleep(LINGER_BACKOFF.delay())), n_checks: 0 });
         }
-        let result = Pin::new(&mut this.stream).poll_shutdown(cx);
-        this.written(result)
+        while let Some(Linger { pause, n_checks }) = &mut this.linger
+            && (*n_checks < LINGER_CHECKS_MAX || this.state.is_closing())
+            && n_unacknowledged(this.stream.tcp()) > 1
+        {
+            ready!(pause.as_mut().poll(cx));
+            *n_checks += 1;
+            pause.set(sleep(LINGER_BACKOFF.after(*n_checks).delay()));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
