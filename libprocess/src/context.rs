@@ -23,7 +23,7 @@ use crate::state::Writer;
 use crate::time::Time;
 use crate::trace;
 use crate::unhandled::BackpressureGuard;
-use crate::upid::{Address, Id, Pid, Upid};
+use crate::upid::{Address, Id, Parent, Pid, Upid};
 use crate::work::{Job, Pause, Running, Work};
 
 /// The random number generator of a process. A real host seeds it randomly, a simulation from its own seed.
@@ -306,13 +306,21 @@ impl<P: Process> Context<P> {
         self.exit_reason.as_deref()
     }
 
-    /// Spawns a process on this node.
+    /// Spawns a process on this node. It outlives this process, unlike a [child](Self::spawn_child). Below an actor that
+    /// `mesos-actors` has placed, it is stopped with that actor.
     ///
     /// # Errors
     ///
     /// Fails if the ID is invalid, reserved or in use, or if the node is shutting down.
     pub fn spawn<Q: Process>(&mut self, id: impl Into<Id>, process: Q) -> Result<Pid<Q>, SpawnError> {
-        self.node.spawn(id.into().checked()?, process)
+        self.node.spawn_child(self.parent_of_spawned(), id.into().checked()?, process)
+    }
+
+    fn parent_of_spawned(&self) -> Option<Parent> {
+        let confined = self.node.confined.get()?;
+        let mut lineage = std::iter::successors(Some(&self.upid), |process| process.parent());
+        let upid = lineage.find(|process| process.id() == confined)?.clone();
+        Some(Parent { upid, is_notified: false })
     }
 
     /// Spawns a process on the dedicated thread named `thread`, so that its slow handlers do not delay other
@@ -328,7 +336,7 @@ impl<P: Process> Context<P> {
         id: impl Into<Id>,
         process: Q,
     ) -> Result<Pid<Q>, SpawnError> {
-        self.node.spawn_dedicated(thread, None, id.into().checked()?, process)
+        self.node.spawn_dedicated(thread, self.parent_of_spawned(), id.into().checked()?, process)
     }
 
     /// Stops a local process gracefully. The future resolves when it has exited.

@@ -71,6 +71,13 @@ pub trait DaemonContext<P: Process>: BorrowMut<Context<P>> {
         ctx.node().undeliverable(reason, Header { from, to: ctx.upid(), name }, None);
     }
 
+    /// Makes the process with this ID the parent of whatever it or its descendants [spawn](Context::spawn), so that its stop and its
+    /// exit include them. It is not told of their exits. Like `PR_SET_CHILD_SUBREAPER` in prctl(2). Only a node's first call counts.
+    fn confine_to(&mut self, id: &str) {
+        let ctx: &mut Context<P> = self.borrow_mut();
+        ctx.node().confined.get_or_init(|| id.to_owned());
+    }
+
     /// Reports that the process behind this proxy has exited. Pending `ask`s to the proxy fail and links to it fire,
     /// as if a supervisor had restarted the proxy. The proxy keeps running, and keeps its mailbox.
     fn report_exit(&mut self, reason: &ExitReason) {

@@ -80,6 +80,8 @@ pub(crate) struct NodeInner {
     pub(crate) recorder: Recorder,
     metrics: Arc<MetricTable>,
     transport: OnceLock<Arc<dyn Transport>>,
+    /// See [`confine_to`](crate::daemon::DaemonContext::confine_to).
+    pub(crate) confined: OnceLock<String>,
     state_store: Mutex<Option<Arc<dyn StateStore>>>,
     #[cfg(feature = "http")]
     http: HttpState,
@@ -132,6 +134,7 @@ impl NodeInner {
             draining: AtomicBool::new(false),
             n_dropped: AtomicUsize::new(0),
             transport: OnceLock::new(),
+            confined: OnceLock::new(),
             state_store: Mutex::default(),
             #[cfg(feature = "http")]
             http: HttpState::default(),

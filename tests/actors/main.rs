@@ -50,6 +50,7 @@ fn main() {
         simulated::an_unreachable_instance_is_replaced,
         simulated::the_program_runs_in_a_simulation,
         simulated::an_actor_survives_crashes_and_lost_messages,
+        simulated::a_stop_includes_what_the_actor_has_spawned,
         simulated::an_actor_is_replaced_only_after_a_long_stall,
         simulated::a_shutdown_stops_a_receiver_after_its_newer_sender,
         simulated::a_cancellation_overtakes_a_backlog_and_a_stop,

@@ -254,3 +254,30 @@ pub(crate) fn constraints_decide_the_placement() {
         );
     });
 }
+
+pub(crate) fn a_stop_includes_what_the_actor_has_spawned() {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    static HAS_FINISHED: AtomicBool = AtomicBool::new(false);
+    struct Helper;
+    impl Process for Helper {}
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Spawner;
+    impl Process for Spawner {
+        fn initialize(&mut self, ctx: &mut Context<Self>) {
+            ctx.spawn("helper", Helper).unwrap().call(|_, ctx| {
+                let slept = ctx.sleep(Duration::from_secs(5));
+                ctx.then(slept, |_, _, _| HAS_FINISHED.store(true, Ordering::Relaxed));
+            });
+        }
+    }
+    let mut sim = Simulation::new(sim::Seed(1));
+    let [program, agent] = [1, 2].map(|n| sim.node(([10, 0, 0, n], 5051).into()));
+    let types = mesos_actors::ActorTypes::new().register::<Spawner>();
+    let (cluster, agents) = Cluster::simulated(types, &sim, program).unwrap();
+    agents.add(&mut sim, agent, AGENT).unwrap();
+    let spawner = cluster.spawn("spawner", Spawner, RESOURCES).unwrap();
+    sim.wait_for(spawner.ready()).unwrap().unwrap();
+    assert_eq!(sim.wait_for(spawner.stop()), Ok(Ok(())));
+    assert!(HAS_FINISHED.load(Ordering::Relaxed));
+}

@@ -153,6 +153,8 @@ impl Host {
             // The request is a repetition.
             return Future::ready(());
         };
+        // This node ends with the actor, so no process on it can outlive the actor.
+        ctx.confine_to(&start.name);
         ctx.pause_mailbox();
         ctx.link(&self.proxy);
         ctx.map(groups.dispatch(GroupSync::synchronize).flatten(), move |host, (), ctx| {

@@ -159,7 +159,9 @@ impl<P: Process> Context<P> {
         let writer = match writer {
             Ok(writer) => writer,
             Err(error) => {
-                self.fail(why(error));
+                // In `finalize`, an earlier failure is the cause, and must not be hidden.
+                self.ending.take_if(|reason| reason.is_normal());
+                self.ending.get_or_insert_with(|| Box::new(ExitReason::Failed(why(error))));
                 return saved;
             }
         };
