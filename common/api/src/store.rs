@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum size of a transaction, in bytes.
 pub const CHANGE_MAX: usize = 4 << 20;
-/// Maximum number of names in a transaction, in all its fields together. Raft sends no heartbeat while it applies one.
-pub const NAMES_MAX: usize = 20_000;
+/// Maximum number of entries that a transaction sets. Raft sends no heartbeat while it applies one.
+pub const SET_MAX: usize = 20_000;
+/// Maximum number of names that a transaction deletes or checks, which costs less.
+pub const OTHER_NAMES_MAX: usize = 100_000;
 /// Maximum length of an entry's name, in bytes.
 pub const NAME_MAX: usize = 512;
 /// Maximum duration of a long poll.

@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use mesos_api::store::{CHANGE_MAX, List, NAMES_MAX, Transaction, Version};
+use mesos_api::store::{CHANGE_MAX, List, OTHER_NAMES_MAX, SET_MAX, Transaction, Version};
 
 use super::usage::Usage;
 
@@ -23,8 +23,6 @@ pub type Entry = (String, Option<String>);
 const COMMIT_BYTES: usize = 1 << 20;
 /// Larger changes are staged. Escaping JSON inside JSON can double its size.
 const COMMIT_MAX: usize = CHANGE_MAX / 2 - (64 << 10);
-/// An entry counts as at least this large, so that a commit also stays below [`NAMES_MAX`].
-const ENTRY_BYTES_MIN: usize = CHANGE_MAX / 2 / NAMES_MAX + 1;
 
 /// Values by key. `None` deletes the key.
 type Entries = BTreeMap<String, Option<String>>;
@@ -40,9 +38,11 @@ pub(super) struct Commits {
     n_bytes: usize,
 }
 
-/// Returns the size of an entry, with 16 bytes allowed for its name prefix.
+/// Returns the size of an entry, with 16 bytes allowed for its name prefix. A small entry counts as larger, so that a commit
+/// also stays within the limits on the number of names.
 fn size(key: &str, value: Option<&str>) -> usize {
-    (16 + key.len() + value.map_or(0, str::len)).max(ENTRY_BYTES_MIN)
+    let n_max = if value.is_some() { SET_MAX } else { OTHER_NAMES_MAX };
+    (16 + key.len() + value.map_or(0, str::len)).max(CHANGE_MAX / 2 / n_max + 1)
 }
 
 fn put(commit: &mut Transaction, name: String, value: Option<String>) {
@@ -140,7 +140,8 @@ impl Commits {
     fn divide(&mut self, entries: Entries, write: impl Fn(&mut Transaction, &str, Option<String>)) {
         let (mut commit, mut n_bytes) = (Transaction::default(), 0);
         for (key, value) in entries {
-            let more = size(&key, value.as_deref());
+            // Staging turns a deletion into a write.
+            let more = size(&key, Some(value.as_deref().unwrap_or_default()));
             if n_bytes > 0 && n_bytes + more > COMMIT_BYTES {
                 self.closed.push_back(std::mem::take(&mut commit));
                 n_bytes = 0;
@@ -203,11 +204,12 @@ mod tests {
 
     #[test]
     fn no_commit_names_too_many_entries() {
-        for n_entries in [NAMES_MAX - 1000, 2 * NAMES_MAX] {
+        for (n_entries, value) in [(SET_MAX + 1, Some("1")), (OTHER_NAMES_MAX + 1, None)] {
             let (_, mut commits) = start(&List::default());
-            commits.add((0..n_entries).map(|n| (n.to_string(), None)));
-            let most = commits.take().iter().map(|commit| commit.set.len() + commit.delete.len()).max();
-            assert!((1..=NAMES_MAX).contains(&most.unwrap()), "{most:?}");
+            commits.add((0..n_entries).map(|n| (n.to_string(), value.map(str::to_owned))));
+            let commits = commits.take();
+            assert!(commits.len() > 1);
+            assert!(commits.iter().all(|it| it.set.len() <= SET_MAX && it.delete.len() <= OTHER_NAMES_MAX));
         }
     }
 

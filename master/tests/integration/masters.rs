@@ -282,12 +282,12 @@ fn the_leader_lists_an_extension_that_fails_on_a_standby() {
 
 #[test]
 fn an_actor_beside_the_master_has_the_same_limit_on_transactions_as_a_client() {
-    use mesos_api::store::{CHANGE_MAX, NAMES_MAX, StoreError, Transaction};
+    use mesos_api::store::{CHANGE_MAX, SET_MAX, StoreError, Transaction};
     let mut world = SimulatedMasterGroup::new(0, 0);
     let leader = world.leader();
     let store = LocalMaster::new(world.contenders[leader].clone()).store("extension");
     let large = [("a".to_owned(), "x".repeat(CHANGE_MAX))].into();
-    for set in [large, (0..=NAMES_MAX).map(|n| (n.to_string(), String::new())).collect()] {
+    for set in [large, (0..=SET_MAX).map(|n| (n.to_string(), String::new())).collect()] {
         let changed = store.change(Transaction { set, ..Transaction::default() });
         let changed = world.sim.wait(changed, Duration::from_secs(60));
         assert!(matches!(changed, Ok(Err(StoreError::Refused(_)))), "{changed:?}");

@@ -5,8 +5,8 @@ use std::time::Duration;
 use libprocess::http::{Answer, Method, Request, Response, StatusCode};
 use libprocess::{Context, Future, Time, quoted};
 use mesos_api::store::{
-    CHANGE_MAX, List, NAME_MAX, NAMES_MAX, Query, Size, StoreError, Transaction, TransactionResponse,
-    Version, WAIT_MAX,
+    CHANGE_MAX, List, NAME_MAX, OTHER_NAMES_MAX, Query, SET_MAX, Size, StoreError, Transaction,
+    TransactionResponse, Version, WAIT_MAX,
 };
 use mesos_auth::Action;
 use mesos_auth::gate::forbidden;
@@ -119,9 +119,11 @@ impl Master {
             let why = format!("the name '{}' of an entry must be 1 to {NAME_MAX} bytes long", quoted(name));
             return Future::ready(Err(StoreError::Refused(why)));
         }
-        let n_names = change.expected.len() + change.delete.len() + change.set.len();
-        if n_names > NAMES_MAX {
-            let why = format!("the transaction names {n_names} entries, and the limit is {NAMES_MAX}");
+        let (n_set, n_others) = (change.set.len(), change.expected.len() + change.delete.len());
+        if n_set > SET_MAX || n_others > OTHER_NAMES_MAX {
+            let why = format!(
+                "the transaction sets {n_set} entries, and deletes or checks {n_others}; the limits are {SET_MAX} and {OTHER_NAMES_MAX}"
+            );
             return Future::ready(Err(StoreError::Refused(why)));
         }
         // The route limits its body, but an actor beside the master does not come through it.
