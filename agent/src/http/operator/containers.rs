@@ -2,6 +2,7 @@
 
 use libprocess::http::StatusCode;
 use libprocess::{Context, Future};
+use mesos_api::rates::Rate;
 use mesos_api::v1::agent::{Call, Response as Said, call, response};
 use mesos_api::v1::{ContainerId, TaskResourceLimitation};
 use mesos_containerizer::{ResourceLimits, Termination};
@@ -18,6 +19,10 @@ pub(super) fn operate(agent: &mut Agent, call: Call, ctx: &mut Context<Agent>) -
     Some(match kind {
         call::Type::LaunchContainer => match call.launch_container {
             None => missing(),
+            Some(it) if !Rate::all_in(&it.limits).is_empty() => {
+                let why = "Only a command task can have limits on disk I/O or bandwidth";
+                Future::ready(Err((StatusCode::BAD_REQUEST, why.to_owned())))
+            }
             Some(it) => launch(
                 agent,
                 NestedLaunch {

@@ -25,18 +25,31 @@ fn is_name(text: &str) -> bool {
         && !text.starts_with('.')
         && text.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
 }
+const ONLY_COMMAND_TASKS: &str =
+    "is only for apps with the container type MESOS and without a custom executor";
 
 impl Validator {
     /// Rejects both fields for a service that cannot have them.
     pub(super) fn no_process(&mut self, extensions: &Extensions) {
-        let why = "is only for apps with the container type MESOS and without a custom executor";
-        self.reject_if(extensions.process != Process::default(), PROCESS, why);
-        self.reject_if(!extensions.volumes.is_empty(), VOLUMES, why);
+        self.reject_if(extensions.process != Process::default(), PROCESS, ONLY_COMMAND_TASKS);
+        self.reject_if(!extensions.volumes.is_empty(), VOLUMES, ONLY_COMMAND_TASKS);
     }
 
     pub(super) fn process(&mut self, id: &PathId, app: &App) {
         let with_image = app.container.as_ref().filter(|it| it.docker.is_some());
-        if with_image.is_some_and(|it| it.kind != "MESOS") || !matches!(&*app.executor, "" | "//cmd") {
+        let is_command_task =
+            with_image.is_none_or(|it| it.kind == "MESOS") && matches!(&*app.executor, "" | "//cmd");
+        for rate in app.resource_limits.iter().flat_map(|it| it.rates.keys()) {
+            let path = format!("/resourceLimits/rates/{rate}");
+            self.reject_if(!is_command_task, &path, ONLY_COMMAND_TASKS);
+            let is_bridged = matches!(&app.networks[..], [only] if only.is_bridge());
+            self.reject_if(
+                rate.is_network() && !is_bridged,
+                &path,
+                "needs the bridge as the app's only network",
+            );
+        }
+        if !is_command_task {
             return self.no_process(&app.extensions);
         }
         let process = &app.extensions.process;

@@ -53,6 +53,16 @@ fn bad_apps_are_refused_with_the_path_of_the_field() {
         (json!({"args": ["a"]}), 422, vec!["/"]),
         (json!({"cpus": 0, "mem": -1}), 422, vec!["/cpus", "/mem"]),
         (
+            json!({"resourceLimits": {"rates": {"disk_read_iops": 1}}}),
+            422,
+            vec!["/resourceLimits/rates/disk_read_iops"],
+        ),
+        (
+            json!({"resourceLimits": {"rates": {"net_tx_bps": 1_000_000}}}),
+            422,
+            vec!["/resourceLimits/rates/net_tx_bps"],
+        ),
+        (
             json!({"resourceLimits": {"cpus": 0.5, "mem": "much"}}),
             422,
             vec!["/resourceLimits/cpus", "/resourceLimits/mem"],
