@@ -275,7 +275,7 @@ pub(crate) fn a_stop_includes_what_the_actor_has_spawned() {
     let [program, agent] = [1, 2].map(|n| sim.node(([10, 0, 0, n], 5051).into()));
     let types = mesos_actors::ActorTypes::new().register::<Spawner>();
     let (cluster, agents) = Cluster::simulated(types, &sim, program).unwrap();
-    agents.add(&mut sim, agent, AGENT).unwrap();
+    agents.add(&sim, agent, AGENT).unwrap();
     let spawner = cluster.spawn("spawner", Spawner, RESOURCES).unwrap();
     sim.wait_for(spawner.ready()).unwrap().unwrap();
     assert_eq!(sim.wait_for(spawner.stop()), Ok(Ok(())));

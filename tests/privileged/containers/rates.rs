@@ -73,6 +73,7 @@ fn each_network_rate_holds() {
         let address = (status.network_infos[0].ip_addresses[0].ip_address(), 8000);
         let mut stream = eventually_ok(SOON, "it listens", || TcpStream::connect(address));
         stream.set_read_timeout(Some(SOON)).expect("a timeout");
+        #[allow(clippy::disallowed_methods, reason = "it measures a rate")]
         let began = Instant::now();
         stream.write_all(&vec![0; 3 << 20]).expect("sent");
         assert_eq!(io::copy(&mut stream, &mut io::sink()).expect("received"), 3 * MIB);
