@@ -12,6 +12,8 @@ use crate::future::Future;
 
 /// Maximum size of an incoming message, in bytes.
 const MAX_TEXT: usize = 64 << 10;
+/// The longest header of a frame. See RFC 6455, section 5.2.
+const MAX_HEADER: usize = 14;
 
 /// A process's handle to a WebSocket. Dropping it closes the connection.
 ///
@@ -109,11 +111,14 @@ async fn read(
     receive: &mut (dyn FnMut(String) -> Future<()> + Send),
     answers: &Watch,
 ) -> Option<CloseReason> {
+    let too_large = || Some((CloseCode::Size, format!("a message may have at most {MAX_TEXT} bytes")).into());
     let mut codec = Codec::new().max_size(MAX_TEXT);
     let (mut bytes, mut text) = (BytesMut::new(), BytesMut::new());
     loop {
         let frame = match codec.decode(&mut bytes) {
             Ok(Some(frame)) => frame,
+            // The codec checks the size only once a frame is complete.
+            Ok(None) if bytes.len() > MAX_HEADER + MAX_TEXT => return too_large(),
             Ok(None) => {
                 bytes.extend_from_slice(&payload.next().await?.ok()?);
                 continue;
@@ -140,7 +145,7 @@ async fn read(
             Frame::Close(_) => return Some(CloseCode::Normal.into()),
         };
         if text.len() > MAX_TEXT {
-            return Some((CloseCode::Size, format!("a message may have at most {MAX_TEXT} bytes")).into());
+            return too_large();
         }
         if complete {
             let Ok(text) = String::from_utf8(text.split().to_vec()) else {

@@ -127,6 +127,18 @@ fn messages_are_echoed_until_either_side_closes() {
     node.shutdown().wait(SOON).unwrap();
 }
 
+#[test]
+fn an_endless_frame_is_refused_before_it_is_complete() {
+    let node = Node::builder().listen("127.0.0.1:0").start().unwrap();
+    node.spawn("echo", Echo::default()).unwrap();
+    let mut client = Client::open(&node, "/echo/socket");
+    // The header with its mask, and one byte more than a message may have.
+    let frame = [&[TEXT, 0xff][..], &(1u64 << 40).to_be_bytes(), &vec![0; 4 + (64 << 10) + 1]].concat();
+    client.0.write_all(&frame).unwrap();
+    let (first, data) = client.receive();
+    assert_eq!((first, &data[..2]), (CLOSE, &1009u16.to_be_bytes()[..]));
+}
+
 fn texts_pass(node: &Node, path: &str, echo: &Pid<Echo>) {
     let n_closed = || echo.dispatch(|echo, _| echo.n_closed).wait(SOON).unwrap();
     let n_before = n_closed();

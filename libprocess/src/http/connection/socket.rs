@@ -5,6 +5,7 @@
 
 use std::io;
 use std::mem::MaybeUninit;
+use std::os::fd::AsRawFd;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
@@ -219,7 +220,7 @@ impl AsyncWrite for Connection {
         }
         if this.linger.is_none() {
             // Checked first, because an idle client that has vanished never acknowledges the `close_notify` of TLS.
-            let is_delivered = n_unacknowledged(this.stream.tcp()) == 0;
+            let is_delivered = n_unacknowledged(this.stream.tcp().as_raw_fd()) == 0;
             let result = Pin::new(&mut this.stream).poll_shutdown(cx);
             ready!(this.written(result))?;
             this.linger = (!is_delivered)
@@ -227,7 +228,7 @@ impl AsyncWrite for Connection {
         }
         while let Some(Linger { pause, n_checks }) = &mut this.linger
             && (*n_checks < LINGER_CHECKS_MAX || this.state.is_closing())
-            && n_unacknowledged(this.stream.tcp()) > 1
+            && n_unacknowledged(this.stream.tcp().as_raw_fd()) > 1
         {
             ready!(pause.as_mut().poll(cx));
             *n_checks += 1;
