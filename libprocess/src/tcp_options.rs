@@ -9,6 +9,7 @@ use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
 use nix::libc::{self, c_int};
+use nix::sys::socket::{SockaddrStorage, getpeername};
 use tokio::net::TcpStream;
 
 /// From `linux/tcp.h`, since Linux 6.15.
@@ -75,12 +76,11 @@ fn set_millis(fd: RawFd, option: c_int, time: Duration) -> bool {
 }
 
 /// Returns how many bytes the peer of a live connection has yet to acknowledge. A FIN counts as one. See `SIOCOUTQ` in tcp(7).
-#[cfg(feature = "http")]
-pub(crate) fn n_unacknowledged(stream: &TcpStream) -> c_int {
+pub(crate) fn n_unacknowledged(fd: RawFd) -> c_int {
     let mut n_bytes: c_int = 0;
     // SAFETY: the kernel only writes one `int` to `n_bytes`, which lives until the call returns.
-    let is_known = unsafe { libc::ioctl(stream.as_raw_fd(), libc::TIOCOUTQ, &raw mut n_bytes) == 0 };
-    if is_known && n_bytes > 0 && stream.peer_addr().is_ok() { n_bytes } else { 0 }
+    let is_known = unsafe { libc::ioctl(fd, libc::TIOCOUTQ, &raw mut n_bytes) == 0 };
+    if is_known && n_bytes > 0 && getpeername::<SockaddrStorage>(fd).is_ok() { n_bytes } else { 0 }
 }
 
 /// Calls setsockopt(2). Returns false if the kernel rejects the option, which is not fatal.

@@ -205,7 +205,7 @@ impl Cluster {
     /// `stop_timeout` of any actor, and at least 10 s. A local actor gets 10 s, and must
     /// not wait for this future, because its own stop would wait for that.
     ///
-    /// The result is an error if a request or an actor does not finish cleanly, if a message finds its receiver already stopped, or if any actor had failed for good before.
+    /// The result is an error if a request or an actor does not finish cleanly, if a message other than an `ask` finds its receiver already stopped, or if any actor had failed for good before.
     /// `Ok` does not prove that every message between actors has arrived: an overflow or a crash loses messages at any time.
     pub fn shutdown(&self) -> Future<Result<(), ActorError>> {
         let (promise, future) = Promise::new();

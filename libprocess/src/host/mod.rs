@@ -148,6 +148,14 @@ pub(crate) trait Transport: Send + Sync {
         Future::ready(())
     }
 
+    /// Makes [`close`](Self::close) wait until the peers have acknowledged what was sent, for at most `timeout` from now.
+    fn flush_within(&self, _timeout: Duration) {}
+
+    /// Returns how many links were closed before that.
+    fn n_unflushed(&self) -> usize {
+        0
+    }
+
     /// Closes all connections. Sets `done` once all queued messages are flushed.
     fn close(&self, done: Promise<()>);
 

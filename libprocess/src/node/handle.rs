@@ -263,7 +263,8 @@ impl Node {
 
     /// [Stops](crate::Context::stop) all processes, the newest first, and then [shuts the node down](Self::shutdown). A process can
     /// therefore use those that were spawned before it until it has finished. Before that, open HTTP requests get up to half of `timeout`
-    /// to finish, as with `drain_http`.
+    /// to finish, as with `drain_http`. Afterwards, other nodes get the rest of `timeout` to take the last messages, unless they
+    /// were [unresponsive](Process::unresponsive) before.
     ///
     /// # Errors
     ///
@@ -275,11 +276,12 @@ impl Node {
     /// Shuts the node down, and cancels the work that its processes have started. The future resolves when that is complete. To
     /// finish the work, use [`shutdown_gracefully`](Self::shutdown_gracefully).
     ///
-    /// Messages that were sent before are delivered, whether their receiver is local or remote:
+    /// Messages that were sent before are delivered, whether their receiver is local or remote, unless it is too slow for these steps:
     ///
     /// 1. Processes handle the events that are already queued, for at most 2 s.
     /// 2. All timers are cancelled, and all processes terminated.
-    /// 3. Connections that are being opened get 3 s to complete. All connections are then flushed and closed.
+    /// 3. Connections that are being opened get 3 s to complete. All connections are then flushed and closed. A peer
+    ///    has about 1 s to read the rest.
     pub fn shutdown(&self) -> Future<()> {
         self.inner.shutdown()
     }

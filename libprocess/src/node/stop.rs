@@ -45,6 +45,9 @@ pub enum StopError {
     /// This many HTTP requests were still being received or answered at the deadline of a shutdown.
     #[error("{0} HTTP requests had not finished in time, and were cut off")]
     HttpCutOff(usize),
+    /// At the deadline of a shutdown, the peers of this many links had not taken all messages.
+    #[error("{0} other nodes had not taken their last messages in time")]
+    Unflushed(usize),
 }
 
 impl StopError {
@@ -128,10 +131,17 @@ impl NodeInner {
         self.draining.store(true, Ordering::Release);
         let (node, (promise, future)) = (self.clone(), Promise::new());
         let began = self.environment.now();
+        let left = move |node: &Self| timeout.saturating_sub(node.environment.now().saturating_since(began));
         self.drain_http(timeout / 2).settled(move |drained| {
-            let left = timeout.saturating_sub(node.environment.now().saturating_since(began));
-            node.stop_all(node.roots(), left).settled(move |stopped| {
-                node.shutdown().settled(|closed| promise.settle(stopped.and(drained).and(closed)));
+            node.stop_all(node.roots(), left(&node)).settled(move |stopped| {
+                node.transport().inspect(|transport| transport.flush_within(left(&node)));
+                node.shutdown().settled(move |closed| {
+                    let flushed = match node.transport().map_or(0, |transport| transport.n_unflushed()) {
+                        0 => Ok(()),
+                        n => Err(FutureError::Stop(StopError::Unflushed(n))),
+                    };
+                    promise.settle(stopped.and(drained).and(closed).and(flushed));
+                });
             });
         });
         future

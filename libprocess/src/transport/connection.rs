@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::os::fd::AsRawFd;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ use crate::host::worker;
 use crate::links::SILENCE_LIMIT;
 use crate::node::NodeInner;
 use crate::socket::{Socket, client_ip};
-use crate::tcp_options::LinkRetransmission;
+use crate::tcp_options::{LinkRetransmission, n_unacknowledged};
 use crate::trace::TraceContext;
 use crate::undeliverable::{Header, Undeliverable};
 use crate::unhandled::{Origin, Unhandled};
@@ -78,6 +79,33 @@ impl Holder for Connection {
     fn evict(&self) {
         self.half_read.lock().keep(0);
         self.close();
+    }
+}
+
+/// The time that a graceful shutdown gives the peers to take a node's last messages.
+#[derive(Default)]
+pub(super) struct Flush {
+    deadline: OnceLock<Instant>,
+    /// The links that were closed since it began, before their peer had acknowledged everything.
+    n_unfinished: AtomicUsize,
+}
+
+impl Flush {
+    pub(super) fn begin(&self, timeout: Duration) {
+        const YEAR: Duration = Duration::from_secs(365 * 86_400);
+        self.deadline.get_or_init(|| Instant::now() + timeout.min(YEAR));
+    }
+
+    fn has_time(&self) -> bool {
+        self.deadline.get().is_some_and(|deadline| Instant::now() < *deadline)
+    }
+
+    fn count_unfinished(&self) {
+        self.n_unfinished.fetch_add(self.deadline.get().is_some().into(), Ordering::SeqCst);
+    }
+
+    pub(super) fn n_unfinished(&self) -> usize {
+        self.n_unfinished.load(Ordering::SeqCst)
     }
 }
 
@@ -232,6 +260,10 @@ impl Connection {
         let peer_ip = client_ip(stream.tcp()).unwrap_or(self.address.ip());
         let activity = ReadActivity::default();
         let retransmission = LinkRetransmission::new(stream.tcp(), SILENCE_LIMIT);
+        let (fd, was_unresponsive) = (stream.tcp().as_raw_fd(), AtomicBool::new(false));
+        // A peer that was silent before the shutdown may be gone, and then owes an acknowledgement of keepalives alone.
+        let is_unflushed = || !was_unresponsive.load(Ordering::Relaxed) && n_unacknowledged(fd) > 1;
+        let must_wait = || transport.flush.has_time() && is_unflushed();
         let (mut read, mut write) = tokio::io::split(stream);
         let mut receiver = Receiver {
             connection: self.clone(),
@@ -313,6 +345,9 @@ impl Connection {
             // The peer reads to EOF and closes its side, which the reader detects.
             let _ = write.shutdown().await;
             sleep(TICK * 2).await;
+            while must_wait() {
+                sleep(TICK).await;
+            }
             CloseReason::ByUs
         };
         let ended = async {
@@ -325,8 +360,11 @@ impl Connection {
             why = reader => why,
             why = writer => why,
             why = ended => why,
-            why = self.keep_alive(transport, &activity, &retransmission) => why,
+            why = self.keep_alive(transport, &activity, &retransmission, &was_unresponsive, &must_wait) => why,
         };
+        if matches!(why, CloseReason::ByUs) && is_unflushed() {
+            transport.flush.count_unfinished();
+        }
         self.outbox.close();
         self.half_read.lock().keep(0);
         why
@@ -340,6 +378,8 @@ impl Connection {
         transport: &TcpTransport,
         activity: &ReadActivity,
         retransmission: &LinkRetransmission,
+        was_unresponsive_at_close: &AtomicBool,
+        must_wait: &impl Fn() -> bool,
     ) -> CloseReason {
         let (mut last_received, mut was_unresponsive) = (Instant::now(), false);
         let (mut keepalive_state, mut retired, mut ending) = (KeepaliveState::new(self.pace), 0, 0);
@@ -381,7 +421,9 @@ impl Connection {
             }
             // A peer that does not read must not keep a closing connection open.
             ending += u32::from(self.outbox.is_closing());
-            if ending > SILENT_TICKS {
+            if ending == 0 {
+                was_unresponsive_at_close.store(is_unresponsive, Ordering::Relaxed);
+            } else if ending > SILENT_TICKS && !must_wait() {
                 return CloseReason::ByUs;
             }
             if self.retired.load(Ordering::Relaxed) {

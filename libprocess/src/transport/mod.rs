@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use alias::Aliases;
 use bytes::BytesMut;
-use connection::{CloseReason, Connection};
+use connection::{CloseReason, Connection, Flush};
 use handshake::{Greeting, Handshake};
 use keepalive::KeepaliveConfig;
 use parking_lot::{Mutex, RwLock};
@@ -169,6 +169,7 @@ pub(crate) struct TcpTransport {
     closed: AtomicBool,
     /// Fulfilled once the last link has flushed its queue and closed.
     closing: Mutex<Option<Promise<()>>>,
+    flush: Flush,
 }
 
 impl TcpTransport {
@@ -202,6 +203,7 @@ impl TcpTransport {
             secure,
             closed: AtomicBool::new(false),
             closing: Mutex::default(),
+            flush: Flush::default(),
         })
     }
 
@@ -468,6 +470,14 @@ impl Transport for TcpTransport {
                 answer.set(forward::forward(to, request, permit, secure, policy, idle).await)
             });
         });
+    }
+
+    fn flush_within(&self, timeout: Duration) {
+        self.flush.begin(timeout);
+    }
+
+    fn n_unflushed(&self) -> usize {
+        self.flush.n_unfinished()
     }
 
     fn close(&self, done: Promise<()>) {

@@ -294,3 +294,47 @@ fn a_simulation_names_what_it_cannot_replay() {
     let unbiased = sim::try_check(0..1, |sim| race(sim, false));
     assert!(unbiased.unwrap_err().to_string().contains("`tokio::select!` without `biased;`"));
 }
+
+#[test]
+fn a_graceful_shutdown_waits_for_a_peer_that_does_not_read_or_reports_it() {
+    use crate::support::{block, listening};
+
+    #[derive(Serialize, Deserialize, Message)]
+    struct Bulk(String);
+    struct Sink(Arc<AtomicU32>);
+    impl Process for Sink {
+        fn initialize(&mut self, ctx: &mut Context<Self>) {
+            ctx.install(|sink, Bulk(_), _| _ = sink.0.fetch_add(1, Ordering::SeqCst));
+            ctx.install_ask(|_, Ping, _| ());
+        }
+    }
+    // More than the kernel buffers.
+    const N_MESSAGES: u32 = 30;
+    for resumes in [true, false] {
+        let (sender, n_received) = (listening(), Arc::<AtomicU32>::default());
+        // Its only worker also reads the link.
+        let receiver = Node::builder()
+            .listen("127.0.0.1:0")
+            .runtime(libprocess::Runtime::new(1).unwrap())
+            .start()
+            .unwrap();
+        let sink = receiver.spawn("sink", Sink(n_received.clone())).unwrap();
+        let remote = libprocess::Upid::new("sink", receiver.address());
+        sender.ask(&remote, Ping, SOON).wait(SOON).unwrap();
+        let gate = block(&sink);
+        (0..N_MESSAGES).for_each(|_| sender.send(&remote, Bulk("x".repeat(1 << 20))));
+        let (done, results) = mpsc::channel();
+        sender
+            .shutdown_gracefully(if resumes { SOON } else { 3 * SECOND })
+            .settled(move |it| _ = done.send(it));
+        if resumes {
+            // Longer than a plain shutdown waits.
+            assert!(results.recv_timeout(6 * SECOND).is_err());
+            drop(gate);
+            assert_eq!(results.recv_timeout(SOON), Ok(Ok(())));
+            eventually(SOON, "all arrive", || n_received.load(Ordering::SeqCst) == N_MESSAGES);
+        } else {
+            assert_eq!(results.recv_timeout(SOON), Ok(Err(FutureError::Stop(StopError::Unflushed(1)))));
+        }
+    }
+}
