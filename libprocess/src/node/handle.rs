@@ -266,6 +266,9 @@ impl Node {
     /// to finish, as with `drain_http`. Afterwards, other nodes get the rest of `timeout` to take the last messages, unless they
     /// were [unresponsive](Process::unresponsive) before.
     ///
+    /// `Ok` is no receipt for messages to other nodes; only the reply to an `ask` is. It does not report what is lost because a peer was
+    /// unresponsive before, because a connection breaks, or on a simulated network.
+    ///
     /// # Errors
     ///
     /// The future fails like that of `stop` if anything was left after `timeout`. The node is shut down even then.
