@@ -96,8 +96,8 @@ pub struct Flags {
     /// Maximum backoff between an executor's attempts to reconnect to the agent.
     #[arg(long, default_value = "2secs")]
     pub executor_reregistration_timeout: Duration,
-    /// Interval at which a restarted agent resends reconnect requests to driver-based executors. By default
-    /// it sends one.
+    /// Interval at which a restarted agent resends reconnect requests to driver-based executors. Defaults to a
+    /// quarter of --executor_reregistration_timeout.
     #[arg(long)]
     pub executor_reregistration_retry_interval: Option<Duration>,
     /// Grace period for executor shutdown, unless the executor sets its own.
@@ -260,21 +260,21 @@ pub struct Flags {
     /// users. With --isolation=auto, defaults to Docker's set.
     #[arg(long, value_name = "JSON", value_parser = capabilities)]
     pub bounding_capabilities: Option<CapabilityInfo>,
-    /// Rotate a container's `stdout` to `stdout.1` at this size. Unlimited by default, or 10MB with --isolation=auto.
+    /// Rotate a container's `stdout` to `stdout.1` at this size.
     /// Tasks can set their own limit with the environment variable CONTAINER_LOGGER_MAX_STDOUT_SIZE.
-    #[arg(long, value_name = "SIZE", value_parser = log_size)]
-    pub max_stdout_size: Option<Bytes>,
+    #[arg(long, value_name = "SIZE", default_value = "10MB", value_parser = log_size)]
+    pub max_stdout_size: Bytes,
     /// Like --max_stdout_size, for `stderr`.
-    #[arg(long, value_name = "SIZE", value_parser = log_size)]
-    pub max_stderr_size: Option<Bytes>,
-    /// Number of rotated `stdout` files to keep, written as `rotate N`. Defaults to 1, or 9 with --isolation=auto.
-    #[arg(long, value_name = "OPTIONS", value_parser = rotation::parse_rotate_count)]
+    #[arg(long, value_name = "SIZE", default_value = "10MB", value_parser = log_size)]
+    pub max_stderr_size: Bytes,
+    /// Number of rotated `stdout` files to keep, written as `rotate N`.
+    #[arg(long, value_name = "OPTIONS", default_value = "rotate 9", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
-    pub logrotate_stdout_options: Option<u32>,
-    /// Number of rotated `stderr` files to keep, written as `rotate N`. Defaults to 1, or 9 with --isolation=auto.
-    #[arg(long, value_name = "OPTIONS", value_parser = rotation::parse_rotate_count)]
+    pub logrotate_stdout_options: u32,
+    /// Number of rotated `stderr` files to keep, written as `rotate N`.
+    #[arg(long, value_name = "OPTIONS", default_value = "rotate 9", value_parser = rotation::parse_rotate_count)]
     #[serde(serialize_with = "rotate")]
-    pub logrotate_stderr_options: Option<u32>,
+    pub logrotate_stderr_options: u32,
     /// What to do with executors left running by the previous agent. `reconnect` recovers them. `cleanup`
     /// kills them and exits, after which the agent may start with any configuration.
     #[arg(long, default_value = "reconnect")]
@@ -449,9 +449,7 @@ impl Flags {
 
     /// Returns the rotation limits for stdout and stderr.
     pub(crate) fn log_limits(&self) -> Limits {
-        let limit = |size: Option<Bytes>, kept: Option<u32>| {
-            size.map(|size| Limit { bytes: *size, kept: kept.unwrap_or(1) })
-        };
+        let limit = |size: Bytes, kept: u32| Limit { bytes: *size, kept };
         [
             limit(self.max_stdout_size, self.logrotate_stdout_options),
             limit(self.max_stderr_size, self.logrotate_stderr_options),
@@ -536,8 +534,8 @@ fn log_size(text: &str) -> Result<Bytes, LimitError> {
 }
 
 /// Serializes a file count as a logrotate option.
-fn rotate<S: Serializer>(kept: &Option<u32>, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_str(&format_args!("rotate {}", kept.unwrap_or(1)))
+fn rotate<S: Serializer>(kept: &u32, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(&format_args!("rotate {kept}"))
 }
 
 fn cgroups_root<S: Serializer>(root: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {

@@ -11,12 +11,13 @@
 //! - `router/`: the stable addresses of services.
 //! - `http/`: the executor API, the agent API and the state endpoints.
 //!
-//! Three other crates belong to the agent:
+//! Four other crates belong to the agent:
 //!
 //! - `agent/checkpoint`: the files that a restarted agent reads, and the ordering of writes and messages.
 //! - `agent/containerizer`: sandboxes, processes and isolators. Does not depend on frameworks or tasks.
 //! - `agent/executors`: the built-in executors, which run tasks that have no custom executor. They are separate
 //!   processes.
+//! - `agent/supervisor`: the parent process of all containers, which outlives the agent.
 //!
 //! **Invariant:** for checkpointing frameworks, every update is written to disk before it is sent (for a full
 //! disk, see `status_updates/manager.rs`). A failed write fails only the task that needs it, not the agent.
@@ -55,10 +56,8 @@ pub use mesos_containerizer::isolators::{
 };
 pub use mesos_containerizer::launch::{Preparation, unsupported_features};
 pub use mesos_containerizer::linkage;
-pub use mesos_containerizer::rotation::counter_file as rotation_counter_file;
-pub use mesos_containerizer::tracker::Stat;
 pub use mesos_containerizer::{
-    ContainerConfig, Containerizer, Report, ReportKind, ResourceLimits, Termination, Usage, wait_status,
+    ContainerConfig, Containerizer, Report, ReportKind, ResourceLimits, Stat, Termination, Usage, wait_status,
 };
 
 pub use self::actor::{Agent, Host, NotRegistered, StartContainerizer};

@@ -43,7 +43,7 @@ pub(crate) fn is_held(processes: &[u32], peer: SocketAddr, local: SocketAddr) ->
 /// Finds the socket bound to `peer` and connected to port `to`, if one of `processes` has it open. Blocks
 /// while reading `/proc/PID/net/tcp`.
 pub(crate) fn find(processes: &[u32], peer: SocketAddr, to: u16) -> Option<PeerSocket> {
-    // A container's processes can be in several network namespaces: the supervisor of a Docker container is in the host's.
+    // A container's processes can be in several network namespaces: the shim of a Docker container is in the host's.
     let mut by_network: BTreeMap<_, Vec<u32>> = BTreeMap::new();
     for pid in processes {
         by_network.entry(fs::read_link(format!("/proc/{pid}/ns/net")).ok()).or_default().push(*pid);

@@ -3,17 +3,22 @@
 use std::process::ExitCode;
 
 use mesos_containerizer::launch::launcher::BuiltIn;
-use mesos_containerizer::launch::{Program, fork_server, launcher};
-use mesos_containerizer::{docker, logger, rootless, terminal};
+use mesos_containerizer::launch::{Program, launcher};
+use mesos_containerizer::{docker, rootless, terminal};
 use mesos_executors as executors;
+use mesos_supervisor::fork_server;
 
 use crate::workload::{BATCH_WORKER_ARGUMENTS, DEFAULT_EXECUTOR_ARGUMENTS, EXECUTOR_ARGUMENTS};
 
-/// Runs `mesos containerizer launch` or `mesos containerizer fetch`, which execute the plan read from stdin.
-/// Returns after an error, after a fetch, or when a built-in executor exits.
+/// Runs `mesos containerizer fork-server`, which forks a launcher for each container and fetcher.
 ///
 /// The binary passes the entry point of its batch worker, so that the agent does not depend on a framework.
-pub fn containerizer(batch_worker: Option<BuiltIn>) -> ExitCode {
+pub fn fork_server(batch_worker: Option<BuiltIn>) -> ExitCode {
+    fork_server::main(|| launch(batch_worker))
+}
+
+/// Executes the plan on stdin. Returns after an error, after a fetch, or when a built-in executor exits.
+fn launch(batch_worker: Option<BuiltIn>) -> ExitCode {
     // The built-in executors are part of this binary. Calling them directly is faster than `exec`.
     launcher::main(|program| {
         let built_in: [(_, BuiltIn); 2] = [
@@ -26,14 +31,9 @@ pub fn containerizer(batch_worker: Option<BuiltIn>) -> ExitCode {
     })
 }
 
-/// Runs `mesos containerizer fork-server`, which forks a process per plan and runs `containerizer` in it.
-pub fn fork_server(batch_worker: Option<BuiltIn>) -> ExitCode {
-    fork_server::main(|| containerizer(batch_worker))
-}
-
-/// Runs `mesos containerizer log`, which writes a container's stdout and stderr to files in its sandbox.
-pub fn logger() -> ExitCode {
-    logger::main()
+/// Runs `mesos containerizer supervisor`, the parent of an agent's containers.
+pub fn supervisor() -> ExitCode {
+    mesos_supervisor::main()
 }
 
 /// Runs `mesos containerizer reclaim`, which returns the files of rootless containers to the calling user.

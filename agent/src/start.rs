@@ -14,16 +14,16 @@ use std::time::{Duration, Instant};
 use libprocess::{Future, Id, Node, Pid, Upid};
 use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
-use mesos_api::v1::{AgentInfo, DomainInfo};
+use mesos_api::v1::{AgentInfo, ContainerId, DomainInfo};
 use mesos_checkpoint::{CheckpointError, FileSystem, Layout, Write};
 use mesos_containerizer::docker::{self, Docker, EngineError};
 use mesos_containerizer::fetcher::{FetcherSettings, cache};
 use mesos_containerizer::isolators::cni::agent_port;
 use mesos_containerizer::isolators::{IsolationError, Isolator, IsolatorError, Isolators};
-use mesos_containerizer::tracker::{ProcessTrees, orphans};
-use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators, launch};
+use mesos_containerizer::{ContainerizerSettings, MesosContainerizer, isolators, launch, supervision};
 use mesos_detector::{HostPort, InvalidMasters, Masters};
 use mesos_http::files::Files;
+use mesos_supervisor::{Client, State};
 use nix::errno::Errno;
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::stat::{Mode, umask};
@@ -34,6 +34,7 @@ use crate::actor::routes::Routes;
 use crate::actor::{Agent, Host, NotRegistered, Setup};
 use crate::flags::Flags;
 use crate::recovery;
+use crate::recovery::RecoveredState;
 use crate::recovery::resources::ReservationsError;
 use crate::resources::oversubscription::ConfigError;
 use crate::resources::{self, Machine, boot_id};
@@ -131,6 +132,14 @@ pub enum StartError {
         agent again and drain it, then start this agent in the same directory"
     )]
     ApacheTasksRunning(PathBuf),
+    /// The containers of the previous agent cannot be listed.
+    #[error("cannot reach the supervisor in `{directory}`")]
+    Supervisor {
+        /// The supervisor's directory.
+        directory: PathBuf,
+        /// Why not.
+        source: mesos_supervisor::Error,
+    },
     /// The node could not spawn the agent actor.
     #[error(transparent)]
     Spawn(#[from] libprocess::SpawnError),
@@ -255,8 +264,7 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     let _lock = lock(&flags.work_dir)?;
     flags.work_dir = fs::canonicalize(&flags.work_dir).map_err(|source| unusable(&flags.work_dir, source))?;
     let layout = Layout::new(&flags.work_dir);
-    let mut n_ended =
-        orphans::kill_all(&layout, &flags.sandbox_directory, &boot_id(), &BTreeSet::new(), &BTreeSet::new());
+    let mut n_ended = take_over(&supervisor(&flags), &flags, &mut RecoveredState::default())?.1;
     if let Some(settings) = flags.docker() {
         n_ended += Docker::start(settings).and_then(|docker| docker.stop_others(&[])).map_err(no_docker)?;
     }
@@ -264,6 +272,39 @@ pub fn clean_up(mut flags: Flags) -> Result<usize, StartError> {
     agent_port::release(&flags.work_dir);
     Write::Remove { path: layout.latest_agent() }.durable().perform()?;
     Ok(n_ended)
+}
+
+/// Returns a client that has not connected yet.
+fn supervisor(flags: &Flags) -> Client {
+    Client::new(mesos_supervisor::Settings {
+        directory: Layout::new(&flags.work_dir).supervisor(),
+        program: flags.launcher.clone(),
+        protected: own_program(&flags.launcher),
+        cgroup: isolators::supervisor_cgroup(),
+    })
+}
+
+/// Asks the supervisor what runs, and kills what `recovered` does not have. Returns the containers that are still running,
+/// and the number of killed processes. Blocks until these are gone.
+fn take_over(
+    supervisor: &Client,
+    flags: &Flags,
+    recovered: &mut RecoveredState,
+) -> Result<(Vec<ContainerId>, usize), StartError> {
+    let layout = Layout::new(&flags.work_dir);
+    let attached = supervisor.attach();
+    let n_strays =
+        match attached.map_err(|source| StartError::Supervisor { directory: layout.supervisor(), source })? {
+            true => 0,
+            false => supervision::kill_strays(&layout, &flags.sandbox_directory, &layout.all_sandboxes()),
+        };
+    let states = supervisor.states();
+    let state = |id: &ContainerId| states.get(&id.to_string());
+    recovered.retain_nested(|id| state(id).is_some_and(State::was_started));
+    let known: BTreeSet<_> = recovered.containers().map(ContainerId::to_string).collect();
+    let n_unknown = supervision::kill_unknown(supervisor, |name| known.contains(name));
+    let running = recovered.containers().filter(|id| state(id).is_some_and(State::is_alive));
+    Ok((running.cloned().collect(), n_strays + n_unknown))
 }
 
 fn unusable(path: &Path, source: io::Error) -> StartError {
@@ -293,9 +334,7 @@ fn lock(work_dir: &Path) -> Result<Flock<File>, StartError> {
 /// Recovers the executors that a previous agent left running in `work_dir`. Blocks while reading checkpoints
 /// and detecting the machine's resources.
 ///
-/// The calling process becomes a child subreaper (see prctl(2)). When a container terminates, the agent kills
-/// its orphans: all children of this process that are in another session and that no agent started. A program
-/// that spawns other children alongside an agent must therefore keep them in its own session.
+/// Containers are children of a supervisor process, which the first launch starts from [`Flags::launcher`].
 ///
 /// # Errors
 ///
@@ -387,13 +426,13 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         .transpose()
         .map_err(no_docker)?;
     let docker = docker.map(|docker| Isolators::from([Arc::new(docker) as Arc<dyn Isolator>]));
+    let supervisor = Arc::new(supervisor(&flags));
     let settings = ContainerizerSettings {
         layout: layout.clone(),
         sandbox_directory: flags.sandbox_directory.clone(),
         limits: flags.log_limits(),
         launcher: flags.launcher.clone(),
-        own_program: own_program(&flags.launcher),
-        fork_server: Some(launch::ForkServer::default()),
+        supervisor: supervisor.clone(),
         isolators: isolators.clone(),
         isolates_on_request: flags.isolates_on_request,
         left_out: flags.isolation_left_out.clone(),
@@ -404,7 +443,6 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         fetcher: fetcher.clone(),
         images: flags.images(),
         image_semantics: flags.containers.image_semantics,
-        tracker: Arc::new(ProcessTrees::new()),
     };
     let boot_id = boot_id();
     let gpus = isolators.iter().find_map(|isolator| isolator.gpus());
@@ -415,10 +453,9 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
         containerizer: Box::new(move |ctx| Ok(Arc::new(MesosContainerizer::start(settings, ctx)?))),
         lock: Some(lock),
     };
-    if orphans::has_apache_containers(&layout, &boot_id) {
+    if supervision::has_apache_containers(&layout, &boot_id) {
         return Err(StartError::ApacheTasksRunning(flags.work_dir));
     }
-    let in_image = flags.sandbox_directory.clone();
     let port_holder = flags.port_holder.clone();
     let guarded_port = flags.security.http.managed.is_some().then_some(address.port());
     let features = mesos_containerizer::isolators::features::of(&flags.isolation);
@@ -436,9 +473,7 @@ fn prepare_local(address: SocketAddr, mut flags: Flags) -> Result<(Prepared, Iso
     guarded_port.into_iter().for_each(|port| agent_port::reserve(layout.work_dir(), port));
     cache::clear(&fetcher.cache);
     FileSystem { directory: layout.work_dir().to_owned() }.finish_removals();
-    let (running, sandboxes) = prepared.agent.running();
-    let n_ended =
-        orphans::kill_all(&layout, &in_image, &boot_id, &sandboxes, &prepared.agent.recovered_runs());
+    let (running, n_ended) = take_over(&supervisor, &prepared.agent.flags, &mut prepared.agent.recovered)?;
     if n_ended > 0 {
         tracing::warn!(processes = n_ended, "killed processes that an earlier agent had left running");
     }

@@ -8,10 +8,9 @@ fn main() -> ExitCode {
     let mut words = std::env::args_os().skip(1);
     let two = [words.next(), words.next()].map(|word| word.and_then(|word| word.into_string().ok()));
     match two.each_ref().map(|word| word.as_deref()) {
-        [Some("containerizer"), Some("launch" | "fetch")] => mesos_agent::programs::containerizer(None),
         [Some("containerizer"), Some("fork-server")] => mesos_agent::programs::fork_server(None),
         [Some("containerizer"), Some("reclaim")] => mesos_agent::programs::reclaim(),
-        [Some("containerizer"), Some("log")] => mesos_agent::programs::logger(),
+        [Some("containerizer"), Some("supervisor")] => mesos_agent::programs::supervisor(),
         [Some("executor"), Some("command")] => mesos_agent::programs::command_executor(),
         [Some("executor"), Some("default")] => mesos_agent::programs::default_executor(),
         [Some("relay"), None] => relay().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),

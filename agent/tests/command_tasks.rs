@@ -6,8 +6,11 @@
 mod common;
 #[path = "command_tasks/fetching.rs"]
 mod fetching;
+#[path = "command_tasks/isolators.rs"]
+mod isolators;
 
 use common::*;
+use mesos_agent::Stat;
 use mesos_api::internal::*;
 use mesos_api::v1::*;
 use nix::sys::signal::{Signal, kill};
@@ -70,50 +73,9 @@ fn a_task_gets_its_secret_or_fails_and_gets_the_agents_address() {
 }
 
 #[test]
-fn the_launcher_runs_commands_before_the_program() {
-    use std::io::Write;
-    use std::process::{Command, Stdio};
-    let plan = r#"{"user":null,"directory":"/","environment":{"COLOR":"green"},"namespaces":[],"mounts":[],
-        "untrusted":"/","sandbox":"/","work_dir":"/","cgroups":[],"gids":[],
-        "limits":[],"no_new_privileges":false,"seccomp":[],"commands":[{"path":"/bin/echo","arguments":["echo","first"]}],
-        "run":{"Program":{"path":"/bin/sh","arguments":["sh","-c","echo $COLOR"]}}}"#;
-    // Run it under a shell. The launcher calls setsid, and other tests' agents would treat such a direct
-    // child as an orphan.
-    let mut launcher = Command::new("/bin/sh")
-        .args(["-c", "\"$0\" containerizer launch; exit", env!("CARGO_BIN_EXE_agent-test-helper")])
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    write!(launcher.stdin.take().unwrap(), "{}\n\n", plan.replace('\n', "")).unwrap();
-    let output = launcher.wait_with_output().unwrap();
-    let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
-    assert_eq!(texts, ["first\ngreen\n", ""]);
-}
-
-#[test]
 fn a_forked_launcher_shows_its_own_container_and_a_killed_server_is_replaced() {
-    // This test kills all fork servers of its process, and a new launcher looks like one, so it must run in a
-    // process of its own.
-    if std::env::var_os("TEST_RUNS_ALONE").is_none() {
-        let mut alone = std::process::Command::new(std::env::current_exe().unwrap());
-        let done = alone.arg("a_killed_server_is_replaced").env("TEST_RUNS_ALONE", "1").output().unwrap();
-        return assert!(String::from_utf8_lossy(&done.stdout).contains("ok. 1 passed"), "{done:?}");
-    }
     let cluster = AgentFixture::start();
     let read = |pid: &str, file: &str| std::fs::read(format!("/proc/{pid}/{file}")).unwrap_or_default();
-    let servers = || {
-        let pids = std::fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.file_name());
-        let mut pids: Vec<String> = pids.filter_map(|pid| pid.into_string().ok()).collect();
-        let parent = format!("\nPPid:\t{}\n", std::process::id());
-        pids.retain(|pid| {
-            let words = read(pid, "cmdline");
-            words.split(|byte| *byte == 0).nth(2) == Some(b"fork-server")
-                && String::from_utf8_lossy(&read(pid, "status")).contains(&parent)
-        });
-        pids
-    };
     for task in ["first", "second", "third"] {
         cluster.run(&framework(), shell(task, "echo $PPID; exec sleep 98766"));
         cluster.until_state(task, TaskState::TaskRunning);
@@ -127,9 +89,13 @@ fn a_forked_launcher_shows_its_own_container_and_a_killed_server_is_replaced() {
         let words: Vec<&str> = words.split('\0').skip(1).filter(|word| !word.is_empty()).collect();
         assert_eq!(words, ["containerizer", "launch", container]);
         assert_eq!(variables.trim_end_matches('\0'), format!("MESOS_DIRECTORY={}", sandbox.display()));
-        for server in servers() {
-            kill(nix::unistd::Pid::from_raw(server.parse().unwrap()), Signal::SIGKILL).unwrap();
-        }
+        let supervisor = Stat::of(executor.parse().unwrap()).unwrap().parent;
+        let children =
+            String::from_utf8(read(&supervisor.to_string(), &format!("task/{supervisor}/children")));
+        let is_server =
+            |pid: &&str| read(pid, "cmdline").split(|byte| *byte == 0).nth(2) == Some(b"fork-server");
+        let server = children.unwrap().split(' ').find(is_server).unwrap().parse().unwrap();
+        kill(nix::unistd::Pid::from_raw(server), Signal::SIGKILL).unwrap();
     }
     cluster.stop();
 }

@@ -26,10 +26,8 @@ fn run(mesos: &Mesos) -> ExitCode {
     // Agents spawn these for every task, so they bypass flag parsing.
     let mut given = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
     match (given.next().as_deref(), given.next().as_deref()) {
-        (Some("containerizer"), Some("launch")) => return commands::internal::launch(),
-        (Some("containerizer"), Some("fetch")) => return commands::internal::fetch(),
         (Some("containerizer"), Some("fork-server")) => return commands::internal::fork_server(),
-        (Some("containerizer"), Some("log")) => return commands::internal::log(),
+        (Some("containerizer"), Some("supervisor")) => return commands::internal::supervisor(),
         (Some("containerizer"), Some("reclaim")) => return commands::internal::reclaim(),
         (Some("containerizer"), Some("docker")) => return commands::internal::docker(),
         (Some("containerizer"), Some("terminal")) => return commands::internal::terminal(),

@@ -38,11 +38,6 @@ fn the_output_and_files_of_tasks_are_read() {
     let mut lines: Vec<_> = both.lines().collect();
     lines.sort_unstable();
     assert_eq!(lines, ["other | three", "writes ! bad", "writes | one", "writes | two"]);
-    framework.launch("dated", "echo 2001-01-01T00:00:00Z old; echo $(date -Iseconds) new; sleep 1000");
-    eventually(SOON, "only the new line", || {
-        let read = run(&cluster, &["logs", "--since=1hrs", "dated"]).1;
-        read.ends_with(" new\n") && read.lines().count() == 1
-    });
     let (code, list, _) = run(&cluster, &["files", "writes"]);
     let names: Vec<_> = list.lines().skip(1).filter_map(|line| line.split_whitespace().last()).collect();
     assert_eq!((code, names), (Some(0), vec!["stderr", "stdout", "sub/"]), "{list}");
@@ -88,6 +83,51 @@ fn the_output_and_files_of_tasks_are_read() {
     assert!(debug.0 == Some(0), "{debug:?}");
     assert!(debug.2.contains("skipping agent-"), "{debug:?}");
     assert!(bundle.exists(), "{debug:?}");
+}
+
+#[test]
+fn logs_have_the_order_and_the_time_in_which_they_were_written() {
+    let cluster = Cluster::open();
+    let framework = Framework::start(cluster.port);
+    // Each line waits until the previous one is in its file, because two pipes have no order.
+    let say = r#"say() { echo $1 >/dev/$2; until grep -q $1 $2; do sleep 0.01; done; }"#;
+    let script = "say one stdout; say two stderr; say three stdout; until [ -e go ]; do sleep 0.05; done; \
+                  say four stderr; say five stdout; exec sleep 1000";
+    framework.launch_with("web", &format!("{say}; {script}"), |task| {
+        let check =
+            br#"{"type": "COMMAND", "command": {"value": "echo checked; echo checked >&2; touch checked"},
+                         "delay_seconds": 0, "interval_seconds": 0.1}"#;
+        task.health_check = Some(mesos_api::json::from_slice(check).expect("a check"));
+    });
+    let merged = |flags: &[&str]| {
+        let (mut from, to) = std::io::pipe().expect("a pipe");
+        let mut command = mesos();
+        command.args(["logs", "web"]).args(flags).env("MESOS_MASTER", cluster.address());
+        command.stdout(to.try_clone().expect("a pipe")).stderr(to).status().expect("it runs");
+        drop(command);
+        let mut text = String::new();
+        from.read_to_string(&mut text).expect("text");
+        text
+    };
+    let exec = |words: &[&str]| run(&cluster, &[&["exec", "-i=false", "web", "--"], words].concat()).0;
+    eventually(SOON, "a check has run", || exec(&["ls", "checked"]) == Some(0));
+    eventually(SOON, "the first lines are too old", || {
+        merged(&[]) == "one\ntwo\nthree\n" && merged(&["--since=3secs"]).is_empty()
+    });
+    assert_eq!(exec(&["touch", "go"]), Some(0));
+    eventually(SOON, "the last line", || merged(&[]).contains("five"));
+    assert_eq!(merged(&[]), "one\ntwo\nthree\nfour\nfive\n");
+
+    let stamped = merged(&["--timestamps"]);
+    let time = |line: &str| line.split(' ').next()?.parse::<jiff::Timestamp>().ok();
+    let times: Vec<_> = stamped.lines().map(|line| time(line).expect("a time")).collect();
+    assert!(times.len() == 5 && times.is_sorted(), "{stamped}");
+    assert!(times[3].duration_since(times[2]).as_secs() >= 2, "{stamped}");
+    // However long the command takes to start, it can only leave out more.
+    let age = jiff::Timestamp::now().duration_since(times[2]).as_millis() - 100;
+    let recent = merged(&[&format!("--since={age}ms")]);
+    assert!("four\nfive\n".ends_with(&recent), "{recent}");
+    assert_eq!(merged(&["--since=1hrs"]), merged(&[]));
 }
 
 #[test]

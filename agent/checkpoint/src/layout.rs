@@ -13,8 +13,9 @@ use super::MountDisk;
 /// File name of a checkpointed `Task`. The task's updates are read only if this file exists.
 pub const TASK_INFO: &str = "task.info";
 
-/// The file with the pid of a container's first process, relative to [`Layout::run_meta`].
-pub const FORKED_PID: &str = "pids/forked.pid";
+/// The checkpointed `ContainerInfo` of a nested or standalone container, relative to its checkpoint directory. Empty if the
+/// container has none.
+pub const CONTAINER_INFO: &str = "container.info";
 /// Marker file written once a container has terminated and all its updates are acknowledged, relative to
 /// [`Layout::run_meta`].
 pub const SENTINEL: &str = "executor.sentinel";
@@ -193,6 +194,16 @@ impl Layout {
         self.disk(resource).join("volumes/destroyed")
     }
 
+    /// The supervisor's directory, with its socket.
+    pub fn supervisor(&self) -> PathBuf {
+        self.work_dir.join("supervisor")
+    }
+
+    /// The parents of all sandboxes.
+    pub fn all_sandboxes(&self) -> [PathBuf; 2] {
+        ["slaves", "containers"].map(|part| self.work_dir.join(part))
+    }
+
     /// The directory from which a container's TTY is served.
     pub fn terminal(&self, container: &ContainerId) -> PathBuf {
         let above = match &container.parent {
@@ -283,11 +294,6 @@ impl Layout {
         Self::container_below(&self.executor_meta(path), container)
     }
 
-    /// The file with the pid of the container's first process.
-    pub fn forked_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
-        self.run_meta(path, container).join(FORKED_PID)
-    }
-
     /// The file with the libprocess address of a driver-based executor.
     pub fn libprocess_pid(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join("pids").join("libprocess.pid")
@@ -296,16 +302,6 @@ impl Layout {
     /// A file that exists once the executor has subscribed over HTTP.
     pub fn http_marker(&self, path: ExecutorPath<'_>, container: &ContainerId) -> PathBuf {
         self.run_meta(path, container).join("pids").join("http.marker")
-    }
-
-    /// The file with the wait status of a container's command, written when it exits.
-    pub fn status(forked_pid: &Path) -> PathBuf {
-        forked_pid.with_file_name("status")
-    }
-
-    /// The checkpointed `ContainerInfo` of a nested or standalone container.
-    pub fn container_info(forked_pid: &Path) -> PathBuf {
-        forked_pid.with_file_name("container.info")
     }
 
     /// See [`SENTINEL`].

@@ -18,7 +18,7 @@ use prost::Message;
 
 pub use self::disk::{Disk, FileSystem};
 use self::files::{append, fsync_ancestors, link, parent, remove, rename, replace};
-pub use self::layout::{ExecutorPath, FORKED_PID, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
+pub use self::layout::{CONTAINER_INFO, ExecutorPath, LATEST, Layout, SENTINEL, TASK_INFO, is_mount};
 pub use self::mount::{DiskMatch, MountDisk};
 pub use self::space::{Capacity, DiskSpace};
 pub use self::tree::{allocated_bytes, for_each_entry, remove_tree};

@@ -6,42 +6,45 @@
 //!
 //! ```text
 //! Queued -> Preparing -> Waiting -> Running -> Terminated
+//!                     Recovering --^
 //! ```
 //!
 //! | from | event | method | to |
 //! | --- | --- | --- | --- |
 //! | `Queued` | the images are pulled, and the launch is no longer throttled | `start` | `Preparing` |
-//! | `Queued` | recovery finds the first process alive | `recovered` | `Running` |
-//! | `Queued` | a pull fails, recovery finds no process, or a new container is destroyed | `finish` | `Terminated` |
+//! | `Queued` | a pull fails, or the container is destroyed | `finish` | `Terminated` |
+//! | `Recovering` | the isolators have resumed | `recovered` | `Running` |
+//! | `Recovering` | the container has exited, or the supervisor does not know it | `finish` | `Terminated` |
 //! | `Preparing` | the launcher is forked and isolated | `launched` | `Waiting` |
 //! | `Preparing` | creating the sandbox, an isolator or the fork fails | `finish` | `Terminated` |
 //! | `Waiting` | the URIs are fetched, or there are none | `start_program` | `Running` |
-//! | `Waiting`, `Running` | the first process exits | `finish` | `Terminated` |
+//! | `Waiting`, `Running` | the supervisor reports the exit, or dies | `finish` | `Terminated` |
 //!
 //! Only the methods in this table assign the state. Once a process exists, a destroy request, an exceeded limit or a
 //! failed fetch or update does not change the state: it kills the processes, and their exit leads to `Terminated`. A destroy
-//! request during `Preparing` or recovery is recorded in `destroying` and executed when the pid is known.
+//! request during `Preparing` or `Recovering` is recorded in `destroying`, and executed in the next state.
 //! In `Terminated` the actor cleans up the isolators, reports the [`Termination`] and terminates.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Future, FutureError, Pid, Process, Promise};
 use mesos_api::error::with_causes;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{NetworkInfo, Resource, TaskState};
+use mesos_supervisor::{Delivery, Exit};
 use nix::sys::signal::Signal;
 
 use super::containerizer::{Containers, LaunchPermit};
 use super::docker::is_for_docker;
 use super::fetcher::cache::{Cache, CachedFile};
-use super::images::{Images, PullResult, Stop, image_of};
+use super::images::{Images, PullResult, image_of};
 use super::isolators::{Isolation, IsolatorError, Limitation};
 use super::launch::{self, AttachMethod, Confinement, LaunchRecord, Launcher, SandboxError};
+use super::supervision::{Events, kill_strays};
 use super::{
     ContainerConfig, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination, metrics,
-    tracker, wait_status,
+    wait_status,
 };
 
 /// A guard held by a container's actor and by every thread that is spawning a process for the container. Once
@@ -63,11 +66,13 @@ enum State {
     Queued,
     /// The sandbox and the first process are being created.
     Preparing,
-    /// The launcher is blocked until the URIs are fetched or it is killed.
-    Waiting(Launcher),
-    /// The launcher was told to execute the program, or recovery found the first process alive.
+    /// The launcher is blocked until the URIs are fetched or it is killed. Holds [`Events::running`].
+    Waiting(Future<()>),
+    /// A previous agent run launched the container. Holds the nested containers that wait for its record.
+    Recovering(Vec<Promise<Option<Arc<LaunchRecord>>>>),
+    /// The launcher was told to execute the program.
     Running,
-    /// The first process has exited; the remaining processes are being killed.
+    /// The processes have exited, and the isolators are cleaning up.
     Terminated,
 }
 
@@ -113,8 +118,6 @@ pub(super) struct Container {
     state: State,
     /// `None` until the container has been launched or recovered.
     record: Option<Arc<LaunchRecord>>,
-    /// The nested containers that wait for the recovery of `record`.
-    record_waiters: Vec<Promise<Option<Arc<LaunchRecord>>>>,
     /// The container's current resource requests.
     resources: Vec<Resource>,
     /// The limits up to which the container may exceed its requests.
@@ -123,27 +126,16 @@ pub(super) struct Container {
     /// Held until the program has started, so that a few containers start quickly instead of all of them
     /// slowly.
     permit: Option<LaunchPermit>,
-    /// Can report why the container failed to start. Held until the executor registers or the container
-    /// terminates.
-    launcher: Option<Arc<Launcher>>,
     /// The cache entries that the fetcher is using.
     cached: Vec<Option<Arc<CachedFile>>>,
     /// The images that the container is waiting for.
     awaited_images: Vec<mesos_api::v1::Image>,
     /// Whether a `Pulling` report was sent.
     has_reported_pull: bool,
-    /// Whether the fetcher is being spawned.
-    starts_fetcher: bool,
-    /// The wait status of the first process, if it exited while the fetcher was being spawned.
-    exited: Option<Option<i32>>,
     /// The `Forked` report, deferred until the program starts.
     forked: Option<ReportKind>,
     /// Whether the container must be destroyed, even if none of its processes has started yet.
     destroying: bool,
-    /// Whether the container was launched by a previous agent run and is being recovered.
-    is_recovered: bool,
-    /// The signals that arrived during recovery.
-    pending_signals: Vec<Signal>,
     /// Whether the executor has registered, which implies that the launcher has set up all mounts.
     has_started: bool,
     /// The termination to report instead of the first process's exit status.
@@ -169,25 +161,24 @@ impl Container {
             settings,
             isolation,
             report,
-            state: State::Queued,
+            state: if is_recovered { State::Recovering(Vec::new()) } else { State::Queued },
             record: None,
-            record_waiters: Vec::new(),
             helpers,
             permit: None,
-            launcher: None,
             cached: Vec::new(),
             awaited_images: Vec::new(),
             has_reported_pull: false,
-            starts_fetcher: false,
-            exited: None,
             forked: None,
             destroying: false,
-            is_recovered,
             has_started: is_recovered,
-            pending_signals: Vec::new(),
             failure: None,
             alive,
         }
+    }
+
+    /// The container's name in the supervisor.
+    fn name(&self) -> String {
+        self.config.id.to_string()
     }
 
     fn send_report(&self, kind: ReportKind) {
@@ -210,11 +201,9 @@ impl Container {
     }
 
     fn record(&mut self) -> Future<Option<Arc<LaunchRecord>>> {
-        if !(self.is_recovered && matches!(self.state, State::Queued)) {
-            return Future::ready(self.record.clone());
-        }
+        let State::Recovering(waiters) = &mut self.state else { return Future::ready(self.record.clone()) };
         let (promise, record) = Promise::new();
-        self.record_waiters.push(promise);
+        waiters.push(promise);
         record
     }
 
@@ -344,9 +333,9 @@ impl Container {
         } else {
             self.send_report(forked);
         }
-        self.watch(launcher.pid, ctx);
+        ctx.then(launcher.events.exited, Self::exited);
         Self::watch_limits(limits, ctx);
-        self.state = State::Waiting(launcher);
+        self.state = State::Waiting(launcher.events.running);
         self.apply_pending_update(ctx);
         if self.destroying {
             self.kill(ctx);
@@ -365,33 +354,35 @@ impl Container {
         }
     }
 
-    /// Waits for the first process to exit.
-    fn watch(&mut self, pid: u32, ctx: &mut Context<Self>) {
-        let exit = ctx.reap(pid);
-        ctx.then(exit, move |container, status, ctx| match status {
-            Ok(status) => container.exited(status, ctx),
-            // A previous agent in this same OS process was also reaping the pid, and has terminated.
-            Err(_) => container.watch(pid, ctx),
+    /// Takes over a container of a previous agent run from the supervisor.
+    fn recover(&mut self, ctx: &mut Context<Self>) {
+        let (watcher, Events { exited, .. }) = Events::new();
+        let status = self.settings.supervisor.watch(&self.name(), watcher);
+        let Some(status) = status else { return self.finish(None, ctx) };
+        if !status.state.is_alive() {
+            return ctx.then(exited, Self::exited);
+        }
+        let record: LaunchRecord = serde_json::from_str(&status.record).unwrap_or_default();
+        let config = Arc::make_mut(&mut self.config);
+        (config.account, config.recovered_pid) = (record.account.clone(), Some(status.pid));
+        self.record = Some(Arc::new(record));
+        let resumed = self.spawn_blocking(ctx, |_, config, isolation| {
+            isolation.resume(config);
+            (isolation.networks(), isolation.watch())
+        });
+        ctx.then(resumed, move |container, resumed, ctx| {
+            // If an isolator has panicked, `finish` kills the container.
+            let Ok((networks, limits)) = resumed else { return container.finish(None, ctx) };
+            container.send_report(ReportKind::Forked { pid: status.pid, networks });
+            ctx.then(exited, Self::exited);
+            Self::watch_limits(limits, ctx);
+            container.recovered(ctx);
         });
     }
 
-    /// Continues recovery with the pid of the container's first process, or `None` if that process has
-    /// exited.
-    fn recovered(&mut self, found: Result<Option<Recovered>, FutureError>, ctx: &mut Context<Self>) {
-        let Ok(Some(Recovered { pid, record, networks, limits })) = found else {
-            return self.finish(None, ctx);
-        };
-        Arc::make_mut(&mut self.config).account.clone_from(&record.account);
-        self.record = Some(Arc::new(record));
-        for waiter in self.record_waiters.drain(..) {
-            waiter.set(self.record.clone());
-        }
-        self.state = State::Running;
-        self.send_report(ReportKind::Forked { pid, networks });
-        self.watch(pid, ctx);
-        Self::watch_limits(limits, ctx);
-        for signal in std::mem::take(&mut self.pending_signals) {
-            self.signal(signal, ctx);
+    fn recovered(&mut self, ctx: &mut Context<Self>) {
+        if let State::Recovering(waiters) = std::mem::replace(&mut self.state, State::Running) {
+            waiters.into_iter().for_each(|waiter| waiter.set(self.record.clone()));
         }
         // Apply the updates that arrived during recovery.
         self.apply_pending_update(ctx);
@@ -416,75 +407,61 @@ impl Container {
             }
             container.cached = cached.unwrap_or_default();
             let cached = container.cached.clone();
-            container.starts_fetcher = true;
             let started = container.spawn_blocking(ctx, move |settings, config, _| {
-                launch::fetch(settings, config, confinement, &cached, None)
+                launch::fetch(settings, config, confinement, &cached)
             });
             ctx.then(started, Self::fetching);
         });
     }
 
-    fn fetching(&mut self, started: Result<Result<u32, SandboxError>, FutureError>, ctx: &mut Context<Self>) {
-        self.starts_fetcher = false;
+    fn fetching(
+        &mut self,
+        started: Result<Result<Future<Exit>, SandboxError>, FutureError>,
+        ctx: &mut Context<Self>,
+    ) {
         match started {
-            Ok(Ok(pid)) => {
-                let exit = ctx.reap(pid);
-                ctx.then(exit, move |container, status, ctx| {
-                    container.settings.tracker.collected(&container.config.id, pid);
-                    container.fetched(status.ok().flatten(), ctx);
-                });
-            }
+            Ok(Ok(exit)) => ctx.then(exit, |container, exit, ctx| {
+                // If the supervisor has died, the container's own exit says so.
+                exit.into_iter().for_each(|exit| container.fetched(exit.status, ctx));
+            }),
+            // The container's exit follows.
+            Ok(Err(SandboxError::ParentNotRunning)) => {}
             Ok(Err(error)) => self.fail(&error.into(), ctx),
-            Err(_) => return ctx.terminate_self(),
-        }
-        if let Some(status) = self.exited.take() {
-            self.finish(status, ctx);
-        } else if self.destroying {
-            self.kill(ctx);
+            Err(_) => ctx.terminate_self(),
         }
     }
 
-    fn fetched(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
+    fn fetched(&mut self, status: i32, ctx: &mut Context<Self>) {
         self.cached.clear();
         if !matches!(self.state, State::Waiting(_)) || self.destroying {
             return;
         }
-        let has_succeeded = status == Some(0);
+        let has_succeeded = status == 0;
         if let Some(cache) = &self.helpers.cache {
             cache.call(move |cache, _| cache.count(has_succeeded));
         }
         if has_succeeded {
             return self.start_program(ctx);
         }
-        let why = if status.and_then(wait_status::exit_code) == Some(crate::fetcher::EXIT_DISK_FULL.into()) {
+        let why = if wait_status::exit_code(status) == Some(crate::fetcher::EXIT_DISK_FULL.into()) {
             "the sandbox's disk is full, or its quota is used up".to_owned()
         } else {
-            let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
-            format!("the fetcher {ended}; see the sandbox's stderr")
+            format!("the fetcher {}; see the sandbox's stderr", wait_status::describe(status))
         };
         self.failure = Some(launch_failed(format!("fetching its URIs failed: {why}")));
         self.kill(ctx);
     }
 
     fn start_program(&mut self, ctx: &mut Context<Self>) {
-        let State::Waiting(mut launcher) = std::mem::replace(&mut self.state, State::Running) else { return };
-        if let Err(error) = launcher.start_program() {
-            tracing::warn!(container = %self.config.id, %error, "the launcher has already exited");
-        }
-        let launcher = self.launcher.insert(Arc::new(launcher)).clone();
+        let State::Waiting(running) = std::mem::replace(&mut self.state, State::Running) else { return };
+        self.settings.supervisor.start(&self.name());
         if self.forked.is_some() && self.config.stdio.is_none() && self.settings.has("filesystem/linux") {
             // A check may enter the container immediately. Until the mounts are set up, it would see the
             // host's filesystem.
-            let inside = ctx.blocking(move || launcher.wait_until_set_up());
-            ctx.then(inside, |container, _, _| container.report_forked());
+            ctx.then(running, |container, _, _| container.report_forked());
         } else {
             self.report_forked();
         }
-    }
-
-    /// Whether the container is from a previous agent run, and its processes have not been found yet.
-    fn is_recovering(&self) -> bool {
-        self.is_recovered && matches!(self.state, State::Queued)
     }
 
     fn report_forked(&mut self) {
@@ -494,7 +471,7 @@ impl Container {
     }
 
     pub(super) fn has_started(&mut self, ctx: &mut Context<Self>) {
-        (self.permit, self.launcher) = (None, None);
+        self.permit = None;
         self.has_started = true;
         if is_for_docker(self.config.container.as_ref()) {
             // The Docker engine may have been pulling the image until now.
@@ -526,7 +503,7 @@ impl Container {
         }
         let has_started = self.has_started;
         let updated = self.spawn_blocking(ctx, move |settings, config, isolation| {
-            let first = || launch::inner_process(&settings.tracker.processes(&config.id));
+            let first = || launch::inner_process(&settings.supervisor.processes(&config.id.to_string()));
             let method = match settings.has("filesystem/linux") {
                 // The processes still see the host's mounts. Another update follows when the executor
                 // registers.
@@ -594,108 +571,80 @@ impl Container {
     /// Destroys the container. Termination is reported once all of its processes have exited.
     pub(super) fn destroy(&mut self, ctx: &mut Context<Self>) {
         self.destroying = true;
-        if matches!(self.state, State::Queued) {
-            // A container under recovery is killed by `recovered`, because its processes are not known until
-            // then.
-            if !self.is_recovered {
-                self.finish(None, ctx);
-            }
-            return;
+        match self.state {
+            State::Queued => self.finish(None, ctx),
+            _ => self.kill(ctx),
         }
-        self.kill(ctx);
     }
 
     fn kill(&mut self, ctx: &mut Context<Self>) {
-        if !matches!(self.state, State::Preparing) {
-            let (settings, config) = (self.settings.clone(), self.config.clone());
-            let isolation = self.isolation.clone();
-            drop(ctx.blocking(move || {
+        if matches!(self.state, State::Waiting(_) | State::Running) {
+            drop(self.spawn_blocking(ctx, |settings, config, isolation| {
                 isolation.kill();
-                settings.tracker.kill(&config.id);
+                settings.supervisor.kill(&config.id.to_string());
             }));
         }
     }
 
     /// Sends SIGCONT so that stopped processes can handle a shutdown request.
     pub(super) fn wake(&mut self, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Running) {
-            let (settings, config) = (self.settings.clone(), self.config.clone());
-            drop(ctx.blocking(move || settings.tracker.signal(&config.id, Signal::SIGCONT)));
-        }
+        self.signal(Signal::SIGCONT, ctx);
     }
 
     /// Sends a signal to the program and its descendants. In an image, SIGTERM stands for the image's stop signal.
     pub(super) fn signal(&mut self, signal: Signal, ctx: &mut Context<Self>) {
         let stop = self.record.as_ref().map(|record| record.stop).unwrap_or_default();
-        match signal {
-            Signal::SIGKILL => self.destroy(ctx),
-            // The program may be running, but its processes and its stop signal are not known yet.
-            _ if self.is_recovering() => self.pending_signals.push(signal),
+        let delivery = match (signal, &self.state) {
             // The program has not started yet and must not start.
-            Signal::SIGTERM if !matches!(self.state, State::Running | State::Terminated) => self.destroy(ctx),
-            _ if matches!(self.state, State::Running) => {
-                let (settings, config) = (self.settings.clone(), self.config.clone());
-                // A signal that is sent while the launcher sets up the container would never reach the program.
-                let starting = self.launcher.clone().filter(|_| signal != Signal::SIGCONT);
-                drop(ctx.blocking(move || {
-                    if let Some(launcher) = starting {
-                        launcher.wait_until_set_up();
-                    }
-                    if signal != Signal::SIGTERM || stop == Stop::default() {
-                        settings.tracker.signal(&config.id, signal);
-                    } else if let Some(launcher) = settings.tracker.processes(&config.id).first() {
-                        tracker::process_tree::request_stop(*launcher, stop);
-                    }
-                }));
+            (Signal::SIGKILL, _)
+            | (Signal::SIGTERM, State::Queued | State::Preparing | State::Waiting(_)) => {
+                return self.destroy(ctx);
             }
-            _ => {}
-        }
+            (Signal::SIGTERM, State::Recovering(_) | State::Running) => Delivery::Stop(stop),
+            (_, State::Recovering(_) | State::Running) => Delivery::All(signal as i32),
+            _ => return,
+        };
+        self.settings.supervisor.signal(&self.name(), delivery);
     }
 
-    fn exited(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
-        if self.starts_fetcher {
-            // Wait until the fetcher has started, so that it is killed, too.
-            self.exited = Some(status);
-        } else {
-            self.finish(status, ctx);
+    fn exited(&mut self, exit: Result<Exit, FutureError>, ctx: &mut Context<Self>) {
+        if let Ok(exit) = exit {
+            return self.finish(Some(exit), ctx);
         }
+        tracing::error!(container = %self.config.id, "the supervisor has died; destroying the container");
+        let message = "the agent's supervisor died, so the container was killed".to_owned();
+        self.failure.get_or_insert(Termination { message, ..Default::default() });
+        let killed = self.spawn_blocking(ctx, |settings, config, isolation| {
+            isolation.kill();
+            kill_strays(&settings.layout, &settings.sandbox_directory, std::slice::from_ref(&config.sandbox))
+        });
+        ctx.then(killed, |container, _, ctx| container.finish(None, ctx));
     }
 
-    /// Kills the remaining processes, cleans up and reports the termination. Called when the first process
-    /// has exited or was never started.
-    fn finish(&mut self, status: Option<i32>, ctx: &mut Context<Self>) {
-        if matches!(self.state, State::Running) {
+    /// Cleans up and reports the termination. `exit` is `None` if the launch has failed, or no supervisor knows it.
+    fn finish(&mut self, exit: Option<Exit>, ctx: &mut Context<Self>) {
+        if matches!(std::mem::replace(&mut self.state, State::Terminated), State::Running) {
             self.report_forked();
         }
-        self.forked = None;
-        let launcher = match std::mem::replace(&mut self.state, State::Terminated) {
-            State::Waiting(launcher) => Some(Arc::new(launcher)),
-            _ => self.launcher.take(),
-        };
-        self.permit = None;
-        let (settings, config, isolation) =
-            (self.settings.clone(), self.config.clone(), self.isolation.clone());
+        (self.forked, self.permit) = (None, None);
         let was_killed = self.destroying;
-        let cleaned = ctx.blocking(move || {
+        let cleaned = self.spawn_blocking(ctx, move |settings, config, isolation| {
             isolation.kill();
-            settings.tracker.kill_and_wait(&config.id);
+            // A launch can fail after its launcher was created.
+            settings.supervisor.kill_and_wait(&config.id.to_string());
             let cause = if was_killed { None } else { isolation.limitation_at_exit() };
-            let failed = isolation.cleanup();
-            // The agent can only wait for its own children. Otherwise, use the status that the launcher
-            // recorded.
-            let noted = || launch::recorded_status(config.forked_pid.as_deref()?);
-            let status = status.or_else(noted).or(was_killed.then_some(Signal::SIGKILL as i32));
-            (status, cause, failed, launcher.and_then(|launcher| launcher.failure()))
+            (cause, isolation.cleanup())
         });
+        let status = exit.as_ref().map(|it| it.status).or(was_killed.then_some(Signal::SIGKILL as i32));
         ctx.then(cleaned, move |container, cleaned, ctx| {
-            let (status, cause, failed, not_started) = cleaned.unwrap_or_default();
+            let (cause, failed) = cleaned.unwrap_or_default();
             if !failed.is_empty() {
                 container.helpers.containers.call(move |_, ctx| metrics::count(&failed, ctx));
             }
             let failure = container.failure.take().or_else(|| Some(cause?.into()));
             let mut termination = failure.unwrap_or_else(|| {
                 let ended = status.map_or_else(|| "terminated".to_owned(), wait_status::describe);
-                let message = match not_started {
+                let message = match exit.and_then(|it| it.failure) {
                     Some(why) => format!("the container did not start: {why}"),
                     None if container.config.id.parent.is_some() => format!("the container {ended}"),
                     None => format!("the executor {ended}"),
@@ -740,49 +689,22 @@ fn never_ran(message: String) -> Termination {
     }
 }
 
-/// A container whose first process has outlived the previous agent.
-struct Recovered {
-    pid: u32,
-    record: LaunchRecord,
-    networks: Vec<NetworkInfo>,
-    limits: Vec<Future<Limitation>>,
-}
-
 impl Process for Container {
     fn initialize(&mut self, ctx: &mut Context<Self>) {
-        if self.is_recovered {
-            let (settings, config) = (self.settings.clone(), self.config.clone());
-            let isolation = self.isolation.clone();
-            let found = ctx.blocking(move || {
-                let pid = tracker::orphans::forked(config.forked_pid.as_deref()?)?;
-                if !settings.tracker.adopt(&config.id, pid) {
-                    return None;
-                }
-                // The record is gone only if the process has just exited.
-                let record = LaunchRecord::recover(pid).unwrap_or_default();
-                isolation.resume(&ContainerConfig { account: record.account.clone(), ..(*config).clone() });
-                Some(Recovered { pid, record, networks: isolation.networks(), limits: isolation.watch() })
-            });
-            return ctx.then(found, Self::recovered);
-        }
-        self.inherit(ctx);
+        if matches!(self.state, State::Recovering(_)) { self.recover(ctx) } else { self.inherit(ctx) }
     }
 
     /// Called on agent shutdown. The container keeps running if the next agent can recover it.
     fn finalize(&mut self, _ctx: &mut Context<Self>) {
         match self.state {
-            _ if (matches!(self.state, State::Running) || self.is_recovering())
-                && self.config.forked_pid.is_some()
-                && !self.destroying =>
-            {
-                self.settings.tracker.leave(&self.config.id);
+            State::Recovering(_) | State::Running if self.config.is_checkpointed && !self.destroying => {
                 let id = self.config.id.clone();
                 self.helpers.containers.call(move |containers, _| containers.leave(&id));
             }
-            State::Waiting(_) | State::Running => {
-                // The command of a session in a Docker container is not among the tracked processes.
+            State::Waiting(_) | State::Recovering(_) | State::Running => {
+                // The command of a session in a Docker container is not among the supervisor's processes.
                 self.isolation.kill();
-                self.settings.tracker.kill_and_wait(&self.config.id);
+                self.settings.supervisor.kill_and_wait(&self.name());
             }
             State::Queued | State::Preparing | State::Terminated => {}
         }

@@ -21,7 +21,6 @@ pub mod images;
 pub mod isolators;
 pub mod launch;
 pub mod linkage;
-pub mod logger;
 pub mod long_wait;
 pub mod machine;
 mod measurement;
@@ -30,12 +29,11 @@ pub mod output_tail;
 pub mod rootless;
 pub mod rotation;
 pub mod stdio;
+pub mod supervision;
 pub mod terminal;
-pub mod tracker;
 pub mod wait_status;
 
 use std::collections::BTreeMap;
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -49,16 +47,16 @@ use mesos_api::v1::{
     TaskState,
 };
 use mesos_checkpoint::Layout;
+pub use mesos_process_tree::Stat;
 use nix::sys::signal::Signal;
 
 pub use self::containerizer::MesosContainerizer;
 use self::fetcher::FetcherSettings;
 use self::images::{Account, Image, ImageSettings, PruneError};
 use self::isolators::Isolators;
-use self::launch::{ForkServer, LaunchRecord};
+use self::launch::LaunchRecord;
 use self::rotation::Limits;
 pub use self::stdio::Stdio;
-use self::tracker::Tracker;
 use crate::machine::{scalar_amount, whole_machine};
 
 /// Launches and destroys containers. Every method except `processes` returns immediately and works
@@ -108,6 +106,9 @@ pub trait Containerizer: Send + Sync + 'static {
     /// Destroys a container and its nested containers. Does nothing for an unknown container.
     fn destroy(&self, container: &ContainerId);
 
+    /// Says that no later agent needs the exit status of a terminated container, or of its nested containers.
+    fn acknowledge(&self, _container: &ContainerId) {}
+
     /// Removes every image that is neither in `excluded` nor used by a container.
     ///
     /// # Errors
@@ -123,11 +124,8 @@ pub trait Containerizer: Send + Sync + 'static {
 pub struct ContainerizerSettings {
     /// The path of the `mesos` binary.
     pub launcher: PathBuf,
-    /// The same binary on a read-only mount, which launchers are executed from. `None` if the host cannot
-    /// protect it.
-    pub own_program: Option<OwnedFd>,
-    /// Forks launchers. With `None`, `launcher` is executed for each container.
-    pub fork_server: Option<ForkServer>,
+    /// The parent of all containers.
+    pub supervisor: Arc<mesos_supervisor::Client>,
     /// The isolators of the Mesos containerizer, in the order in which they are called.
     pub isolators: Isolators,
     /// The isolators that `--isolation=auto` left out.
@@ -149,8 +147,6 @@ pub struct ContainerizerSettings {
     pub images: ImageSettings,
     /// `--image_semantics`
     pub image_semantics: flags::ImageSemantics,
-    /// Finds, signals and kills the processes of each container.
-    pub tracker: Arc<dyn Tracker>,
     /// The paths below the agent's work directory.
     pub layout: Layout,
     /// The sandbox's path inside containers with an image.
@@ -201,8 +197,11 @@ pub struct ContainerConfig {
     pub image: Option<Arc<Image>>,
     /// The images of the container's image volumes, in order.
     pub volume_images: Vec<Arc<Image>>,
-    /// The file to checkpoint the first process's pid to. If set, the container survives agent restarts.
-    pub forked_pid: Option<PathBuf>,
+    /// Whether the container survives agent restarts, and its exit status is kept until it is
+    /// [acknowledged](Containerizer::acknowledge).
+    pub is_checkpointed: bool,
+    /// The first process of a container that a previous agent run launched. The containerizer sets it.
+    pub recovered_pid: Option<u32>,
 }
 
 impl ContainerConfig {

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use libprocess::{Context, Future, Process};
 use mesos_api::v1::Resource;
+use mesos_process_tree::Stat;
+use mesos_supervisor::Client;
 
 use super::isolators::Isolation;
-use super::tracker::{Stat, Tracker};
 use super::{ResourceLimits, Usage};
 use crate::machine::{scalar_amount, whole_machine};
 
@@ -39,13 +40,15 @@ impl Measurement {
     }
 
     /// Samples the usage, or returns `None` if the container is terminating. Blocks.
-    fn take(self, tracker: &dyn Tracker, timestamp: f64) -> Option<Usage> {
+    fn take(self, supervisor: &Client, timestamp: f64) -> Option<Usage> {
         // The sample would wait for the cleanup, which can hang in a CNI plugin.
         if self.isolation.is_killed() {
             return None;
         }
-        let processes =
-            self.isolation.counts_processes().then(|| tracker.processes(&self.isolation.container));
+        let processes = self
+            .isolation
+            .counts_processes()
+            .then(|| supervisor.processes(&self.isolation.container.to_string()));
         let stats: Vec<Stat> = processes.into_iter().flatten().filter_map(Stat::of).collect();
         // An infinite limit is reported as the host's capacity.
         let most = |limit: f64, name| if limit.is_finite() { Some(limit) } else { whole_machine(name) };
@@ -65,15 +68,15 @@ impl Measurement {
 /// Samples all containers and returns their usage in the same order.
 pub(super) fn take_all<P: Process>(
     all: Vec<Option<Measurement>>,
-    tracker: &Arc<dyn Tracker>,
+    supervisor: &Arc<Client>,
     ctx: &mut Context<P>,
 ) -> Future<Vec<Option<Usage>>> {
     let (now, size) = (ctx.wall_time().as_secs_f64(), all.len().div_ceil(THREADS));
     let (mut left, mut parts) = (all.into_iter().peekable(), Vec::new());
     while left.peek().is_some() {
         let part: Vec<_> = left.by_ref().take(size).collect();
-        let (n, tracker) = (part.len(), tracker.clone());
-        let taken = ctx.blocking(move || part.into_iter().map(|it| it?.take(&*tracker, now)).collect());
+        let (n, supervisor) = (part.len(), supervisor.clone());
+        let taken = ctx.blocking(move || part.into_iter().map(|it| it?.take(&supervisor, now)).collect());
         parts.push(taken.outcome().map(move |taken| taken.unwrap_or_else(|_| vec![None; n])));
     }
     Future::all(parts).map(|parts| parts.into_iter().flatten().collect())

@@ -1,6 +1,6 @@
 //! Keeps the end of a check command's output, to explain why the check failed.
 
-use std::io::{self, PipeWriter, Read, Write};
+use std::io::{self, PipeWriter, Read};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -30,12 +30,12 @@ impl OutputTail {
         append(&self.bytes, data);
     }
 
-    /// Returns a pipe for the command. A thread records its content, and copies all of it to `to`.
+    /// Returns a pipe for the command. A thread records its content.
     ///
     /// # Errors
     ///
     /// Fails if the process is out of file descriptors or threads.
-    pub fn pipe(&mut self, mut to: impl Write + Send + 'static) -> io::Result<PipeWriter> {
+    pub fn pipe(&mut self) -> io::Result<PipeWriter> {
         let (mut reader, writer) = io::pipe()?;
         // So that a command of any user can open `/dev/stderr`.
         rustix::fs::fchmod(&writer, rustix::fs::Mode::from_raw_mode(0o666))?;
@@ -44,8 +44,6 @@ impl OutputTail {
             let mut buffer = [0; 4096];
             while let Ok(n @ 1..) = reader.read(&mut buffer) {
                 append(&bytes, &buffer[..n]);
-                // A full disk must not fail the check.
-                let _ = to.write_all(&buffer[..n]).and_then(|()| to.flush());
             }
             drop(open);
         })?;
@@ -70,7 +68,7 @@ mod tests {
     #[test]
     fn the_tail_is_one_bounded_line_even_if_a_pipe_stays_open() {
         let mut tail = OutputTail::default();
-        let _open = tail.pipe(io::sink()).unwrap();
+        let _open = tail.pipe().unwrap();
         tail.push(&[b'x'; 1000]);
         tail.push(b"\nno\x1bcache\n");
         assert_eq!(tail.into_line(), "x".repeat(190) + " no cache");

@@ -115,7 +115,7 @@ pub fn open(terminal: Option<[u16; 2]>) -> io::Result<(Input, Output, ContainerE
     let ((input, to_input), (from_output, output), (from_errors, errors)) =
         (io::pipe()?, io::pipe()?, io::pipe()?);
     for pipe in [&to_input, &output, &errors] {
-        // So that a command of any user can open `/dev/stderr`. See `LoggerConfig::connect`.
+        // So that a command of any user can open `/dev/stderr`.
         rustix::fs::fchmod(pipe, rustix::fs::Mode::from_raw_mode(0o666))?;
     }
     let stdio = Stdio { input: path(&input), output: path(&output), errors: path(&errors) };

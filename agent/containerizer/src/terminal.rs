@@ -201,8 +201,7 @@ pub fn main() -> ExitCode {
         Ok(ForkResult::Child) => {}
         Err(_) => return ExitCode::FAILURE,
     }
-    // A new process group avoids signals from the agent's terminal. Stay in the session, or the agent would
-    // mistake this process for an orphan.
+    // A new process group avoids signals from the agent's terminal.
     let _ = setpgid(Pid::from_raw(0), Pid::from_raw(0));
     serve(terminal, log, &listener, &resume_listener);
     remove_sockets();

@@ -89,6 +89,7 @@ impl Agent {
                 self.after_updates(move || agent.call(|_, ctx| drop(detached(ctx, tell))), ctx);
             }
             Effect::Destroy { container_id } => helpers.containerizer.destroy(&container_id),
+            Effect::AcknowledgeExit { container_id } => helpers.containerizer.acknowledge(&container_id),
             Effect::ExecutorNotification(tell) => self.notify_executor(*tell, ctx),
             Effect::Store { update, file, then } => {
                 if let Some(counter) = metrics::terminal_counter(&update) {

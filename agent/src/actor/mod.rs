@@ -191,7 +191,7 @@ pub struct Agent {
     pub(crate) operations: Operations,
     pub(crate) oversubscription: Oversubscription,
     /// State recovered from checkpoints. Consumed at startup.
-    recovered: RecoveredState,
+    pub(crate) recovered: RecoveredState,
     /// As checkpointed.
     last_registration: Option<LastRegistration>,
     /// The epoch of the work directory at the last registration.

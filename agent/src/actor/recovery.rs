@@ -1,23 +1,20 @@
 //! Agent recovery: reconnecting to executors after a restart, and exiting while they keep running.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use libprocess::Context;
 use mesos_api::internal::UnregisterSlaveMessage;
 use mesos_api::resources::Resources;
-use mesos_api::v1::ContainerId;
-use mesos_checkpoint::{ExecutorPath, FORKED_PID, Write, journal};
-use mesos_containerizer::tracker::orphans::forked;
+use mesos_checkpoint::{Write, journal};
 
 use super::{Agent, AgentState, ExitMode};
-use crate::recovery::RecoveredContainer;
 use crate::workload::Workload;
 
 /// Extra time for an executor's last reconnect attempt. HTTP executors may back off for the whole
 /// reregistration timeout, as pymesos does.
 const LAST_ATTEMPT: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 impl Agent {
     /// Recovers the checkpointed state, then starts leader detection.
@@ -56,59 +53,16 @@ impl Agent {
     /// Retries the reconnect request. A driver may have answered the first request over its stale connection
     /// to the previous agent.
     fn reconnect_later(&self, ctx: &mut Context<Self>) {
-        let Some(interval) = self.flags.executor_reregistration_retry_interval.as_deref() else { return };
-        ctx.delay(*interval, |agent, ctx| {
-            if agent.state == AgentState::Recovering {
-                agent.act(ctx, Workload::reconnect_again);
-                agent.reconnect_later(ctx);
-            }
-        });
-    }
-
-    /// Returns the recovered containers that are still running, and their sandboxes. Valid only before the
-    /// agent has started.
-    pub(crate) fn running(&self) -> (Vec<ContainerId>, BTreeSet<PathBuf>) {
-        let (layout, agent) =
-            (&self.workload.settings.layout, self.recovered.info.as_ref().and_then(|it| it.id.as_ref()));
-        let mut running = (Vec::new(), BTreeSet::new());
-        for (RecoveredContainer { id, .. }, _) in &self.recovered.standalone {
-            let [sandbox, meta] = layout.standalone(id);
-            if forked(&meta.join(FORKED_PID)).is_some() {
-                running.0.push(id.clone());
-                running.1.insert(sandbox);
-            }
-        }
-        let Some(agent) = agent.filter(|_| !self.recovered.rebooted) else { return running };
-        for framework in &self.recovered.frameworks {
-            let Some(id) = &framework.info.id else { continue };
-            for executor in &framework.executors {
-                let path = ExecutorPath { agent, framework: id, executor: &executor.info.executor_id };
-                for id in
-                    std::iter::once(&executor.container_id).chain(executor.nested.iter().map(|it| &it.id))
-                {
-                    if forked(&layout.forked_pid(path, id)).is_some() {
-                        running.0.push(id.clone());
-                        running.1.insert(layout.sandbox(path, id));
-                    }
+        let default = RETRY_INTERVAL_MIN.max(*self.flags.executor_reregistration_timeout / 4);
+        ctx.delay(
+            self.flags.executor_reregistration_retry_interval.map_or(default, |it| *it),
+            |agent, ctx| {
+                if agent.state == AgentState::Recovering {
+                    agent.act(ctx, Workload::reconnect_again);
+                    agent.reconnect_later(ctx);
                 }
-            }
-        }
-        running
-    }
-
-    /// Returns the checkpoint directories of all recovered executors, running or not. Valid only before the
-    /// agent has started.
-    pub(crate) fn recovered_runs(&self) -> BTreeSet<PathBuf> {
-        let mut runs = BTreeSet::new();
-        let Some(agent) = self.recovered.info.as_ref().and_then(|it| it.id.as_ref()) else { return runs };
-        for recovered in &self.recovered.frameworks {
-            let Some(framework) = &recovered.info.id else { continue };
-            for executor in &recovered.executors {
-                let path = ExecutorPath { agent, framework, executor: &executor.info.executor_id };
-                runs.insert(self.workload.settings.layout.run_meta(path, &executor.container_id));
-            }
-        }
-        runs
+            },
+        );
     }
 
     /// Checkpoints the `AgentInfo` and the boot ID.

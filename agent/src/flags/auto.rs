@@ -4,17 +4,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
-use mesos_api::flag::Bytes;
 use mesos_containerizer::flags::ImageSemantics;
 use mesos_containerizer::isolators::{auto, privileges, seccomp};
 use mesos_containerizer::rootless::is_rootless;
 
 use super::Flags;
 use crate::StartError;
-
-/// With [`ROTATED_LOGS`], each stream of a container keeps its last 100 MB.
-const LOG_SIZE: Bytes = Bytes(10 << 20);
-const ROTATED_LOGS: u32 = 9;
 
 impl Flags {
     /// Replaces `auto` in `--isolation` with the isolators that work on this machine, sets the defaults of their flags,
@@ -112,10 +107,6 @@ impl Flags {
         if has("docker/runtime") {
             self.image_providers.get_or_insert_with(|| "DOCKER".to_owned());
         }
-        self.max_stdout_size.get_or_insert(LOG_SIZE);
-        self.max_stderr_size.get_or_insert(LOG_SIZE);
-        self.logrotate_stdout_options.get_or_insert(ROTATED_LOGS);
-        self.logrotate_stderr_options.get_or_insert(ROTATED_LOGS);
     }
 }
 
@@ -150,11 +141,8 @@ mod tests {
     #[test]
     fn explicit_flags_override_the_defaults_of_auto() {
         let mut flags = Flags::new("m", "/w");
-        (flags.max_stdout_size, flags.logrotate_stdout_options) = (Some(Bytes(4096)), Some(1));
         flags.seccomp_profile_name = Some("strict.json".into());
         flags.set_auto_defaults();
-        let limits = flags.log_limits().map(|limit| limit.map(|it| (it.bytes, it.kept)));
-        assert_eq!(limits, [Some((4096, 1)), Some((10 << 20, 9))]);
         assert_eq!(flags.seccomp_profile_name.as_deref(), Some("strict.json"));
     }
 

@@ -18,7 +18,7 @@ pub struct ContainerizerFlags {
     /// Path of the Docker engine's socket.
     #[arg(long, value_name = "FILE", default_value = "/var/run/docker.sock")]
     pub docker_socket: PathBuf,
-    /// Grace period for a Docker container to stop after its supervising process exits.
+    /// Grace period for a Docker container to stop after its shim process exits.
     #[arg(long, default_value = "0ns")]
     pub docker_stop_timeout: Duration,
     /// How long to keep an exited Docker container, for `docker logs` and `docker inspect`.

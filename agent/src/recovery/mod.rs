@@ -54,6 +54,24 @@ pub(crate) struct RecoveredState {
     pub(crate) unreadable: Vec<String>,
 }
 
+impl RecoveredState {
+    /// Returns the containers that the agent takes over, whether or not they still run.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &ContainerId> {
+        let executors = self.frameworks.iter().filter(|_| !self.rebooted).flat_map(|it| &it.executors);
+        let of_executors = executors
+            .flat_map(|it| std::iter::once(&it.container_id).chain(it.nested.iter().map(|it| &it.id)));
+        self.standalone.iter().map(|(it, _)| &it.id).chain(of_executors)
+    }
+
+    /// Forgets the nested containers that were never started, so that their launch can be repeated.
+    pub(crate) fn retain_nested(&mut self, was_started: impl Fn(&ContainerId) -> bool) {
+        self.standalone.retain(|(it, _)| it.id.parent.is_none() || was_started(&it.id));
+        for executor in self.frameworks.iter_mut().flat_map(|it| &mut it.executors) {
+            executor.nested.retain(|it| was_started(&it.id));
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct RecoveredFramework {
     pub(crate) info: FrameworkInfo,

@@ -10,10 +10,9 @@ use mesos_api::v1::{
     Task,
 };
 use mesos_checkpoint::{
-    CheckpointError, Disk, ExecutorPath, FORKED_PID, LATEST, Layout, Records, SENTINEL, TASK_INFO, Write,
+    CONTAINER_INFO, CheckpointError, Disk, ExecutorPath, LATEST, Layout, Records, SENTINEL, TASK_INFO, Write,
     intact_bytes, parse_records,
 };
-use mesos_containerizer::tracker::orphans::forked;
 use mesos_detector::Lineage;
 use prost::Message;
 
@@ -296,12 +295,6 @@ impl Reader<'_> {
         let inside = meta.join("containers");
         for name in self.names(&inside)? {
             let (inner, meta) = (outer.child(name.clone()), inside.join(name));
-            let pid = meta.join(FORKED_PID);
-            // The launcher creates the status file before the command starts. If it is missing, the executor
-            // can safely retry the launch.
-            if forked(&pid).is_none() && !self.exists(&Layout::status(&pid))? {
-                continue;
-            }
             let below = self.read_below(&meta, &inner)?;
             found.push(self.read_container(&meta, inner)?);
             found.extend(below);
@@ -314,7 +307,7 @@ impl Reader<'_> {
         meta: &Path,
         id: ContainerId,
     ) -> Result<RecoveredContainer, CheckpointError> {
-        let info = Layout::container_info(&meta.join(FORKED_PID));
+        let info = meta.join(CONTAINER_INFO);
         Ok(RecoveredContainer { id, info: self.message::<ContainerInfo>(&info, "ContainerInfo")? })
     }
 

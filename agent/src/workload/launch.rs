@@ -250,7 +250,6 @@ impl Workload {
         // Only the container gets the values of the cluster's secrets. The executor's record is checkpointed, and
         // is sent to the next leader.
         let stored = unresolved(info.clone());
-        let forked_pid = checkpoint.then(|| layout.forked_pid(path, &container_id));
         let directories = vec![layout.executor(path), layout.executor_meta(path)];
         if checkpoint {
             let meta = layout.executor_meta(path);
@@ -317,7 +316,7 @@ impl Workload {
                 self.settings.flags.cgroups_enable_cfs,
             ),
             rates: first.iter().flat_map(|task| Rate::all_in(&task.limits)).collect(),
-            forked_pid,
+            is_checkpointed: checkpoint,
             ..ContainerConfig::default()
         })
     }

@@ -150,6 +150,8 @@ pub(crate) enum Effect {
     TaskEnded { container_id: ContainerId, status: Box<mesos_api::v1::TaskStatus> },
     /// Destroy a container. Its termination is reported as usual.
     Destroy { container_id: ContainerId },
+    /// Tell the containerizer that no later agent needs the exit status of a container.
+    AcknowledgeExit { container_id: ContainerId },
     /// Send an event to an executor.
     ExecutorNotification(Box<ExecutorNotification>),
     /// Store an update and forward it to the master. If it came from an executor, acknowledge it afterwards.

@@ -189,7 +189,7 @@ impl Workload {
             container: info,
             sandbox: layout.sandbox(path, id),
             user: user.clone(),
-            forked_pid: Some(layout.forked_pid(path, id)),
+            is_checkpointed: true,
             ..ContainerConfig::default()
         };
         let nested: Vec<_> = past.nested.into_iter().map(|it| container(&it.id, it.info)).collect();

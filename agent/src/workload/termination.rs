@@ -127,6 +127,7 @@ impl Workload {
         let mut paths = vec![sandbox, layout.executor(path)];
         if checkpoint {
             self.effects.push(Effect::Write(Write::marker(layout.sentinel(path, container_id))));
+            self.effects.push(Effect::AcknowledgeExit { container_id: container_id.clone() });
             paths.extend([layout.run_meta(path, container_id), layout.executor_meta(path)]);
         }
         self.schedule_removal(paths);

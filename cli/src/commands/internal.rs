@@ -1,27 +1,17 @@
-//! Hidden subcommands that agents spawn: the launcher, the fetcher and the executors.
+//! Hidden subcommands that agents spawn: the supervisor, the fork server and the executors.
 
 use std::process::ExitCode;
 
 use mesos_driver::Outcome;
-
-/// `mesos containerizer launch`: sets up a container and execs its executor.
-pub(crate) fn launch() -> ExitCode {
-    mesos_agent::programs::containerizer(Some(mesos_batch_worker::main))
-}
-
-/// `mesos containerizer fetch`: downloads the URIs of a command into its sandbox.
-pub(crate) fn fetch() -> ExitCode {
-    mesos_agent::programs::containerizer(None)
-}
 
 /// `mesos containerizer fork-server`: forks launchers and fetchers.
 pub(crate) fn fork_server() -> ExitCode {
     mesos_agent::programs::fork_server(Some(mesos_batch_worker::main))
 }
 
-/// `mesos containerizer log`: writes a container's output to size-limited files.
-pub(crate) fn log() -> ExitCode {
-    mesos_agent::programs::logger()
+/// `mesos containerizer supervisor`: the parent of an agent's containers.
+pub(crate) fn supervisor() -> ExitCode {
+    mesos_agent::programs::supervisor()
 }
 
 /// `mesos containerizer reclaim`: returns the files of rootless containers to the calling user.

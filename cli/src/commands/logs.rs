@@ -21,6 +21,7 @@ const DENIAL_TIMEOUT: Duration = Duration::from_secs(15);
 #[command(after_help = "Examples:
   mesos logs web                   output of the tasks named web
   mesos logs -f --tail=20 web      print the last 20 lines, then follow
+  mesos logs -t --since=10mins web the last ten minutes, with the time of each line
   mesos logs -f role:eng           all tasks of a role, as in `mesos tasks`
   mesos logs -f app:/shop/web      all instances of an app
   mesos logs web > out 2> err      separate stdout and stderr
@@ -41,11 +42,11 @@ pub(crate) struct LogsFlags {
     #[arg(long = "tail", value_name = "LINES")]
     tail: Option<usize>,
     /// Skip output older than this, e.g. 10mins.
-    ///
-    /// Exact for lines that start with a timestamp such as 2026-01-31T12:00:00Z. A file without timestamps is
-    /// skipped only if it has not been modified since then.
     #[arg(long = "since", value_name = "DURATION", conflicts_with = "tail")]
     since: Option<mesos_api::flag::Duration>,
+    /// Begin each line with the time at which it was written, by the agent's clock, or with `-` if that is unknown.
+    #[arg(short = 't', long = "timestamps", default_value_t = false, action = ArgAction::Set, conflicts_with_all = ["agent", "leader"])]
+    timestamps: bool,
     /// Show only stdout.
     #[arg(long = "stdout", default_value_t = false, action = ArgAction::Set, conflicts_with = "stderr")]
     stdout: bool,
@@ -129,8 +130,8 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
             }
             let read = match it.ended {
                 // No later round would repeat this read.
-                true => retry_during_outage(|| it.read(&client, &files, has_labels)),
-                false => it.read(&client, &files, has_labels),
+                true => retry_during_outage(|| it.read(&client, &files, has_labels, flags.timestamps)),
+                false => it.read(&client, &files, has_labels, flags.timestamps),
             };
             let is_denied = read
                 .as_ref()
@@ -148,8 +149,7 @@ pub(crate) fn run(flags: LogsFlags) -> anyhow::Result<ExitCode> {
         }
         if is_quiet {
             all.retain_mut(|it| {
-                // Read once more: the logger process may delay the final output. See the agent's
-                // `--max_stdout_size`.
+                // Read once more: a custom executor may report the end before the last output is in the files.
                 let keep_following = flags.follow && !std::mem::replace(&mut it.is_last, it.ended);
                 if !keep_following {
                     it.finish(flags.follow);
@@ -192,13 +192,20 @@ impl FollowedTask {
     }
 
     /// Prints the task's new output. Returns false if there is none.
-    fn read(&mut self, client: &Client, files: &[&'static str], has_label: bool) -> anyhow::Result<bool> {
+    fn read(
+        &mut self,
+        client: &Client,
+        files: &[&'static str],
+        has_label: bool,
+        has_timestamps: bool,
+    ) -> anyhow::Result<bool> {
         let output = match &mut self.output {
             Some(output) => output,
             None if self.task.is_starting() => return Ok(false),
             none => none.insert(Output::new(self.task.sandbox(client)?, files)),
         };
         output.label = has_label.then(|| self.task.id.clone());
+        output.has_timestamps = has_timestamps;
         output.read(self.begin)
     }
 

@@ -4,6 +4,7 @@ pub(crate) mod output;
 mod retry;
 pub(crate) mod sandbox;
 pub(crate) mod session;
+mod times;
 
 pub(crate) use output::{Output, StartAt, TASK_OUTPUT_FILES, read_tail};
 pub(crate) use retry::retry_during_outage;

@@ -1,9 +1,11 @@
-//! Tails the output files of a task or daemon, across log rotation.
+//! Tails the output files of a task or daemon, across log rotation, and in the order in which they were written.
 
+use std::collections::VecDeque;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use super::sandbox::{File, Sandbox};
+use super::times::{Piece, Times};
 use crate::error::CLOSED_PIPE;
 use crate::framework::exit_after_teardown;
 use crate::terminal::TaskOutput;
@@ -11,7 +13,7 @@ use crate::terminal::TaskOutput;
 /// How many bytes at the end of a file `--tail` searches.
 const TAIL_BYTES: u64 = 1 << 20;
 
-/// The most reads of one file in a row, so that a busy file does not starve the other files.
+/// The most reads of one task in a row, so that a busy task does not starve the others.
 const READS_MAX: usize = 64;
 
 /// A task's output files.
@@ -23,17 +25,28 @@ pub(crate) enum StartAt {
     Start,
     /// This many lines before the end.
     Tail(usize),
-    /// At this time, in seconds since the Unix epoch. May start earlier if lines have no timestamps.
+    /// At this time, in seconds since the Unix epoch. May start earlier in a file without an index.
     Since(f64),
 }
 
-/// Read state of one file.
+/// A position in one file.
+#[derive(Default)]
+struct Cursor {
+    offset: u64,
+    times: Times,
+}
+
+/// Read state of one file and its rotated copies.
 struct Stream {
     name: &'static str,
-    offset: u64,
+    /// The rotated files to read first, by name.
+    backlog: VecDeque<(String, Cursor)>,
+    cursor: Cursor,
+    /// What has been read and not yet printed.
+    pieces: VecDeque<Piece>,
     /// The last known size of the rotation counter: twice the number of rotations.
     sequence: u64,
-    /// The number of rotations before the file that `offset` refers to.
+    /// The number of rotations before the file that `cursor` refers to.
     generation: u64,
     /// Whether to report output that was deleted before it was read. A reader that starts late expects such a gap.
     reports_gaps: bool,
@@ -41,6 +54,8 @@ struct Stream {
     begins: bool,
     /// A buffered partial line.
     rest: Vec<u8>,
+    /// When its first byte was written.
+    rest_time: Option<u64>,
     /// The exit code of this process if the pipe that it writes to is closed.
     closed_pipe_code: u8,
 }
@@ -51,21 +66,26 @@ pub(crate) struct Output {
     streams: Vec<Stream>,
     /// Prefix for each line, used when several tasks are shown.
     pub(crate) label: Option<String>,
+    /// Whether each line begins with the time at which it was written.
+    pub(crate) has_timestamps: bool,
 }
 
 impl Output {
     pub(crate) fn new(sandbox: Sandbox, files: &[&'static str]) -> Output {
         let stream = |name: &&'static str| Stream {
             name,
-            offset: 0,
+            backlog: VecDeque::new(),
+            cursor: Cursor::default(),
+            pieces: VecDeque::new(),
             sequence: 0,
             generation: 0,
             reports_gaps: false,
             begins: true,
             rest: Vec::new(),
+            rest_time: None,
             closed_pipe_code: 0,
         };
-        Output { sandbox, streams: files.iter().map(stream).collect(), label: None }
+        Output { sandbox, streams: files.iter().map(stream).collect(), label: None, has_timestamps: false }
     }
 
     /// Makes a closed pipe a failure, for a command whose exit kills the task. By default it is not, as in
@@ -79,63 +99,95 @@ impl Output {
 
     /// Prints new output, starting at `begin` on the first call. Returns false if there is none.
     pub(crate) fn read(&mut self, begin: StartAt) -> anyhow::Result<bool> {
-        let (sandbox, label) = (&self.sandbox, self.label.as_deref());
-        let mut has_read = false;
         // One listing saves four requests for each stream that is still empty.
         let is_first =
             matches!(begin, StartAt::Start) && self.streams.iter().all(|it| it.begins && it.reports_gaps);
-        let listing = if is_first { sandbox.list("")? } else { None };
+        let listing = if is_first { self.sandbox.list("")? } else { None };
+        // The streams that may have more output.
+        let mut open = Vec::new();
         for stream in &mut self.streams {
             let has_output = |file: &File| file.size > 0 && file.path.contains(stream.name);
-            if listing.as_ref().is_some_and(|files| !files.iter().any(has_output)) {
-                stream.begins = false;
-                continue;
+            let is_empty = listing.as_ref().is_some_and(|files| !files.iter().any(has_output));
+            if stream.begins && !is_empty {
+                stream.seek(&self.sandbox, begin)?;
             }
-            if stream.begins {
-                stream.sequence = stream.read_sequence(sandbox)?;
-                stream.generation = stream.sequence / 2;
-                match begin {
-                    StartAt::Start => {
-                        let rotated = rotated_files(sandbox, stream.name)?;
-                        if !rotated.is_empty() && stream.read_sequence(sandbox)? == 0 {
-                            rotated
-                                .iter()
-                                .try_for_each(|older| stream.print_rest(sandbox, older, 0, label))?;
-                        }
-                        stream.generation = 0;
-                    }
-                    StartAt::Tail(lines) => stream.skip_to_tail(sandbox, lines, label)?,
-                    StartAt::Since(time) => {
-                        for older in rotated_files(sandbox, stream.name)? {
-                            stream.print_rest(sandbox, &older, offset_at(sandbox, &older, time)?, label)?;
-                        }
-                        stream.offset = offset_at(sandbox, stream.name, time)?;
-                    }
+            stream.begins = false;
+            open.push(!is_empty);
+        }
+        let needs_times = self.has_timestamps || open.iter().filter(|it| **it).count() > 1;
+        let mut has_read = false;
+        for round in 0..READS_MAX {
+            for (stream, is_open) in self.streams.iter_mut().zip(&mut open) {
+                if *is_open && stream.pieces.is_empty() {
+                    *is_open = stream.advance(&self.sandbox, needs_times)?;
                 }
-                stream.begins = false;
+                has_read |= *is_open;
             }
-            for _ in 0..READS_MAX {
-                if !stream.advance(sandbox, label)? {
-                    break;
-                }
-                has_read = true;
+            // The next piece of an open stream may be the oldest.
+            while !self.streams.iter().zip(&open).any(|(it, is_open)| *is_open && it.pieces.is_empty())
+                && self.print_oldest(round)
+            {}
+            if !open.contains(&true) {
+                break;
             }
         }
         Ok(has_read)
     }
 
+    /// Prints one piece, if there is one. Streams without times take turns, by `round`.
+    fn print_oldest(&mut self, round: usize) -> bool {
+        let age = |(n, it): (usize, &Stream)| Some((it.pieces.front()?.time, (n + round) % 2, n));
+        let Some((.., n)) = self.streams.iter().enumerate().filter_map(age).min() else { return false };
+        let stream = &mut self.streams[n];
+        stream
+            .pieces
+            .pop_front()
+            .into_iter()
+            .for_each(|it| stream.print(it, self.label.as_deref(), self.has_timestamps));
+        true
+    }
+
     /// Returns how many bytes of `stdout` have been printed, unless the file has been rotated.
     pub(crate) fn stdout_offset(&self) -> Option<u64> {
-        self.streams.iter().find(|it| it.name == "stdout" && it.generation == 0).map(|it| it.offset)
+        let stdout = self.streams.iter().find(|it| it.name == "stdout" && it.generation == 0)?;
+        stdout.cursor.offset.checked_sub(stdout.pieces.iter().map(|it| it.data.len() as u64).sum())
     }
 
     /// Flushes buffered partial lines.
     pub(crate) fn finish(&mut self) {
-        for stream in &mut self.streams {
-            if !stream.rest.is_empty() {
-                stream.print(b"\n".to_vec(), self.label.as_deref());
-            }
+        for stream in self.streams.iter_mut().filter(|it| !it.rest.is_empty()) {
+            stream.print(
+                Piece { time: None, data: b"\n".to_vec() },
+                self.label.as_deref(),
+                self.has_timestamps,
+            );
         }
+    }
+}
+
+impl Cursor {
+    fn at(offset: u64) -> Cursor {
+        Cursor { offset, times: Times::default() }
+    }
+
+    /// Returns the file's size and its next chunk, without advancing.
+    fn peek(
+        &mut self,
+        sandbox: &Sandbox,
+        file: &str,
+        needs_times: bool,
+    ) -> anyhow::Result<Option<(u64, Vec<u8>)>> {
+        let chunk = sandbox.read(file, self.offset)?;
+        if let Some((_, data)) = chunk.as_ref().filter(|(_, data)| needs_times && !data.is_empty()) {
+            self.times.load(sandbox, file, self.offset, self.offset + data.len() as u64)?;
+        }
+        Ok(chunk)
+    }
+
+    fn consume(&mut self, data: &[u8]) -> Vec<Piece> {
+        let pieces = self.times.cut(self.offset, data);
+        self.offset += data.len() as u64;
+        pieces
     }
 }
 
@@ -162,15 +214,18 @@ pub(crate) fn read_tail(sandbox: &Sandbox, file: &str) -> anyhow::Result<Option<
     Ok(Some((begin, text)))
 }
 
-/// Returns how many leading bytes of a file are known to be older than `time`: all of them if it has not been
-/// modified since, otherwise up to the last line with an earlier timestamp.
+/// Returns how many leading bytes of a file are known to be older than `time`. Without an index, that is all of them if
+/// it has not been modified since, and otherwise up to the last line with an earlier timestamp.
 fn offset_at(sandbox: &Sandbox, file: &str, time: f64) -> anyhow::Result<u64> {
     let files = sandbox.list("")?.unwrap_or_default();
-    // Agents report mtime in whole seconds.
-    if let Some(old) =
-        files.iter().find(|it| it.path.rsplit('/').next() == Some(file) && it.mtime + 1.0 < time)
-    {
-        return Ok(old.size);
+    if let Some(found) = files.iter().find(|it| it.path.rsplit('/').next() == Some(file)) {
+        // Agents report mtime in whole seconds.
+        if found.mtime + 1.0 < time {
+            return Ok(found.size);
+        }
+        if let Some(offset) = Times::offset_at(sandbox, file, found.size, (time * 1e9) as u64)? {
+            return Ok(offset);
+        }
     }
     let mut offset = 0;
     while let Some((_, text)) = sandbox.read(file, offset)?
@@ -210,16 +265,47 @@ fn rewind_lines(text: &[u8], mut ends: usize) -> Result<usize, usize> {
     Err(ends)
 }
 
+/// Returns where the last `lines` lines of a file begin: the rotated files that have some of them, oldest first and each
+/// with an offset, and the offset in the file itself.
+fn find_tail(sandbox: &Sandbox, name: &str, lines: usize) -> anyhow::Result<(Vec<(String, u64)>, u64)> {
+    let Some((begin, text)) = read_tail(sandbox, name)? else { return Ok(Default::default()) };
+    // A trailing newline does not start another line.
+    let ends = lines + usize::from(text.ends_with(b"\n"));
+    let found = if lines == 0 { Ok(text.len()) } else { rewind_lines(&text, ends) };
+    let offset = begin + found.unwrap_or(0) as u64;
+    let Err(mut missing) = found else { return Ok((Vec::new(), offset)) };
+    // A line may span two files.
+    let mut older = if begin == 0 { rotated_files(sandbox, name)? } else { Vec::new() };
+    let mut parts = Vec::new();
+    while let Some(file) = older.pop()
+        && let Some((begin, text)) = read_tail(sandbox, &file)?
+    {
+        let found = rewind_lines(&text, missing);
+        parts.insert(0, (file, begin + found.unwrap_or(0) as u64));
+        match found {
+            Err(still) if begin == 0 => missing = still,
+            _ => break,
+        }
+    }
+    Ok((parts, offset))
+}
+
+/// Formats nanoseconds since the Unix epoch as in RFC 3339, or as `-` if the time is unknown, and adds a space.
+fn timestamp(time: Option<u64>) -> String {
+    let time = time.and_then(|it| jiff::Timestamp::from_nanosecond(it.into()).ok());
+    time.map_or_else(|| format!("{:24} ", "-"), |it| format!("{it:.3} "))
+}
+
 impl Stream {
     /// Returns the size of the rotation counter, after waiting for a rotation in progress. Daemons and Apache's agents
     /// write no counter, so the size stays 0.
-    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the logger")]
+    #[expect(clippy::disallowed_methods, reason = "not an actor; waits for the supervisor")]
     fn read_sequence(&self, sandbox: &Sandbox) -> anyhow::Result<u64> {
         if !TASK_OUTPUT_FILES.contains(&self.name) {
             return Ok(0);
         }
-        let counter = mesos_agent::rotation_counter_file(self.name);
-        // The logger may have been killed during a rotation.
+        let counter = mesos_supervisor::counter_file(self.name);
+        // The supervisor may have been killed during a rotation.
         let deadline = Instant::now() + Duration::from_secs(5);
         loop {
             let size = sandbox.read(&counter, u64::MAX >> 1)?.map_or(0, |(size, _)| size);
@@ -230,27 +316,60 @@ impl Stream {
         }
     }
 
-    /// Prints the next chunk, or moves on to the next file. Returns false at the end of the output.
-    fn advance(&mut self, sandbox: &Sandbox, label: Option<&str>) -> anyhow::Result<bool> {
+    /// Finds the place at which the output begins.
+    fn seek(&mut self, sandbox: &Sandbox, begin: StartAt) -> anyhow::Result<()> {
+        self.sequence = self.read_sequence(sandbox)?;
+        self.generation = self.sequence / 2;
+        let mut older = Vec::new();
+        match begin {
+            StartAt::Start => {
+                let rotated = rotated_files(sandbox, self.name)?;
+                if !rotated.is_empty() && self.read_sequence(sandbox)? == 0 {
+                    older.extend(rotated.into_iter().map(|file| (file, 0)));
+                }
+                self.generation = 0;
+            }
+            StartAt::Tail(lines) => (older, self.cursor.offset) = find_tail(sandbox, self.name, lines)?,
+            StartAt::Since(time) => {
+                for file in rotated_files(sandbox, self.name)? {
+                    let offset = offset_at(sandbox, &file, time)?;
+                    older.push((file, offset));
+                }
+                self.cursor.offset = offset_at(sandbox, self.name, time)?;
+            }
+        }
+        self.backlog = older.into_iter().map(|(file, offset)| (file, Cursor::at(offset))).collect();
+        Ok(())
+    }
+
+    /// Reads the next chunk, or moves on to the next file. Returns false at the end of the output.
+    fn advance(&mut self, sandbox: &Sandbox, needs_times: bool) -> anyhow::Result<bool> {
+        if let Some((file, cursor)) = self.backlog.front_mut() {
+            match cursor.peek(sandbox, file, needs_times)?.filter(|(_, data)| !data.is_empty()) {
+                Some((_, data)) => self.pieces.extend(cursor.consume(&data)),
+                None => drop(self.backlog.pop_front()),
+            }
+            return Ok(true);
+        }
         let rotations = self.sequence / 2;
         let age = rotations.saturating_sub(self.generation);
         let file = if age == 0 { self.name.to_owned() } else { format!("{}.{age}", self.name) };
-        let chunk = sandbox.read(&file, self.offset)?;
+        let chunk = self.cursor.peek(sandbox, &file, needs_times)?;
         let sequence = self.read_sequence(sandbox)?;
         if sequence > self.sequence {
-            // The chunk may be from another file.
-            self.sequence = sequence;
+            // The chunk and its times may be from another file.
+            (self.sequence, self.cursor) = (sequence, Cursor::at(self.cursor.offset));
             return Ok(true);
         }
         match chunk {
             Some((_, data)) if !data.is_empty() => {
-                (self.offset, self.reports_gaps) = (self.offset + data.len() as u64, true);
-                self.print(data, label);
+                self.reports_gaps = true;
+                self.pieces.extend(self.cursor.consume(&data));
             }
-            Some(_) if age > 0 => (self.generation, self.offset) = (self.generation + 1, 0),
+            Some(_) if age > 0 => (self.generation, self.cursor) = (self.generation + 1, Cursor::default()),
             None if age > 0 => {
                 let oldest = rotations.saturating_sub(rotated_files(sandbox, self.name)?.len() as u64);
-                (self.generation, self.offset) = (oldest.max(self.generation + 1), 0);
+                (self.generation, self.cursor) = (oldest.max(self.generation + 1), Cursor::default());
                 if std::mem::take(&mut self.reports_gaps) {
                     eprintln!(
                         "mesos: warning: log rotation deleted part of `{}` before it was read",
@@ -259,77 +378,39 @@ impl Stream {
                 }
             }
             // The file was rotated without a counter.
-            Some((size, _)) if size < self.offset => {
-                self.print_rest(sandbox, &format!("{}.1", self.name), self.offset, label)?;
-                self.offset = 0;
+            Some((size, _)) if size < self.cursor.offset => {
+                self.backlog.push_back((format!("{}.1", self.name), std::mem::take(&mut self.cursor)));
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    /// Prints a file from `offset` to EOF.
-    fn print_rest(
-        &mut self,
-        sandbox: &Sandbox,
-        file: &str,
-        mut offset: u64,
-        label: Option<&str>,
-    ) -> anyhow::Result<()> {
-        while let Some((_, data)) = sandbox.read(file, offset)?.filter(|(_, data)| !data.is_empty()) {
-            offset += data.len() as u64;
-            self.print(data, label);
-        }
-        Ok(())
-    }
-
-    /// Seeks so that at most `lines` lines remain. Prints any of them that are in rotated files.
-    fn skip_to_tail(&mut self, sandbox: &Sandbox, lines: usize, label: Option<&str>) -> anyhow::Result<()> {
-        let Some((begin, text)) = read_tail(sandbox, self.name)? else { return Ok(()) };
-        // A trailing newline does not start another line.
-        let ends = lines + usize::from(text.ends_with(b"\n"));
-        let found = if lines == 0 { Ok(text.len()) } else { rewind_lines(&text, ends) };
-        self.offset = begin + found.unwrap_or(0) as u64;
-        let Err(mut missing) = found else { return Ok(()) };
-        // A line may span two files.
-        let mut older = if begin == 0 { rotated_files(sandbox, self.name)? } else { Vec::new() };
-        let mut parts = Vec::new();
-        while let Some(file) = older.pop()
-            && let Some((begin, text)) = read_tail(sandbox, &file)?
-        {
-            let found = rewind_lines(&text, missing);
-            parts.push((file, begin + found.unwrap_or(0) as u64));
-            match found {
-                Err(still) if begin == 0 => missing = still,
-                _ => break,
-            }
-        }
-        parts.iter().rev().try_for_each(|(file, begin)| self.print_rest(sandbox, file, *begin, label))
-    }
-
-    /// Writes bytes through unchanged. With a label, buffers and prints complete lines.
-    fn print(&mut self, data: Vec<u8>, label: Option<&str>) {
-        let Some(label) = label else {
+    /// Writes bytes through unchanged. With a label or timestamps, buffers and prints complete lines.
+    fn print(&mut self, Piece { time, data }: Piece, label: Option<&str>, has_timestamps: bool) {
+        if label.is_none() && !has_timestamps {
             let rest = std::mem::take(&mut self.rest);
-            return self.write(&[rest, data].concat());
-        };
-        self.rest.extend(data);
-        let Some(end) = self.rest.iter().rposition(|byte| *byte == b'\n') else { return };
-        let rest = self.rest.split_off(end + 1);
-        let lines = std::mem::replace(&mut self.rest, rest);
+            return self.write(self.name, &[rest, data].concat());
+        }
         let mark = if self.name == "stderr" { '!' } else { '|' };
         let mut out = Vec::new();
-        for line in lines.split_inclusive(|byte| *byte == b'\n') {
-            out.extend(format!("{label} {mark} ").into_bytes());
-            out.extend(line);
+        for part in data.split_inclusive(|byte| *byte == b'\n') {
+            if self.rest.is_empty() {
+                self.rest_time = time;
+            }
+            self.rest.extend(part);
+            if part.ends_with(b"\n") {
+                out.extend(label.into_iter().flat_map(|label| format!("{label} {mark} ").into_bytes()));
+                out.extend(if has_timestamps { timestamp(self.rest_time) } else { String::new() }.bytes());
+                out.append(&mut self.rest);
+            }
         }
-        if let Err(error) = TaskOutput::Stdout.write_all(&out).and_then(|()| TaskOutput::Stdout.flush()) {
-            self.exit(&error);
-        }
+        // The mark tells the streams apart.
+        self.write(if label.is_some() { "stdout" } else { self.name }, &out);
     }
 
-    fn write(&self, data: &[u8]) {
-        let mut out = if self.name == "stderr" { TaskOutput::Stderr } else { TaskOutput::Stdout };
+    fn write(&self, to: &str, data: &[u8]) {
+        let mut out = if to == "stderr" { TaskOutput::Stderr } else { TaskOutput::Stdout };
         if let Err(error) = out.write_all(data).and_then(|()| out.flush()) {
             self.exit(&error);
         }

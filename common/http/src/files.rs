@@ -145,6 +145,10 @@ pub fn browse(files: &Readable, path: &str) -> Result<Vec<FileInfo>, FileError> 
         if is_private(entry.file_name().as_ref()) {
             continue;
         }
+        // The index of a log is not one of the task's files, and Apache's agents list none.
+        if entry.file_name().as_encoded_bytes().ends_with(b".mesos-times") {
+            continue;
+        }
         let own = match entry.metadata() {
             // It was removed meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

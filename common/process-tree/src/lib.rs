@@ -73,6 +73,14 @@ pub fn children(pid: u32) -> Vec<u32> {
     found
 }
 
+/// The children of this process's main thread, which also gets the orphans that the process adopts. Unlike [`children`],
+/// this does not read a file for each thread.
+pub fn own_children() -> Vec<u32> {
+    let own = std::process::id();
+    read(&format!("/proc/{own}/task/{own}/children"))
+        .map_or_else(|_| children(own), |it| parse_pids(&it).collect())
+}
+
 /// All descendants of `pid`, parents before children, without `pid` itself.
 pub fn descendants(pid: u32) -> Vec<u32> {
     let mut found = children(pid);

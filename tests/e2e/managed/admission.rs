@@ -268,7 +268,7 @@ fn uris_and_registries_lead_to_no_file_or_identity_of_the_host() {
     let (in_sandbox, on_host) = (format!("cwd/{first}"), marker.display().to_string());
     let port = serve(move |path| match path {
         "/look" => {
-            // The fetcher's working directory has the first download. So does the logger's, in our PID namespace.
+            // The fetcher's working directory has the first download. It has its own PID namespace.
             let pids = |process: &Path| fs::read_link(process.join("ns/pid")).ok();
             let processes = fs::read_dir("/proc").unwrap().flatten().map(|entry| entry.path());
             for fetcher in processes

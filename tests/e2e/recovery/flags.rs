@@ -11,7 +11,7 @@ use mesos_testkit::framework::{Framework, task};
 use mesos_testkit::{SOON, eventually, post, processes_with, unique_sleep};
 use serde_json::{Value, json};
 
-use super::Restarting;
+use super::{Restarting, first_process, signal};
 
 impl Restarting {
     /// Runs the task `t`, then kills its agent.
@@ -137,8 +137,7 @@ fn reconnect_is_retried_until_the_timeout() {
     let framework = it.killed_under(&unique_sleep());
     let node = Node::builder().listen("127.0.0.1:0").start().expect("a node");
     // The real executor would reconnect by itself.
-    let executor = fs::read_to_string(it.checkpoint("pids/forked.pid")).expect("its pid");
-    assert!(Command::new("kill").args(["-STOP", executor.trim()]).status().expect("kill runs").success());
+    signal(first_process(&framework, "t"), "-STOP");
     let silent = node.spawn("silent", UnresponsiveExecutor(0)).expect("a process");
     fs::write(it.checkpoint("pids/libprocess.pid"), silent.upid().to_string()).expect("written");
     it.start_agent_with(&[
@@ -153,20 +152,11 @@ fn reconnect_is_retried_until_the_timeout() {
 fn an_agent_that_unregisters_during_recovery_stops_its_tasks_gracefully() {
     let (mut it, dir, sleep) = (Restarting::start(), mesos_testkit::shared_dir(), unique_sleep());
     let saved = dir.path().join("saved");
-    let _framework = it.killed_under(&format!("trap ': >{}' TERM; {sleep} & wait", saved.display()));
+    let framework = it.killed_under(&format!("trap ': >{}' TERM; {sleep} & wait", saved.display()));
     eventually(SOON, "the trap is set", || mesos_testkit::sleepers(&sleep).len() == 1);
-    // A stopped executor keeps the agent in recovery. The executor leads the task's process group.
-    let group = format!("-{}", fs::read_to_string(it.checkpoint("pids/forked.pid")).expect("a pid").trim());
-    let signal = |name| {
-        assert!(
-            std::process::Command::new("kill")
-                .args([name, "--", &group])
-                .status()
-                .expect("kill runs")
-                .success()
-        )
-    };
-    signal("-STOP");
+    // A stopped executor keeps the agent in recovery.
+    let executor = first_process(&framework, "t");
+    signal(executor, "-STOP");
     let log = tempfile::NamedTempFile::new().expect("a file");
     let mut agent = it.agent_command();
     agent.arg("--executor_reregistration_timeout=15secs");
@@ -176,7 +166,7 @@ fn an_agent_that_unregisters_during_recovery_stops_its_tasks_gracefully() {
     eventually(SOON, "the agent has handled the signal", || {
         fs::read_to_string(log.path()).expect("text").contains("agent shutting down")
     });
-    signal("-CONT");
+    signal(executor, "-CONT");
     assert!(it.cluster.agents[0].wait(SOON).success());
     assert!(saved.exists(), "the task got no stop signal");
 }

@@ -2,6 +2,7 @@
 
 mod files;
 mod flags;
+mod supervisor;
 
 use std::fs;
 use std::path::PathBuf;
@@ -84,6 +85,18 @@ impl Restarting {
             frameworks.find_map(|it| Some(it.join("executors").join(task)).filter(|it| it.is_dir()));
         executor.expect("the task was launched").join("runs/latest")
     }
+}
+
+/// Returns the first process of a running task's container.
+fn first_process(framework: &Framework, task: &str) -> u32 {
+    framework.until(task, "TASK_RUNNING").container_status.and_then(|it| it.executor_pid).expect("its pid")
+}
+
+/// Signals the process group that `leader` leads.
+fn signal(leader: u32, name: &str) {
+    assert!(
+        Command::new("kill").args([name, "--", &format!("-{leader}")]).status().expect("kill runs").success()
+    );
 }
 
 #[test]

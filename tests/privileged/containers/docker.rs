@@ -248,7 +248,7 @@ fn tasks_run_in_docker_containers() {
         let command = status.check_status.and_then(|found| found.command);
         status.healthy() && command.and_then(|found| found.exit_code) == Some(1)
     });
-    // The output passes through the engine and the supervisor, so it can arrive after the server answers.
+    // The output passes through the engine and the shim, so it can arrive after the server answers.
     let seen = eventually_ok(SOON, "its output ends with the user ID 0", || {
         let seen = read(&["logs", "--stdout", "serves"]);
         if seen.ends_with("\n0\n") { Ok(seen) } else { Err(seen) }
@@ -349,7 +349,7 @@ pub(super) fn ports(port: u16) -> Resource {
 }
 
 /// Containers keep running while the agent is down. The next agent stops those that have lost their
-/// supervisor.
+/// shim.
 fn survive_a_killed_agent(
     cluster: &mut Cluster,
     port: u16,
@@ -364,11 +364,11 @@ fn survive_a_killed_agent(
     };
     framework.launch_with("orphan", "exec sleep 1000", change);
     let status = framework.until("orphan", "TASK_RUNNING");
-    let supervisor = status.container_status.and_then(|it| it.executor_pid).expect("its pid");
+    let shim = status.container_status.and_then(|it| it.executor_pid).expect("its pid");
     eventually(SOON, "the others are removed", || engine.containers().len() == 2);
     cluster.agents[0].signal("-KILL");
     cluster.agents[0].wait(SOON);
-    run("kill", &["-KILL", &supervisor.to_string()]);
+    run("kill", &["-KILL", &shim.to_string()]);
     let root = format!("--cgroups_root={}", root_of("docker"));
     let mut again = agent_command_at(port, cluster.port, cluster.dir.path());
     cluster.agents[0] =

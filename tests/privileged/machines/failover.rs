@@ -242,7 +242,9 @@ fn settle(cluster: &Cluster, ids: &[Value]) {
     for (n, machine) in cluster.machines.iter().enumerate() {
         let daemon = cluster.masters.get(n).unwrap_or(&cluster.agents[n]);
         until(&format!("only its daemon runs on {}", machine.hostname), || {
-            let others = machine.workload().into_iter().filter(|(_, line)| !line.contains("fork-server"));
+            let is_helper =
+                |line: &str| ["fork-server", "containerizer supervisor"].iter().any(|it| line.contains(it));
+            let others = machine.workload().into_iter().filter(|(_, line)| !is_helper(line));
             others.map(|(pid, _)| pid).eq([daemon.pid()])
         });
     }

@@ -13,17 +13,16 @@ use super::fetcher::cache::Cache;
 use super::images::{Images, PruneError, image_of};
 use super::isolators::{Isolation, Isolators};
 use super::measurement::Measurement;
-use super::tracker::Tracker;
 use super::{
     ContainerConfig, Containerizer, ContainerizerSettings, Report, ReportKind, ResourceLimits, Termination,
     Usage, measurement, metrics,
 };
 
-/// Runs containers as process trees. For a Docker container, the tree holds a supervisor and the Docker
+/// Runs containers as process trees. For a Docker container, the tree holds a shim and the Docker
 /// engine runs the container itself.
 pub struct MesosContainerizer {
     actor: Pid<Containers>,
-    tracker: Arc<dyn Tracker>,
+    supervisor: Arc<mesos_supervisor::Client>,
     docker: Option<Isolators>,
     runs_processes: bool,
 }
@@ -34,7 +33,7 @@ impl MesosContainerizer {
         settings: ContainerizerSettings,
         ctx: &mut Context<P>,
     ) -> Result<MesosContainerizer, SpawnError> {
-        let tracker = settings.tracker.clone();
+        let supervisor = settings.supervisor.clone();
         let docker = settings.docker.clone();
         let runs_processes = settings.runs_processes;
         let settings = Arc::new(settings);
@@ -53,7 +52,7 @@ impl MesosContainerizer {
         };
         Ok(MesosContainerizer {
             actor: ctx.spawn(Id::prefix("containerizer"), containers)?,
-            tracker,
+            supervisor,
             docker,
             runs_processes,
         })
@@ -122,7 +121,7 @@ impl Containerizer for MesosContainerizer {
                 let entry = it.containers.get(id).filter(|entry| entry.was_forked && entry.ended.is_none());
                 entry.map(|entry| entry.measurement.clone())
             });
-            promise.follow(measurement::take_all(all.collect(), &it.settings.tracker, ctx));
+            promise.follow(measurement::take_all(all.collect(), &it.settings.supervisor, ctx));
         });
         usages
     }
@@ -131,7 +130,7 @@ impl Containerizer for MesosContainerizer {
         // List the Docker container's processes first, because they are in its network namespace.
         let docker = self.docker.iter().flat_map(|isolators| isolators.iter());
         let processes = docker.flat_map(|isolator| isolator.processes(container));
-        processes.chain(self.tracker.processes(container)).collect()
+        processes.chain(self.supervisor.processes(&container.to_string())).collect()
     }
 
     fn wake(&self, container: &ContainerId) {
@@ -144,6 +143,10 @@ impl Containerizer for MesosContainerizer {
 
     fn destroy(&self, container: &ContainerId) {
         self.with(container, |container, ctx| container.destroy(ctx));
+    }
+
+    fn acknowledge(&self, container: &ContainerId) {
+        self.supervisor.acknowledge(&container.to_string());
     }
 
     fn prune_images(&self, excluded: Vec<String>) -> Future<Result<(), PruneError>> {
@@ -337,7 +340,7 @@ impl Containers {
         };
         let (settings, isolation, container) = (self.settings.clone(), entry.isolation.clone(), id.clone());
         let cleaned = ctx.blocking(move || {
-            settings.tracker.kill_and_wait(&container);
+            settings.supervisor.kill_and_wait(&container.to_string());
             isolation.cleanup()
         });
         ctx.then(cleaned, move |it, failed, ctx| {
@@ -372,6 +375,3 @@ impl Process for Containers {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,4 +1,4 @@
-//! The supervisor's side of a Docker container: pulls the image, starts the container and copies its output.
+//! The shim's side of a Docker container: pulls the image, starts the container and copies its output.
 //! All functions block.
 
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 
 use super::description::PersistentVolume;
 use super::engine::{Engine, EngineError, EngineRequest};
-use super::{CreateRequest, SupervisorConfig, files, parameters};
+use super::{CreateRequest, ShimConfig, files, parameters};
 use crate::environment::variables;
 use crate::images::{InvalidReference, Reference, account};
 use crate::isolators::filesystem_linux::create_dirs_beneath;
@@ -105,7 +105,7 @@ pub struct Container {
 /// Starts a container and returns it with its output stream. Pulls the image if necessary and prints the
 /// progress to stderr.
 pub(crate) fn start(
-    config: &SupervisorConfig,
+    config: &ShimConfig,
     description: &CreateRequest,
     is_cancelled: &AtomicBool,
 ) -> Result<(Container, impl Read + use<>), RunError> {
@@ -162,7 +162,7 @@ pub(crate) fn start(
 
 fn pull(
     engine: &Engine,
-    config: &SupervisorConfig,
+    config: &ShimConfig,
     image: &Reference,
     platform: &str,
     is_cancelled: &AtomicBool,

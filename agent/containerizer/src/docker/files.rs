@@ -1,4 +1,4 @@
-//! The files that a task names and that its supervisor opens as root. All functions block.
+//! The files that a task names and that its shim opens as root. All functions block.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -50,7 +50,7 @@ pub(super) fn include(body: &mut Value, options: &ClientOptions, sandbox: &Path)
     for set in body["Env"].as_array().into_iter().flatten().filter_map(|it| it.as_str()?.split('=').next()) {
         variables.remove(set);
     }
-    // A name without a value is not taken from the supervisor's environment, which has the agent's credentials.
+    // A name without a value is not taken from the shim's environment, which has the agent's credentials.
     for (name, value) in variables.into_iter().filter_map(|(name, value)| Some((name, value?))) {
         push(&mut body["Env"], json!(format!("{name}={value}")));
     }

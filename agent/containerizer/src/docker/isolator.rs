@@ -1,4 +1,4 @@
-//! The agent's side of Docker support: configures each container's supervisor, and updates, measures, stops
+//! The agent's side of Docker support: configures each container's shim, and updates, measures, stops
 //! and removes containers.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,13 +14,14 @@ use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::volume::Mode;
 use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics};
 use mesos_checkpoint::Layout;
+use mesos_process_tree::Stat;
 use serde_json::{Value, json};
 
 use super::container::{Container, networks_in, pid_in};
 use super::description::{LABEL, PersistentVolume, shares};
 use super::engine::{Engine, EngineError, EngineRequest};
 use super::parameters::REMOVE_LABEL;
-use super::{AgentConfig, ContainerRequest, SupervisorConfig, session};
+use super::{AgentConfig, ContainerRequest, ShimConfig, session};
 use crate::dns::DefaultDns;
 use crate::images::DockerConfig;
 use crate::isolators::gpu::{GpuGrant, GpuPool};
@@ -28,7 +29,6 @@ use crate::isolators::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Program};
 use crate::machine::scalar_amount;
 use crate::stdio::Stdio;
-use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits};
 
 /// How often the agent sweeps for exited containers to remove.
@@ -67,7 +67,7 @@ pub struct Settings {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ContainerKind {
-    /// The supervisor is the command executor, which sets the container's limits and reports its exit.
+    /// The shim is the command executor, which sets the container's limits and reports its exit.
     Task,
     Executor,
 }
@@ -357,12 +357,12 @@ impl Isolator for Docker {
         };
         let accounts = settings.accounts.as_ref().map(DockerConfig::read).transpose();
         let (socket, accounts) = (settings.socket.clone(), accounts.map_err(failed("read --docker_config"))?);
-        let json = serde_json::to_string(&SupervisorConfig { socket, accounts, agent_config, executor });
+        let json = serde_json::to_string(&ShimConfig { socket, accounts, agent_config, executor });
         let json = json.map_err(|error| preparing()(error.to_string()))?;
         self.0.known().insert(config.id.clone(), kind);
         Ok(Preparation {
             program,
-            environment: [(SupervisorConfig::VARIABLE.to_owned(), json)].into(),
+            environment: [(ShimConfig::VARIABLE.to_owned(), json)].into(),
             runs_as_agent: true,
             ..Preparation::default()
         })

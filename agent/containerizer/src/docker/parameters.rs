@@ -259,7 +259,7 @@ pub enum ParameterError {
     },
 }
 
-/// The options that the Docker CLI acts on itself, so that the supervisor has to.
+/// The options that the Docker CLI acts on itself, so that the shim has to.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ClientOptions {

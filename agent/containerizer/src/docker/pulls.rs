@@ -1,4 +1,4 @@
-//! The Docker image pull timer. The supervisor pulls, so it passes each duration to the agent through a file.
+//! The Docker image pull timer. The shim pulls, so it passes each duration to the agent through a file.
 
 use std::fs;
 use std::path::Path;

@@ -86,7 +86,7 @@ pub(super) fn create(
     let is_terminal = config.stdio.as_ref().is_some_and(|it| it.input.starts_with("/dev/pts"));
     // The engine cannot set `argv[0]`.
     let words: Vec<_> = [program.path].into_iter().chain(program.arguments.into_iter().skip(1)).collect();
-    // `config.environment` has the supervisor's variables, with the agent's credentials.
+    // `config.environment` has the shim's variables, with the agent's credentials.
     let own = config.command.environment.iter().flat_map(variables);
     let own: Vec<_> = own.map(|(name, value)| format!("{name}={value}")).collect();
     // `config.user` is unset if the agent does not switch users.

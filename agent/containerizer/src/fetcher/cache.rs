@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use indexmap::IndexMap;
-use libprocess::daemon::DaemonContext;
 use libprocess::metrics::{Counter, Gauge};
 use libprocess::{Context, Deferred, Future, Process, Promise};
 use mesos_api::error::with_causes;
 use mesos_api::v1::CommandInfo;
 use mesos_api::v1::command_info::Uri;
+use mesos_supervisor::Exit;
 
 use super::Item;
 use super::tree::{self, TreeSize};
@@ -217,26 +217,26 @@ impl Cache {
         })
     }
 
-    /// Adds an entry for `file`. `spawn` starts the fetcher that creates it, and returns the fetcher's pid.
+    /// Adds an entry for `file`. `spawn` starts the fetcher that creates it, and returns the fetcher's exit.
     fn fill(
         &mut self,
         key: CacheKey,
         config: ContainerConfig,
         file: CachedFile,
         ctx: &mut Context<Self>,
-        spawn: impl FnOnce(&ContainerizerSettings, &ContainerConfig) -> Result<u32, SandboxError> + Send + 'static,
+        spawn: impl FnOnce(&ContainerizerSettings, &ContainerConfig) -> Result<Future<Exit>, SandboxError>
+        + Send
+        + 'static,
     ) -> Future<CacheResult> {
         let (promise, future) = Promise::new();
         self.entries.insert(key.clone(), CacheEntry::Pending(vec![promise]));
-        let (settings, id) = (self.settings.clone(), config.id.clone());
+        let settings = self.settings.clone();
         let started = ctx.blocking(move || spawn(&settings, &config));
         ctx.then(started, move |cache, started, ctx| match started {
-            Ok(Ok(pid)) => {
-                let exit = ctx.reap(pid);
-                ctx.then(exit, move |cache, status, ctx| {
-                    cache.settings.tracker.collected(&id, pid);
+            Ok(Ok(exit)) => {
+                ctx.then(exit, move |_, exit, ctx| {
                     let size = ctx.blocking(move || {
-                        let size = file.size().filter(|_| matches!(status, Ok(Some(0))));
+                        let size = file.size().filter(|_| matches!(exit, Ok(Exit { status: 0, .. })));
                         if size.is_none() {
                             // Free the space before the containers fetch the file themselves.
                             clear(&file.path);

@@ -43,7 +43,7 @@ pub(super) use self::prune::LAYERS;
 pub use self::prune::{GcConfigError, ImageGcConfig, PruneError};
 pub use self::reference::InvalidReference;
 pub(super) use self::reference::Reference;
-pub use self::runtime::{ImageCommand, Runtime, RuntimeError, Stop};
+pub use self::runtime::{ImageCommand, Runtime, RuntimeError, stop_without_image, with_stop_signal_of};
 use self::store::Store;
 pub(super) use self::store::make_private;
 use super::isolators::secrets::Secrets;

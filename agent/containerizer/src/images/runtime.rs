@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::v1::{CommandInfo, Label, Labels};
 use mesos_discovery::EPHEMERAL_VOLUME_LABEL;
+use mesos_supervisor::Stop;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -52,37 +53,17 @@ pub enum RuntimeError {
     StopSignal(String),
 }
 
-/// How a container's program is asked to exit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Stop {
-    /// This signal goes to the main process, which stops its own children.
-    Main(i32),
-    /// This signal goes to all processes, and the container terminates with the main process.
-    All(i32),
-    /// This signal goes to all processes, and the container waits for them all. A shell does not forward the signal,
-    /// and dies while its children are still saving their data.
-    Shell(i32),
+/// Applies the stop signal in the command's [`ProcessOptions`], if any.
+pub fn with_stop_signal_of(command: &CommandInfo, mut stop: Stop) -> Stop {
+    let (Stop::Main(signal) | Stop::All(signal) | Stop::Shell(signal)) = &mut stop;
+    let requested = ProcessOptions::of(command).ok().and_then(|it| it.stop_signal);
+    *signal = requested.filter(|it| (1..=SIGRTMAX).contains(it)).unwrap_or(*signal);
+    stop
 }
 
-impl Stop {
-    /// Applies the stop signal in the command's [`ProcessOptions`], if any.
-    pub fn with_options_of(mut self, command: &CommandInfo) -> Stop {
-        let (Stop::Main(signal) | Stop::All(signal) | Stop::Shell(signal)) = &mut self;
-        let requested = ProcessOptions::of(command).ok().and_then(|it| it.stop_signal);
-        *signal = requested.filter(|it| (1..=SIGRTMAX).contains(it)).unwrap_or(*signal);
-        self
-    }
-
-    /// Returns how to stop a task that has no image.
-    pub fn without_image(command: &CommandInfo) -> Stop {
-        if command.shell() { Stop::Shell(Signal::SIGTERM as i32) } else { Stop::default() }
-    }
-}
-
-impl Default for Stop {
-    fn default() -> Stop {
-        Stop::All(Signal::SIGTERM as i32)
-    }
+/// Returns how to stop a task that has no image.
+pub fn stop_without_image(command: &CommandInfo) -> Stop {
+    if command.shell() { Stop::Shell(Signal::SIGTERM as i32) } else { Stop::default() }
 }
 
 /// The part of an image's config that applies to a command. The command executor gets it from the agent.

@@ -16,10 +16,10 @@ use mesos_api::v1::resource::disk_info::source;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, Resource, ResourceStatistics, value};
 use mesos_checkpoint::Layout;
+use mesos_process_tree::Stat;
 
 use super::{Isolator, IsolatorError, Limitation};
 use crate::launch::{Preparation, Profile};
-use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits};
 
 const MEGABYTE: f64 = 1024.0 * 1024.0;

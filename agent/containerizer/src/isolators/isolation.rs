@@ -6,10 +6,10 @@ use std::sync::{Mutex, PoisonError};
 
 use libprocess::Future;
 use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, Resource};
+use mesos_process_tree::Stat;
 
 use super::{Isolator, IsolatorError, Isolators, Limitation};
 use crate::launch::Preparation;
-use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits, Usage};
 
 /// Serializes the isolator calls for one container, and suppresses them after cleanup. Every method may

@@ -40,7 +40,9 @@ use libprocess::metrics::Metrics;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics, TaskStatus};
 use mesos_checkpoint::Layout;
+use mesos_process_tree::Stat;
 
+pub use self::cgroups::supervisor_cgroup;
 use self::disk::{DiskIsolator, DiskMeter};
 use self::docker_runtime::DockerRuntime;
 use self::filesystem_linux::FilesystemLinux;
@@ -52,7 +54,6 @@ use self::posix_mem::PosixMem;
 use self::secrets::{EnvironmentSecrets, SecretVolumes, Secrets};
 pub use self::setup_error::SetupError;
 use super::launch::Preparation;
-use super::tracker::Stat;
 use super::{ContainerConfig, ResourceLimits};
 use crate::flags::{IsolationFlags, LauncherKind};
 use crate::rootless::is_rootless;

@@ -9,11 +9,11 @@ use mesos_api::parts::Monitor;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{ContainerId, ContainerStatus, Resource, ResourceStatistics, TaskStatus};
 use mesos_discovery::Backend;
+use mesos_process_tree::Stat;
 
 use super::gpu::GpuPool;
 use super::{Isolator, IsolatorError, Limitation};
 use crate::launch::Preparation;
-use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits};
 
 /// An isolator that is called through a [`Monitor`]. A panic becomes an error where the method has one, and a limitation in `watch`.

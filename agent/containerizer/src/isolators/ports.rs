@@ -15,7 +15,6 @@ use procfs::net::TcpState;
 
 use super::{Isolator, IsolatorError, Limitation};
 use crate::launch::Preparation;
-use crate::tracker::orphans;
 use crate::{ContainerConfig, ResourceLimits};
 
 /// How often the thread checks whether the isolator has been dropped.
@@ -181,7 +180,7 @@ impl Isolator for Ports {
     fn resume(&self, config: &ContainerConfig) {
         // Neither call can fail.
         let _ = self.update(&config.id, &config.resources, config.limits);
-        if let Some(pid) = config.forked_pid.as_deref().and_then(orphans::forked) {
+        if let Some(pid) = config.recovered_pid {
             let _ = self.isolate(&config.id, pid);
         }
     }

@@ -1,9 +1,9 @@
 //! `posix/cpu`: measures the CPU time of a container's processes. Enforces no limit.
 
 use mesos_api::v1::{ContainerId, ResourceStatistics};
+use mesos_process_tree::Stat;
 
 use super::Isolator;
-use crate::tracker::Stat;
 use mesos_process_tree::ticks_per_second;
 
 pub(crate) struct PosixCpu;

@@ -1,10 +1,10 @@
 //! `posix/mem`: measures the resident memory of a container's processes. Enforces no limit.
 
 use mesos_api::v1::{ContainerId, ResourceStatistics};
+use mesos_process_tree::Stat;
 use nix::unistd::{SysconfVar, sysconf};
 
 use super::Isolator;
-use crate::tracker::Stat;
 
 pub(crate) struct PosixMem;
 

@@ -9,10 +9,12 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use libprocess::Future;
+use mesos_supervisor::{Exit, Spec};
 use nix::unistd::geteuid;
 
 use super::sandbox::{SandboxError, chown_to, failed, make_private, outputs, owner_of};
-use super::start::{launch, plan};
+use super::start::{launch, plan, title};
 use super::{Access, Capabilities, LaunchPlan, Mount, Namespace, Preparation, ProcessLimit, Profile, Run};
 use crate::environment::DEFAULT_PATH;
 use crate::fetcher::FetchRequest;
@@ -79,15 +81,26 @@ impl Confinement {
     }
 }
 
-/// Spawns the fetcher for the command's URIs and returns its pid. Blocks until it has started. `cached` holds
-/// the cache entry, if any, for each URI. The fetcher's output goes to `errors`, or else to the sandbox's files.
+/// Starts the fetcher for a container's URIs, as a nested container, and returns its exit. Blocks until it has started.
+/// `cached` holds the cache entry, if any, for each URI.
 pub(crate) fn fetch(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
+    confinement: Confinement,
+    cached: &[Option<Arc<CachedFile>>],
+) -> Result<Future<Exit>, SandboxError> {
+    start(settings, config, Some(config.id.to_string()), confinement, cached, None)
+}
+
+/// The fetcher's output goes to `errors`, or else to the sandbox's files.
+fn start(
+    settings: &ContainerizerSettings,
+    config: &ContainerConfig,
+    parent: Option<String>,
     Confinement { cgroups, limits, capabilities, seccomp }: Confinement,
     cached: &[Option<Arc<CachedFile>>],
     errors: Option<File>,
-) -> Result<u32, SandboxError> {
+) -> Result<Future<Exit>, SandboxError> {
     let owner = owner_of(config)?;
     let cached = cached.iter().cloned().chain(std::iter::repeat(None));
     let items = config.command.uris.iter().zip(cached);
@@ -137,12 +150,12 @@ pub(crate) fn fetch(
         Some(file) => [file.try_clone().map_err(failed("`stderr`"))?.into(), file.into()],
         None => outputs(config, BTreeMap::new(), owner.as_ref())?,
     };
-    let mut fetcher = launch(settings, config, "fetch", &plan, outputs)?;
-    let pid = fetcher.pid;
-    fetcher
-        .start_program()
-        .map_err(|source| SandboxError::Start { program: settings.launcher.clone(), source })?;
-    Ok(pid)
+    // No container ID has a slash.
+    let name = format!("{}/fetcher", config.id);
+    let spec = Spec { name: name.clone(), parent, title: title("fetch", config), ..Spec::default() };
+    let fetcher = launch(settings, spec, &plan, outputs, None)?;
+    settings.supervisor.start(&name);
+    Ok(fetcher.events.exited)
 }
 
 /// Like [`fetch`], into a directory of the cache, which is created for the user.
@@ -152,13 +165,13 @@ pub(crate) fn fetch_to_cache(
     confinement: Confinement,
     cached: &[Option<Arc<CachedFile>>],
     errors: Option<File>,
-) -> Result<u32, SandboxError> {
+) -> Result<Future<Exit>, SandboxError> {
     let owner = owner_of(config)?;
     let making = || failed(format!("`{}`", config.sandbox.display()));
     fs::create_dir_all(&config.sandbox).map_err(making())?;
     make_private(&config.sandbox)?;
     chown_to(&config.sandbox, owner.as_ref())?;
-    fetch(settings, config, confinement, cached, errors)
+    start(settings, config, None, confinement, cached, errors)
 }
 
 /// Returns the contents of the fetcher's own root filesystem, and points `request` to the mounted sources.

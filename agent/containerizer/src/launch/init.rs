@@ -1,22 +1,20 @@
 //! The init process of a container whose program is not a built-in executor.
 //!
 //! It starts the program, reaps the container's orphans and kills the processes that the program leaves
-//! behind. It also records the program's wait status, because a restarted agent is not the container's parent
-//! and cannot wait for it.
+//! behind. If the supervisor dies, it kills the container, so that no program runs without an owner.
 
-use std::fs::File;
-use std::io::{PipeReader, Read, Write};
+use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::OwnedFd;
+use std::os::unix::process::parent_id;
 use std::process::{Command, ExitCode};
 
-use mesos_api::try_eprintln;
+use mesos_process_tree::kill_descendants;
+use mesos_supervisor::WAIT_FOR_ALL;
+use nix::sys::prctl::set_pdeathsig;
 use nix::sys::resource::{Resource, setrlimit};
 use nix::sys::signal::{SigHandler, SigSet, Signal, raise, signal};
-use nix::unistd::{Pid, dup2_stderr, dup2_stdout};
-use rustix::io::retry_on_intr;
+use nix::unistd::Pid;
 use rustix::process::{WaitOptions, wait};
-
-use crate::tracker::process_tree;
 
 /// Signals that init ignores because they are meant for the program. The container itself is destroyed with
 /// SIGKILL.
@@ -26,48 +24,66 @@ const IGNORED_SIGNALS: [Signal; 6] =
 /// Waits for PID 1 of a container's PID namespace, which only its parent can do, and exits with the program's
 /// status. PID 1 sends that status over a pipe, because it cannot terminate itself with a signal. See
 /// pid_namespaces(7).
-pub(super) fn follow(
-    child: Pid,
-    mut status_pipe: PipeReader,
-    status: Option<File>,
-) -> std::io::Result<ExitCode> {
+pub(super) fn follow(child: Pid, mut status_pipe: PipeReader) -> io::Result<ExitCode> {
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
+    let ended = Reaper::new()?.reap_until(Some(child.as_raw()))?;
     let mut text = String::new();
     let _ = status_pipe.read_to_string(&mut text);
-    let ended = reap_until(child.as_raw())?;
-    let ended = text.trim().parse().unwrap_or(ended);
-    if let Some(mut status) = status {
-        record_status(ended, &mut status);
-    }
-    // Close the output pipes, so that the logger exits at the same time as this process.
-    let _ = dup2_stdout(&status_pipe).and_then(|()| dup2_stderr(&status_pipe));
-    Ok(exit_with_status(ended))
+    Ok(exit_with_status(text.trim().parse().unwrap_or(ended)))
 }
 
-fn record_status(ended: i32, status: &mut impl Write) {
-    if let Err(error) = status.write_all(ended.to_string().as_bytes()) {
-        try_eprintln!("cannot record the program's exit status: {error}");
-    }
-}
-
-/// Runs the program to completion, records its wait status, and exits with the same status. Closes `agent`
+/// Runs the program to completion, writes its wait status to `status`, and exits with the same status. Closes `control`
 /// once the container can receive signals.
 pub(super) fn run(
     mut program: Command,
-    agent: Option<OwnedFd>,
+    control: Option<OwnedFd>,
     mut status: impl Write,
-) -> std::io::Result<ExitCode> {
+) -> io::Result<ExitCode> {
     let child = program.spawn()?.id();
     handle(&IGNORED_SIGNALS, SigHandler::SigIgn);
-    SigSet::from(process_tree::WAIT_FOR_ALL).thread_block()?;
-    drop(agent);
-    let ended = reap_until(child.cast_signed())?;
-    if !is_pending(process_tree::WAIT_FOR_ALL) {
-        mesos_process_tree::kill_descendants(std::process::id());
+    SigSet::from(WAIT_FOR_ALL).thread_block()?;
+    let reaper = Reaper::new()?;
+    drop(control);
+    let ended = reaper.reap_until(Some(child.cast_signed()))?;
+    if !is_pending(WAIT_FOR_ALL) {
+        kill_descendants(std::process::id());
     }
-    while retry_on_intr(|| wait(WaitOptions::empty())).is_ok() {}
-    record_status(ended, &mut status);
+    // This ends with ECHILD.
+    let _ = reaper.reap_until(None);
+    let _ = status.write_all(ended.to_string().as_bytes());
     Ok(exit_with_status(ended))
+}
+
+/// Waits for this process's children, and for the death of its parent.
+struct Reaper {
+    parent: u32,
+}
+
+impl Reaper {
+    /// Call it after the last change of credentials, which would clear the parent-death signal. See
+    /// PR_SET_PDEATHSIG(2const).
+    fn new() -> io::Result<Reaper> {
+        SigSet::from(Signal::SIGCHLD).thread_block()?;
+        let parent = parent_id();
+        set_pdeathsig(Signal::SIGCHLD)?;
+        Ok(Reaper { parent })
+    }
+
+    /// Reaps children until `child` exits, and returns its raw wait status. See waitpid(2). The `nix` wrapper fails for
+    /// a process that a real-time signal has killed.
+    fn reap_until(&self, child: Option<i32>) -> io::Result<i32> {
+        loop {
+            while let Some((pid, status)) = wait(WaitOptions::NOHANG)? {
+                if Some(pid.as_raw_nonzero().get()) == child {
+                    return Ok(status.as_raw());
+                }
+            }
+            if parent_id() != self.parent {
+                kill_descendants(std::process::id());
+            }
+            SigSet::from(Signal::SIGCHLD).wait()?;
+        }
+    }
 }
 
 fn is_pending(signal: Signal) -> bool {
@@ -85,18 +101,6 @@ fn exit_with_status(ended: i32) -> ExitCode {
         // The exit handlers of a forked process take longer than the exit itself: they fault in pages only to free them.
         // SAFETY: _exit(2) is always safe to call, and this process has no buffered output.
         code => unsafe { nix::libc::_exit(code) },
-    }
-}
-
-/// Reaps adopted orphans until `child` exits, and returns its raw wait status. See waitpid(2). The `nix` wrapper fails for
-/// a process that a real-time signal has killed.
-fn reap_until(child: i32) -> std::io::Result<i32> {
-    loop {
-        if let Some((pid, status)) = retry_on_intr(|| wait(WaitOptions::empty()))?
-            && pid.as_raw_nonzero().get() == child
-        {
-            return Ok(status.as_raw());
-        }
     }
 }
 

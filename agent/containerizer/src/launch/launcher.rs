@@ -1,7 +1,7 @@
 //! The launcher, `mesos containerizer launch`: sets up a container's first process, then runs the executor in
 //! it.
 //!
-//! The agent starts it with the executor's output files and writes two lines to its stdin: the plan, and an
+//! The supervisor creates it with the executor's output pipes. Its stdin has two lines: the plan from the agent, and an
 //! empty line once everything that needs the pid is done. The launcher reads the plan, calls setsid(2), waits
 //! for the empty line, switches to the executor's user and runs the executor. It uses no threads and no async
 //! runtime, because it runs for every executor and should cost a few milliseconds at most.
@@ -16,7 +16,6 @@ use std::process::{ExitCode, Stdio};
 
 use mesos_api::error::with_causes;
 use mesos_api::try_eprintln;
-use nix::sys::prctl::set_name;
 use nix::sys::stat::{Mode, umask};
 use nix::unistd::{
     ForkResult, Gid, Uid, User, dup2_stdin, fork, getegid, geteuid, getgrouplist, getgroups, setegid,
@@ -27,7 +26,7 @@ use rustix::net::{SendFlags, send};
 use super::error::{LaunchError, step};
 use super::mounts::MountView;
 use super::seccomp::{Filters, Profile};
-use super::{LaunchPlan, LaunchRecord, Program, Run, inheritance, init, namespaces, privileges};
+use super::{LaunchPlan, Program, Run, inheritance, init, namespaces, privileges};
 use crate::environment::{DEFAULT_PATH, is_variable};
 use crate::{fetcher, rootless};
 use mesos_process_tree::adopt_orphans;
@@ -52,14 +51,11 @@ pub fn main(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> ExitCode {
 }
 
 fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode, LaunchError> {
-    // The agent may have exec'd the launcher through a file descriptor, whose number would become the process
-    // name.
-    let _ = set_name(c"mesos");
     let mut line = Vec::new();
     let mut agent = io::stdin().lock();
     agent.read_until(b'\n', &mut line).map_err(step("read the plan"))?;
     let mut plan: LaunchPlan = serde_json::from_slice(&line).map_err(LaunchError::Plan)?;
-    // Start a new session, so that signals from the agent's terminal do not reach the container.
+    // Start a new session, so that no signal for a process group reaches another container.
     setsid().map_err(step("create a session"))?;
     init::reset_signals();
     adopt_orphans().map_err(step("adopt orphans"))?;
@@ -88,8 +84,6 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         .custom_flags(flags)
         .open(input)
         .map_err(step("open the input"))?;
-    let status =
-        plan.status.as_ref().map(File::create).transpose().map_err(step("create the status file"))?;
     if let Some(score) = plan.oom_score {
         // Only root can lower the score below the agent's. On failure, the container keeps the agent's score.
         let _ = std::fs::write("/proc/self/oom_score_adj", score.to_string());
@@ -99,8 +93,6 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     if geteuid().is_root() && (plan.is_in_image || user.differs_from_launcher()) {
         inheritance::replace_session_keyring().map_err(step("create a session keyring"))?;
     }
-    let mut record =
-        plan.record.as_ref().map(LaunchRecord::seal).transpose().map_err(step("record the launch"))?;
     if plan.is_in_image {
         umask(Mode::from_bits_truncate(0o022));
     }
@@ -108,8 +100,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
     plan.no_new_privileges |= plan.enter.is_some_and(has_no_new_privileges);
     let directories = directories(&plan);
     let mut view = MountView::of_host(&plan, &user).map_err(step("open the sandbox"))?;
-    // The program's wait status goes to the status file, or through a pipe to the process outside the PID
-    // namespace.
+    // The program's wait status goes through a pipe to the process outside the PID namespace, if there is one.
     let mut status_writer: Box<dyn Write> = Box::new(io::sink());
     let joins_pids = namespaces::join_parent(&plan)?;
     let executor_address = if plan.is_rootless { rootless::enter(&plan)? } else { None };
@@ -119,13 +110,11 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         match unsafe { fork() }.map_err(step("start the first process"))? {
             ForkResult::Parent { child } => {
                 drop((to, view));
-                // Close the socket: the agent waits until every copy of it is closed.
+                // Close the socket: the supervisor waits until every copy of it is closed.
                 dup2_stdin(&input).map_err(step("replace the standard input"))?;
-                return init::follow(child, from, status).map_err(step("wait for the container"));
+                return init::follow(child, from).map_err(step("wait for the container"));
             }
             ForkResult::Child => {
-                // The container can open this process's files through `/proc`.
-                drop((record.take(), status));
                 status_writer = Box::new(to);
                 // A child does not inherit this. In a shared PID namespace, orphans would outlive their container.
                 adopt_orphans().map_err(step("adopt orphans"))?;
@@ -134,8 +123,6 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         if defers_terminal {
             setsid().map_err(step("create a session"))?;
         }
-    } else if let Some(status) = status {
-        status_writer = Box::new(status);
     }
     if defers_terminal {
         rustix::process::ioctl_tiocsctty(&input)
@@ -164,7 +151,7 @@ fn launch(built_in: impl FnOnce(&Program) -> Option<BuiltIn>) -> Result<ExitCode
         // SAFETY: the launcher is single-threaded, so nothing reads the environment concurrently.
         unsafe { std::env::set_var(name, value) };
     }
-    // The agent holds back signals until the socket is closed, so keep it open until the program exists.
+    // The supervisor holds back signals until the socket is closed, so keep it open until the program exists.
     let spawns_program = built_in.is_none() && matches!(plan.run, Run::Program(_));
     let agent = spawns_program.then(|| io::stdin().as_fd().try_clone_to_owned().ok()).flatten();
     dup2_stdin(&input).map_err(step("replace the standard input"))?;

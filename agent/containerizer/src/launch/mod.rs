@@ -6,7 +6,6 @@ mod error;
 mod features;
 mod fetch;
 pub(crate) mod file_tree;
-pub mod fork_server;
 mod inheritance;
 mod init;
 pub mod launcher;
@@ -29,15 +28,10 @@ mod users;
 mod volume_owner;
 mod volumes;
 
-use std::path::Path;
-
-use mesos_checkpoint::Layout;
-
 pub(super) use self::early::open_stderr;
 pub(super) use self::error::{LaunchError, step};
 pub use self::features::unsupported_features;
 pub(super) use self::fetch::{Confinement, fetch, fetch_to_cache};
-pub use self::fork_server::ForkServer;
 pub(super) use self::mounts::{create_in_sandbox, open_path, path_of};
 pub(super) use self::namespaces::{inner_process, raise_loopback};
 pub use self::own_program::read_only;
@@ -56,8 +50,3 @@ pub(super) use self::users::{SingleIdMap, has_sys_admin, has_user_namespaces};
 pub(super) use self::volume_owner::admit_writer;
 pub use self::volumes::volume_at;
 pub(super) use self::volumes::{AttachMethod, attach_volumes, detach_volumes};
-
-/// Returns the wait status of a container's program, if its init process recorded one.
-pub(super) fn recorded_status(forked_pid: &Path) -> Option<i32> {
-    std::fs::read_to_string(Layout::status(forked_pid)).ok()?.parse().ok()
-}

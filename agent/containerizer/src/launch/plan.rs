@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use mesos_api::v1::CommandInfo;
+use mesos_supervisor::Stop;
 use serde::{Deserialize, Serialize};
 
-use super::LaunchRecord;
 use super::seccomp::Profile;
 use super::secret::Secret;
 use crate::fetcher::FetchRequest;
-use crate::images::{Account, Stop};
+use crate::images::Account;
 use crate::rootless::network::SlirpPlan;
 
 /// A program with its whole argument vector, `argv[0]` included.
@@ -351,8 +351,6 @@ pub struct LaunchPlan {
     /// Whether the root filesystem is the image of this container or of an ancestor.
     #[serde(default)]
     pub(crate) is_in_image: bool,
-    /// The record to keep for a restarted agent.
-    pub(crate) record: Option<LaunchRecord>,
     /// Whether the container is in a user namespace of a rootless agent.
     #[serde(default)]
     pub(crate) is_rootless: bool,
@@ -390,8 +388,6 @@ pub struct LaunchPlan {
     pub(crate) run: Run,
     /// The program's stdin. `None` means `/dev/null`.
     pub(crate) input: Option<PathBuf>,
-    /// The file for the wait status of the program, if the container may outlive its agent.
-    pub(crate) status: Option<PathBuf>,
 }
 
 /// The last step of a launcher.

@@ -51,7 +51,7 @@ pub(crate) enum SandboxError {
     #[error("the variable `{variable}` is invalid")]
     Limit { variable: String, source: LimitError },
     #[error("could not start the launcher `{program}`")]
-    Start { program: PathBuf, source: io::Error },
+    Start { program: PathBuf, source: mesos_supervisor::Error },
     #[error(transparent)]
     User(#[from] LaunchError),
     #[error(transparent)]

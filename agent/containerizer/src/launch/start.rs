@@ -2,63 +2,36 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, Write as _};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::PathBuf;
 
 use mesos_api::process_options::ProcessOptions;
 use mesos_api::resources::Resources;
-use mesos_checkpoint::Layout;
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use mesos_supervisor::{Capture, Files, Refusal, Spec, Stop, Title};
 use nix::unistd::User;
-use rustix::net::{RecvFlags, recv};
+use rustix::fs::{Mode, fchmod};
 
 use super::features::refuse_unenforced;
 use super::features::refuse_unsupported;
-use super::fork_server::{LOGGER, SANDBOX_VARIABLE};
 use super::plan::in_mount_order;
 use super::sandbox::{SandboxError, failed, make_private, make_sandbox, open_sandbox, outputs, owner_of};
 use super::volumes::{AttachMethod, attach_volumes, shares_mounts_with_agent};
 use super::{LaunchPlan, LaunchRecord, Namespace, Preparation, Program, Run, inner_process};
-use crate::images::Stop;
+use crate::images::stop_without_image;
 use crate::isolators::docker_runtime::IMAGE_VARIABLE;
-use crate::logger::LoggerConfig;
-use crate::rotation::{Limits, limits_of};
+use crate::rotation::limits_of;
+use crate::supervision::Events;
 use crate::terminal::Terminal;
-use crate::tracker::orphans::checkpoint_pid;
 use crate::{ContainerConfig, ContainerizerSettings, environment, rootless, terminal};
 
-/// A launcher that waits for [`Launcher::start_program`].
-#[derive(Debug)]
+/// A launcher that has its plan, and waits until the supervisor is told to start it.
 pub(crate) struct Launcher {
     pub(crate) pid: u32,
-    input: UnixStream,
+    pub(crate) events: Events,
 }
 
-impl Launcher {
-    /// Lets the launcher start its program. If the `Launcher` is dropped instead, the launcher exits.
-    pub(crate) fn start_program(&mut self) -> io::Result<()> {
-        self.input.write_all(b"\n")
-    }
-
-    /// Blocks until the launcher closes its end of the socket, which happens once it has set up its
-    /// namespaces and mounts and started the program, or has exited.
-    pub(crate) fn wait_until_set_up(&self) {
-        let mut socket = [PollFd::new(self.input.as_fd(), PollFlags::empty())];
-        while poll(&mut socket, PollTimeout::NONE) == Err(nix::Error::EINTR) {}
-    }
-
-    /// Returns the launcher's error message if it failed before starting the program.
-    pub(crate) fn failure(&self) -> Option<String> {
-        let mut text = [0; 1024];
-        let (length, _) = recv(&self.input, &mut text, RecvFlags::DONTWAIT).ok()?;
-        (length > 0).then(|| String::from_utf8_lossy(&text[..length]).into_owned())
-    }
-}
-
-/// Creates the sandbox and spawns the container's launcher, which waits for [`Launcher::start_program`]. Blocks.
+/// Creates the sandbox and the container's launcher. Blocks.
 pub(crate) fn start(
     settings: &ContainerizerSettings,
     config: &ContainerConfig,
@@ -90,7 +63,7 @@ pub(crate) fn start(
         preparation.environment.into_iter().filter(|(name, _)| !own.contains_key(name.as_str()));
     plan.environment.extend(of_isolators);
     if let Some(parent) = config.id.parent.as_ref().filter(|_| preparation.joins) {
-        let processes = settings.tracker.processes(parent);
+        let processes = settings.supervisor.processes(&parent.to_string());
         let pid = inner_process(&processes).ok_or(SandboxError::ParentNotRunning)?;
         // A parent that is still fetching or starting is in the host's namespaces.
         let is_in_image = config.parent.as_ref().is_some_and(|it| it.sandbox_in_image.is_some());
@@ -117,9 +90,8 @@ pub(crate) fn start(
         _ => preparation.limits,
     };
     let is_task = config.parent.is_some() && config.stdio.is_none();
-    let stop = preparation.stop.or(is_task.then(|| Stop::without_image(&config.command)));
+    let stop = preparation.stop.or(is_task.then(|| stop_without_image(&config.command)));
     let record = record(config, &plan, in_image, stop.unwrap_or_default());
-    plan.record = config.forked_pid.is_some().then(|| record.clone());
     plan.cgroups = preparation.cgroups;
     plan.gids = preparation.gids;
     plan.capabilities = preparation.capabilities;
@@ -139,7 +111,6 @@ pub(crate) fn start(
         rootless::adapt_plan(&mut plan, config, joins_namespaces, settings.isolates_on_request);
     }
     let has_mounts = plan.namespaces.contains(&Namespace::Mount);
-    plan.status = config.forked_pid.as_deref().map(Layout::status);
     make_sandbox(config, owner.as_ref())?;
     if settings.separates_teams && config.id.parent.is_none() {
         // The users of two teams may have the same primary group.
@@ -151,14 +122,13 @@ pub(crate) fn start(
     }
     let mut outputs = outputs(config, preparation.descriptors, owner.as_ref())?;
     let tty = config.container.as_ref().and_then(|container| container.tty_info.as_ref());
+    let (mut capture, mut captured) = (None, None);
     if config.stdio.is_none() {
         let limits = limits_of(settings.limits, config)
             .map_err(|(variable, source)| SandboxError::Limit { variable, source })?;
-        // With a terminal or a Docker engine, the task already has no direct access to the files.
-        if limits != [None; 2] || (tty.is_none() && !preparation.runs_as_agent) {
-            let logged = start_logger(settings, config, owner.as_ref(), limits, outputs);
-            outputs = logged.map_err(failed("a logger for the output files"))?;
-        }
+        capture = Some(Capture { limits, user: owner.as_ref().map(|it| (it.uid.as_raw(), it.gid.as_raw())) });
+        let (pipes, files) = pipes_to(config, outputs).map_err(failed("the pipes for its output"))?;
+        (outputs, captured) = (pipes, Some(files));
     }
     if let Some(tty) = tty.filter(|_| !preparation.runs_as_agent) {
         let (directory, size) = (settings.layout.terminal(&config.id), terminal::size_of(tty));
@@ -168,11 +138,16 @@ pub(crate) fn start(
         plan.input = Some(path);
         outputs = [file.try_clone().map_err(failed("a terminal"))?, file];
     }
-    let launcher = launch(settings, config, "launch", &plan, outputs)?;
-    if let Some(path) = &config.forked_pid {
-        checkpoint_pid(path, launcher.pid)?;
-    }
-    Ok((launcher, record))
+    let spec = Spec {
+        name: config.id.to_string(),
+        parent: config.id.parent.as_ref().map(ToString::to_string),
+        is_checkpointed: config.is_checkpointed,
+        // Only a restarted agent reads it. The plan has the same paths, so the launch fails if one is not UTF-8.
+        record: serde_json::to_string(&record).ok().filter(|_| config.is_checkpointed).unwrap_or_default(),
+        title: title("launch", config),
+        capture,
+    };
+    Ok((launch(settings, spec, &plan, outputs, captured)?, record))
 }
 
 /// Returns the sandbox's path inside the image of the container or of an ancestor.
@@ -208,21 +183,19 @@ fn record(
     }
 }
 
-/// Starts the container's logger, and returns the pipes that it copies to the two files.
-fn start_logger(
-    settings: &ContainerizerSettings,
+/// Returns the write ends of two pipes for the container, and [`Files::capture`].
+fn pipes_to(
     config: &ContainerConfig,
-    owner: Option<&User>,
-    limits: Limits,
     [stdout, stderr]: [OwnedFd; 2],
-) -> io::Result<[OwnedFd; 2]> {
-    let user = owner.map(|it| (it.uid.as_raw(), it.gid.as_raw()));
-    LoggerConfig { limits, user }.connect(open_sandbox(config)?, |input| {
-        // Pass no sandbox in the logger's environment, so that it is not killed with the container's processes.
-        let pid = spawn(settings, config, LOGGER, Path::new(""), [input, stdout, stderr])?;
-        settings.tracker.add_logger(&config.id, pid);
-        Ok(())
-    })
+) -> io::Result<([OwnedFd; 2], [OwnedFd; 5])> {
+    let ((from_stdout, to_stdout), (from_stderr, to_stderr)) = (io::pipe()?, io::pipe()?);
+    for pipe in [&to_stdout, &to_stderr] {
+        // Opening `/dev/stderr` checks the pipe's mode, and a task may switch to any user. Other
+        // processes cannot reach the pipe, because `/proc/PID/fd` requires ptrace access.
+        fchmod(pipe, Mode::from_raw_mode(0o666))?;
+    }
+    let captured = [from_stdout.into(), from_stderr.into(), stdout, stderr, open_sandbox(config)?];
+    Ok(([to_stdout.into(), to_stderr.into()], captured))
 }
 
 pub(super) fn plan(
@@ -239,7 +212,6 @@ pub(super) fn plan(
         is_rootless: false,
         slirp: None,
         leased: Vec::new(),
-        record: None,
         directory: config.sandbox.clone(),
         environment: config.environment.clone(),
         enter: None,
@@ -262,58 +234,36 @@ pub(super) fn plan(
         commands: Vec::new(),
         run,
         input: config.stdio.as_ref().map(|stdio| stdio.input.clone()),
-        status: None,
     }
 }
 
-/// Returns the command that runs the launcher. The launcher may run as root, so the container's variables,
-/// such as LD_PRELOAD, are passed in the plan instead of its environment.
-fn program(settings: &ContainerizerSettings) -> Command {
-    super::inheritance::close_files_on_exec();
-    let own = settings.own_program.as_ref().map(|it| format!("/proc/self/fd/{}", it.as_raw_fd()).into());
-    let mut command = Command::new(own.as_ref().unwrap_or(&settings.launcher));
-    command.arg0(&settings.launcher).arg("containerizer").env_clear();
-    command
+pub(super) fn title(verb: &str, config: &ContainerConfig) -> Title {
+    Title { verb: verb.to_owned(), id: config.id.to_string(), sandbox: config.sandbox.clone() }
 }
 
-/// Spawns a launcher or a logger, through the fork server if possible, and returns its pid.
-fn spawn(
-    settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    word: &str,
-    sandbox: &Path,
-    files: [OwnedFd; 3],
-) -> io::Result<u32> {
-    // The launcher ignores the ID. It is only for process listings.
-    let id = config.id.to_string();
-    if let Some(server) = &settings.fork_server {
-        match server.fork(|| program(settings), [word, &id], sandbox, files.each_ref().map(OwnedFd::as_fd)) {
-            Ok(pid) => return Ok(pid),
-            Err(error) => tracing::warn!(%error, "cannot fork a launcher; executing one"),
-        }
-    }
-    let [input, output, errors] = files;
-    let mut command = program(settings);
-    command.args([word, &id]).env(SANDBOX_VARIABLE, sandbox).stdin(input).stdout(output).stderr(errors);
-    Ok(command.spawn()?.id())
-}
-
-/// Starts a launcher and sends it the plan.
+/// Creates a launcher and sends it the plan. The launcher may run as root, so the container's variables, such as
+/// LD_PRELOAD, are in the plan instead of its environment.
 pub(super) fn launch(
     settings: &ContainerizerSettings,
-    config: &ContainerConfig,
-    word: &str,
+    spec: Spec,
     plan: &LaunchPlan,
     [stdout, stderr]: [OwnedFd; 2],
+    capture: Option<[OwnedFd; 5]>,
 ) -> Result<Launcher, SandboxError> {
     let starting = |source| SandboxError::Start { program: settings.launcher.clone(), source };
-    let (waits, mut input) = UnixStream::pair().map_err(starting)?;
-    // `spawn` closes the launcher's end in this process, so writing the plan fails if the launcher has died.
-    let pid =
-        spawn(settings, config, word, &config.sandbox, [waits.into(), stdout, stderr]).map_err(starting)?;
-    settings.tracker.add(&config.id, pid);
-    let mut line = serde_json::to_vec(plan).map_err(|error| starting(error.into()))?;
+    let failed = |error: io::Error| starting(error.into());
+    let mut line = serde_json::to_vec(plan).map_err(|error| failed(error.into()))?;
     line.push(b'\n');
-    input.write_all(&line).map_err(starting)?;
-    Ok(Launcher { pid, input })
+    let (input, mut control) = UnixStream::pair().map_err(failed)?;
+    let streams = [input.into(), stdout, stderr];
+    let files = Files { streams, control: control.try_clone().map_err(failed)?.into(), capture };
+    let (watcher, events) = Events::new();
+    let pid = settings.supervisor.create(spec, files, watcher).map_err(|error| match error {
+        mesos_supervisor::Error::Refused(Refusal::NoParent) => SandboxError::ParentNotRunning,
+        error => starting(error),
+    })?;
+    libprocess::open_files::restore_limit_of(pid);
+    // Only the launcher has the other end by now, so this fails if it has died.
+    control.write_all(&line).map_err(failed)?;
+    Ok(Launcher { pid, events })
 }

@@ -7,7 +7,7 @@ use libprocess::daemon::DaemonContext;
 use libprocess::{Context, Deferred, Process, Promise, Stalls, Timer};
 use mesos_api::try_eprintln;
 use mesos_api::v1::CommandInfo;
-use mesos_containerizer::docker::Supervisor;
+use mesos_containerizer::docker::Shim;
 use mesos_containerizer::output_tail::OutputTail;
 
 use super::{CheckPlan, Probe, ProbeResult, docker, probe_network};
@@ -28,7 +28,7 @@ pub(crate) enum ProbeLocation {
     /// Command probes run in a nested container.
     Nested(Deferred<CheckCommand>),
     /// All probes run in the Docker container.
-    Docker(Arc<Supervisor>),
+    Docker(Arc<Shim>),
 }
 
 /// Runs probes sequentially and reports each result until it is terminated.

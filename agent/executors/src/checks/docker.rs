@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use mesos_api::error::with_causes;
-use mesos_containerizer::docker::Supervisor;
+use mesos_containerizer::docker::Shim;
 use mesos_containerizer::output_tail::OutputTail;
 use nix::sched::{CloneFlags, setns};
 
@@ -13,8 +13,8 @@ use super::{Probe, ProbeResult, probe_network};
 
 /// Runs a probe in the container. Returns `None` if the container is not running, which is not a check
 /// failure; its exit is reported separately. Blocks for at most about `timeout`.
-pub(super) fn probe(supervisor: &Supervisor, probe: &Probe, timeout: Duration) -> Option<ProbeResult> {
-    let container = supervisor.container()?;
+pub(super) fn probe(shim: &Shim, probe: &Probe, timeout: Duration) -> Option<ProbeResult> {
+    let container = shim.container()?;
     let Probe::Command(command) = probe else {
         return in_network_of(container.pid()?, || probe_network(probe, timeout)).ok();
     };

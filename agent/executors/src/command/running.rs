@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::Stdio;
 use std::time::Duration;
@@ -10,14 +11,15 @@ use mesos_api::process_options;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{CommandInfo, KillPolicy, TaskState};
 use mesos_containerizer::environment::variables;
-use mesos_containerizer::images::{ImageCommand, RuntimeError, Stop};
+use mesos_containerizer::images::{ImageCommand, RuntimeError};
 use mesos_containerizer::isolators::docker_runtime::IMAGE_VARIABLE;
 use mesos_containerizer::launch::Program;
 use mesos_containerizer::output_tail::OutputTail;
-use mesos_containerizer::tracker::process_tree;
 use mesos_containerizer::wait_status;
+use mesos_supervisor::Stop;
 use nix::sys::signal::{SigHandler, Signal, signal};
 use nix::unistd::{getpid, setpgid, tcsetpgrp};
+use rustix::fs::{FileType, fstat};
 
 use crate::reaper;
 use crate::reaper::OwnChild;
@@ -52,11 +54,11 @@ impl CommandLaunch {
         self.spawn(io::stdin().is_terminal(), Stdio::inherit(), Stdio::inherit())
     }
 
-    /// Like [`start`](Self::start), and records the end of the output.
+    /// Like [`start`](Self::start), but keeps only the end of the output, which is not part of the task's logs.
     pub(crate) fn start_check(self) -> Result<(OwnChild, OutputTail), StartError> {
         let mut output = OutputTail::default();
-        let stdout = output.pipe(io::stdout()).map_err(StartError::Pipe)?;
-        let stderr = output.pipe(io::stderr()).map_err(StartError::Pipe)?;
+        let stdout = output.pipe().map_err(StartError::Pipe)?;
+        let stderr = stdout.try_clone().map_err(StartError::Pipe)?;
         Ok((self.spawn(false, stdout.into(), stderr.into())?, output))
     }
 
@@ -78,7 +80,8 @@ impl CommandLaunch {
             // SAFETY: `take_terminal` only makes system calls, which is safe between fork and exec.
             unsafe { command.pre_exec(take_terminal) };
         } else {
-            command.stdin(Stdio::null());
+            // `kill 0` in a script must not reach the executor.
+            command.stdin(Stdio::null()).process_group(0);
         }
         if let Some(role) = &self.role {
             command.env("MESOS_ALLOCATION_ROLE", role);
@@ -152,8 +155,17 @@ pub(crate) fn request_stop(pid: u32, stop: Stop) {
     match stop {
         // Each thread has its own children, so the task need not be listed before a check.
         Stop::Main(signal) => mesos_process_tree::signal_by_number(pid, signal),
-        Stop::All(_) | Stop::Shell(_) => process_tree::request_stop(std::process::id(), stop),
+        Stop::All(_) | Stop::Shell(_) => stop.request(std::process::id()),
     }
+}
+
+/// Returns whether everything that this process and its children wrote to stdout and stderr has reached the files. The
+/// supervisor consumes bytes from a pipe only after it has written them.
+pub(crate) fn is_output_flushed() -> bool {
+    [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().all(|output| {
+        let is_pipe = fstat(output).is_ok_and(|it| FileType::from_raw_mode(it.st_mode) == FileType::Fifo);
+        !is_pipe || rustix::io::ioctl_fionread(output).unwrap_or(0) == 0
+    })
 }
 
 /// Kills all descendants of this process.

@@ -10,19 +10,18 @@ use mesos_api::error::with_causes;
 use mesos_api::resources::Resources;
 use mesos_api::v1::task_status::Reason;
 use mesos_api::v1::{TaskInfo, TaskState};
-use mesos_containerizer::docker::{
-    ContainerRequest, CreateRequest, Exit, RunError, Supervisor, SupervisorConfig,
-};
-use mesos_containerizer::images::Stop;
-use mesos_containerizer::{ResourceLimits, logger};
+use mesos_containerizer::ResourceLimits;
+use mesos_containerizer::docker::{ContainerRequest, CreateRequest, Exit, RunError, Shim, ShimConfig};
+use mesos_containerizer::images::{stop_without_image, with_stop_signal_of};
 use mesos_driver::ExecutorCalls;
+use mesos_supervisor::Stop;
 use serde_json::Value;
 
 use super::CommandExecutor;
 use super::running::{self, CommandLaunch, KillReason, terminal_state};
 use crate::checks::ProbeLocation;
 
-/// How often, and how many times, the executor checks whether the logger has flushed the task's output.
+/// How often, and how many times, the executor checks whether the supervisor has flushed the task's output.
 const FLUSH_INTERVAL: Duration = Duration::from_millis(1);
 const FLUSH_CHECKS_MAX: u32 = 2_000;
 /// How often the executor checks whether the children of a stopped shell have exited.
@@ -32,15 +31,14 @@ const EXIT_INTERVAL: Duration = Duration::from_millis(20);
 pub(super) enum TaskRuntime {
     /// The task's main process while it runs, and how to stop it.
     Local(Option<(u32, Stop)>),
-    Docker(Arc<Supervisor>),
+    Docker(Arc<Shim>),
 }
 
 impl TaskRuntime {
     /// Returns the runtime that the agent selected through the environment.
     pub(super) fn from_environment() -> TaskRuntime {
-        let config = SupervisorConfig::from_environment();
-        config
-            .map_or(TaskRuntime::Local(None), |config| TaskRuntime::Docker(Arc::new(Supervisor::new(config))))
+        let config = ShimConfig::from_environment();
+        config.map_or(TaskRuntime::Local(None), |config| TaskRuntime::Docker(Arc::new(Shim::new(config))))
     }
 
     /// Kills the task's processes if `force` is true. Otherwise sends them the stop signal.
@@ -78,8 +76,8 @@ impl CommandExecutor {
                 let start = CommandLaunch { command: task.command.clone().unwrap_or_default(), role };
                 let image = running::image();
                 let stop =
-                    image.as_ref().map_or(Stop::without_image(&start.command), |it| it.stop(&start.command));
-                let stop = stop.with_options_of(&start.command);
+                    image.as_ref().map_or(stop_without_image(&start.command), |it| it.stop(&start.command));
+                let stop = with_stop_signal_of(&start.command, stop);
                 let hint = image.and_then(|it| it.failure_hint);
                 // Spawning a shell is cheaper than spawning a thread. Any other program may be on a hung
                 // filesystem.
@@ -114,8 +112,8 @@ impl CommandExecutor {
                     ),
                 });
             }
-            TaskRuntime::Docker(supervisor) => match describe(&supervisor.config, task, role) {
-                Ok(description) => start_in_docker(supervisor.clone(), description, calls),
+            TaskRuntime::Docker(shim) => match describe(&shim.config, task, role) {
+                Ok(description) => start_in_docker(shim.clone(), description, calls),
                 Err(why) => {
                     let reason = Some(Reason::ContainerLaunchFailed);
                     self.finish_task(TaskState::TaskFailed, reason, &why.to_string(), calls);
@@ -162,7 +160,7 @@ impl CommandExecutor {
         n_checks_left: u32,
         calls: &mut ExecutorCalls<'_, Self>,
     ) {
-        if n_checks_left == 0 || logger::is_flushed() {
+        if n_checks_left == 0 || running::is_output_flushed() {
             return self.finish_task(state, reason, &message, calls);
         }
         calls.after(FLUSH_INTERVAL, move |executor, calls| {
@@ -180,8 +178,8 @@ impl CommandExecutor {
     }
 
     /// Called when the engine has started the container.
-    fn started_in_docker(&mut self, supervisor: &Supervisor, calls: &mut ExecutorCalls<'_, Self>) {
-        let (Some(container), Some(running)) = (supervisor.container(), &mut self.task) else { return };
+    fn started_in_docker(&mut self, shim: &Shim, calls: &mut ExecutorCalls<'_, Self>) {
+        let (Some(container), Some(running)) = (shim.container(), &mut self.task) else { return };
         running.networks = container.networks();
         let data = inspected(container.inspection.clone(), &running.task);
         self.started(Some(data.into_bytes()), calls);
@@ -223,16 +221,16 @@ fn inspected(mut inspection: Value, task: &TaskInfo) -> String {
 
 /// Starts the container on a blocking thread that follows it until it exits.
 fn start_in_docker(
-    supervisor: Arc<Supervisor>,
+    shim: Arc<Shim>,
     description: CreateRequest,
     calls: &mut ExecutorCalls<'_, CommandExecutor>,
 ) {
-    let of_start = supervisor.clone();
+    let of_start = shim.clone();
     let started = calls.defer(move |executor: &mut CommandExecutor, (), calls| {
         executor.started_in_docker(&of_start, calls);
     });
     let ended = calls.context().blocking(move || -> Result<Exit, RunError> {
-        let (container, output) = supervisor.start(&description)?;
+        let (container, output) = shim.start(&description)?;
         started.call(());
         Ok(container.follow(output))
     });
@@ -252,7 +250,7 @@ enum DescribeError {
 
 /// Builds the Docker create request for a task.
 fn describe(
-    config: &SupervisorConfig,
+    config: &ShimConfig,
     task: &TaskInfo,
     role: Option<String>,
 ) -> Result<CreateRequest, DescribeError> {

@@ -5,7 +5,7 @@
 //! affect each other.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -19,7 +19,6 @@ use mesos_api::v1::{
     AgentInfo, ContainerId, Environment, ExecutorInfo, FrameworkInfo, KillPolicy, TaskId, TaskInfo,
     TaskResourceLimitation, TaskState, TaskStatus, environment,
 };
-use mesos_containerizer::tracker::orphans;
 use mesos_driver::{Executor, ExecutorCalls};
 use nix::sys::signal::Signal;
 use prost::Message as _;
@@ -81,7 +80,6 @@ struct RunningCheck {
 }
 
 struct DefaultExecutor {
-    sandbox: PathBuf,
     /// The ID of the executor's container.
     container_id: ContainerId,
     supports_killing: bool,
@@ -91,8 +89,6 @@ struct DefaultExecutor {
     asked: BTreeMap<u64, (TaskId, PendingCall)>,
     n_asked: u64,
     shutting_down: bool,
-    /// The executor is killing the tasks itself, because the agent is gone.
-    is_agent_lost: bool,
 }
 
 impl DefaultExecutor {
@@ -101,14 +97,12 @@ impl DefaultExecutor {
         let container_id = sandbox.file_name().map(|name| name.to_string_lossy().into_owned());
         DefaultExecutor {
             container_id: container_id.unwrap_or_default().into(),
-            sandbox: sandbox.to_owned(),
             supports_killing: false,
             tasks: IndexMap::new(),
             n_groups: 0,
             asked: BTreeMap::new(),
             n_asked: 0,
             shutting_down: false,
-            is_agent_lost: false,
         }
     }
 
@@ -531,16 +525,12 @@ impl Executor for DefaultExecutor {
 
     fn agent_lost(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
         try_eprintln!("the agent at {} is gone; killing the tasks", calls.environment().agent);
-        self.is_agent_lost = true;
-        let containers = self.sandbox.join("containers");
-        let killed = calls.context().blocking(move || orphans::kill_below(&containers));
-        calls.then(killed, |_, _, calls| calls.stop());
+        // The supervisor kills nested containers when their parent exits.
+        calls.stop();
     }
 
     fn shutdown(&mut self, calls: &mut ExecutorCalls<'_, Self>) {
         calls.defer_stop_connected();
-        if !self.is_agent_lost {
-            self.shut_down(calls);
-        }
+        self.shut_down(calls);
     }
 }

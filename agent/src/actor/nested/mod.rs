@@ -13,7 +13,7 @@ use mesos_api::resources::{Entry, Range, Resources};
 use mesos_api::secrets::HideSecrets;
 use mesos_api::v1::{CommandInfo, ContainerId, ContainerInfo, Resource, TaskId};
 use mesos_auth::admission::{Needs, Nesting};
-use mesos_checkpoint::{FORKED_PID, Layout, Write, journal};
+use mesos_checkpoint::{CONTAINER_INFO, Write, journal};
 use mesos_containerizer::docker::is_for_docker;
 use mesos_containerizer::environment::{DEFAULT_PATH, variables};
 use mesos_containerizer::output_tail::OutputTail;
@@ -77,14 +77,14 @@ impl Nested {
     }
 
     /// Forgets the container below `root` that terminated first, if there are more than [`TERMINATED_MAX`].
-    fn evict_terminated(&mut self, root: &ContainerId) {
+    /// Returns its ID.
+    fn evict_terminated(&mut self, root: &ContainerId) -> Option<ContainerId> {
         let below = self.0.iter().filter(|(id, _)| id.parent.is_some() && id.root() == root);
         let terminated = below.filter_map(|(id, inner)| Some((inner.ended_at?, id)));
-        if terminated.clone().count() > TERMINATED_MAX
-            && let Some(oldest) = terminated.min().map(|(_, id)| id.clone())
-        {
-            self.0.remove(&oldest);
-        }
+        let is_full = terminated.clone().count() > TERMINATED_MAX;
+        let oldest = terminated.min().filter(|_| is_full)?.1.clone();
+        self.0.remove(&oldest);
+        Some(oldest)
     }
 
     /// Returns the containers whose root container is `root`.
@@ -113,9 +113,9 @@ impl Agent {
                 if config.id.parent.is_none() {
                     self.checkpoint_standalone(&config);
                 }
-                if let (Some(pid), Some(container)) = (&config.forked_pid, &config.container) {
-                    let asked = container.clone().without_secrets();
-                    self.write(Write::message(Layout::container_info(pid), &asked));
+                if let Some([_, meta]) = self.directories(&config.id).filter(|_| config.is_checkpointed) {
+                    let asked = config.container.clone().map(HideSecrets::without_secrets);
+                    self.write(Write::messages(meta.join(CONTAINER_INFO), asked.as_slice()));
                 }
                 let inner = NestedContainer { launched: Some(promise), user, ..NestedContainer::default() };
                 self.nested.0.insert(config.id.clone(), inner);
@@ -167,7 +167,7 @@ impl Agent {
                 return bad("A container without an executor cannot have the type DOCKER".to_owned());
             }
         }
-        let [sandbox, meta] = self.directories(&id).ok_or_else(|| unknown(&id))?;
+        let [sandbox, _] = self.directories(&id).ok_or_else(|| unknown(&id))?;
         let command = launch.command.unwrap_or_default();
         let mut environment: BTreeMap<String, String> = BTreeMap::new();
         for name in ["MESOS_SANDBOX", "MESOS_DIRECTORY"] {
@@ -195,7 +195,8 @@ impl Agent {
             stdio: None,
             image: None,
             volume_images: Vec::new(),
-            forked_pid: outlives_agent.then(|| meta.join(FORKED_PID)),
+            is_checkpointed: outlives_agent,
+            recovered_pid: None,
         }))
     }
 
@@ -299,21 +300,28 @@ impl Agent {
                 if let Some(launched) = inner.launched.take() {
                     launched.set(Err((StatusCode::BAD_REQUEST, termination.message.clone())));
                     self.nested.0.remove(&report.container_id);
+                    self.acknowledge_exit(&report.container_id);
                     return self.standalone_terminated(&report.container_id, ctx);
                 }
                 for waiting in inner.waiting.drain(..) {
                     waiting.set(termination.clone());
                 }
                 (inner.ended, inner.ended_at) = (Some(termination), Some(ctx.now()));
-                self.nested.evict_terminated(report.container_id.root());
+                if let Some(evicted) = self.nested.evict_terminated(report.container_id.root()) {
+                    self.acknowledge_exit(&evicted);
+                }
                 self.collect_nested(&report.container_id);
                 self.standalone_terminated(&report.container_id, ctx);
             }
         }
     }
 
-    /// Schedules a terminated nested container's sandbox for garbage collection. Its checkpoints are kept,
-    /// because they hold its exit status.
+    fn acknowledge_exit(&self, id: &ContainerId) {
+        self.containerizer().inspect(|containerizer| containerizer.acknowledge(id));
+    }
+
+    /// Schedules a terminated nested container's sandbox for garbage collection. Its checkpoints are kept, so that a
+    /// restarted agent still reports its exit status.
     fn collect_nested(&self, id: &ContainerId) {
         if self.flags.gc_non_executor_container_sandboxes
             && id.parent.is_some()
@@ -366,6 +374,7 @@ impl Agent {
         if self.nested.0.remove(id).is_some()
             && let Some(helpers) = &self.helpers
         {
+            helpers.containerizer.acknowledge(id);
             helpers.collector.call(move |collector, ctx| collector.remove_now(paths.into(), ctx));
         }
         Ok(())

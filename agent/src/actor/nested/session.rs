@@ -146,7 +146,7 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) -> Future<Result<ContainerId, Refused>> {
         let mut output = OutputTail::default();
-        let pipe = match output.pipe(std::io::sink()) {
+        let pipe = match output.pipe() {
             Ok(pipe) => pipe,
             Err(error) => {
                 let why = format!("Failed to create a pipe for the check: {error}");

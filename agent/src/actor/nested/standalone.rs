@@ -6,7 +6,7 @@ use libprocess::Context;
 use libprocess::http::StatusCode;
 use mesos_api::resources::Resources;
 use mesos_api::v1::{ContainerId, Resource};
-use mesos_checkpoint::{FORKED_PID, Write};
+use mesos_checkpoint::Write;
 use mesos_containerizer::ContainerConfig;
 
 use super::Refused;
@@ -43,6 +43,7 @@ impl Agent {
         }
         let [sandbox, meta] = self.workload.settings.layout.standalone(id);
         if let Some(helpers) = &self.helpers {
+            helpers.containerizer.acknowledge(id);
             helpers.collector.call(move |collector, ctx| {
                 collector.schedule(vec![sandbox], ctx);
                 collector.remove_now(vec![meta], ctx);
@@ -59,13 +60,13 @@ impl Agent {
         ctx: &mut Context<Self>,
     ) {
         for (RecoveredContainer { id, info }, user) in recovered {
-            let [sandbox, meta] = self.workload.settings.layout.standalone(&id);
+            let [sandbox, _] = self.workload.settings.layout.standalone(&id);
             let config = ContainerConfig {
                 id,
                 container: info,
                 sandbox,
                 user,
-                forked_pid: Some(meta.join(FORKED_PID)),
+                is_checkpointed: true,
                 ..ContainerConfig::default()
             };
             self.recover_nested(config, ctx);

@@ -65,6 +65,7 @@ fn checkpoints_are_written_before_an_executor_starts() {
         end acknowledged
             collect /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/tasks/t
             write /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1/executor.sentinel
+            acknowledge the exit of c1
             collect /w/slaves/S0/frameworks/F/executors/e/runs/c1 /w/slaves/S0/frameworks/F/executors/e /w/meta/slaves/S0/frameworks/F/executors/e/runs/c1 /w/meta/slaves/S0/frameworks/F/executors/e
             collect /w/slaves/S0/frameworks/F /w/meta/slaves/S0/frameworks/F
         run u

@@ -172,6 +172,7 @@ fn shown(effect: &Effect) -> String {
         Effect::Reconnect { to } => format!("reconnect {to}"),
         Effect::TaskEnded { container_id, .. } => format!("task ended in {container_id}"),
         Effect::Resize { container_id, .. } => format!("resize {container_id}"),
+        Effect::AcknowledgeExit { container_id } => format!("acknowledge the exit of {container_id}"),
         Effect::Destroy { container_id } => format!("destroy {container_id}"),
         Effect::ExecutorNotification(tell) | Effect::AcknowledgeIgnored(tell) => {
             format!("tell {} {}", tell.executor_id, shown_event(&tell.event))

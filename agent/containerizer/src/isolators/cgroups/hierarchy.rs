@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cgroups_rs::fs::hierarchies::{UNIFIED_MOUNTPOINT, V1, V2, is_cgroup2_unified_mode};
 use cgroups_rs::fs::{Cgroup, Hierarchy as _};
@@ -81,14 +81,25 @@ pub(super) fn controllers_of(group: &Path) -> BTreeSet<String> {
     names.split_whitespace().map(str::to_owned).collect()
 }
 
+/// Returns the v2 cgroup of the containers' unit, if the agent is a systemd service that has one.
+fn containers_unit() -> Option<String> {
+    let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let unit = own.lines().find_map(|line| line.strip_prefix("0::/")?.strip_suffix(".service"))?;
+    Some(format!("{unit}-containers.service")).filter(|it| Path::new(UNIFIED_MOUNTPOINT).join(it).is_dir())
+}
+
+/// Returns the directory of a cgroup in the containers' unit, where `systemctl kill` of the agent does not reach the
+/// supervisor. Returns `None` without root, cgroup v2 or that unit.
+pub fn supervisor_cgroup() -> Option<PathBuf> {
+    let unit = containers_unit().filter(|_| nix::unistd::geteuid().is_root())?;
+    Some(Path::new(UNIFIED_MOUNTPOINT).join(unit).join(INIT_LEAF))
+}
+
 /// Returns the path of the cgroup `name` inside the cgroup that is delegated to the agent.
 fn delegated(name: &str) -> io::Result<String> {
     let top = Path::new(UNIFIED_MOUNTPOINT);
-    let own = fs::read_to_string("/proc/self/cgroup")?;
-    let unit = own.lines().find_map(|line| line.strip_prefix("0::/")?.strip_suffix(".service"));
-    let unit = unit.map(|unit| format!("{unit}-containers.service")).filter(|unit| top.join(unit).is_dir());
     // Keep an existing top-level cgroup: it may hold containers of an agent that ran without the second unit.
-    if let Some(unit) = unit.filter(|_| !top.join(name).is_dir()) {
+    if let Some(unit) = containers_unit().filter(|_| !top.join(name).is_dir()) {
         move_to_leaf(&top.join(&unit))?;
         return Ok(format!("{unit}/{name}"));
     }

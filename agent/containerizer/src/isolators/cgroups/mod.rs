@@ -27,14 +27,15 @@ use cgroups_rs::fs::Cgroup;
 use cgroups_rs::fs::error::Error;
 use libprocess::Future;
 use mesos_api::v1::{ContainerId, Resource, ResourceStatistics};
+use mesos_process_tree::Stat;
 
 use self::files::{CgroupFiles, OpenFile, RootCgroup};
 use self::hierarchy::Hierarchy;
+pub use self::hierarchy::supervisor_cgroup;
 use self::oom::OomWatch;
 use self::teardown::remove;
 use super::{Isolator, IsolatorError, Limitation, SetupError};
 use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
-use crate::tracker::Stat;
 use crate::{ContainerConfig, ResourceLimits};
 
 /// The child cgroup that holds the processes in cgroups v2.
@@ -376,7 +377,7 @@ impl Isolator for Cgroups {
             teardown::freeze_and_kill(&group)
         };
         if let Err(error) = killed {
-            // The cgroup may be gone, and `cgroup.kill` needs Linux 5.14. The tracker then kills the
+            // The cgroup may be gone, and `cgroup.kill` needs Linux 5.14. The supervisor then kills the
             // processes one by one.
             tracing::debug!(%container, %error, "cannot kill a cgroup");
         }

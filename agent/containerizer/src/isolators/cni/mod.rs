@@ -32,6 +32,7 @@ use mesos_api::v1::network_info::{IpAddress, Protocol};
 use mesos_api::v1::{ContainerId, ContainerStatus, NetworkInfo, ResourceStatistics};
 use mesos_checkpoint::Write;
 use mesos_discovery::{Backend, NAMES_LABEL};
+use mesos_process_tree::Stat;
 use nix::mount::{MntFlags, umount2};
 use nix::sys::statfs::{NSFS_MAGIC, statfs};
 use serde::{Deserialize, Serialize};
@@ -46,7 +47,6 @@ use self::plugins::{CniCommand, Network, Plugins};
 use super::{Isolator, IsolatorError, SetupError};
 use crate::dns::DefaultDns;
 use crate::launch::{IsolationFeature, Mount, Namespace, Preparation};
-use crate::tracker::Stat;
 use crate::{ContainerConfig, dns};
 
 /// The CNI settings from the agent's flags.

@@ -71,7 +71,8 @@ fn config(id: &str, n: f64) -> ContainerConfig {
         parent: None,
         image: None,
         volume_images: Vec::new(),
-        forked_pid: None,
+        is_checkpointed: false,
+        recovered_pid: None,
     }
 }
 

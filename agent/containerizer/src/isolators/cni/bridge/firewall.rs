@@ -218,7 +218,7 @@ pub(super) fn run(program: &'static str, arguments: &str, input: &str) -> Result
         let mut command = Command::new(program);
         // In its own process group, so that Ctrl-C in the agent's terminal does not interrupt it.
         command.process_group(0).env_clear().env("PATH", DEFAULT_PATH);
-        crate::tracker::process_tree::output(command.args(arguments.split(' ')).stdin(stdin))
+        command.args(arguments.split(' ')).stdin(stdin).output()
     };
     let output = output().map_err(step(format!("run `{program}`")))?;
     if !output.status.success() {

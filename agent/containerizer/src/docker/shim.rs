@@ -1,4 +1,4 @@
-//! The supervisor: the host process that starts a Docker container and waits for it.
+//! The shim: the host process that starts a Docker container and waits for it.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -18,9 +18,9 @@ use super::{AgentConfig, CreateRequest, session};
 /// The exit code for a container that failed to start, as with `docker run`.
 const NOT_STARTED: u8 = 125;
 
-/// The configuration that the agent passes to a supervisor.
+/// The configuration that the agent passes to a shim.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct SupervisorConfig {
+pub struct ShimConfig {
     /// `--docker_socket`
     pub(crate) socket: PathBuf,
     /// `--docker_config`
@@ -33,28 +33,28 @@ pub struct SupervisorConfig {
     pub(crate) executor: Option<CreateRequest>,
 }
 
-impl SupervisorConfig {
+impl ShimConfig {
     /// The environment variable that holds the configuration as JSON.
     pub(super) const VARIABLE: &str = "MESOS_DOCKER_ORDERS";
 
-    /// Reads the configuration. Returns `None` if this process is not a supervisor.
-    pub fn from_environment() -> Option<SupervisorConfig> {
-        serde_json::from_str(&std::env::var(SupervisorConfig::VARIABLE).ok()?).ok()
+    /// Reads the configuration. Returns `None` if this process is not a shim.
+    pub fn from_environment() -> Option<ShimConfig> {
+        serde_json::from_str(&std::env::var(ShimConfig::VARIABLE).ok()?).ok()
     }
 }
 
 /// Runs one container, which can be stopped at any time, even before it has started. All methods block.
-pub struct Supervisor {
+pub struct Shim {
     /// The configuration from the agent.
-    pub config: SupervisorConfig,
+    pub config: ShimConfig,
     is_cancelled: AtomicBool,
     container: OnceLock<Container>,
 }
 
-impl Supervisor {
-    /// Creates a supervisor without contacting the engine.
-    pub fn new(config: SupervisorConfig) -> Supervisor {
-        Supervisor { config, is_cancelled: AtomicBool::new(false), container: OnceLock::new() }
+impl Shim {
+    /// Creates a shim without contacting the engine.
+    pub fn new(config: ShimConfig) -> Shim {
+        Shim { config, is_cancelled: AtomicBool::new(false), container: OnceLock::new() }
     }
 
     /// Starts the container and returns it with its output stream.
@@ -108,24 +108,24 @@ pub fn main() -> ExitCode {
         return session::relay(socket.as_ref(), exec, input.as_ref())
             .map_or_else(|error| not_started(&error), exit_code);
     }
-    let config = SupervisorConfig::from_environment();
+    let config = ShimConfig::from_environment();
     let Some((description, config)) = config.and_then(|it| Some((it.executor.clone()?, it))) else {
         try_eprintln!("`mesos containerizer docker` must be started by an agent");
         return ExitCode::FAILURE;
     };
-    let supervisor = Arc::new(Supervisor::new(config));
+    let shim = Arc::new(Shim::new(config));
     let mut requests = SigSet::empty();
     requests.add(Signal::SIGTERM);
     // Threads spawned after this inherit the mask, so only the waiting thread receives SIGTERM.
     if requests.thread_block().is_ok() {
-        let supervisor = supervisor.clone();
+        let shim = shim.clone();
         std::thread::spawn(move || {
             while requests.wait().is_ok() {
-                supervisor.request_stop();
+                shim.request_stop();
             }
         });
     }
-    match supervisor.start(&description) {
+    match shim.start(&description) {
         Ok((container, output)) => exit_code(container.follow(output).code.map(i64::from)),
         Err(error) => not_started(&error),
     }

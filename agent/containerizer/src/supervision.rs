@@ -1,0 +1,168 @@
+//! The containerizer's use of its supervisor.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use libprocess::{Future, Promise};
+use mesos_checkpoint::Layout;
+use mesos_process_tree::Stat;
+use mesos_supervisor::{Client, Exit, Watcher};
+
+/// How long to wait for killed processes to exit. A process that takes longer is blocked in the kernel and
+/// runs no more user code.
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// What the supervisor reports about one container. Both futures are abandoned if the supervisor dies.
+pub(crate) struct Events {
+    /// Resolves when the program has been executed. Abandoned if the container exits first.
+    pub(crate) running: Future<()>,
+    /// Resolves when nothing is left of the container, and its output is in its files.
+    pub(crate) exited: Future<Exit>,
+}
+
+impl Events {
+    pub(crate) fn new() -> (Watcher, Events) {
+        let ((has_run, running), (has_exited, exited)) = (Promise::new(), Promise::new());
+        let watcher = Watcher {
+            running: Box::new(move || has_run.set(())),
+            exited: Box::new(move |exit| has_exited.set(exit)),
+        };
+        (watcher, Events { running, exited })
+    }
+}
+
+/// Kills and acknowledges the supervisor's containers that `is_known` rejects by name. Blocks until they are gone, and
+/// returns the number of their processes.
+pub fn kill_unknown(supervisor: &Client, is_known: impl Fn(&str) -> bool) -> usize {
+    let mut unknown = supervisor.states();
+    unknown.retain(|name, _| !is_known(name));
+    let n_processes = unknown.keys().map(|name| supervisor.processes(name).len()).sum();
+    unknown.keys().for_each(|name| supervisor.kill(name));
+    for name in unknown.keys() {
+        if !supervisor.kill_and_wait(name) {
+            tracing::error!(container = name, "a container of an earlier agent survived SIGKILL");
+        }
+        supervisor.acknowledge(name);
+    }
+    n_processes
+}
+
+/// Kills the processes whose `MESOS_DIRECTORY` is at or below one of `sandboxes`, with their descendants. Blocks until
+/// they are gone, and returns their number. `in_image` is the sandbox's path inside containers with an image.
+///
+/// This searches all of `/proc`, and is the last resort after a supervisor has died: nothing else ties a process without a
+/// cgroup to its container.
+#[expect(clippy::disallowed_methods, reason = "it does not run on an actor's thread")]
+pub fn kill_strays(layout: &Layout, in_image: &Path, sandboxes: &[PathBuf]) -> usize {
+    // Compare inodes, because in another mount namespace the same path may be a different directory.
+    let sees = |pid: u32, ours: &Path, theirs: &Path| {
+        let place = |path: &Path| fs::metadata(path).ok().map(|it| (it.dev(), it.ino()));
+        let theirs = Path::new(&format!("/proc/{pid}/root")).join(theirs.strip_prefix("/").unwrap_or(theirs));
+        place(ours).is_some_and(|ours| place(&theirs) == Some(ours))
+    };
+    let own = std::process::id();
+    let is_stray = |&pid: &u32| {
+        sandbox_of(pid).is_some_and(|sandbox| {
+            sandboxes.iter().any(|all| sandbox.starts_with(all))
+                && (sees(pid, layout.work_dir(), layout.work_dir()) || sees(pid, &sandbox, in_image))
+        }) && pid != own
+            && !mesos_process_tree::descendants(pid).contains(&own)
+    };
+    let deadline = Instant::now() + KILL_TIMEOUT;
+    let mut killed = BTreeSet::new();
+    loop {
+        let left = mesos_process_tree::all().into_iter().filter(is_stray).chain(killed.iter().copied());
+        let left: Vec<u32> = left.filter(|pid| Stat::of(*pid).is_some_and(|it| it.state != 'Z')).collect();
+        if left.is_empty() {
+            return killed.len();
+        }
+        if Instant::now() > deadline {
+            tracing::error!(?left, "processes without a supervisor survived SIGKILL");
+            return killed.len();
+        }
+        killed.extend(left.into_iter().flat_map(mesos_process_tree::kill_any_tree));
+        std::thread::sleep(PAUSE);
+    }
+}
+
+/// Returns whether containers of an Apache Mesos agent are running in this `work_dir`. Only that agent writes pid files.
+pub fn has_apache_containers(layout: &Layout, boot_id: &str) -> bool {
+    let is_inside = |pid: u32| sandbox_of(pid).is_some_and(|sandbox| sandbox.starts_with(layout.work_dir()));
+    let runs = |run: PathBuf| {
+        let pid = fs::read_to_string(run.join("pids/forked.pid")).ok().and_then(|it| it.trim().parse().ok());
+        pid.is_some_and(|pid| {
+            is_inside(pid) || mesos_process_tree::descendants(pid).into_iter().any(is_inside)
+        })
+    };
+    let directories = |path: PathBuf| {
+        let entries = fs::read_dir(path).into_iter().flatten().flatten();
+        // Skip the `latest` symlink.
+        entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| entry.path())
+    };
+    let all_runs = || {
+        ["slaves", "frameworks", "executors", "runs"].into_iter().fold(vec![layout.meta()], |above, part| {
+            above.into_iter().flat_map(|directory| directories(directory.join(part))).collect()
+        })
+    };
+    let same_boot = fs::read_to_string(layout.boot_id()).is_ok_and(|then| then.trim() == boot_id);
+    same_boot && all_runs().into_iter().any(runs)
+}
+
+/// Returns the sandbox in a process's `MESOS_DIRECTORY`.
+fn sandbox_of(pid: u32) -> Option<PathBuf> {
+    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
+    let mut variables = environment.split(|byte| *byte == 0);
+    let sandbox = variables.find_map(|variable| variable.strip_prefix(b"MESOS_DIRECTORY="))?;
+    Some(OsStr::from_bytes(sandbox).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::{Child, Command};
+
+    use mesos_checkpoint::Write;
+    use mesos_testkit::eventually;
+
+    use super::*;
+
+    fn sleeper(sandbox: &Path) -> Child {
+        let child = Command::new("sleep").arg("1000").env("MESOS_DIRECTORY", sandbox).spawn().unwrap();
+        // Its environment reads as empty during the `exec`.
+        eventually(KILL_TIMEOUT, "the child runs `sleep`", || sandbox_of(child.id()).is_some());
+        child
+    }
+
+    #[test]
+    fn containers_of_apache_are_recognized() {
+        let directory = tempfile::tempdir().unwrap();
+        let layout = Layout::new(directory.path());
+        let run = layout.agent_meta(&"S0".into()).join("frameworks/F/executors/e/runs/c");
+        let mut child = sleeper(&directory.path().join("slaves/S0/frameworks/F"));
+        Write::text(layout.boot_id(), "boot\n").perform().unwrap();
+        assert!(!has_apache_containers(&layout, "boot"), "an agent of ours has started it");
+        Write::text(run.join("pids/forked.pid"), child.id().to_string()).perform().unwrap();
+        assert!(has_apache_containers(&layout, "boot"));
+        assert!(!has_apache_containers(&layout, "another"));
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+
+    #[test]
+    fn only_the_strays_of_these_sandboxes_are_killed() {
+        let directory = tempfile::tempdir().unwrap();
+        let (layout, sandboxes) = (Layout::new(directory.path()), [directory.path().join("slaves")]);
+        let mut inside = sleeper(&sandboxes[0].join("S0/frameworks/G"));
+        let mut elsewhere = sleeper(Path::new("/w/slaves/S0/frameworks/G"));
+        assert_eq!(kill_strays(&layout, Path::new("/mnt"), &sandboxes), 1);
+        assert!(!inside.wait().unwrap().success());
+        assert!(elsewhere.try_wait().unwrap().is_none(), "it does not belong to the agent");
+        elsewhere.kill().unwrap();
+        elsewhere.wait().unwrap();
+    }
+}

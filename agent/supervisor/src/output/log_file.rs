@@ -1,0 +1,158 @@
+//! One output file, its index of times, and the rotation of both.
+
+use std::os::fd::{BorrowedFd, OwnedFd};
+
+use rustix::fs::{AtFlags, Mode, OFlags, fstat, ftruncate, openat, renameat, unlinkat};
+use rustix::io::retry_on_intr;
+use serde::{Deserialize, Serialize};
+
+use crate::descriptors::Inherited;
+
+/// The rotation limit of one output file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Limit {
+    /// The size of the file, or of its index, at which both are rotated. Must not be 0.
+    pub bytes: u64,
+    /// The number of rotated files to keep.
+    pub kept: u32,
+}
+
+/// Returns the name of the file that lets a reader follow `log` across rotations. It appears with the first rotation.
+/// Its size is a sequence lock: twice the number of rotations, plus 1 while files are being renamed.
+pub fn counter_file(log: &str) -> String {
+    format!(".{log}.rotations")
+}
+
+/// Returns the name of the index of `log`, such as `stdout` or `stdout.1`. The index is a sequence of [`Mark`]s, and
+/// appears with the first output. The agent's `/files/browse` omits it.
+pub fn index_file(log: &str) -> String {
+    format!(".{log}.mesos-times")
+}
+
+/// Says when the bytes from an offset up to the next mark were written. A mark is in the index before its bytes are in
+/// the file. The container can overwrite both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Mark {
+    /// In bytes from the beginning of the file.
+    pub offset: u64,
+    /// In nanoseconds since the Unix epoch.
+    pub time: u64,
+}
+
+impl Mark {
+    /// The encoded size: `offset` and `time`, both little-endian.
+    pub const BYTES: usize = 16;
+
+    /// Decodes the complete marks in `bytes`.
+    pub fn decode_all(bytes: &[u8]) -> impl Iterator<Item = Mark> {
+        let marks = bytes.as_chunks::<{ Mark::BYTES }>().0.iter().map(|it| u128::from_le_bytes(*it));
+        marks.map(|both| Mark { offset: both as u64, time: (both >> 64) as u64 })
+    }
+
+    fn encode(self) -> [u8; Mark::BYTES] {
+        (u128::from(self.offset) | u128::from(self.time) << 64).to_le_bytes()
+    }
+}
+
+/// An output file in a sandbox. If it cannot be written, the output is lost, but the container keeps running.
+#[derive(Serialize, Deserialize)]
+pub(super) struct LogFile {
+    name: String,
+    limit: Limit,
+    file: Option<Inherited>,
+    index: Option<Inherited>,
+    index_bytes: u64,
+    /// The time of the last mark in the index.
+    marked: Option<u64>,
+    rotations: u64,
+    /// See [`counter_file`].
+    counter: Option<Inherited>,
+}
+
+impl LogFile {
+    /// `file` is the file `name`, open for appending.
+    pub(super) fn new(name: &str, file: OwnedFd, limit: Limit) -> LogFile {
+        let (name, file) = (name.to_owned(), Some(Inherited(file)));
+        LogFile { name, limit, file, index: None, index_bytes: 0, marked: None, rotations: 0, counter: None }
+    }
+
+    pub(super) fn write(&mut self, sandbox: BorrowedFd<'_>, mut bytes: &[u8], time: u64) {
+        while !bytes.is_empty() {
+            if self.file.is_none() {
+                self.file = create(sandbox, &self.name);
+            }
+            // The fetcher and the container can change the file too.
+            let size = self.file.as_ref().and_then(|it| fstat(it).ok()).map_or(0, |it| it.st_size as u64);
+            let used = if self.index_bytes < self.limit.bytes { size } else { u64::MAX };
+            let room = self.limit.bytes.saturating_sub(used).min(bytes.len() as u64) as usize;
+            // Rotate at a line break, unless a line is longer than the limit or arrives in pieces.
+            let fits = if room == bytes.len() {
+                room
+            } else {
+                let end = bytes[..room].iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
+                if end == 0 && size == 0 { room } else { end }
+            };
+            let (now, later) = bytes.split_at(fits);
+            if !now.is_empty() {
+                self.mark(sandbox, Mark { offset: size, time });
+                self.file.iter().for_each(|file| _ = write_all(file, now));
+            }
+            bytes = later;
+            if !bytes.is_empty() {
+                self.rotate(sandbox);
+            }
+        }
+    }
+
+    fn mark(&mut self, sandbox: BorrowedFd<'_>, mark: Mark) {
+        if self.marked.replace(mark.time) == Some(mark.time) {
+            return;
+        }
+        if self.index.is_none() {
+            self.index = create(sandbox, &index_file(&self.name));
+        }
+        match &self.index {
+            Some(index) if write_all(index, &mark.encode()) => self.index_bytes += Mark::BYTES as u64,
+            // A partial mark would shift all later ones.
+            Some(index) => _ = ftruncate(index, self.index_bytes),
+            None => {}
+        }
+    }
+
+    fn set_counter(&mut self, sandbox: BorrowedFd<'_>, sequence: u64) {
+        if self.counter.is_none() {
+            self.counter = create(sandbox, &counter_file(&self.name));
+        }
+        self.counter.iter().for_each(|counter| _ = ftruncate(counter, sequence));
+    }
+
+    fn rotate(&mut self, sandbox: BorrowedFd<'_>) {
+        self.set_counter(sandbox, 2 * self.rotations + 1);
+        let numbered = |n: u32| if n == 0 { self.name.clone() } else { format!("{}.{n}", self.name) };
+        for n in (0..self.limit.kept).rev() {
+            let (from, to) = (numbered(n), numbered(n + 1));
+            let _ = renameat(sandbox, index_file(&from), sandbox, index_file(&to));
+            let _ = renameat(sandbox, from, sandbox, to);
+        }
+        self.file = create(sandbox, &self.name);
+        self.index = create(sandbox, &index_file(&self.name));
+        (self.index_bytes, self.marked, self.rotations) = (0, None, self.rotations + 1);
+        self.set_counter(sandbox, 2 * self.rotations);
+    }
+}
+
+/// Replaces a file. Never opens an existing one: the container may have put a symlink, a FIFO or a device there.
+fn create(sandbox: BorrowedFd<'_>, name: &str) -> Option<Inherited> {
+    let _ = unlinkat(sandbox, name, AtFlags::empty());
+    let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    openat(sandbox, name, flags, Mode::from_raw_mode(0o644)).ok().map(Inherited)
+}
+
+/// Returns whether all bytes were written.
+fn write_all(file: &Inherited, mut bytes: &[u8]) -> bool {
+    while !bytes.is_empty() {
+        let Ok(length @ 1..) = retry_on_intr(|| rustix::io::write(file, bytes)) else { return false };
+        bytes = &bytes[length..];
+    }
+    true
+}

@@ -1,0 +1,303 @@
+//! The supervisor's main thread: applies requests and exits to the [`Table`], and executes its effects.
+//!
+//! Its last argument is the supervisor's directory, and its stdin is the listening socket.
+
+mod agent;
+mod handover;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixListener;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mesos_process_tree::{adopt_orphans, descendants, kill_any_tree, own_children, signal_by_number};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::sys::prctl::set_name;
+use nix::sys::signal::{SigHandler, SigSet, Signal, signal};
+use nix::sys::signalfd::{SfdFlags, SignalFd};
+use rustix::net::{RecvFlags, SendFlags, recv, send};
+use rustix::process::{WaitOptions, wait};
+
+use self::agent::Agent;
+pub(crate) use self::agent::Program;
+use crate::SOCKET;
+use crate::descriptors::{Inherited, identity};
+use crate::fork_server::ForkServer;
+use crate::output::{Output, Sink};
+use crate::protocol::{Delivery, Event, Refusal, Request, Spec, State, Title, VERSION};
+use crate::table::{Effect, Table};
+
+/// How long an exit waits for killed processes and for unwritten output. A process that takes longer is blocked in the
+/// kernel, and runs no more of its program.
+const LINGER: Duration = Duration::from_secs(5);
+/// How often the supervisor wakes up while it waits for a deadline or for a full disk, in milliseconds.
+const TICK_MS: u16 = 250;
+
+/// What the supervisor holds for a container until it has exited.
+struct Held {
+    /// The other end of the launcher's stdin. A line break starts the launcher, which closes its end once it has executed
+    /// the program. A launcher that fails sends its error first.
+    control: Inherited,
+    output: Option<Arc<Output>>,
+}
+
+struct Server {
+    table: Table,
+    held: BTreeMap<String, Held>,
+    directory: PathBuf,
+    listener: UnixListener,
+    /// The identity of the socket's file. Another supervisor may have taken its path.
+    socket: Option<(u64, u64)>,
+    agent: Option<Agent>,
+    fork_server: Option<ForkServer>,
+    /// The processes that containers have left behind, and when each was first killed.
+    orphans: BTreeMap<u32, Instant>,
+    /// The containers whose first process has been reaped, and when.
+    exiting: BTreeMap<String, Instant>,
+}
+
+/// `mesos containerizer supervisor`: runs until it has no agent and no running container.
+pub fn main() -> ExitCode {
+    // The agent reports a supervisor that has exited. There is nobody else to tell.
+    run().map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn run() -> io::Result<()> {
+    // Signals for the agent's terminal, or for all processes with its name, must not cost the containers their parent.
+    SigSet::all().thread_block()?;
+    // SAFETY: this is no handler function. If SIGCHLD were ignored, the kernel would discard the exit statuses.
+    unsafe { signal(Signal::SIGCHLD, SigHandler::SigDfl) }?;
+    let _ = set_name(c"mesos");
+    adopt_orphans()?;
+    crate::descriptors::close_all_on_exec();
+    let wakeups =
+        SignalFd::with_flags(&Signal::SIGCHLD.into(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+    let listener = UnixListener::from(io::stdin().as_fd().try_clone_to_owned()?);
+    listener.set_nonblocking(true)?;
+    let directory = PathBuf::from(std::env::args_os().nth(3).ok_or(io::ErrorKind::InvalidInput)?);
+    let (table, held) = handover::take_over(&directory)?;
+    let is_exiting = |name: &&String| matches!(table.state(name), Some(State::Exiting(_)));
+    let exiting = held.keys().filter(is_exiting).map(|name| (name.clone(), Instant::now())).collect();
+    let (socket, orphans) = (identity(directory.join(SOCKET)), BTreeMap::new());
+    let mut server =
+        Server { table, held, directory, listener, socket, agent: None, fork_server: None, orphans, exiting };
+    server.kill_orphans();
+    loop {
+        while wakeups.read_signal()?.is_some() {}
+        server.reap();
+        server.serve();
+        server.settle();
+        if server.agent.is_none() && server.table.have_all_exited() && server.retire() {
+            return Ok(());
+        }
+        server.wait(&wakeups);
+    }
+}
+
+impl Server {
+    /// Waits for the next event, and handles the launchers that have set up their containers.
+    fn wait(&mut self, wakeups: &SignalFd) {
+        let starting = self.held.iter().filter(|(name, _)| self.table.state(name) == Some(&State::Starting));
+        let (names, mut polled): (Vec<_>, Vec<_>) =
+            starting.map(|(name, it)| (name, PollFd::new(it.control.as_fd(), PollFlags::empty()))).unzip();
+        polled.push(PollFd::new(wakeups.as_fd(), PollFlags::POLLIN));
+        polled.push(match &self.agent {
+            Some(agent) => agent.interest(),
+            None => PollFd::new(self.listener.as_fd(), PollFlags::POLLIN),
+        });
+        let is_patient = self.exiting.is_empty() && (self.agent.is_some() || !self.table.have_all_exited());
+        let _ = poll(&mut polled, if is_patient { PollTimeout::NONE } else { TICK_MS.into() });
+        for (name, _) in names.into_iter().zip(&polled).filter(|(_, it)| it.any().unwrap_or(true)) {
+            self.table.set_up(name);
+        }
+        self.perform();
+    }
+
+    fn perform(&mut self) {
+        for effect in self.table.take_effects() {
+            match effect {
+                Effect::Start(name) => {
+                    // If the launcher has exited, that is reported.
+                    let flags = SendFlags::NOSIGNAL | SendFlags::DONTWAIT;
+                    self.held.get(&name).iter().for_each(|it| _ = send(&it.control, b"\n", flags));
+                }
+                Effect::Deliver(pid, Delivery::Stop(stop)) => stop.request(pid),
+                Effect::Deliver(pid, Delivery::All(number)) => {
+                    std::iter::once(pid).chain(descendants(pid)).for_each(|it| signal_by_number(it, number));
+                }
+                Effect::Kill(pid) => drop(kill_any_tree(pid)),
+                Effect::Send(event) => self.send(&event),
+            }
+        }
+    }
+
+    fn send(&mut self, event: &Event) {
+        self.agent.iter_mut().for_each(|agent| agent.send(event));
+    }
+
+    /// Handles the requests that have arrived. Accepts the next agent if there is none.
+    fn serve(&mut self) {
+        loop {
+            if self.agent.is_none() {
+                self.agent = Agent::accept(&self.listener);
+            }
+            let Some(agent) = &mut self.agent else { return };
+            match agent.receive() {
+                Ok(Some(request)) => self.handle(request),
+                Ok(None) => return,
+                Err(_) => self.disconnect(),
+            }
+            self.perform();
+        }
+    }
+
+    fn disconnect(&mut self) {
+        self.fork_server = None;
+        self.table.disconnected();
+        self.agent = None;
+    }
+
+    fn handle(&mut self, request: Request) {
+        let Some(agent) = &mut self.agent else { return };
+        match request {
+            Request::Hello { version, .. } if version != VERSION => agent.send(&Event::Unsupported(VERSION)),
+            Request::Hello { program, has_descriptor, .. } => {
+                let file = if has_descriptor { agent.take_files().pop() } else { None };
+                let program = Program { path: program, file };
+                if !self.table.have_all_exited() && program.is_not_running() {
+                    // The agent connects again. If the upgrade fails, this program still speaks its version.
+                    let _ = handover::upgrade(&self.table, &self.held, &program);
+                }
+                agent.welcome(program, self.table.statuses());
+            }
+            Request::Create(spec) => {
+                let files = agent.take_files();
+                let created = self.create(*spec, files);
+                self.send(&Event::Created(created));
+            }
+            Request::Start(name) => self.table.start(&name),
+            Request::Signal(name, delivery) => self.table.signal(&name, delivery),
+            Request::Kill(name) => self.table.kill(&name),
+            Request::Acknowledge(name) => self.table.acknowledge(&name),
+        }
+    }
+
+    /// `files` are in the order of [`Files`](crate::Files).
+    fn create(&mut self, spec: Spec, mut files: Vec<OwnedFd>) -> Result<u32, Refusal> {
+        self.table.admit(&spec)?;
+        let failed = |error: io::Error| Refusal::Os(error.to_string());
+        let incomplete = |_| failed(rustix::io::Errno::MFILE.into());
+        let of_capture = files.split_off(files.len().min(4));
+        let [input, stdout, stderr, control] = files.try_into().map_err(incomplete)?;
+        let output = match spec.capture {
+            Some(capture) => {
+                let [one, other, stdout, stderr, sandbox] = of_capture.try_into().map_err(incomplete)?;
+                let sink = Sink::new(capture, sandbox, [stdout, stderr]);
+                Some(Output::start([one, other].map(Inherited), sink).map_err(failed)?)
+            }
+            None => None,
+        };
+        let streams = [input, stdout, stderr];
+        // The fork server may have been killed since the last launch.
+        let pid = self.fork(&spec.title, &streams).or_else(|_| self.fork(&spec.title, &streams));
+        let pid = pid.map_err(failed)?;
+        self.held.insert(spec.name.clone(), Held { control: Inherited(control), output });
+        self.table.created(spec, pid);
+        Ok(pid)
+    }
+
+    fn fork(&mut self, title: &Title, streams: &[OwnedFd; 3]) -> io::Result<u32> {
+        let server = match self.fork_server.take() {
+            Some(server) => server,
+            None => {
+                let program = self.agent.as_ref().and_then(Agent::program);
+                ForkServer::start(program.ok_or(io::ErrorKind::NotConnected)?.command())?
+            }
+        };
+        let forked = server.fork(title, streams.each_ref().map(AsFd::as_fd));
+        self.fork_server = forked.is_ok().then_some(server);
+        if forked.is_err() {
+            // A launcher whose pid was not reported would read the plan.
+            self.kill_orphans();
+        }
+        forked
+    }
+
+    fn reap(&mut self) {
+        let mut has_reaped = false;
+        while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            let pid = pid.as_raw_nonzero().get().cast_unsigned();
+            has_reaped = true;
+            self.fork_server.take_if(|it| it.pid() == pid);
+            let name = self.table.first_processes().find(|(first, _)| *first == pid).map(|it| it.1.clone());
+            if let Some(name) = name {
+                let failure = self.held.get(&name).and_then(Held::failure);
+                self.table.reaped(&name, status.as_raw(), failure);
+                self.exiting.insert(name, Instant::now());
+                // The pids in the effects are safe only until the next process is reaped.
+                self.perform();
+            }
+        }
+        if has_reaped {
+            self.kill_orphans();
+        }
+    }
+
+    fn kill_orphans(&mut self) {
+        let first = self.table.first_processes().map(|(pid, _)| pid);
+        let known: BTreeSet<u32> = first.chain(self.fork_server.as_ref().map(ForkServer::pid)).collect();
+        let before = std::mem::take(&mut self.orphans);
+        for pid in own_children().into_iter().filter(|pid| !known.contains(pid)) {
+            let killed = before.get(&pid).copied().unwrap_or_else(|| {
+                kill_any_tree(pid);
+                Instant::now()
+            });
+            self.orphans.insert(pid, killed);
+        }
+    }
+
+    /// Reports the containers of which nothing is left. Any orphan may be from any of them.
+    fn settle(&mut self) {
+        if self.exiting.is_empty() {
+            return;
+        }
+        let has_orphans = self.orphans.values().any(|killed| killed.elapsed() < LINGER);
+        let is_written = |name: &str| self.held.get(name).is_none_or(Held::is_written);
+        let is_late = |name: &str| self.exiting.get(name).is_some_and(|since| since.elapsed() > LINGER);
+        for name in self.table.settle(|name| !has_orphans && is_written(name) || is_late(name)) {
+            self.held.remove(&name);
+            self.exiting.remove(&name);
+        }
+        self.perform();
+    }
+
+    /// Prepares to exit. Returns false if the unacknowledged exits would be lost.
+    fn retire(&self) -> bool {
+        let socket = self.directory.join(SOCKET);
+        if identity(&socket) != self.socket {
+            // The directory was removed, so no agent can ask for them.
+            return true;
+        }
+        let is_saved = handover::save_exits(&self.directory, &self.table).is_ok();
+        if is_saved {
+            let _ = std::fs::remove_file(socket);
+        }
+        is_saved
+    }
+}
+
+impl Held {
+    fn failure(&self) -> Option<String> {
+        let mut text = [0; 1024];
+        let (length, _) = recv(&self.control, &mut text, RecvFlags::DONTWAIT).ok()?;
+        (length > 0).then(|| String::from_utf8_lossy(&text[..length]).into_owned())
+    }
+
+    fn is_written(&self) -> bool {
+        self.output.as_ref().is_none_or(|it| it.is_complete())
+    }
+}

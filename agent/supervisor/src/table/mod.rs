@@ -1,0 +1,181 @@
+//! The containers of a supervisor, as a state machine without I/O. Each event is a method that records effects.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use nix::sys::signal::Signal;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::{Delivery, Event, Exit, Refusal, Spec, State, Status};
+
+/// The most signals that wait for a container's program.
+const HELD_MAX: usize = 64;
+
+/// An action for the server. A pid in it is that of a child which has not been reaped, so it cannot have been reused.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Effect {
+    /// Let the container's launcher go on.
+    Start(String),
+    Deliver(u32, Delivery),
+    /// Kill a first process and its descendants.
+    Kill(u32),
+    /// Tell the agent, if there is one.
+    Send(Event),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Container {
+    status: Status,
+    parent: Option<String>,
+    is_checkpointed: bool,
+    /// Signals that wait until there is a program to get them.
+    held: Vec<Delivery>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Table {
+    containers: BTreeMap<String, Container>,
+    #[serde(skip)]
+    effects: Vec<Effect>,
+}
+
+impl Table {
+    pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
+        std::mem::take(&mut self.effects)
+    }
+
+    pub(crate) fn state(&self, name: &str) -> Option<&State> {
+        self.containers.get(name).map(|it| &it.status.state)
+    }
+
+    pub(crate) fn statuses(&self) -> BTreeMap<String, Status> {
+        self.containers.iter().map(|(name, it)| (name.clone(), it.status.clone())).collect()
+    }
+
+    /// Returns the first processes that have not been reaped, each with the name of its container.
+    pub(crate) fn first_processes(&self) -> impl Iterator<Item = (u32, &String)> {
+        let alive = self.containers.iter().filter(|(_, it)| it.status.state.is_alive());
+        alive.map(|(name, it)| (it.status.pid, name))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.containers.is_empty()
+    }
+
+    pub(crate) fn have_all_exited(&self) -> bool {
+        self.containers.values().all(Container::has_exited)
+    }
+
+    /// Checks whether a container may be created.
+    pub(crate) fn admit(&self, spec: &Spec) -> Result<(), Refusal> {
+        if self.containers.get(&spec.name).is_some_and(|it| !it.has_exited()) {
+            return Err(Refusal::Exists);
+        }
+        match &spec.parent {
+            Some(parent) if !self.state(parent).is_some_and(State::is_alive) => Err(Refusal::NoParent),
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds an admitted container. It replaces an exited one with the same name.
+    pub(crate) fn created(&mut self, spec: Spec, pid: u32) {
+        self.acknowledge(&spec.name);
+        let status = Status { pid, state: State::Created, record: spec.record };
+        let (parent, is_checkpointed) = (spec.parent, spec.is_checkpointed);
+        self.containers.insert(spec.name, Container { status, parent, is_checkpointed, held: Vec::new() });
+    }
+
+    pub(crate) fn start(&mut self, name: &str) {
+        if let Some(container) = self.containers.get_mut(name).filter(|it| it.status.state == State::Created)
+        {
+            container.status.state = State::Starting;
+            self.effects.push(Effect::Start(name.to_owned()));
+        }
+    }
+
+    /// The launcher has executed the program, or is about to exit.
+    pub(crate) fn set_up(&mut self, name: &str) {
+        if let Some(container) = self.containers.get_mut(name).filter(|it| it.status.state == State::Starting)
+        {
+            container.status.state = State::Running;
+            self.effects.extend(container.held.drain(..).map(|it| Effect::Deliver(container.status.pid, it)));
+            self.effects.push(Effect::Send(Event::Running(name.to_owned())));
+        }
+    }
+
+    pub(crate) fn signal(&mut self, name: &str, delivery: Delivery) {
+        let Some(container) = self.containers.get_mut(name).filter(|it| it.status.state.is_alive()) else {
+            return;
+        };
+        // A stopped launcher would never get as far as the program.
+        if container.status.state == State::Running || delivery == Delivery::All(Signal::SIGCONT as i32) {
+            self.effects.push(Effect::Deliver(container.status.pid, delivery));
+        } else if container.held.len() < HELD_MAX {
+            container.held.push(delivery);
+        }
+    }
+
+    pub(crate) fn kill(&mut self, name: &str) {
+        let container = self.containers.get(name).filter(|it| it.status.state.is_alive());
+        self.effects.extend(container.map(|it| Effect::Kill(it.status.pid)));
+    }
+
+    /// The container's first process has been reaped.
+    pub(crate) fn reaped(&mut self, name: &str, status: i32, failure: Option<String>) {
+        let Some(container) = self.containers.get_mut(name) else { return };
+        let exit = Exit { status, was_started: container.status.state.was_started(), failure };
+        (container.status.state, container.status.record) = (State::Exiting(exit), String::new());
+        self.nested(name).iter().for_each(|nested| self.kill(nested));
+    }
+
+    /// Reports the exit of each container that is quiet, and whose nested containers have exited. Returns their names.
+    pub(crate) fn settle(&mut self, is_quiet: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut settled = Vec::new();
+        while let Some((name, exit)) = self.next_to_settle(&is_quiet) {
+            self.effects.push(Effect::Send(Event::Exited(name.clone(), exit.clone())));
+            if let Some(container) = self.containers.get_mut(&name) {
+                container.status.state = State::Exited(exit);
+                if !container.is_checkpointed {
+                    self.acknowledge(&name);
+                }
+            }
+            settled.push(name);
+        }
+        settled
+    }
+
+    fn next_to_settle(&self, is_quiet: impl Fn(&str) -> bool) -> Option<(String, Exit)> {
+        self.containers.iter().find_map(|(name, container)| {
+            let State::Exiting(exit) = &container.status.state else { return None };
+            let mut nested = self.containers.values().filter(|it| it.parent.as_ref() == Some(name));
+            (is_quiet(name) && nested.all(Container::has_exited)).then(|| (name.clone(), exit.clone()))
+        })
+    }
+
+    /// Forgets an exited container and its nested containers.
+    pub(crate) fn acknowledge(&mut self, name: &str) {
+        if self.containers.get(name).is_some_and(Container::has_exited) {
+            self.containers.remove(name);
+            self.nested(name).iter().for_each(|nested| self.acknowledge(nested));
+        }
+    }
+
+    /// The agent has disconnected, and the next one will not finish its launches.
+    pub(crate) fn disconnected(&mut self) {
+        let waiting = self.containers.values().filter(|it| it.status.state == State::Created);
+        self.effects.extend(waiting.map(|it| Effect::Kill(it.status.pid)));
+    }
+
+    fn nested(&self, parent: &str) -> Vec<String> {
+        let nested = self.containers.iter().filter(|(_, it)| it.parent.as_deref() == Some(parent));
+        nested.map(|(name, _)| name.clone()).collect()
+    }
+}
+
+impl Container {
+    fn has_exited(&self) -> bool {
+        matches!(self.status.state, State::Exited(_))
+    }
+}

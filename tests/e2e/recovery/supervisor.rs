@@ -1,0 +1,111 @@
+//! The supervisor: it outlives its agent, is upgraded in place, and leaves nothing running if it is killed.
+
+use std::fs;
+use std::process::Command;
+
+use mesos_agent::Stat;
+use mesos_testkit::framework::{Framework, task};
+use mesos_testkit::{Daemon, SOON, eventually, processes_with, sleepers, unique_sleep};
+
+use super::{Restarting, first_process, signal};
+
+fn supervisor_of(framework: &Framework, task: &str) -> u32 {
+    Stat::of(first_process(framework, task)).expect("it runs").parent
+}
+
+fn has_exited(pid: u32) -> bool {
+    Stat::of(pid).is_none_or(|it| it.state == 'Z')
+}
+
+#[test]
+fn the_tasks_of_a_killed_supervisor_are_killed_and_the_next_task_gets_a_new_one() {
+    let mut it = Restarting::start();
+    let framework = Framework::start(it.cluster.port);
+    for (name, is_agent_down) in [("watched", false), ("unwatched", true)] {
+        let sleep = unique_sleep();
+        framework.launch(name, &format!("env -i setsid {sleep} & {sleep}"));
+        let supervisor = supervisor_of(&framework, name);
+        eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+        if is_agent_down {
+            it.stop_agent("-KILL");
+        }
+        signal(supervisor, "-KILL");
+        if is_agent_down {
+            eventually(SOON, "the supervisor has exited", || has_exited(supervisor));
+            it.start_agent();
+        }
+        let ended = framework.until(name, "TASK_FAILED");
+        assert_eq!(processes_with(&sleep), [0; 0], "the end is reported after the processes are gone");
+        assert!(is_agent_down || ended.message().contains("supervisor died"), "{ended:?}");
+    }
+}
+
+#[test]
+fn a_container_that_the_next_agent_does_not_know_is_killed_before_it_registers() {
+    let (mut it, sleep) = (Restarting::start(), unique_sleep());
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", &format!("env -i setsid {sleep} & exec env -i {sleep}"));
+    eventually(SOON, "both processes run", || sleepers(&sleep).len() == 2);
+    it.stop_agent("-KILL");
+    fs::remove_dir_all(it.cluster.dir.path().join("agent/meta/slaves/latest/frameworks")).expect("removed");
+    it.start_agent();
+    it.until_registered();
+    assert_eq!(processes_with(&sleep), [0; 0]);
+}
+
+#[test]
+fn a_supervisor_exits_when_it_is_not_needed_and_its_successor_has_the_exit_statuses() {
+    let (mut it, sleep) = (Restarting::start(), unique_sleep());
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", &sleep);
+    let (executor, supervisor) = (first_process(&framework, "t"), supervisor_of(&framework, "t"));
+    it.stop_agent("-KILL");
+    signal(executor, "-KILL");
+    eventually(SOON, "the supervisor has exited", || has_exited(supervisor));
+    assert_eq!(processes_with(&sleep), [0; 0]);
+    it.start_agent();
+    assert_eq!(framework.until("t", "TASK_FAILED").message(), "the executor terminated with signal Killed");
+}
+
+#[test]
+fn an_upgrade_keeps_the_supervisors_tasks_and_all_their_output() {
+    let mut it = Restarting::start();
+    let framework = Framework::start(it.cluster.port);
+    framework
+        .launch("counts", "n=0; until [ -e go ]; do n=$((n + 1)); echo $n; sleep 0.005; done; echo $n >last");
+    framework.launch_group(vec![task("member", &unique_sleep())]);
+    let supervisor = supervisor_of(&framework, "counts");
+    framework.until("member", "TASK_RUNNING");
+
+    it.stop_agent("-TERM");
+    let (old, binary) = (it.agent_command(), it.cluster.dir.path().join("mesos"));
+    // If this process had the file open for writing, another test's child could inherit it, and cause ETXTBSY.
+    assert!(Command::new("cp").arg(old.get_program()).arg(&binary).status().expect("cp runs").success());
+    let mut new = Command::new(&binary);
+    new.args(old.get_args()).envs(old.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    it.cluster.agents[0] = Daemon::start(&mut new);
+    it.until_registered();
+    let words = fs::read(format!("/proc/{supervisor}/cmdline")).expect("it runs");
+    assert!(words.starts_with(binary.as_os_str().as_encoded_bytes()), "it runs the new binary");
+
+    framework.launch("new", &unique_sleep());
+    assert_eq!(supervisor_of(&framework, "new"), supervisor);
+    fs::write(it.sandbox("counts").join("go"), "").expect("written");
+    framework.until("counts", "TASK_FINISHED");
+    let read = |name| fs::read_to_string(it.sandbox("counts").join(name)).expect("a file");
+    let last: u32 = read("last").trim().parse().expect("a number");
+    assert_eq!(read("stdout"), (1..=last).map(|n| format!("{n}\n")).collect::<String>());
+    framework.kill("member");
+    assert_eq!(
+        framework.until("member", "TASK_KILLED").message(),
+        "Command terminated with signal Terminated"
+    );
+}
+
+#[test]
+fn a_task_may_signal_its_own_process_group() {
+    let it = Restarting::start();
+    let framework = Framework::start(it.cluster.port);
+    framework.launch("t", "trap '' TERM; kill 0; sleep 0.2");
+    framework.until("t", "TASK_FINISHED");
+}
